@@ -22,14 +22,14 @@ int usage(const char* error) {
 }
 
 // Parses "1,3,5" or "1 3 5": consumes the following arguments as long as they are numbers.
-bool read_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
+bool parse_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
   constexpr uint32_t kNodesMax = 9;
   sizes.clear();
   while (at + 1 < argc && argv[at + 1][0] >= '0' && argv[at + 1][0] <= '9') {
     std::istringstream words(argv[++at]);
     for (std::string word; std::getline(words, word, ',');) {
       uint32_t size = 0;
-      if (!read_whole(std::string_view(word), size) || size == 0 || size > kNodesMax) {
+      if (!parse_whole_number(std::string_view(word), size) || size == 0 || size > kNodesMax) {
         return false;
       }
       sizes.push_back(size);
@@ -40,7 +40,7 @@ bool read_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
 
 // Parses the option at argv[at], and advances `at` to the option's last argument. Returns false if
 // the option is unknown or its value is missing or invalid.
-bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
+bool parse_option(int argc, char** argv, int& at, Arguments& arguments) {
   const std::string_view word = argv[at];
   if (word == "--quick") {
     return arguments.quick = true;
@@ -49,28 +49,30 @@ bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
     arguments.cluster_sizes = {3};
     arguments.operations = 5;
     arguments.runs = 1;
-    return arguments.quick = arguments.smallest = true;
+    return arguments.quick = arguments.smoke_test = true;
   }
   if (word == "--cluster-sizes") {
-    return read_sizes(argc, argv, at, arguments.cluster_sizes);
+    return parse_sizes(argc, argv, at, arguments.cluster_sizes);
   }
-  const std::pair<std::string_view, std::string*> texts[] = {{"--json", &arguments.json},
-                                                             {"--only", &arguments.only},
-                                                             {"--dir", &arguments.directory},
-                                                             {"--against", &arguments.against}};
-  const auto text = std::find_if(std::begin(texts), std::end(texts),
-                                 [word](const auto& each) { return each.first == word; });
+  const std::pair<std::string_view, std::string*> string_options[] = {
+      {"--json", &arguments.json},
+      {"--only", &arguments.only_ids},
+      {"--dir", &arguments.directory},
+      {"--against", &arguments.baseline_program}};
+  const auto text = std::find_if(std::begin(string_options), std::end(string_options),
+                                 [word](const auto& option) { return option.first == word; });
   if (at + 1 == argc) {
     return false;
   }
   const std::string_view value = argv[at + 1];
-  if (text != std::end(texts)) {
+  if (text != std::end(string_options)) {
     *text->second = value;
   } else if (word == "--operations") {
-    if (!read_whole(value, arguments.operations) || arguments.operations == 0) {
+    if (!parse_whole_number(value, arguments.operations) || arguments.operations == 0) {
       return false;
     }
-  } else if (word != "--runs" || !read_whole(value, arguments.runs) || arguments.runs == 0) {
+  } else if (word != "--runs" || !parse_whole_number(value, arguments.runs) ||
+             arguments.runs == 0) {
     return false;
   }
   ++at;
@@ -81,17 +83,17 @@ int bench_main(int argc, char** argv) {
   if (argc >= 2 && std::string_view(argv[1]) == "node") {
     return node_main(argc, argv);
   }
-  const bool asks = std::any_of(argv + 1, argv + argc, [](const char* word) {
+  const bool wants_help = std::any_of(argv + 1, argv + argc, [](const char* word) {
     return std::string_view(word) == "--help" || std::string_view(word) == "-h";
   });
-  if (argc < 2 || asks || std::string_view(argv[1]) == "help") {
+  if (argc < 2 || wants_help || std::string_view(argv[1]) == "help") {
     std::printf("%s", cli::bench_help().c_str());
     return argc < 2 ? 2 : 0;
   }
   Arguments arguments;
   arguments.name = argv[1];
   for (int i = 2; i < argc; ++i) {
-    if (!read_option(argc, argv, i, arguments)) {
+    if (!parse_option(argc, argv, i, arguments)) {
       return usage(("bench: unknown or incomplete option " + std::string(argv[i])).c_str());
     }
   }

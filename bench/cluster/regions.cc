@@ -29,173 +29,176 @@ class MultiRegionBench {
                    uint32_t round_trip, Words flags)
       : report_(report),
         arguments_(arguments),
-        trip_(round_trip),
+        round_trip_ms_(round_trip),
         proxy_(milliseconds(round_trip)),
         store_(arguments, directory + "/" + std::to_string(report.rows().size()), 3,
                std::move(flags), &proxy_) {
-    RedisClient(store_.leader()).ask({"SET", "key", "value"});
+    RedisClient(store_.leader()).call({"SET", "key", "value"});
   }
 
-  void writes_and_failover() {
-    time(millis_row("write", "SET at the leader", HUGE_VAL), store_.leader(),
-         {"SET", "key", "value"});
+  void measure_writes_and_failover() {
+    measure_latency(millis_row("write", "SET at the leader", HUGE_VAL), store_.leader(),
+                    {"SET", "key", "value"});
     RespWorkload workload = set_workload();
-    workload.clients = arguments_.sized(256, 256, 4);
-    ComparedServer contender = side_of(store_, workload);
-    const LoadRunResult ran =
+    workload.clients = arguments_.by_mode(256, 256, 4);
+    ComparedServer server = prepare_server(store_, workload);
+    const LoadRunResult result =
         run_closed_loop({store_.leader()}, workload.clients,
-                        {.seconds = arguments_.sized(5.0, 1, 0.01)}, *contender.conversation);
-    add({"rate", "SET of 256 clients", ran.per_second(), "/s", HUGE_VAL, BetterDirection::kHigher,
-         ""},
-        contender.check(ran.operations));
-    fail_over(HUGE_VAL);
+                        {.seconds = arguments_.by_mode(5.0, 1, 0.01)}, *server.generator);
+    add_row({"rate", "SET of 256 clients", result.per_second(), "/s", HUGE_VAL,
+             BetterDirection::kHigher, ""},
+            server.verify(result.operations));
+    measure_failover(HUGE_VAL);
   }
 
-  void with_defaults() {
+  void measure_with_defaults() {
     const uint16_t leader = store_.leader();
-    time(millis_row("write", "SET at the leader", 1.15 * trip_ + 3), leader,
-         {"SET", "key", "value"});
-    time(millis_row("write_other", "SET at another node", 2.3 * trip_ + 3),
-         store_.other_than(leader), {"SET", "key", "value"});
-    time(millis_row("read", "GET at the leader", 2.2 * trip_), leader, {"GET", "key"});
-    renew_locks();
-    find_deadlocks();
+    measure_latency(millis_row("write", "SET at the leader", 1.15 * round_trip_ms_ + 3), leader,
+                    {"SET", "key", "value"});
+    measure_latency(millis_row("write_other", "SET at another node", 2.3 * round_trip_ms_ + 3),
+                    store_.other_port(leader), {"SET", "key", "value"});
+    measure_latency(millis_row("read", "GET at the leader", 2.2 * round_trip_ms_), leader,
+                    {"GET", "key"});
+    measure_lock_renewal();
+    measure_deadlocks();
     count_elections();
-    fail_over(0.5 + 0.008 * trip_);
+    measure_failover(0.5 + 0.008 * round_trip_ms_);
   }
 
-  void with_preset() {
-    const uint16_t other = store_.other_than(store_.leader());
-    const double one_trip = 1.15 * trip_ + 3;
-    time(millis_row("preset_read", "GET at the leader", 2), store_.leader(), {"GET", "key"});
-    time(millis_row("preset_read_other", "GET at another node", one_trip), other, {"GET", "key"});
-    time(millis_row("preset_follower", "READ FOLLOWER at another node", one_trip), other,
-         {"READ", "FOLLOWER", "GET", "key"});
-    count_local("preset_bounded", other, {"READ", "BOUNDED", "1000", "GET", "key"});
-    count_local("preset_cache", other, {"CACHE.GET", "default", "key"});
+  void measure_with_preset() {
+    const uint16_t other = store_.other_port(store_.leader());
+    const double one_round_trip = 1.15 * round_trip_ms_ + 3;
+    measure_latency(millis_row("preset_read", "GET at the leader", 2), store_.leader(),
+                    {"GET", "key"});
+    measure_latency(millis_row("preset_read_other", "GET at another node", one_round_trip), other,
+                    {"GET", "key"});
+    measure_latency(millis_row("preset_follower", "READ FOLLOWER at another node", one_round_trip),
+                    other, {"READ", "FOLLOWER", "GET", "key"});
+    measure_local_reads("preset_bounded", other, {"READ", "BOUNDED", "1000", "GET", "key"});
+    measure_local_reads("preset_cache", other, {"CACHE.GET", "default", "key"});
   }
 
-  void rebuild() {
-    const uint64_t keys = arguments_.sized(2'000, 300, 5);
+  void measure_rebuild() {
+    const uint64_t keys = arguments_.by_mode(2'000, 300, 5);
     std::string value(100'000, 0);  // random bytes, so that the store cannot compress them
     Prng prng(1);
     std::ranges::generate(value, [&prng] { return static_cast<char>(prng.below(256)); });
     const uint16_t leader = store_.leader();
     RedisClient loader(leader);
     for (uint64_t key = 0; key < keys; ++key) {
-      loader.send(command_of({"SET", "bulk" + std::to_string(key), value}));
+      loader.send(encode_command({"SET", "bulk" + std::to_string(key), value}));
     }
     for (uint64_t key = 0; key < keys; ++key) {
       loader.read_response();
     }
     store_.wait_until_idle();
-    const uint16_t lost = store_.other_than(leader);
-    store_.lose_node(lost);
-    std::atomic<bool> is_back = false;
+    const uint16_t lost_port = store_.other_port(leader);
+    store_.destroy_node(lost_port);
+    std::atomic<bool> is_rebuilt = false;
     uint64_t written = 0;
-    std::thread writer([&] { written = write_steadily(leader, value, is_back); });
-    const Time::time_point begun = Time::now();
-    store_.launch_node(lost);
-    http_retry({QuorateStore::http_of(lost)}, http_request("GET", "/readyz"));
-    const double seconds = micros_since(begun) / 1e6;
-    is_back = true;
+    std::thread writer([&] { written = write_steadily(leader, value, is_rebuilt); });
+    const Time::time_point started_at = Time::now();
+    store_.launch_node(lost_port);
+    http_retry({QuorateStore::http_port_of(lost_port)}, http_request("GET", "/readyz"));
+    const double seconds = micros_since(started_at) / 1e6;
+    is_rebuilt = true;
     writer.join();
-    const uint64_t found = RedisClient(lost).ask_many(
+    const uint64_t found = RedisClient(lost_port).call_pipelined(
         keys,
         [](uint64_t key) {
           return Words{"READ", "EVENTUAL", "STRLEN", "bulk" + std::to_string(key)};
         },
         ":100000");
-    add({"rebuild",
-         "an empty node gets " + std::to_string(keys / 10) + " MB, under 3 MB/s of writes", seconds,
-         "s", 3 + 0.1 * trip_, BetterDirection::kLower,
-         std::to_string(written / 10) + " MB were written"},
-        {"values at the new node", found, keys});
+    add_row({"rebuild",
+             "an empty node gets " + std::to_string(keys / 10) + " MB, under 3 MB/s of writes",
+             seconds, "s", 3 + 0.1 * round_trip_ms_, BetterDirection::kLower,
+             std::to_string(written / 10) + " MB were written"},
+            {"values at the new node", found, keys});
   }
 
  private:
-  static ReportRow millis_row(const char* id, const char* what, double bar) {
-    return {id, what, 0, "ms", bar, BetterDirection::kLower, ""};
+  static ReportRow millis_row(const char* id, const char* description, double target) {
+    return {id, description, 0, "ms", target, BetterDirection::kLower, ""};
   }
 
-  void add(ReportRow row, const WorkloadEvidence& proof) {
-    const std::string trip = std::to_string(static_cast<int>(trip_));
-    row.id = "r" + trip + "_" + row.id;
-    row.what = "R = " + trip + " ms: " + row.what;
-    report_.add(std::move(row), proof);
+  void add_row(ReportRow row, const WorkloadEvidence& evidence) {
+    const std::string round_trip = std::to_string(static_cast<int>(round_trip_ms_));
+    row.id = "r" + round_trip + "_" + row.id;
+    row.description = "R = " + round_trip + " ms: " + row.description;
+    report_.add(std::move(row), evidence);
   }
 
   // Measures the median latency. The first request is not timed, because it may wake an idle group.
-  void time(ReportRow row, uint16_t port, const Words& words) {
+  void measure_latency(ReportRow row, uint16_t port, const Words& words) {
     RedisClient client(port);
-    client.ask(words);
-    std::vector<double> millis(arguments_.sized(15, 5, 1));
-    for (double& one : millis) {
-      const Time::time_point begun = Time::now();
-      client.ask(words);
-      one = micros_since(begun) / 1e3;
+    client.call(words);
+    std::vector<double> millis(arguments_.by_mode(15, 5, 1));
+    for (double& sample : millis) {
+      const Time::time_point started_at = Time::now();
+      client.call(words);
+      sample = micros_since(started_at) / 1e3;
     }
     row.value = median(millis);
-    add(std::move(row),
-        {"values read back", client.ask({"GET", "key"}) == bulk("value") ? 1u : 0u, 1});
+    add_row(std::move(row),
+            {"values read back", client.call({"GET", "key"}) == encode_bulk("value") ? 1u : 0u, 1});
   }
 
   // Measures the percentage of reads that the node at `port` serves locally, that is, in less than
   // half a round trip. A read is due every 20 ms. Reads that would have been due during a slow read
   // also count as slow, to avoid coordinated omission.
-  void count_local(const char* id, uint16_t port, const Words& words) {
+  void measure_local_reads(const char* id, uint16_t port, const Words& words) {
     constexpr double kGapMillis = 20;
     RedisClient client(port);
-    for (int warming = 0; warming < 3; ++warming) {
-      client.ask(words);
+    for (int warmup = 0; warmup < 3; ++warmup) {
+      client.call(words);
     }
-    const uint64_t reads = arguments_.sized(200, 50, 1);
+    const uint64_t reads = arguments_.by_mode(200, 50, 1);
     uint64_t found = 0;
     double local = 0;
     double slow = 0;
     for (uint64_t read = 0; read < reads; ++read) {
-      const Time::time_point begun = Time::now();
-      if (client.ask(words) == bulk("value")) {
+      const Time::time_point started_at = Time::now();
+      if (client.call(words) == encode_bulk("value")) {
         ++found;
       }
-      const double millis = micros_since(begun) / 1e3;
-      if (millis < trip_ / 2) {
+      const double millis = micros_since(started_at) / 1e3;
+      if (millis < round_trip_ms_ / 2) {
         local += 1;
       } else {
         slow += 1 + millis / kGapMillis;
       }
       std::this_thread::sleep_for(std::chrono::duration<double, std::milli>(kGapMillis));
     }
-    add({id, words[0] + " " + words[1] + " at another node, served locally",
-         100 * local / (local + slow), "%", 90, BetterDirection::kHigher, ""},
-        {"values read", found, reads});
+    add_row({id, words[0] + " " + words[1] + " at another node, served locally",
+             100 * local / (local + slow), "%", 90, BetterDirection::kHigher, ""},
+            {"values read", found, reads});
   }
 
-  void renew_locks() {
-    const uint64_t times = arguments_.sized(10, 3, 1);
+  void measure_lock_renewal() {
+    const uint64_t times = arguments_.by_mode(10, 3, 1);
     uint64_t renewed = 0;
     uint64_t alive = 0;
     for (const uint16_t port : store_.ports()) {
       RedisClient client(port);
       const std::string owner = "owner" + std::to_string(port);
-      client.ask({"LOCK.OPEN", owner, "LEASE", "60000"});
+      client.call({"LOCK.OPEN", owner, "LEASE", "60000"});
       for (uint64_t time = 0; time < times; ++time) {
-        if (client.try_ask({"LOCK.RENEW", owner})[0] != '-') {
+        if (client.try_call({"LOCK.RENEW", owner})[0] != '-') {
           ++renewed;
         }
       }
-      if (!client.ask({"LOCK.OWNER", owner}).starts_with("$-1")) {
+      if (!client.call({"LOCK.OWNER", owner}).starts_with("$-1")) {
         ++alive;
       }
     }
-    add({"renewals", "renewals of locks that succeed, at all nodes",
-         100 * static_cast<double>(renewed) / static_cast<double>(3 * times), "%", 100,
-         BetterDirection::kHigher, ""},
-        {"lock owners still alive", alive, 3});
+    add_row({"renewals", "renewals of locks that succeed, at all nodes",
+             100 * static_cast<double>(renewed) / static_cast<double>(3 * times), "%", 100,
+             BetterDirection::kHigher, ""},
+            {"lock owners still alive", alive, 3});
   }
 
-  void find_deadlocks() {
-    const uint64_t times = arguments_.sized(6, 2, 1);
+  void measure_deadlocks() {
+    const uint64_t times = arguments_.by_mode(6, 2, 1);
     uint64_t found = 0;
     double longest = 0;
     for (uint64_t run = 1; run <= times; ++run) {
@@ -205,14 +208,14 @@ class MultiRegionBench {
       }
       longest = std::max(longest, millis.value_or(0));
     }
-    add({"deadlock", "longest time to resolve a deadlock across two lock domains", longest / 1e3,
-         "s", 1 + 0.01 * trip_, BetterDirection::kLower, ""},
-        {"deadlocks resolved", found, times});
+    add_row({"deadlock", "longest time to resolve a deadlock across two lock domains",
+             longest / 1e3, "s", 1 + 0.01 * round_trip_ms_, BetterDirection::kLower, ""},
+            {"deadlocks resolved", found, times});
   }
 
   // Returns the sum of the Raft terms of all groups, and the number of groups. Each election
   // increments a term, so the growth of the sum is the number of elections.
-  [[nodiscard]] std::pair<double, uint64_t> terms_and_groups() const {
+  [[nodiscard]] std::pair<double, uint64_t> sum_terms_and_groups() const {
     const std::string status = store_.get("/cluster/status");
     const std::string_view name = "\"term\":";
     std::pair<double, uint64_t> sums;
@@ -223,52 +226,53 @@ class MultiRegionBench {
   }
 
   void count_elections() {
-    const double minutes = arguments_.sized(1.0, 0.1, 0.001);
-    const auto [before, groups] = terms_and_groups();
-    proxy_.set_late(5'000);
+    const double minutes = arguments_.by_mode(1.0, 0.1, 0.001);
+    const auto [before, groups] = sum_terms_and_groups();
+    proxy_.set_delayed_ppm(5'000);
     std::this_thread::sleep_for(std::chrono::duration<double>(minutes * 60));
-    proxy_.set_late(0);
-    const auto [after, seen] = terms_and_groups();
-    add({"elections", "elections while 0.5 % of the packets are delayed by two round trips",
-         (after - before) / minutes, "/min", 1, BetterDirection::kLower,
-         "idle groups keep sending heartbeats"},
-        {"groups reported afterwards", seen, groups});
+    proxy_.set_delayed_ppm(0);
+    const auto [after, groups_after] = sum_terms_and_groups();
+    add_row({"elections", "elections while 0.5 % of the packets are delayed by two round trips",
+             (after - before) / minutes, "/min", 1, BetterDirection::kLower,
+             "idle groups keep sending heartbeats"},
+            {"groups reported afterwards", groups_after, groups});
   }
 
-  void fail_over(double bar) {
-    std::vector<double> seconds(arguments_.sized(arguments_.runs, 1, 1));
+  void measure_failover(double target) {
+    std::vector<double> seconds(arguments_.by_mode(arguments_.runs, 1, 1));
     uint64_t written = 0;
-    for (double& one : seconds) {
+    for (double& sample : seconds) {
       const uint16_t leader = store_.leader();
-      RedisClient client(store_.other_than(leader));
-      client.ask({"SET", "key", "value"});
-      const Time::time_point begun = Time::now();
+      RedisClient client(store_.other_port(leader));
+      client.call({"SET", "key", "value"});
+      const Time::time_point started_at = Time::now();
       store_.kill_node(leader);
       wait_for("a write", [&] {
-        return RedisClient(store_.other_than(leader)).try_ask({"SET", "key", "value"}) == "+OK\r\n";
+        return RedisClient(store_.other_port(leader)).try_call({"SET", "key", "value"}) ==
+               "+OK\r\n";
       });
-      one = micros_since(begun) / 1e6;
+      sample = micros_since(started_at) / 1e6;
       store_.start_node(leader);
-      if (RedisClient(leader).ask({"GET", "key"}) == bulk("value")) {
+      if (RedisClient(leader).call({"GET", "key"}) == encode_bulk("value")) {
         ++written;
       }
     }
-    add({"failover", "leader killed: time until a write succeeds", median(seconds), "s", bar,
-         BetterDirection::kLower, "median"},
-        {"values read back", written, seconds.size()});
+    add_row({"failover", "leader killed: time until a write succeeds", median(seconds), "s", target,
+             BetterDirection::kLower, "median"},
+            {"values read back", written, seconds.size()});
   }
 
-  // Sends 30 SETs per second, pipelined, until another thread sets `ends`. Then waits for all
+  // Sends 30 SETs per second, pipelined, until another thread sets `stop`. Then waits for all
   // responses, and returns the number of SETs.
   static uint64_t write_steadily(uint16_t port, const std::string& value,
-                                 const std::atomic<bool>& ends) {
+                                 const std::atomic<bool>& stop) {
     RedisClient client(port);
     uint64_t sent = 0;
-    for (Time::time_point due = Time::now(); !ends; due += std::chrono::microseconds(33'333)) {
+    for (Time::time_point due = Time::now(); !stop; due += std::chrono::microseconds(33'333)) {
       std::this_thread::sleep_until(due);
-      client.send(command_of({"SET", "steady" + std::to_string(sent++ % 100), value}));
+      client.send(encode_command({"SET", "steady" + std::to_string(sent++ % 100), value}));
     }
-    for (uint64_t heard = 0; heard < sent; ++heard) {
+    for (uint64_t received = 0; received < sent; ++received) {
       client.read_response();
     }
     return sent;
@@ -276,36 +280,37 @@ class MultiRegionBench {
 
   Report& report_;
   const Arguments& arguments_;
-  const double trip_;  // the round-trip time between nodes, in milliseconds
+  const double round_trip_ms_;  // the round-trip time between nodes, in milliseconds
   LatencyProxy proxy_;
   QuorateStore store_;
 };
 
 void measure_regions(Report& report, const Arguments& arguments, const std::string& directory) {
-  const auto wants = [&](uint32_t trip, const char* row) {
-    return arguments.wants("r" + std::to_string(trip) + "_" + row);
+  const auto wants = [&](uint32_t round_trip, const char* row) {
+    return arguments.wants("r" + std::to_string(round_trip) + "_" + row);
   };
-  for (const uint32_t trip : {2U, 30U, 70U}) {
-    if (wants(trip, "") && (!arguments.quick || !arguments.only.empty() || trip == 30)) {
-      MultiRegionBench(report, arguments, directory, trip, {}).writes_and_failover();
+  for (const uint32_t round_trip : {2U, 30U, 70U}) {
+    if (wants(round_trip, "") &&
+        (!arguments.quick || !arguments.only_ids.empty() || round_trip == 30)) {
+      MultiRegionBench(report, arguments, directory, round_trip, {}).measure_writes_and_failover();
     }
   }
   using Trips = std::vector<uint32_t>;
-  for (const uint32_t trip : arguments.sized(Trips{150, 300}, Trips{100}, Trips{6})) {
-    if (wants(trip, "write")) {
-      MultiRegionBench(report, arguments, directory, trip, {"--consensus-quiet-after", "0s"})
-          .with_defaults();
+  for (const uint32_t round_trip : arguments.by_mode(Trips{150, 300}, Trips{100}, Trips{6})) {
+    if (wants(round_trip, "write")) {
+      MultiRegionBench(report, arguments, directory, round_trip, {"--consensus-quiet-after", "0s"})
+          .measure_with_defaults();
     }
-    if (wants(trip, "preset")) {
-      MultiRegionBench(report, arguments, directory, trip, {"--consensus-preset", "global"})
-          .with_preset();
+    if (wants(round_trip, "preset")) {
+      MultiRegionBench(report, arguments, directory, round_trip, {"--consensus-preset", "global"})
+          .measure_with_preset();
     }
     // Configure frequent snapshots. The rebuilt node then receives most of its data as a snapshot,
     // as it would in a cluster that has run for a long time.
-    if (wants(trip, "rebuild")) {
-      MultiRegionBench(report, arguments, directory, trip,
+    if (wants(round_trip, "rebuild")) {
+      MultiRegionBench(report, arguments, directory, round_trip,
                        {"--storage-snapshot-state-percent", "1"})
-          .rebuild();
+          .measure_rebuild();
     }
   }
 }
@@ -315,7 +320,7 @@ void measure_regions(Report& report, const Arguments& arguments, const std::stri
 int run_regions(const Arguments& arguments) {
   return run_bench(arguments, "three nodes on this machine, with delays between them",
                    [&](Report& report, const std::string& directory) {
-                     report.header();
+                     report.print_header();
                      measure_regions(report, arguments, directory);
                    });
 }

@@ -29,44 +29,44 @@ namespace {
 // Sends the commands that a function generates, and accepts any response except an error.
 class CallbackLoadGenerator final : public LoadGenerator {
  public:
-  CallbackLoadGenerator(uint32_t pipeline, std::function<Words(size_t client)> make)
-      : pipeline_(pipeline), make_(std::move(make)) {}
+  CallbackLoadGenerator(uint32_t pipeline, std::function<Words(size_t client)> make_command)
+      : pipeline_(pipeline), make_command_(std::move(make_command)) {}
 
   std::string_view next(size_t client) override {
     request_.clear();
     for (uint32_t left = pipeline_; left > 0; --left) {
-      request_ += command_of(make_(client));
+      request_ += encode_command(make_command_(client));
     }
     return request_;
   }
-  ResponseParseStatus read_response(size_t, std::string_view answer) override {
+  ResponseParseStatus read_response(size_t, std::string_view response) override {
     for (uint32_t left = pipeline_; left > 0; --left) {
-      const size_t size = resp_size(answer);
-      if (size == 0 || answer[0] == '-') {
+      const size_t size = resp_response_size(response);
+      if (size == 0 || response[0] == '-') {
         return size == 0 ? ResponseParseStatus::kPart : ResponseParseStatus::kWrong;
       }
-      answer.remove_prefix(size);
+      response.remove_prefix(size);
     }
     return ResponseParseStatus::kWhole;
   }
 
  private:
   const uint32_t pipeline_;
-  const std::function<Words(size_t)> make_;
+  const std::function<Words(size_t)> make_command_;
   std::string request_;
 };
 
 struct LoadOutcome {
   uint64_t operations;
   double seconds;
-  std::function<WorkloadEvidence()> prove;
+  std::function<WorkloadEvidence()> verify;
 };
 
 struct ScalingResult {
   double per_second;
-  double per_busiest_second;
+  double per_busiest_cpu_second;
   double cpu_us;  // CPU time per operation, summed over all nodes
-  WorkloadEvidence proof;
+  WorkloadEvidence evidence;
 };
 
 class ScalingBench {
@@ -74,29 +74,29 @@ class ScalingBench {
   ScalingBench(const Arguments& arguments, const std::string& directory, uint32_t nodes)
       : arguments_(arguments),
         groups_(groups_for(arguments)),
-        seconds_(arguments.sized(4.0, 0.7, 0.05)),
+        seconds_(arguments.by_mode(4.0, 0.7, 0.05)),
         store_(arguments, directory + "/" + std::to_string(nodes), nodes,
                {"--cluster-groups", std::to_string(groups_), "--cluster-partitions",
                 std::to_string(groups_)}) {
     (void)store_.leader();
   }
 
-  static uint32_t groups_for(const Arguments& arguments) { return arguments.sized(18, 18, 3); }
+  static uint32_t groups_for(const Arguments& arguments) { return arguments.by_mode(18, 18, 3); }
 
   ScalingResult measure(LoadOutcome (ScalingBench::*load)()) {
     store_.wait_until_idle();
-    const std::vector<double> before = store_.cpu_seconds_of_each();
-    const LoadOutcome loaded = (this->*load)();
-    std::vector<double> used = store_.cpu_seconds_of_each();
+    const std::vector<double> before = store_.cpu_seconds_per_process();
+    const LoadOutcome outcome = (this->*load)();
+    std::vector<double> used = store_.cpu_seconds_per_process();
     std::ranges::transform(used, before, used.begin(), std::minus());
-    const auto operations = static_cast<double>(loaded.operations);
-    return {operations / loaded.seconds, operations / std::ranges::max(used),
-            std::accumulate(used.begin(), used.end(), 0.0) * 1e6 / operations, loaded.prove()};
+    const auto operations = static_cast<double>(outcome.operations);
+    return {operations / outcome.seconds, operations / std::ranges::max(used),
+            std::accumulate(used.begin(), used.end(), 0.0) * 1e6 / operations, outcome.verify()};
   }
 
-  ScalingResult median_of_keys() {
+  ScalingResult median_of_key_runs() {
     std::vector<ScalingResult> runs;
-    for (uint64_t left = arguments_.sized(3, 1, 1); left > 0; --left) {
+    for (uint64_t left = arguments_.by_mode(3, 1, 1); left > 0; --left) {
       runs.push_back(measure(&ScalingBench::keys));
     }
     std::ranges::sort(runs, {}, &ScalingResult::cpu_us);
@@ -105,7 +105,7 @@ class ScalingBench {
 
   // Runs the lock workload. All locks of one domain (a namespace of locks) are in one Raft group,
   // chosen by a hash of the domain's name. Four domains per group spread the load over the groups.
-  LoadOutcome locks() {
+  LoadOutcome run_locks() {
     LockLoadOptions options{.ports = store_.ports(), .seconds = seconds_};
     options.domains = 4 * groups_;
     const LockLoadResult result = run_lock_load(options);
@@ -116,26 +116,29 @@ class ScalingBench {
             }};
   }
 
-  LoadOutcome queues() {
-    const QueueLoadResult result = run_queue_load(
-        {.wire = [] { return resp_wire(1'024); }, .ports = store_.ports(), .seconds = seconds_});
-    return {result.settled, result.seconds, [result] { return result.proof(); }};
+  LoadOutcome run_queues() {
+    const QueueLoadResult result =
+        run_queue_load({.make_protocol = [] { return make_resp_protocol(1'024); },
+                        .ports = store_.ports(),
+                        .seconds = seconds_});
+    return {result.acknowledged, result.seconds, [result] { return result.evidence(); }};
   }
 
-  LoadOutcome cache() {
+  LoadOutcome run_cache() {
     const Zipf keys(10'000);
     const std::string value(100, 'x');
     std::string written = "cached";
-    RedisClient(store_.leader()).ask({"CACHE.PUT", "default", written, value});
+    RedisClient(store_.leader()).call({"CACHE.PUT", "default", written, value});
     CallbackLoadGenerator requests(1, [&](size_t) {
-      const std::string key = "cached" + std::to_string(keys.draw(prng_));
+      const std::string key = "cached" + std::to_string(keys.sample(prng_));
       if (prng_.bernoulli(4, 5)) {
         return Words{"CACHE.GET", "default", key};
       }
       return Words{"CACHE.PUT", "default", written = key, value};
     });
-    const LoadRunResult ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
-    return {ran.operations, ran.seconds, read_back_of(written, value)};
+    const LoadRunResult result =
+        run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
+    return {result.operations, result.seconds, make_read_back(written, value)};
   }
 
   // Runs pipelined SETs. Each client writes to one group and connects to its leader, as a Redis
@@ -146,7 +149,7 @@ class ScalingBench {
     std::vector<std::string> tags(groups_);
     for (uint64_t number = 0; std::ranges::count(tags, "") != 0; ++number) {
       const std::string tag = "{" + std::to_string(number) + "}";
-      tags[share_of_slot(slot_of(tag), groups_)] = tag;
+      tags[partition_of_slot(slot_of(tag), groups_)] = tag;
     }
     std::vector<uint16_t> leaders;
     for (const std::string& tag : tags) {
@@ -159,8 +162,8 @@ class ScalingBench {
       return Words{"SET", written, value};
     });
     const auto clients = static_cast<uint32_t>(8 * groups_ * store_.ports().size() / 3);
-    const LoadRunResult ran = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
-    return {ran.operations * kPipeline, ran.seconds, read_back_of(written, value)};
+    const LoadRunResult result = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
+    return {result.operations * kPipeline, result.seconds, make_read_back(written, value)};
   }
 
  private:
@@ -171,18 +174,18 @@ class ScalingBench {
     std::vector<uint64_t> grants(groups_);
     for (uint32_t domain = 0; domain < domains; ++domain) {
       const std::string name = std::to_string(domain);
-      grants[share_of_slot(slot_of(name), groups_)] =
+      grants[partition_of_slot(slot_of(name), groups_)] =
           json_number(store_.get("/v1/locks:stats?domain=" + name), "grants");
     }
     return std::reduce(grants.begin(), grants.end());
   }
 
-  std::function<WorkloadEvidence()> read_back_of(const std::string& key,
-                                                 const std::string& value) const {
+  std::function<WorkloadEvidence()> make_read_back(const std::string& key,
+                                                   const std::string& value) const {
     return [=, this] {
       uint64_t found = 0;
       for (const uint16_t port : store_.ports()) {
-        if (RedisClient(port).ask({"GET", key}) == bulk(value)) {
+        if (RedisClient(port).call({"GET", key}) == encode_bulk(value)) {
           ++found;
         }
       }
@@ -198,15 +201,15 @@ class ScalingBench {
 };
 
 constexpr std::pair<const char*, LoadOutcome (ScalingBench::*)()> kScaledLoads[] = {
-    {"locks", &ScalingBench::locks},
-    {"queue", &ScalingBench::queues},
-    {"cache", &ScalingBench::cache}};
+    {"locks", &ScalingBench::run_locks},
+    {"queue", &ScalingBench::run_queues},
+    {"cache", &ScalingBench::run_cache}};
 
-std::string cost_note(const ScalingResult& scaled) {
+std::string cost_note(const ScalingResult& result) {
   char note[120];
   std::snprintf(note, sizeof(note),
                 "derived: %.0f per processor second of the busiest node; %.1f us on all nodes",
-                scaled.per_busiest_second, scaled.cpu_us);
+                result.per_busiest_cpu_second, result.cpu_us);
   return note;
 }
 
@@ -216,66 +219,67 @@ void measure_sizes(Report& report, const Arguments& arguments, const std::string
   using Sizes = std::vector<uint32_t>;
   const double groups = ScalingBench::groups_for(arguments);
   double cost_us = 0;
-  for (const uint32_t nodes : arguments.sized(Sizes{3, 5, 7, 9}, Sizes{3, 9}, Sizes{3})) {
-    ScalingBench scale(arguments, directory, nodes);
+  for (const uint32_t nodes : arguments.by_mode(Sizes{3, 5, 7, 9}, Sizes{3, 9}, Sizes{3})) {
+    ScalingBench bench(arguments, directory, nodes);
     const std::string id = "nodes" + std::to_string(nodes) + "_";
-    const std::string what = std::to_string(nodes) + " nodes: ";
-    (void)scale.measure(&ScalingBench::keys);  // an unreported first run creates the keys
+    const std::string description = std::to_string(nodes) + " nodes: ";
+    (void)bench.measure(&ScalingBench::keys);  // an unreported first run creates the keys
     if (nodes == 3) {
-      cost_us = scale.median_of_keys().cpu_us;
+      cost_us = bench.median_of_key_runs().cpu_us;
     }
-    const ScalingResult keys = scale.median_of_keys();
-    report.add({id + "cost", what + "CPU time of a pipelined SET, relative to 3 nodes",
+    const ScalingResult keys = bench.median_of_key_runs();
+    report.add({id + "cost", description + "CPU time of a pipelined SET, relative to 3 nodes",
                 keys.cpu_us / cost_us, "x", 1.3, BetterDirection::kLower, cost_note(keys)},
-               keys.proof);
+               keys.evidence);
     const double predicted = 1e6 / cost_us * groups / std::ceil(groups / nodes);
-    report.add({id + "formula", what + "error of the predicted capacity",
-                100 * std::abs(predicted / keys.per_busiest_second - 1), "%", 35,
+    report.add({id + "formula", description + "error of the predicted capacity",
+                100 * std::abs(predicted / keys.per_busiest_cpu_second - 1), "%", 35,
                 BetterDirection::kLower, "it predicts " + std::to_string(std::lround(predicted))},
-               keys.proof);
+               keys.evidence);
     for (const auto& [name, load] : kScaledLoads) {
-      const ScalingResult ours = scale.measure(load);
-      report.add({id + name, what + name + ", clients ask any node", ours.per_second, "/s",
-                  HUGE_VAL, BetterDirection::kHigher, cost_note(ours)},
-                 ours.proof);
+      const ScalingResult result = bench.measure(load);
+      report.add({id + name, description + name + ", clients ask any node", result.per_second, "/s",
+                  HUGE_VAL, BetterDirection::kHigher, cost_note(result)},
+                 result.evidence);
     }
   }
 }
 
 // Measures the CPU use of many idle nodes, all started by one `quorate server --processes N`. They
-// need more Raft ports than take_ports() reserves, so they listen on a loopback address that no
+// need more Raft ports than reserve_ports() reserves, so they listen on a loopback address that no
 // other bench uses.
 void measure_idle_nodes(Report& report, const Arguments& arguments, const std::string& directory) {
-  const uint64_t nodes = arguments.sized(50, 10, 2);
-  const uint16_t base = take_ports();
+  const uint64_t nodes = arguments.by_mode(50, 10, 2);
+  const uint16_t base = reserve_ports();
   const auto port = static_cast<uint16_t>(base + 1);
-  const std::string own = "127.1." + std::to_string(base / 256) + "." + std::to_string(base % 256);
+  const std::string loopback_host =
+      "127.1." + std::to_string(base / 256) + "." + std::to_string(base % 256);
   const ChildProcess server(
       {quorate_program(), "server", "--processes", std::to_string(nodes), "--data",
        directory + "/idle", "--http-listen", "127.0.0.1:" + std::to_string(port), "--resp-listen",
-       "", "--raft-listen", own + ":9001", "--storage-segment-bytes", "1MiB"},
+       "", "--raft-listen", loopback_host + ":9001", "--storage-segment-bytes", "1MiB"},
       directory + "/idle.log");
   const auto cpu_seconds = [port] {
     const std::string text = http_retry({port}, http_request("GET", "/metrics"));
     const std::string_view name = "\nquorate_process_cpu_micros_total{";
-    std::vector<double> each;
+    std::vector<double> node_seconds;
     for (size_t at = text.find(name); at != std::string::npos; at = text.find(name, at + 1)) {
-      each.push_back(std::atof(&text[text.find(' ', at)]) / 1e6);
+      node_seconds.push_back(std::atof(&text[text.find(' ', at)]) / 1e6);
     }
-    return each;
+    return node_seconds;
   };
   http_retry({port}, http_request("GET", "/readyz"));
-  const std::chrono::duration<double> span(arguments.sized(20.0, 3, 0.1));
-  std::this_thread::sleep_for(span);  // wait for rebalancing
+  const std::chrono::duration<double> duration(arguments.by_mode(20.0, 3, 0.1));
+  std::this_thread::sleep_for(duration);  // wait for rebalancing
   std::vector<double> before;
   std::vector<double> after;
   wait_for("the metrics of all nodes", [&] { return (before = cpu_seconds()).size() == nodes; });
-  std::this_thread::sleep_for(span);
+  std::this_thread::sleep_for(duration);
   wait_for("the metrics of all nodes", [&] { return (after = cpu_seconds()).size() == nodes; });
   const double used =
       std::reduce(after.begin(), after.end()) - std::reduce(before.begin(), before.end());
-  report.add({"idle", std::to_string(nodes) + " idle nodes together", used / span.count(), "cores",
-              1, BetterDirection::kLower, ""},
+  report.add({"idle", std::to_string(nodes) + " idle nodes together", used / duration.count(),
+              "cores", 1, BetterDirection::kLower, ""},
              {"nodes that report", after.size(), nodes});
 }
 
@@ -284,7 +288,7 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
 int run_scale(const Arguments& arguments) {
   return run_bench(arguments, "3 to 9 nodes; all nodes and the load share this machine",
                    [&](Report& report, const std::string& directory) {
-                     report.header();
+                     report.print_header();
                      if (arguments.wants("nodes")) {
                        measure_sizes(report, arguments, directory);
                      }

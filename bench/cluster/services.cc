@@ -65,12 +65,13 @@ class ServicesBench {
       : report_(report),
         arguments_(arguments),
         id_("nodes" + std::to_string(nodes) + "_"),
-        seconds_(arguments.sized(15.0, 2, 0.03)),
+        seconds_(arguments.by_mode(15.0, 2, 0.03)),
         store_(arguments, directory + "/" + std::to_string(nodes), nodes),
         ports_(store_.http_ports()) {
     RedisClient client(store_.leader());
-    client.ask({"CACHE.SET", "default", "ENTRIES", std::to_string(kCacheLines), "EVICTION", "lru"});
-    client.ask_many(arguments.sized(kCachedKeys, kCachedKeys, 10), [](uint64_t key) {
+    client.call(
+        {"CACHE.SET", "default", "ENTRIES", std::to_string(kCacheLines), "EVICTION", "lru"});
+    client.call_pipelined(arguments.by_mode(kCachedKeys, kCachedKeys, 10), [](uint64_t key) {
       return Words{"SET", "key-" + std::to_string(key), std::string(kPaddingBytes, '.')};
     });
   }
@@ -96,7 +97,7 @@ class ServicesBench {
     uint64_t operations;
     double seconds;
     Histogram latency;
-    std::function<WorkloadEvidence()> prove;
+    std::function<WorkloadEvidence()> verify;
     std::vector<NamedValue> details = {};
 
     [[nodiscard]] double rate() const { return static_cast<double>(operations) / seconds; }
@@ -105,56 +106,59 @@ class ServicesBench {
   [[nodiscard]] bool wants(const char* name) const { return arguments_.wants(id_ + name); }
 
   // A smoke test (--smallest) is too short to find the maximum rate.
-  [[nodiscard]] double paced_rate(double published, double maximum) const {
-    return arguments_.smallest ? published : std::min(published, maximum / 2);
+  [[nodiscard]] double paced_rate(double offered_rate, double maximum) const {
+    return arguments_.smoke_test ? offered_rate : std::min(offered_rate, maximum / 2);
   }
 
   void measure_services(const OfferedRates& rates) {
     measure_service("locks", "100 clients, 50 locks, 60 % shared", rates.locks,
-                    &ServicesBench::locks);
+                    &ServicesBench::run_locks);
     measure_service("cache", "200 clients, 10,000 keys, 80 % reads", rates.cache,
-                    &ServicesBench::cache);
+                    &ServicesBench::run_cache);
     measure_service("queue", "50 producers, 100 consumers, 10 queues, 1 KB", rates.queue,
-                    &ServicesBench::queue);
+                    &ServicesBench::run_queue);
   }
 
-  void measure_service(const std::string& name, const char* what, double published,
+  void measure_service(const std::string& name, const char* description, double offered_rate,
                        LoadMeasurement (ServicesBench::*load)(double)) {
-    const double maximum = measure("saturated_" + name, what, [&] { return (this->*load)(0); });
+    const double maximum =
+        measure("saturated_" + name, description, [&] { return (this->*load)(0); });
     if (ports_.size() <= 3 && wants("paced")) {
-      measure("paced_" + name, what, [&] { return (this->*load)(paced_rate(published, maximum)); });
+      measure("paced_" + name, description,
+              [&] { return (this->*load)(paced_rate(offered_rate, maximum)); });
     }
   }
 
   // Reports the load, and returns its rate.
-  double measure(const std::string& name, const char* what,
+  double measure(const std::string& name, const char* description,
                  const std::function<LoadMeasurement()>& load) {
     store_.wait_until_idle();
     const UsageMeter meter(store_);
     const double cpu = store_.cpu_seconds();
-    const std::vector<double> cpu_of_each = store_.cpu_seconds_of_each();
-    LoadMeasurement loaded = load();
-    const double busiest_us = store_.busiest_cpu_seconds(cpu_of_each) * 1e6;
-    loaded.details.push_back(
-        {"busiest", busiest_us / static_cast<double>(loaded.operations), "us"});
-    loaded.details.push_back({"per_cpu",
-                              static_cast<double>(loaded.operations) / (store_.cpu_seconds() - cpu),
-                              "/cpu-s"});
-    std::ranges::copy(meter.read(), std::back_inserter(loaded.details));
-    add(name, what, loaded);
-    return loaded.rate();
+    const std::vector<double> cpu_per_node = store_.cpu_seconds_per_process();
+    LoadMeasurement measurement = load();
+    const double busiest_us = store_.busiest_cpu_seconds(cpu_per_node) * 1e6;
+    measurement.details.push_back(
+        {"busiest", busiest_us / static_cast<double>(measurement.operations), "us"});
+    measurement.details.push_back(
+        {"per_cpu", static_cast<double>(measurement.operations) / (store_.cpu_seconds() - cpu),
+         "/cpu-s"});
+    std::ranges::copy(meter.read(), std::back_inserter(measurement.details));
+    add_rows(name, description, measurement);
+    return measurement.rate();
   }
 
-  void add(const std::string& name, const char* what, const LoadMeasurement& loaded) {
-    std::vector<NamedValue> values = {{"rate", loaded.rate(), "/s"},
-                                      {"mean", mean_millis(loaded.latency), "ms"}};
-    std::ranges::copy(loaded.details, std::back_inserter(values));
-    report_.add_values(id_ + name, what, values, loaded.prove());
+  void add_rows(const std::string& name, const char* description,
+                const LoadMeasurement& measurement) {
+    std::vector<NamedValue> values = {{"rate", measurement.rate(), "/s"},
+                                      {"mean", mean_millis(measurement.latency), "ms"}};
+    std::ranges::copy(measurement.details, std::back_inserter(values));
+    report_.add_values(id_ + name, description, values, measurement.verify());
   }
 
   // ---- the loads; a rate of zero saturates the service ------------------------------------------
 
-  LoadMeasurement locks(double per_second) {
+  LoadMeasurement run_locks(double per_second) {
     const auto grants = [this] { return json_number(store_.get("/v1/locks:stats"), "grants"); };
     const uint64_t before = grants();
     const LockLoadResult result = run_lock_load({.protocol = LockProtocol::kHttp,
@@ -162,21 +166,21 @@ class ServicesBench {
                                                  .seconds = seconds_,
                                                  .per_second = per_second,
                                                  .name = "run" + std::to_string(++runs_)});
-    const auto prove = [=] {
+    const auto verify = [=] {
       return WorkloadEvidence("grants that the cluster has counted",
                               std::min(grants() - before, result.grants), result.grants);
     };
     return {result.operations,
             result.seconds,
             result.acquire,
-            prove,
-            {{"p50", millis_at(result.acquire, 500'000), "ms"},
-             {"p90", millis_at(result.acquire, 900'000), "ms"},
-             {"p99", millis_at(result.acquire, 990'000), "ms"}}};
+            verify,
+            {{"p50", quantile_millis(result.acquire, 500'000), "ms"},
+             {"p90", quantile_millis(result.acquire, 900'000), "ms"},
+             {"p99", quantile_millis(result.acquire, 990'000), "ms"}}};
   }
 
   QueueLoadOptions queue_options(double per_second) {
-    return {.wire = [] { return http_wire(1'024); },
+    return {.make_protocol = [] { return make_http_protocol(1'024); },
             .name = "run" + std::to_string(++runs_),
             .ports = ports_,
             .per_second = per_second,
@@ -185,34 +189,34 @@ class ServicesBench {
 
   // For a fixed-rate run, the queues are filled in advance, so that the dequeue latency does not
   // include time spent waiting for a message. At saturation, a consume carries the last ack.
-  LoadMeasurement queue(double per_second) {
+  LoadMeasurement run_queue(double per_second) {
     QueueLoadOptions options = queue_options(per_second);
     if (per_second > 0) {
-      options.stock = 500;
+      options.backlog = 500;
     } else {
-      options.wire = [] { return combined_http_wire(1'024); };
+      options.make_protocol = [] { return make_combined_http_protocol(1'024); };
       options.store = &store_;
     }
     const QueueLoadResult result = run_queue_load(options);
-    LoadMeasurement loaded{result.settled - options.stock, result.seconds, result.enqueue,
-                           [result] { return result.proof(); }};
-    if (options.stock > 0) {
-      loaded.details.push_back({"dequeue", mean_millis(result.dequeue), "ms"});
+    LoadMeasurement measurement{result.acknowledged - options.backlog, result.seconds,
+                                result.enqueue, [result] { return result.evidence(); }};
+    if (options.backlog > 0) {
+      measurement.details.push_back({"dequeue", mean_millis(result.dequeue), "ms"});
     }
-    return loaded;
+    return measurement;
   }
 
-  LoadMeasurement cache(double per_second) {
+  LoadMeasurement run_cache(double per_second) {
     cache_.begin(kReadsPercent);
     // A smoke test (--smallest) runs a fixed number of requests instead of a fixed time, because
-    // find_written() needs at least one write to verify.
-    const RunLength length = arguments_.smallest ? RunLength{200, HUGE_VAL, per_second}
-                                                 : RunLength{UINT64_MAX, seconds_, per_second};
-    const LoadRunResult ran = run_closed_loop(ports_, kCacheClients, length, cache_);
-    return {ran.operations,
-            ran.seconds,
-            ran.took,
-            [this] { return cache_.find_written(ports_); },
+    // verify_written() needs at least one write to verify.
+    const RunLength length = arguments_.smoke_test ? RunLength{200, HUGE_VAL, per_second}
+                                                   : RunLength{UINT64_MAX, seconds_, per_second};
+    const LoadRunResult result = run_closed_loop(ports_, kCacheClients, length, cache_);
+    return {result.operations,
+            result.seconds,
+            result.latency,
+            [this] { return cache_.verify_written(ports_); },
             {{"read", mean_millis(cache_.reads), "ms"}}};
   }
 
@@ -222,17 +226,20 @@ class ServicesBench {
   // write. The differences between their latencies, and between clusters of one and three nodes,
   // show the cost of each layer.
   void measure_stages() {
-    const uint64_t requests = arguments_.sized(5'000, 500, 5);
-    const auto time = [&](const char* name, uint16_t port,
-                          const std::function<std::string(const std::string& number)>& make) {
-      uint64_t number = 0;
-      HttpLoadGenerator client(1, [&](size_t) { return make(std::to_string(number++)); });
-      const LoadRunResult ran =
-          run_closed_loop({QuorateStore::http_of(port)}, 1, {requests}, client);
-      report_.add_values(id_ + "stage", "one client, mean", {{name, mean_millis(ran.took), "ms"}},
-                         {"responses with status 200", ran.operations, requests});
-    };
-    const uint16_t follower = store_.other_than(store_.leader());
+    const uint64_t requests = arguments_.by_mode(5'000, 500, 5);
+    const auto time =
+        [&](const char* name, uint16_t port,
+            const std::function<std::string(const std::string& number)>& make_request) {
+          uint64_t number = 0;
+          HttpLoadGenerator client(1,
+                                   [&](size_t) { return make_request(std::to_string(number++)); });
+          const LoadRunResult result =
+              run_closed_loop({QuorateStore::http_port_of(port)}, 1, {requests}, client);
+          report_.add_values(id_ + "stage", "one client, mean",
+                             {{name, mean_millis(result.latency), "ms"}},
+                             {"responses with status 200", result.operations, requests});
+        };
+    const uint16_t follower = store_.other_port(store_.leader());
     time("http", follower, [](const std::string&) { return http_request("GET", "/healthz"); });
     time("miss", follower,
          [](const std::string& number) { return http_request("GET", "/cache/key-" + number); });
@@ -258,7 +265,7 @@ class ServicesBench {
   }
 
   void measure_hits() {
-    const uint16_t leader = QuorateStore::http_of(store_.leader());
+    const uint16_t leader = QuorateStore::http_port_of(store_.leader());
     cache_.on_request = [this, leader](size_t client, size_t key, bool is_read) {
       const uint16_t port = ports_[client % ports_.size()];
       if (!is_read) {
@@ -268,7 +275,7 @@ class ServicesBench {
       }
     };
     for (const int skew : {0, 50, 80, 99, 120, 140, 160}) {
-      if (!arguments_.smallest || skew == 99) {
+      if (!arguments_.smoke_test || skew == 99) {
         cache_.set_skews(skew / 100.0, skew / 100.0);
         measure_hit_rate("hits_mixed_" + std::to_string(skew), kReadsPercent);
         measure_hit_rate("hits_reads_" + std::to_string(skew), 100);
@@ -284,7 +291,7 @@ class ServicesBench {
   // Measures the cache hit rate on followers. Reads at a key's leader count as neither hits nor
   // misses. "counted" relates the sum of both to the reads that were sent to followers.
   void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
-    const uint64_t requests = arguments_.sized(200'000, 15'000, 200);
+    const uint64_t requests = arguments_.by_mode(200'000, 15'000, 200);
     cache_.begin(reads_percent);
     run_closed_loop(ports_, kCacheClients, {requests}, cache_);  // warms up the caches
     ideal_.counts = {};
@@ -311,7 +318,7 @@ class ServicesBench {
     }
     report_.add_values(id_ + name,
                        "LRU with 1,000 of 10,000 keys; the number in the ID is the Zipf skew x 100",
-                       values, cache_.find_written(ports_));
+                       values, cache_.verify_written(ports_));
   }
 
   // ---- a node fails -----------------------------------------------------------------------------
@@ -321,35 +328,35 @@ class ServicesBench {
     options.names = true;
     options.lease_seconds = 1;
     const uint16_t victim = store_.leader_of_name(options.name + "-0");
-    options.fault = [&] { store_.kill_node(victim); };
+    options.inject_fault = [&] { store_.kill_node(victim); };
     const QueueLoadResult result = run_queue_load(options);
     report_.add_values(id_ + "failure", "the leader of a queue is killed",
                        {{"gap", result.longest_gap_ms / 1e3, "s"},
                         {"lost", static_cast<double>(result.sent - result.delivered), "messages"},
-                        {"duplicates", static_cast<double>(result.doubles), "messages"}},
-                       result.proof());
-    if (arguments_.smallest) {
+                        {"duplicates", static_cast<double>(result.duplicates), "messages"}},
+                       result.evidence());
+    if (arguments_.smoke_test) {
       // Skip the rest in a smoke test (--smallest), which does not wait for leader balancing after
       // a restart. The workloads below do not retry, so they could fail during a leadership
       // transfer.
       return;
     }
-    std::erase(ports_, QuorateStore::http_of(victim));
+    std::erase(ports_, QuorateStore::http_port_of(victim));
     measure_queues("failure_down", "queues on the other two nodes", kOfferedDuringFailure);
     const Time::time_point begin = Time::now();
     store_.launch_node(victim);
-    http_retry({QuorateStore::http_of(victim)}, http_request("GET", "/readyz"));
+    http_retry({QuorateStore::http_port_of(victim)}, http_request("GET", "/readyz"));
     report_.add_values(id_ + "failure", "from the restart until the node has caught up",
-                       {{"back", micros_since(begin) / 1e6, "s"}}, result.proof());
+                       {{"back", micros_since(begin) / 1e6, "s"}}, result.evidence());
     store_.wait_until_stable();
     ports_ = store_.http_ports();
     measure_queues("failure_after", "queues after the restart", kOfferedToThree.queue);
   }
 
-  void measure_queues(const std::string& name, const char* what, double published) {
-    const LoadMeasurement saturated = queue(0);
-    add(name + "_saturated", what, saturated);
-    add(name + "_paced", what, queue(paced_rate(published, saturated.rate())));
+  void measure_queues(const std::string& name, const char* description, double offered_rate) {
+    const LoadMeasurement saturated = run_queue(0);
+    add_rows(name + "_saturated", description, saturated);
+    add_rows(name + "_paced", description, run_queue(paced_rate(offered_rate, saturated.rate())));
   }
 
   Report& report_;
@@ -369,10 +376,10 @@ int run_services(const Arguments& arguments) {
   return run_bench(arguments,
                    "locks, queues and the cache; all nodes and the load share this machine",
                    [&](Report& report, const std::string& directory) {
-                     report.header();
+                     report.print_header();
                      for (const uint32_t nodes : {1U, 3U, 5U, 7U, 9U}) {
                        if (arguments.wants("nodes" + std::to_string(nodes)) &&
-                           (!arguments.smallest || nodes == 3)) {
+                           (!arguments.smoke_test || nodes == 3)) {
                          ServicesBench(report, arguments, directory, nodes).run();
                        }
                      }

@@ -42,19 +42,19 @@ class PreallocatedLogFile {
 
   bool write_and_sync() {
     const auto size = static_cast<off_t>(data_.size());
-    if (at_ + size > kFileBytes) {
-      at_ = 0;
+    if (offset_ + size > kFileBytes) {
+      offset_ = 0;
     }
     const bool written =
-        pwrite(fd_, data_.data(), data_.size(), at_) == size && fdatasync(fd_) == 0;
-    at_ += size;
+        pwrite(fd_, data_.data(), data_.size(), offset_) == size && fdatasync(fd_) == 0;
+    offset_ += size;
     return ok_ && written;
   }
 
  private:
   int fd_;
   bool ok_ = true;
-  off_t at_ = 0;
+  off_t offset_ = 0;
   std::string data_;
 };
 
@@ -63,27 +63,27 @@ bool receive(int fd, std::string& message) {
          static_cast<ssize_t>(message.size());
 }
 
-void follow(const std::string& path, uint16_t port, size_t bytes) {
+void run_follower(const std::string& path, uint16_t port, size_t bytes) {
   PreallocatedLogFile log(path, bytes);
   std::string message(bytes, '\0');
-  const std::string answer(kAnswer, '\0');
+  const std::string ack(kAnswer, '\0');
   const int fd = connect_to(port);
-  while (receive(fd, message) && log.write_and_sync() && send_all(fd, answer)) {
+  while (receive(fd, message) && log.write_and_sync() && send_all(fd, ack)) {
   }
   close(fd);
 }
 
 // Runs one replication round. Like a Raft leader of three nodes, it waits for only one follower;
-// the other's response is read in a later round. `owed` counts each follower's outstanding
+// the other's response is read in a later round. `pending_acks` counts each follower's outstanding
 // responses.
-bool lead_round(const int followers[2], int owed[2], const std::string& message,
-                PreallocatedLogFile& log) {
-  std::string answer(kAnswer, '\0');
+bool run_leader_round(const int followers[2], int pending_acks[2], const std::string& message,
+                      PreallocatedLogFile& log) {
+  std::string ack(kAnswer, '\0');
   for (int i = 0; i < 2; ++i) {
     if (!send_all(followers[i], message)) {
       return false;
     }
-    ++owed[i];
+    ++pending_acks[i];
   }
   if (!log.write_and_sync()) {
     return false;
@@ -95,13 +95,13 @@ bool lead_round(const int followers[2], int owed[2], const std::string& message,
     }
     for (int i = 0; i < 2; ++i) {
       if ((sockets[i].revents & POLLIN) != 0) {
-        if (!receive(followers[i], answer)) {
+        if (!receive(followers[i], ack)) {
           return false;
         }
-        --owed[i];
+        --pending_acks[i];
       }
     }
-    if (owed[0] == 0 || owed[1] == 0) {
+    if (pending_acks[0] == 0 || pending_acks[1] == 0) {
       return true;
     }
   }
@@ -109,7 +109,7 @@ bool lead_round(const int followers[2], int owed[2], const std::string& message,
 
 }  // namespace
 
-LatencyPercentiles latency_of(std::vector<double> micros) {
+LatencyPercentiles percentiles_of(std::vector<double> micros) {
   if (micros.empty()) {
     return {};
   }
@@ -123,17 +123,18 @@ LatencyPercentiles measure_bare_sync(const std::string& directory, int rounds) {
   PreallocatedLogFile log(directory + "/bare-sync", kBlock);
   std::vector<double> micros;
   for (int i = 0; i < rounds; ++i) {
-    const Time::time_point begun = Time::now();
+    const Time::time_point started_at = Time::now();
     if (!log.write_and_sync()) {
       return {};
     }
-    micros.push_back(micros_since(begun));
+    micros.push_back(micros_since(started_at));
   }
-  return latency_of(std::move(micros));
+  return percentiles_of(std::move(micros));
 }
 
-LatencyPercentiles measure_bare_round(const std::string& directory, int rounds, size_t bytes) {
-  const auto [listener, port] = listen_anywhere();
+LatencyPercentiles measure_bare_replication(const std::string& directory, int rounds,
+                                            size_t bytes) {
+  const auto [listener, port] = listen_on_free_port();
   pid_t children[2];
   int followers[2];
   for (int i = 0; i < 2; ++i) {
@@ -143,33 +144,33 @@ LatencyPercentiles measure_bare_round(const std::string& directory, int rounds, 
       if (i == 1) {
         close(followers[0]);  // otherwise the first follower never sees EOF
       }
-      follow(directory + "/bare-follower-" + std::to_string(i), port, bytes);
+      run_follower(directory + "/bare-follower-" + std::to_string(i), port, bytes);
       _exit(0);
     }
     followers[i] = accept(listener, nullptr, nullptr);
-    const int one = 1;
-    setsockopt(followers[i], IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+    const int enable = 1;
+    setsockopt(followers[i], IPPROTO_TCP, TCP_NODELAY, &enable, sizeof(enable));
   }
   close(listener);
   std::vector<double> micros;
   {
     PreallocatedLogFile log(directory + "/bare-leader", bytes);
     const std::string message(bytes, '\0');
-    int owed[2] = {0, 0};
+    int pending_acks[2] = {0, 0};
     for (int i = 0; i < rounds; ++i) {
-      const Time::time_point begun = Time::now();
-      if (!lead_round(followers, owed, message, log)) {
+      const Time::time_point started_at = Time::now();
+      if (!run_leader_round(followers, pending_acks, message, log)) {
         micros.clear();
         break;
       }
-      micros.push_back(micros_since(begun));
+      micros.push_back(micros_since(started_at));
     }
   }
   for (int i = 0; i < 2; ++i) {
     close(followers[i]);
     waitpid(children[i], nullptr, 0);
   }
-  return latency_of(std::move(micros));
+  return percentiles_of(std::move(micros));
 }
 
 }  // namespace quorate::bench

@@ -24,8 +24,8 @@ struct LatencyPercentiles {
 // Each function repeats its measurement `rounds` times. It returns all zeros if a round fails.
 // REQUIRES: `directory` exists and is writable.
 [[nodiscard]] LatencyPercentiles measure_bare_sync(const std::string& directory, int rounds);
-[[nodiscard]] LatencyPercentiles measure_bare_round(const std::string& directory, int rounds,
-                                                    size_t bytes = 128);
-[[nodiscard]] LatencyPercentiles latency_of(std::vector<double> micros);
+[[nodiscard]] LatencyPercentiles measure_bare_replication(const std::string& directory, int rounds,
+                                                          size_t bytes = 128);
+[[nodiscard]] LatencyPercentiles percentiles_of(std::vector<double> micros);
 
 }  // namespace quorate::bench

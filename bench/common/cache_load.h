@@ -24,14 +24,14 @@ inline constexpr size_t kCacheLines = 1'000;
 inline constexpr uint64_t kReadsPercent = 80;
 inline constexpr size_t kPaddingBytes = 100;
 
-inline LoadGenerator::ResponseParseStatus parse_http_response(std::string_view answer,
+inline LoadGenerator::ResponseParseStatus parse_http_response(std::string_view response,
                                                               std::string_view& body) {
-  if (http_size(answer) == 0) {
+  if (http_response_size(response) == 0) {
     return LoadGenerator::ResponseParseStatus::kPart;
   }
-  const bool is_found = answer.starts_with("HTTP/1.1 200");
-  body = is_found ? http_body(answer) : std::string_view();
-  if (is_found || answer.starts_with("HTTP/1.1 404")) {
+  const bool is_found = response.starts_with("HTTP/1.1 200");
+  body = is_found ? http_body(response) : std::string_view();
+  if (is_found || response.starts_with("HTTP/1.1 404")) {
     return LoadGenerator::ResponseParseStatus::kWhole;
   }
   return LoadGenerator::ResponseParseStatus::kWrong;
@@ -69,9 +69,9 @@ class CacheLoad final : public LoadGenerator {
   explicit CacheLoad(size_t keys)
       : read_keys_(keys),
         written_keys_(keys),
-        replaced_(keys),
+        superseded_before_(keys),
         acknowledged_(1),
-        asked_(kCacheClients) {}
+        pending_(kCacheClients) {}
 
   // Starts another run with this share of reads. It resets the latencies, but keeps the history of
   // the writes, which the check for stale reads needs.
@@ -81,18 +81,18 @@ class CacheLoad final : public LoadGenerator {
   }
 
   void set_skews(double read_skew, double write_skew) {
-    read_keys_ = Zipf(replaced_.size(), read_skew);
-    written_keys_ = Zipf(replaced_.size(), write_skew);
+    read_keys_ = Zipf(superseded_before_.size(), read_skew);
+    written_keys_ = Zipf(superseded_before_.size(), write_skew);
   }
 
   // Reads back every key that was written. The run fails if a value is missing or stale.
-  WorkloadEvidence find_written(const std::vector<uint16_t>& ports) {
-    for (size_t key = 0; key < replaced_.size(); ++key) {
-      if (replaced_[key] != 0) {
-        unread_.push_back(key);
+  WorkloadEvidence verify_written(const std::vector<uint16_t>& ports) {
+    for (size_t key = 0; key < superseded_before_.size(); ++key) {
+      if (superseded_before_[key] != 0) {
+        keys_to_verify_.push_back(key);
       }
     }
-    const uint64_t written = unread_.size();
+    const uint64_t written = keys_to_verify_.size();
     reads_percent_ = 100;
     found_ = 0;
     run_closed_loop(ports, 10, {written}, *this);
@@ -100,60 +100,61 @@ class CacheLoad final : public LoadGenerator {
   }
 
   std::string_view next(size_t client) override {
-    PendingRequest& question = asked_[client];
-    question.reads = prng_.bernoulli(reads_percent_, 100);
-    if (unread_.empty()) {
-      question.key = (question.reads ? read_keys_ : written_keys_).draw(prng_);
+    PendingRequest& pending = pending_[client];
+    pending.is_read = prng_.bernoulli(reads_percent_, 100);
+    if (keys_to_verify_.empty()) {
+      pending.key = (pending.is_read ? read_keys_ : written_keys_).sample(prng_);
     } else {
-      question.key = unread_.back();
-      unread_.pop_back();
+      pending.key = keys_to_verify_.back();
+      keys_to_verify_.pop_back();
     }
     if (on_request) {
-      on_request(client, question.key, question.reads);
+      on_request(client, pending.key, pending.is_read);
     }
-    question.begun = ++now_;
-    question.replaced = replaced_[question.key];
-    question.sent = Time::now();
-    const std::string key = "key-" + std::to_string(question.key);
-    if (question.reads) {
+    pending.start_sequence = ++now_;
+    pending.superseded_before = superseded_before_[pending.key];
+    pending.sent_at = Time::now();
+    const std::string key = "key-" + std::to_string(pending.key);
+    if (pending.is_read) {
       request_ = http_request("GET", "/v1/caches/default/" + key);
       return request_;
     }
-    question.write = acknowledged_.size();
+    pending.write = acknowledged_.size();
     acknowledged_.push_back(0);
-    std::string value = std::to_string(question.write) + " ";
+    std::string value = std::to_string(pending.write) + " ";
     value.resize(kPaddingBytes, '.');
     request_ = http_request("PUT", "/v1/caches/default/" + key, value);
     return request_;
   }
 
-  ResponseParseStatus read_response(size_t client, std::string_view answer) override {
+  ResponseParseStatus read_response(size_t client, std::string_view response) override {
     std::string_view body;
-    const ResponseParseStatus heard = parse_http_response(answer, body);
-    if (heard != ResponseParseStatus::kWhole) {
-      return heard;
+    const ResponseParseStatus status = parse_http_response(response, body);
+    if (status != ResponseParseStatus::kWhole) {
+      return status;
     }
-    PendingRequest& question = asked_[client];
-    (question.reads ? reads : writes).record(nanos_between(question.sent, Time::now()));
+    PendingRequest& pending = pending_[client];
+    (pending.is_read ? reads : writes).record(nanos_between(pending.sent_at, Time::now()));
     ++now_;
-    if (question.reads) {
+    if (pending.is_read) {
       const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
       // `is_known` is false if the read returned no value, or a value from an earlier workload.
       // Such a read is stale if this workload has already written the key. Even an evicted key must
       // return a value, because a cache miss loads it from the backing keyspace.
       const bool is_known = write != 0 && write < acknowledged_.size();
       const bool is_stale =
-          is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced
-                   : question.replaced != 0;
+          is_known ? acknowledged_[write] != 0 && acknowledged_[write] < pending.superseded_before
+                   : pending.superseded_before != 0;
       require(!is_stale, "a read was stale");
       if (is_known) {
         ++found_;
       }
     } else {
-      acknowledged_[question.write] = now_;
-      replaced_[question.key] = std::max(replaced_[question.key], question.begun);
+      acknowledged_[pending.write] = now_;
+      superseded_before_[pending.key] =
+          std::max(superseded_before_[pending.key], pending.start_sequence);
     }
-    return heard;
+    return status;
   }
 
   Histogram reads;  // latencies in nanoseconds
@@ -163,22 +164,22 @@ class CacheLoad final : public LoadGenerator {
  private:
   struct PendingRequest {
     size_t key = 0;
-    bool reads = false;
-    uint64_t begun = 0;
-    uint64_t replaced = 0;  // replaced_[key] when the request was sent
+    bool is_read = false;
+    uint64_t start_sequence = 0;
+    uint64_t superseded_before = 0;  // superseded_before_[key] when the request was sent
     size_t write = 0;
-    Time::time_point sent = {};
+    Time::time_point sent_at = {};
   };
 
   uint64_t reads_percent_ = 0;
   Zipf read_keys_;
   Zipf written_keys_;
   Prng prng_{7};
-  uint64_t now_ = 0;                    // logical clock; ticks at each request and response
-  std::vector<uint64_t> replaced_;      // per key: the latest start of any acknowledged write
-  std::vector<uint64_t> acknowledged_;  // per write: when it was acknowledged; 0 if not yet
-  std::vector<PendingRequest> asked_;
-  std::vector<size_t> unread_;  // keys that find_written() has yet to read
+  uint64_t now_ = 0;                         // logical clock; ticks at each request and response
+  std::vector<uint64_t> superseded_before_;  // per key: the latest start of any acknowledged write
+  std::vector<uint64_t> acknowledged_;       // per write: when it was acknowledged; 0 if not yet
+  std::vector<PendingRequest> pending_;
+  std::vector<size_t> keys_to_verify_;  // keys that verify_written() has yet to read
   uint64_t found_ = 0;
   std::string request_;
 };

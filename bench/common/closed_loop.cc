@@ -42,15 +42,16 @@ class SocketDriver {
 class EpollDriver final : public SocketDriver {
  public:
   explicit EpollDriver(const std::vector<int>& descriptors)
-      : descriptors_(descriptors), set_(epoll_create1(EPOLL_CLOEXEC)) {
+      : descriptors_(descriptors), epoll_fd_(epoll_create1(EPOLL_CLOEXEC)) {
     for (size_t n = 0; n < descriptors_.size(); ++n) {
       epoll_event event{};
       event.events = EPOLLIN;
       event.data.u64 = n;
-      is_watched_ = is_watched_ && epoll_ctl(set_, EPOLL_CTL_ADD, descriptors_[n], &event) == 0;
+      is_registered_ =
+          is_registered_ && epoll_ctl(epoll_fd_, EPOLL_CTL_ADD, descriptors_[n], &event) == 0;
     }
   }
-  ~EpollDriver() override { close(set_); }
+  ~EpollDriver() override { close(epoll_fd_); }
 
   bool send(size_t client, std::string_view request) override {
     return ::send(descriptors_[client], request.data(), request.size(), MSG_NOSIGNAL) ==
@@ -59,7 +60,7 @@ class EpollDriver final : public SocketDriver {
   bool wait(int64_t nanos, Hear& read_response) override {
     std::array<epoll_event, 128> events;
     const timespec timeout{0, nanos};
-    const int count = epoll_pwait2(set_, events.data(), events.size(), &timeout, nullptr);
+    const int count = epoll_pwait2(epoll_fd_, events.data(), events.size(), &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       const size_t client = events[static_cast<size_t>(at)].data.u64;
       std::array<char, kAnswerBytes> bytes;
@@ -69,13 +70,13 @@ class EpollDriver final : public SocketDriver {
       }
       read_response(client, {bytes.data(), static_cast<size_t>(size)});
     }
-    return is_watched_;
+    return is_registered_;
   }
 
  private:
   const std::vector<int> descriptors_;
-  const int set_;
-  bool is_watched_ = true;
+  const int epoll_fd_;
+  bool is_registered_ = true;
 };
 
 // Implements SocketDriver with io_uring. Destroying this object while receives are pending is safe:
@@ -108,11 +109,11 @@ class UringDriver final : public SocketDriver {
   }
 
   bool send(size_t client, std::string_view request) override {
-    std::string& kept = clients_[client].request;
-    kept = request;
-    io_uring_sqe* const entry = next_entry();
+    std::string& buffer = clients_[client].request;
+    buffer = request;
+    io_uring_sqe* const entry = next_sqe();
     // MSG_WAITALL: the kernel sends the rest of a long request by itself.
-    io_uring_prep_send(entry, clients_[client].descriptor, kept.data(), kept.size(),
+    io_uring_prep_send(entry, clients_[client].descriptor, buffer.data(), buffer.size(),
                        MSG_NOSIGNAL | MSG_WAITALL);
     entry->flags |= IOSQE_CQE_SKIP_SUCCESS;
     entry->user_data = kFailedSend;
@@ -122,20 +123,20 @@ class UringDriver final : public SocketDriver {
     __kernel_timespec timeout{0, nanos};
     io_uring_cqe* first = nullptr;
     (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &timeout, nullptr);
-    std::array<io_uring_cqe*, kClientsAtOnce> ended;
-    const unsigned count = io_uring_peek_batch_cqe(&ring_, ended.data(), ended.size());
-    bool goes_on = true;
-    for (unsigned at = 0; at < count && goes_on; ++at) {
-      const size_t client = ended[at]->user_data;
-      const int size = ended[at]->res;
-      goes_on = client != kFailedSend && size > 0;
-      if (goes_on) {
-        read_response(client, {clients_[client].answer.data(), static_cast<size_t>(size)});
+    std::array<io_uring_cqe*, kClientsAtOnce> completions;
+    const unsigned count = io_uring_peek_batch_cqe(&ring_, completions.data(), completions.size());
+    bool ok = true;
+    for (unsigned at = 0; at < count && ok; ++at) {
+      const size_t client = completions[at]->user_data;
+      const int size = completions[at]->res;
+      ok = client != kFailedSend && size > 0;
+      if (ok) {
+        read_response(client, {clients_[client].response.data(), static_cast<size_t>(size)});
         receive(client);
       }
     }
     io_uring_cq_advance(&ring_, count);
-    return goes_on;
+    return ok;
   }
 
  private:
@@ -148,10 +149,10 @@ class UringDriver final : public SocketDriver {
   struct Client {
     int descriptor = -1;
     std::string request;  // a copy, because the kernel reads it after send() returns
-    std::array<char, kAnswerBytes> answer;
+    std::array<char, kAnswerBytes> response;
   };
 
-  io_uring_sqe* next_entry() {
+  io_uring_sqe* next_sqe() {
     io_uring_sqe* entry = io_uring_get_sqe(&ring_);
     while (entry == nullptr) {
       io_uring_submit(&ring_);
@@ -160,9 +161,9 @@ class UringDriver final : public SocketDriver {
     return entry;
   }
   void receive(size_t client) {
-    io_uring_sqe* const entry = next_entry();
-    std::array<char, kAnswerBytes>& answer = clients_[client].answer;
-    io_uring_prep_recv(entry, clients_[client].descriptor, answer.data(), answer.size(), 0);
+    io_uring_sqe* const entry = next_sqe();
+    std::array<char, kAnswerBytes>& response = clients_[client].response;
+    io_uring_prep_recv(entry, clients_[client].descriptor, response.data(), response.size(), 0);
     entry->ioprio |= IORING_RECVSEND_POLL_FIRST;  // wait first: no response is there yet
     entry->user_data = client;
   }
@@ -174,7 +175,7 @@ class UringDriver final : public SocketDriver {
 
 // Client n uses descriptors[n]. The descriptors must stay open as long as the returned object
 // exists.
-std::unique_ptr<SocketDriver> open_traffic(const std::vector<int>& descriptors) {
+std::unique_ptr<SocketDriver> open_socket_driver(const std::vector<int>& descriptors) {
   auto ring = std::make_unique<UringDriver>(descriptors);
   if (ring->open()) {
     return ring;
@@ -187,7 +188,7 @@ class ClosedLoop {
   ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength length,
              LoadGenerator& generator)
       : generator_(generator),
-        answers_(clients),
+        responses_(clients),
         sent_at_(clients),
         length_(length),
         rate_(length.per_second) {
@@ -196,10 +197,10 @@ class ClosedLoop {
       require(descriptors_.back() >= 0, "a client cannot connect");
     }
     generator_.on_connect(clients);
-    traffic_ = open_traffic(descriptors_);
+    driver_ = open_socket_driver(descriptors_);
   }
   ~ClosedLoop() {
-    traffic_.reset();
+    driver_.reset();
     for (const int descriptor : descriptors_) {
       shutdown(descriptor, SHUT_RDWR);  // a pending receive would keep the socket open
       close(descriptor);
@@ -209,9 +210,9 @@ class ClosedLoop {
   ClosedLoop& operator=(const ClosedLoop&) = delete;
 
   LoadRunResult run() {
-    begun_ = heard_at_ = Time::now();
-    for (size_t n = 0; n < answers_.size(); ++n) {
-      go_on(n, begun_);
+    started_at_ = last_response_at_ = Time::now();
+    for (size_t n = 0; n < responses_.size(); ++n) {
+      schedule_next(n, started_at_);
     }
     SocketDriver::Hear on_bytes = [this](size_t n, std::string_view bytes) {
       read_response(n, bytes);
@@ -219,23 +220,23 @@ class ClosedLoop {
     while (true) {
       const auto wait = rate_.send_due(std::chrono::milliseconds(500),
                                        [this](size_t n, Time::time_point due) { send(n, due); });
-      if (ran_.operations == sent_ && !(rate_.has_idle() && may_send(Time::now()))) {
+      if (result_.operations == sent_ && !(rate_.has_idle() && may_send(Time::now()))) {
         break;
       }
-      require(traffic_->wait(wait.count(), on_bytes), "a client has lost its connection");
-      require(Time::now() - heard_at_ < std::chrono::seconds(kTimeoutSeconds),
+      require(driver_->wait(wait.count(), on_bytes), "a client has lost its connection");
+      require(Time::now() - last_response_at_ < std::chrono::seconds(kTimeoutSeconds),
               "a client timed out waiting for a response");
     }
-    ran_.seconds = micros_since(begun_) / 1e6;
-    return ran_;
+    result_.seconds = micros_since(started_at_) / 1e6;
+    return result_;
   }
 
  private:
   [[nodiscard]] bool may_send(Time::time_point now) const {
-    return sent_ < length_.operations && seconds_between(begun_, now) < length_.seconds;
+    return sent_ < length_.operations && seconds_between(started_at_, now) < length_.seconds;
   }
 
-  void go_on(size_t n, Time::time_point now) {
+  void schedule_next(size_t n, Time::time_point now) {
     if (length_.per_second > 0) {
       rate_.add_idle(n);
     } else {
@@ -247,37 +248,37 @@ class ClosedLoop {
     if (may_send(due)) {
       ++sent_;
       sent_at_[n] = due;
-      require(traffic_->send(n, generator_.next(n)), "a client has lost its connection");
+      require(driver_->send(n, generator_.next(n)), "a client has lost its connection");
     }
   }
 
   void read_response(size_t n, std::string_view bytes) {
-    std::string& answer = answers_[n];
-    answer.append(bytes);
-    switch (generator_.read_response(n, answer)) {
+    std::string& response = responses_[n];
+    response.append(bytes);
+    switch (generator_.read_response(n, response)) {
       case LoadGenerator::ResponseParseStatus::kPart: return;
       case LoadGenerator::ResponseParseStatus::kWhole: break;
       case LoadGenerator::ResponseParseStatus::kWrong:
-        fail("a client got an unexpected response: " + answer);
+        fail("a client got an unexpected response: " + response);
     }
-    answer.clear();
-    ++ran_.operations;
-    const Time::time_point now = heard_at_ = Time::now();
-    ran_.took.record(nanos_between(sent_at_[n], now));
-    go_on(n, now);
+    response.clear();
+    ++result_.operations;
+    const Time::time_point now = last_response_at_ = Time::now();
+    result_.latency.record(nanos_between(sent_at_[n], now));
+    schedule_next(n, now);
   }
 
   LoadGenerator& generator_;
   std::vector<int> descriptors_;
-  std::vector<std::string> answers_;  // partial responses
+  std::vector<std::string> responses_;  // partial responses
   std::vector<Time::time_point> sent_at_;
-  std::unique_ptr<SocketDriver> traffic_;
+  std::unique_ptr<SocketDriver> driver_;
   const RunLength length_;
   FixedRatePacer rate_;
-  Time::time_point begun_;
-  Time::time_point heard_at_;
+  Time::time_point started_at_;
+  Time::time_point last_response_at_;
   uint64_t sent_ = 0;
-  LoadRunResult ran_;
+  LoadRunResult result_;
 };
 
 }  // namespace

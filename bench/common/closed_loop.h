@@ -30,11 +30,11 @@ class LoadGenerator {
   virtual void on_connect(size_t /*clients*/) {}
   // Returns the next request of `client`. The bytes are valid until the next call.
   [[nodiscard]] virtual std::string_view next(size_t client) = 0;
-  // Checks the response to the request of `client`. `answer` has all bytes received since that
+  // Checks the response to the request of `client`. `response` has all bytes received since that
   // request. If the result is kPart (incomplete), this is called again when more bytes have
   // arrived.
   [[nodiscard]] virtual ResponseParseStatus read_response(size_t client,
-                                                          std::string_view answer) = 0;
+                                                          std::string_view response) = 0;
 };
 
 // The length of a run. The clients stop sending when either limit is reached.
@@ -66,7 +66,7 @@ class FixedRatePacer {
 struct LoadRunResult {
   uint64_t operations = 0;  // completed requests; a run waits for all that it has sent
   double seconds = 0;
-  Histogram took;  // latency of each request, in nanoseconds
+  Histogram latency;  // latency of each request, in nanoseconds
 
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };

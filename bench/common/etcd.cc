@@ -44,8 +44,8 @@ struct ProtoField {
 
 // Returns the field with this tag from a protobuf message, or an empty field if it is missing. Only
 // varint and length-delimited fields are supported, which is enough for these responses.
-ProtoField field_in(std::string_view message, uint64_t tag) {
-  for (Reader reader(message); reader.ok() && reader.left() > 0;) {
+ProtoField find_proto_field(std::string_view message, uint64_t tag) {
+  for (Reader reader(message); reader.ok() && reader.remaining() > 0;) {
     const uint64_t key = reader.varint();
     const uint64_t number = reader.varint();
     const std::string_view bytes = reader.raw((key & 7) == 2 ? number : 0);
@@ -64,8 +64,8 @@ class GrpcChannel {
  public:
   // Starts a gRPC call. Returns the bytes to send, which are valid until the next call().
   std::string_view call(const std::string& method, const std::string& message) {
-    sent_ = std::exchange(owed_, {});
-    if (stream_ == 1) {
+    sent_ = std::exchange(pending_acks_, {});
+    if (stream_id_ == 1) {
       sent_ = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(kSettings, 0, 0, "") +
               frame(kWindowUpdate, 0, 0, big_endian(1 << 30));
     }
@@ -74,29 +74,30 @@ class GrpcChannel {
     headers += header(":authority", "etcd");
     headers += header("content-type", "application/grpc");
     headers += header("te", "trailers");
-    sent_ += frame(kHeaders, kEndHeaders, stream_, headers);
-    sent_ += frame(kData, kEndStream, stream_, '\0' + big_endian(message.size()) + message);
-    stream_ += 2;
+    sent_ += frame(kHeaders, kEndHeaders, stream_id_, headers);
+    sent_ += frame(kData, kEndStream, stream_id_, '\0' + big_endian(message.size()) + message);
+    stream_id_ += 2;
     method_ = method;
     data_.clear();
     return sent_;
   }
 
-  // Parses the response. `answer` has all bytes received since call(). Returns the protobuf
+  // Parses the response. `received` has all bytes received since call(). Returns the protobuf
   // message, or nullopt if the response is incomplete. A complete response without a message is a
   // gRPC error, and aborts the benchmark.
-  std::optional<std::string> read_response(std::string_view answer) {
-    unread_ += answer.substr(std::exchange(seen_, answer.size()));
+  std::optional<std::string> read_response(std::string_view received) {
+    unparsed_ += received.substr(std::exchange(consumed_, received.size()));
     bool has_ended = false;
-    while (unread_.size() >= kFrameBytes && unread_.size() >= kFrameBytes + payload_size()) {
-      has_ended = take_frame(unread_[3], unread_[4], unread_.substr(kFrameBytes, payload_size())) ||
-                  has_ended;
-      unread_.erase(0, kFrameBytes + payload_size());
+    while (unparsed_.size() >= kFrameBytes && unparsed_.size() >= kFrameBytes + payload_size()) {
+      has_ended =
+          handle_frame(unparsed_[3], unparsed_[4], unparsed_.substr(kFrameBytes, payload_size())) ||
+          has_ended;
+      unparsed_.erase(0, kFrameBytes + payload_size());
     }
     if (!has_ended) {
       return std::nullopt;
     }
-    seen_ = 0;
+    consumed_ = 0;
     if (data_.size() < kPrefixBytes) {
       fail("etcd has refused " + method_);
     }
@@ -121,39 +122,40 @@ class GrpcChannel {
   // afterwards as an index into the dynamic table.
   std::string header(const std::string& name, const std::string& value) {
     constexpr ptrdiff_t kNewestIndex = 62;
-    const auto known = std::find(table_.rbegin(), table_.rend(), value);
-    if (known != table_.rend()) {
-      return {static_cast<char>(0x80 | (kNewestIndex + (known - table_.rbegin())))};
+    const auto found = std::find(hpack_table_.rbegin(), hpack_table_.rend(), value);
+    if (found != hpack_table_.rend()) {
+      return {static_cast<char>(0x80 | (kNewestIndex + (found - hpack_table_.rbegin())))};
     }
-    table_.push_back(value);
+    hpack_table_.push_back(value);
     // 0x40 starts a literal header that is added to HPACK's dynamic table. All names and values
     // here are shorter than 127 bytes, so each length takes one byte.
     return std::string{'\x40', static_cast<char>(name.size())} + name +
            static_cast<char>(value.size()) + value;
   }
   [[nodiscard]] size_t payload_size() const {
-    const auto byte = [this](size_t at) { return size_t{static_cast<uint8_t>(unread_[at])}; };
+    const auto byte = [this](size_t at) { return size_t{static_cast<uint8_t>(unparsed_[at])}; };
     return byte(0) << 16 | byte(1) << 8 | byte(2);
   }
   // Handles one HTTP/2 frame. Returns true if it ends the response.
-  bool take_frame(char type, char flags, const std::string& payload) {
+  bool handle_frame(char type, char flags, const std::string& payload) {
     require(type != kReset && type != kGoAway, "etcd has ended a stream or a connection");
     if (type == kData) {
       data_ += payload;
     } else if ((type == kSettings || type == kPing) && (flags & kAck) == 0) {
-      owed_ += frame(type, kAck, 0, type == kPing ? payload : "");
+      pending_acks_ += frame(type, kAck, 0, type == kPing ? payload : "");
     }
     return type == kHeaders && (flags & kEndStream) != 0;
   }
 
-  uint32_t stream_ = 1;
-  std::vector<std::string> table_;
+  uint32_t stream_id_ = 1;
+  std::vector<std::string> hpack_table_;
   std::string method_;
   std::string sent_;
-  std::string owed_;  // acknowledgements of SETTINGS and PING frames, sent with the next call
-  std::string unread_;
+  std::string
+      pending_acks_;  // acknowledgements of SETTINGS and PING frames, sent with the next call
+  std::string unparsed_;
   std::string data_;
-  size_t seen_ = 0;
+  size_t consumed_ = 0;
 };
 
 class GrpcLoadGenerator final : public LoadGenerator {
@@ -162,14 +164,15 @@ class GrpcLoadGenerator final : public LoadGenerator {
   using Make = std::function<Call(size_t client)>;
   using Take = std::function<void(size_t client, const std::string& message)>;
 
-  GrpcLoadGenerator(Make make, Take take) : make_(std::move(make)), take_(std::move(take)) {}
+  GrpcLoadGenerator(Make make_request, Take on_response)
+      : make_(std::move(make_request)), take_(std::move(on_response)) {}
   void on_connect(size_t clients) override { channels_.assign(clients, {}); }
   std::string_view next(size_t client) override {
     const auto [method, message] = make_(client);
     return channels_[client].call(method, message);
   }
-  ResponseParseStatus read_response(size_t client, std::string_view answer) override {
-    const std::optional<std::string> message = channels_[client].read_response(answer);
+  ResponseParseStatus read_response(size_t client, std::string_view received) override {
+    const std::optional<std::string> message = channels_[client].read_response(received);
     if (message) {
       take_(client, *message);
     }
@@ -182,23 +185,23 @@ class GrpcLoadGenerator final : public LoadGenerator {
   std::vector<GrpcChannel> channels_;
 };
 
-std::string ask_etcd(uint16_t port, const std::string& method, const std::string& message) {
+std::string call_etcd(uint16_t port, const std::string& method, const std::string& message) {
   std::string response;
-  GrpcLoadGenerator calls(
+  GrpcLoadGenerator generator(
       [&](size_t) { return GrpcLoadGenerator::Call("/etcdserverpb." + method, message); },
-      [&response](size_t, const std::string& heard) { response = heard; });
-  (void)run_closed_loop({port}, 1, {1}, calls);
+      [&response](size_t, const std::string& reply) { response = reply; });
+  (void)run_closed_loop({port}, 1, {1}, generator);
   return response;
 }
 
 // Sends a count-only Range request for the keys that begin with "key:", and returns the response.
-std::string range_of_keys(const EtcdStore& store) {
-  return ask_etcd(store.leader(), "KV/Range",
-                  proto_field(1, "key:") + proto_field(2, "key;") + proto_field(9, 1));
+std::string request_key_count(const EtcdStore& store) {
+  return call_etcd(store.leader(), "KV/Range",
+                   proto_field(1, "key:") + proto_field(2, "key;") + proto_field(9, 1));
 }
 
 uint64_t revision_of(const EtcdStore& store) {
-  return field_in(field_in(range_of_keys(store), 1).bytes, 3).number;
+  return find_proto_field(find_proto_field(request_key_count(store), 1).bytes, 3).number;
 }
 
 }  // namespace
@@ -215,7 +218,7 @@ EtcdStore::EtcdStore(const std::string& directory) : StoreUnderTest(3) {
   std::filesystem::create_directories(directory);
   for (const uint16_t port : ports()) {
     const std::string name = std::to_string(port);
-    programs_.push_back(std::make_unique<ChildProcess>(
+    processes_.push_back(std::make_unique<ChildProcess>(
         Words{find_program("etcd"), "--name", name, "--data-dir", directory + "/" + name,
               "--listen-client-urls", url(port), "--advertise-client-urls", url(port),
               "--listen-peer-urls", url(port + 100), "--initial-advertise-peer-urls",
@@ -227,12 +230,15 @@ EtcdStore::EtcdStore(const std::string& directory) : StoreUnderTest(3) {
   }
 }
 
-std::string EtcdStore::version() { return version_in(output_of("etcd --version 2>/dev/null")); }
+std::string EtcdStore::version() {
+  return extract_version(shell_output("etcd --version 2>/dev/null"));
+}
 
 uint16_t EtcdStore::leader() const {
   for (const uint16_t port : ports()) {
-    const std::string status = ask_etcd(port, "Maintenance/Status", "");
-    if (field_in(field_in(status, 1).bytes, 2).number == field_in(status, 4).number) {
+    const std::string status = call_etcd(port, "Maintenance/Status", "");
+    if (find_proto_field(find_proto_field(status, 1).bytes, 2).number ==
+        find_proto_field(status, 4).number) {
       return port;
     }
   }
@@ -241,13 +247,13 @@ uint16_t EtcdStore::leader() const {
 
 ComparedServer etcd_puts(const EtcdStore& store, uint32_t clients) {
   const auto put = [value = proto_field(2, std::string(100, 'x')),
-                    asked = uint64_t{0}](size_t) mutable {
+                    requests = uint64_t{0}](size_t) mutable {
     return GrpcLoadGenerator::Call(
         "/etcdserverpb.KV/Put",
-        proto_field(1, "key:" + digits_of(asked++ * 7'919 % kEtcdKeys)) + value);
+        proto_field(1, "key:" + padded_digits(requests++ * 7'919 % kEtcdKeys)) + value);
   };
   const auto check = [&store](uint64_t puts) {
-    return WorkloadEvidence("keys in etcd", field_in(range_of_keys(store), 4).number,
+    return WorkloadEvidence("keys in etcd", find_proto_field(request_key_count(store), 4).number,
                             std::min(puts, kEtcdKeys));
   };
   return {&store, std::make_unique<GrpcLoadGenerator>(put, [](size_t, const std::string&) {}),
@@ -259,24 +265,25 @@ ComparedServer etcd_puts(const EtcdStore& store, uint32_t clients) {
 ComparedServer etcd_locks(const EtcdStore& store, uint32_t clients) {
   const uint16_t port = store.leader();
   for (uint64_t lease = 1; lease <= clients; ++lease) {
-    (void)ask_etcd(port, "Lease/LeaseGrant", proto_field(1, 3'600) + proto_field(2, lease));
+    (void)call_etcd(port, "Lease/LeaseGrant", proto_field(1, 3'600) + proto_field(2, lease));
   }
-  const auto held = std::make_shared<std::vector<std::string>>(clients);  // each client's lock key
-  const auto make = [held](size_t client) {
-    const std::string& key = (*held)[client];
+  const auto lock_keys =
+      std::make_shared<std::vector<std::string>>(clients);  // each client's lock key
+  const auto make_request = [lock_keys](size_t client) {
+    const std::string& key = (*lock_keys)[client];
     if (key.empty()) {
-      return GrpcLoadGenerator::Call(
-          "/v3lockpb.Lock/Lock", proto_field(1, digits_of(client)) + proto_field(2, client + 1));
+      return GrpcLoadGenerator::Call("/v3lockpb.Lock/Lock", proto_field(1, padded_digits(client)) +
+                                                                proto_field(2, client + 1));
     }
     return GrpcLoadGenerator::Call("/v3lockpb.Lock/Unlock", proto_field(1, key));
   };
-  const auto take = [held](size_t client, const std::string& message) {
-    (*held)[client] = field_in(message, 2).bytes;
+  const auto on_response = [lock_keys](size_t client, const std::string& message) {
+    (*lock_keys)[client] = find_proto_field(message, 2).bytes;
   };
   const auto check = [&store, before = revision_of(store)](uint64_t requests) {
     return WorkloadEvidence("revisions in etcd", revision_of(store) - before, requests);
   };
-  return {&store, std::make_unique<GrpcLoadGenerator>(make, take), check, clients};
+  return {&store, std::make_unique<GrpcLoadGenerator>(make_request, on_response), check, clients};
 }
 
 }  // namespace quorate::bench

@@ -18,17 +18,17 @@ constexpr std::string_view kGood = "HTTP/1.1 200";
 // Returns the complete response, or "" if the connection failed.
 std::string http_exchange(uint16_t port, const std::string& request) {
   const int descriptor = connect_to(port);
-  std::string answer;
+  std::string response;
   if (descriptor >= 0 && send_all(descriptor, request)) {
-    while (http_size(answer) == 0) {
-      if (!read_more(descriptor, answer)) {
-        answer.clear();
+    while (http_response_size(response) == 0) {
+      if (!read_more(descriptor, response)) {
+        response.clear();
         break;
       }
     }
   }
   close(descriptor);
-  return answer;
+  return response;
 }
 
 }  // namespace
@@ -39,37 +39,37 @@ std::string http_request(std::string_view method, std::string_view path, std::st
   return text.append(std::to_string(body.size())).append("\r\n\r\n").append(body);
 }
 
-size_t http_size(std::string_view heard) {
-  const size_t end = heard.find(kHeadEnd);
-  const size_t length = heard.substr(0, end).find(kLength);
+size_t http_response_size(std::string_view received) {
+  const size_t end = received.find(kHeadEnd);
+  const size_t length = received.substr(0, end).find(kLength);
   if (end == std::string_view::npos || length == std::string_view::npos) {
     return 0;
   }
   const size_t size =
-      end + kHeadEnd.size() + std::strtoul(heard.data() + length + kLength.size(), nullptr, 10);
-  return heard.size() >= size ? size : 0;
+      end + kHeadEnd.size() + std::strtoul(received.data() + length + kLength.size(), nullptr, 10);
+  return received.size() >= size ? size : 0;
 }
 
 std::string_view http_body(std::string_view response) {
   return response.substr(response.find(kHeadEnd) + kHeadEnd.size());
 }
 
-std::string http_ask(uint16_t port, const std::string& request) {
-  const std::string answer = http_exchange(port, request);
-  if (!answer.starts_with(kGood)) {
-    fail(request.substr(0, request.find('\r')) + " got the response " + answer);
+std::string http_call(uint16_t port, const std::string& request) {
+  const std::string response = http_exchange(port, request);
+  if (!response.starts_with(kGood)) {
+    fail(request.substr(0, request.find('\r')) + " got the response " + response);
   }
-  return std::string(http_body(answer));
+  return std::string(http_body(response));
 }
 
 std::string http_retry(const std::vector<uint16_t>& ports, const std::string& request) {
-  std::string answer;
-  size_t turn = 0;
+  std::string response;
+  size_t attempt = 0;
   wait_for(request.substr(0, request.find('\r')), [&] {
-    answer = http_exchange(ports[turn++ % ports.size()], request);
-    return answer.starts_with(kGood);
+    response = http_exchange(ports[attempt++ % ports.size()], request);
+    return response.starts_with(kGood);
   });
-  return std::string(http_body(answer));
+  return std::string(http_body(response));
 }
 
 uint64_t json_number(const std::string& json, const std::string& field) {
@@ -79,11 +79,11 @@ uint64_t json_number(const std::string& json, const std::string& field) {
 }
 
 LoadGenerator::ResponseParseStatus HttpLoadGenerator::read_response(size_t,
-                                                                    std::string_view answer) {
-  if (http_size(answer) == 0) {
+                                                                    std::string_view response) {
+  if (http_response_size(response) == 0) {
     return ResponseParseStatus::kPart;
   }
-  return answer.starts_with(kGood) ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
+  return response.starts_with(kGood) ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
 }
 
 }  // namespace quorate::bench

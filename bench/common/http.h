@@ -14,12 +14,12 @@ namespace quorate::bench {
 
 [[nodiscard]] std::string http_request(std::string_view method, std::string_view path,
                                        std::string_view body = {});
-// Returns the size of the response at the front of `heard`, or zero if it is incomplete.
-[[nodiscard]] size_t http_size(std::string_view heard);
+// Returns the size of the response at the front of `received`, or zero if it is incomplete.
+[[nodiscard]] size_t http_response_size(std::string_view received);
 // Returns the body of a complete response.
 [[nodiscard]] std::string_view http_body(std::string_view response);
 // Sends the request on a new connection and returns the response body. An error fails the run.
-std::string http_ask(uint16_t port, const std::string& request);
+std::string http_call(uint16_t port, const std::string& request);
 // Retries the request on each port in turn until it succeeds. Use this while the servers are
 // starting or electing a leader.
 std::string http_retry(const std::vector<uint16_t>& ports, const std::string& request);
@@ -31,16 +31,17 @@ class HttpLoadGenerator final : public LoadGenerator {
  public:
   using Make = std::function<std::string(size_t client)>;
 
-  HttpLoadGenerator(size_t clients, Make make) : make_(std::move(make)), asked_(clients) {}
+  HttpLoadGenerator(size_t clients, Make make) : make_(std::move(make)), requests_(clients) {}
   [[nodiscard]] std::string_view next(size_t client) override {
-    asked_[client] = make_(client);
-    return asked_[client];
+    requests_[client] = make_(client);
+    return requests_[client];
   }
-  [[nodiscard]] ResponseParseStatus read_response(size_t client, std::string_view answer) override;
+  [[nodiscard]] ResponseParseStatus read_response(size_t client,
+                                                  std::string_view response) override;
 
  private:
   const Make make_;
-  std::vector<std::string> asked_;
+  std::vector<std::string> requests_;
 };
 
 }  // namespace quorate::bench

@@ -23,7 +23,7 @@ namespace quorate::bench {
 // Benchmarks use ports from 31,000 upwards, above those of the black-box tests and below the
 // ephemeral range (32,768). A process reserves a block of ports by binding an abstract Unix socket
 // whose name identifies the block. The kernel frees the name when the process exits.
-uint16_t take_ports() {
+uint16_t reserve_ports() {
   const int descriptor = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
   for (int block = 0; block < 50; ++block) {
     const int base = 31'000 + block / 10 * 300 + block % 10 * 10;
@@ -37,13 +37,13 @@ uint16_t take_ports() {
   fail("all ports are in use by other benchmark processes");
 }
 
-LoopbackListener listen_anywhere(int flags) {
+LoopbackListener listen_on_free_port(int flags) {
   const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | flags, 0);
   sockaddr_in address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
   socklen_t size = sizeof(address);
-  auto* const any = reinterpret_cast<sockaddr*>(&address);
-  require(bind(descriptor, any, size) == 0 && listen(descriptor, SOMAXCONN) == 0 &&
-              getsockname(descriptor, any, &size) == 0,
+  auto* const generic_address = reinterpret_cast<sockaddr*>(&address);
+  require(bind(descriptor, generic_address, size) == 0 && listen(descriptor, SOMAXCONN) == 0 &&
+              getsockname(descriptor, generic_address, &size) == 0,
           "no free port to listen on");
   return {descriptor, ntohs(address.sin_port)};
 }
@@ -51,8 +51,8 @@ LoopbackListener listen_anywhere(int flags) {
 int connect_to(uint16_t port) {
   const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   sockaddr_in address{AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
-  const int one = 1;
-  setsockopt(descriptor, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+  const int enable = 1;
+  setsockopt(descriptor, IPPROTO_TCP, TCP_NODELAY, &enable, sizeof(enable));
   const timeval timeout{kTimeoutSeconds, 0};
   setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout));
   if (descriptor >= 0 &&
@@ -76,56 +76,57 @@ bool send_all(int descriptor, std::string_view bytes) {
 
 // Retries on EINTR: closing an io_uring interrupts its thread, and a recv() with a timeout is not
 // restarted automatically.
-bool read_more(int descriptor, std::string& heard) {
+bool read_more(int descriptor, std::string& received) {
   std::array<char, 65'536> bytes;
-  ssize_t got = 0;
+  ssize_t bytes_read = 0;
   do {
-    got = recv(descriptor, bytes.data(), bytes.size(), 0);
-  } while (got < 0 && errno == EINTR);
-  heard.append(bytes.data(), static_cast<size_t>(std::max<ssize_t>(got, 0)));
-  return got > 0;
+    bytes_read = recv(descriptor, bytes.data(), bytes.size(), 0);
+  } while (bytes_read < 0 && errno == EINTR);
+  received.append(bytes.data(), static_cast<size_t>(std::max<ssize_t>(bytes_read, 0)));
+  return bytes_read > 0;
 }
 
-void wait_for(std::string_view what, const std::function<bool()>& is_done) {
+void wait_for(std::string_view description, const std::function<bool()>& is_done) {
   const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(kTimeoutSeconds);
   while (!is_done()) {
-    require(std::chrono::steady_clock::now() < end, "timed out waiting for " + std::string(what));
+    require(std::chrono::steady_clock::now() < end,
+            "timed out waiting for " + std::string(description));
     std::this_thread::sleep_for(std::chrono::milliseconds(3));
   }
 }
 
-std::string bulk(std::string_view word) {
+std::string encode_bulk(std::string_view word) {
   return "$" + std::to_string(word.size()) + "\r\n" + std::string(word) + "\r\n";
 }
 
-std::string command_of(const Words& words) {
+std::string encode_command(const Words& words) {
   std::string text = "*" + std::to_string(words.size()) + "\r\n";
   for (const std::string& word : words) {
-    text += bulk(word);
+    text += encode_bulk(word);
   }
   return text;
 }
 
-// Returns the size in bytes of the first RESP reply in `heard`, or 0 if the reply is incomplete.
+// Returns the size in bytes of the first RESP reply in `received`, or 0 if the reply is incomplete.
 // `left` counts the values still to be skipped. Each array adds its length to `left`, so nested
 // arrays need no recursion.
-size_t resp_size(std::string_view heard) {
+size_t resp_response_size(std::string_view received) {
   size_t at = 0;
   for (int64_t left = 1; left > 0; --left) {
-    const size_t end = heard.find("\r\n", at);
+    const size_t end = received.find("\r\n", at);
     if (end == std::string_view::npos) {
       return 0;
     }
     int64_t count = 0;
-    (void)std::from_chars(heard.data() + at + 1, heard.data() + end, count);
-    const char kind = heard[at];
+    (void)std::from_chars(received.data() + at + 1, received.data() + end, count);
+    const char kind = received[at];
     at = end + 2;
     if (kind == '$' && count >= 0) {
       at += static_cast<size_t>(count) + 2;
     } else if (kind == '*') {
       left += std::max<int64_t>(count, 0);
     }
-    if (at > heard.size()) {
+    if (at > received.size()) {
       return 0;
     }
   }
@@ -147,35 +148,36 @@ std::string RedisClient::read_response() {
   return response;
 }
 
-std::string RedisClient::ask(const Words& words) {
-  send(command_of(words));
+std::string RedisClient::call(const Words& words) {
+  send(encode_command(words));
   return read_response();
 }
 
-std::string RedisClient::try_ask(const Words& words) {
-  if (!send_all(descriptor_, command_of(words))) {
+std::string RedisClient::try_call(const Words& words) {
+  if (!send_all(descriptor_, encode_command(words))) {
     return "";
   }
   return try_receive();
 }
 
-uint64_t RedisClient::ask_number(const Words& words) {
-  const std::string response = ask(words);
+uint64_t RedisClient::call_for_number(const Words& words) {
+  const std::string response = call(words);
   require(response[0] == ':', words[0] + " got the response " + response);
   return std::strtoull(response.c_str() + 1, nullptr, 10);
 }
 
-uint64_t RedisClient::ask_many(uint64_t count, const std::function<Words(uint64_t number)>& command,
-                               std::string_view response) {
+uint64_t RedisClient::call_pipelined(uint64_t count,
+                                     const std::function<Words(uint64_t number)>& command,
+                                     std::string_view response) {
   constexpr size_t kPipelineBytes = 128 * 1024;
   uint64_t matching = 0;
-  for (uint64_t sent = 0, heard = 0; heard < count;) {
+  for (uint64_t sent = 0, received = 0; received < count;) {
     std::string commands;
     while (sent < count && commands.size() < kPipelineBytes) {
-      commands += command_of(command(sent++));
+      commands += encode_command(command(sent++));
     }
     send(commands);
-    for (; heard < sent; ++heard) {
+    for (; received < sent; ++received) {
       if (read_response().starts_with(response)) {
         ++matching;
       }
@@ -186,15 +188,15 @@ uint64_t RedisClient::ask_many(uint64_t count, const std::function<Words(uint64_
 
 std::string RedisClient::try_receive() {
   size_t size = 0;
-  while ((size = resp_size(std::string_view(heard_).substr(taken_))) == 0) {
-    heard_.erase(0, taken_);
-    taken_ = 0;
-    if (!read_more(descriptor_, heard_)) {
+  while ((size = resp_response_size(std::string_view(received_).substr(consumed_))) == 0) {
+    received_.erase(0, consumed_);
+    consumed_ = 0;
+    if (!read_more(descriptor_, received_)) {
       return {};
     }
   }
-  taken_ += size;
-  return heard_.substr(taken_ - size, size);
+  consumed_ += size;
+  return received_.substr(consumed_ - size, size);
 }
 
 }  // namespace quorate::bench

@@ -20,7 +20,7 @@ namespace quorate::bench {
 namespace {
 
 template <class T>
-T must(Result<T> result) {
+T value_or_fail(Result<T> result) {
   if (!result.ok()) {
     fail("the node cannot start: " + result.status().to_string());
   }
@@ -37,24 +37,24 @@ std::vector<std::string> arguments_of(const HostOptions& options) {
           options.directory,
           std::to_string(options.priority),
           std::to_string(options.snapshot_mb),
-          options.is_smallest ? "smallest" : "usual",
-          std::to_string(options.prefer),
-          options.places ? "places" : "stays"};
+          options.is_smoke_test ? "smallest" : "usual",
+          std::to_string(options.preferred_leader),
+          options.runs_placement ? "places" : "stays"};
 }
 
 constexpr int kNodeArguments = 12;
 
 // Keeps all leaders on one node, such as the node that generates the load. Every 200 ms, transfers
 // all leaderships of this node to the preferred node.
-void yield_leadership(InProcessHost& host, NodeId preferred) {
+void transfer_leaderships(InProcessHost& host, NodeId preferred) {
   for (const GroupId id : host.node->group_ids()) {
     node::Group* const group = host.node->group(id);
-    if (group->leads()) {
-      (void)group->transfer(preferred);
+    if (group->is_leader()) {
+      (void)group->transfer_leadership(preferred);
     }
   }
   host.loop.start(host.clock.now() + Duration::millis(200),
-                  [&host, preferred] { yield_leadership(host, preferred); });
+                  [&host, preferred] { transfer_leaderships(host, preferred); });
 }
 
 }  // namespace
@@ -68,21 +68,22 @@ InProcessHost::InProcessHost(const HostOptions& options) : loop(os::Loop::Option
   std::filesystem::create_directories(directory);
   os::Disk::Options disk_options;
   disk_options.engine = os::Disk::EngineKind::kUring;
-  disk = must(os::Disk::open(loop, directory, disk_options));
+  disk = value_or_fail(os::Disk::open(loop, directory, disk_options));
   os::Net::Options net_options;
   net_options.self = NodeId(options.id);
-  net_options.cluster = 1;
-  net_options.listen = address_of(options, options.id);
-  net = must(os::Net::open(loop, net_options));
-  registry.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
-  registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
-  node = must(node::Node::open({clock, loop, *disk, *net, registry}, node_options(options)));
-  if (options.places) {
-    node::PlacementOptions placing;
-    placing.self = {address_of(options, options.id), "", ""};
-    placement = std::make_unique<node::PlacementDriver>(*node, clock, loop, placing);
+  net_options.cluster_id = 1;
+  net_options.listen_address = address_of(options, options.id);
+  net = value_or_fail(os::Net::open(loop, net_options));
+  registry.add(state::ServiceId::kKv, [] { return state::make_machine_adapter<kv::State>(); });
+  registry.add(state::ServiceId::kMeta, [] { return state::make_machine_adapter<meta::State>(); });
+  node =
+      value_or_fail(node::Node::open({clock, loop, *disk, *net, registry}, node_options(options)));
+  if (options.runs_placement) {
+    node::PlacementOptions placement_options;
+    placement_options.self = {address_of(options, options.id), "", ""};
+    placement = std::make_unique<node::PlacementDriver>(*node, clock, loop, placement_options);
   }
-  for (uint32_t n = 1; n <= options.known; ++n) {
+  for (uint32_t n = 1; n <= options.seed_nodes; ++n) {
     if (n != options.id && options.members == 0) {
       node->set_peer(NodeId(n), address_of(options, n));
     }
@@ -95,14 +96,14 @@ node::Options InProcessHost::node_options(const HostOptions& options) const {
   node::Options result;
   result.id = NodeId(options.id);
   for (uint32_t n = 1; n <= options.members; ++n) {
-    result.initial.push_back({NodeId(n), address_of(options, n), "", ""});
+    result.initial_members.push_back({NodeId(n), address_of(options, n), "", ""});
   }
   result.groups = options.groups;
-  result.replication_factor = options.members == 0 || options.places ? 3 : options.members;
+  result.replication_factor = options.members == 0 || options.runs_placement ? 3 : options.members;
   result.raft.priority = options.priority;
   result.snapshot_log_bytes = static_cast<uint64_t>(options.snapshot_mb) * 1024 * 1024;
   result.seed = options.id;
-  if (options.is_smallest) {
+  if (options.is_smoke_test) {
     result.wal.segment_bytes = 1024 * 1024;
     result.raft.election_timeout_min = Duration::millis(1'500);
     result.raft.election_timeout_max = Duration::seconds(2);
@@ -126,27 +127,29 @@ bool InProcessHost::run_until(const std::function<bool()>& condition, Duration l
   return true;
 }
 
-void InProcessHost::await(std::string_view what, const std::function<bool()>& condition) {
+void InProcessHost::await(std::string_view description, const std::function<bool()>& condition) {
   require(run_until(condition, Duration::seconds(kTimeoutSeconds)),
-          "timed out waiting for " + std::string(what));
+          "timed out waiting for " + std::string(description));
 }
 
 bool InProcessHost::leads_all() {
   // Until the cluster has been created, no node has any groups.
-  bool all = !node->bootstrapper().is_pending() && node->group_ids().size() >= node->groups();
+  bool leads_all_groups =
+      !node->bootstrapper().is_pending() && node->group_ids().size() >= node->groups();
   for (const GroupId id : node->group_ids()) {
     node::Group* const group = node->group(id);
     const std::vector<NodeId>& voters = group->raft().config().voters;
-    const bool votes = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
-    if (id == meta::kMetaGroup && !votes) {
+    const bool is_voter = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
+    if (id == meta::kMetaGroup && !is_voter) {
       continue;  // the meta group has few voters; this node is a learner and cannot lead it
     }
-    all = all && group->leads() && group->applied() >= group->raft().last_index();
+    leads_all_groups =
+        leads_all_groups && group->is_leader() && group->applied() >= group->raft().last_index();
   }
-  return all;
+  return leads_all_groups;
 }
 
-void NodeProcess::start() { program_.emplace(arguments_of(options_), ""); }
+void NodeProcess::start() { process_.emplace(arguments_of(options_), ""); }
 
 int node_main(int argc, char** argv) {
   if (argc < kNodeArguments) {
@@ -161,12 +164,12 @@ int node_main(int argc, char** argv) {
   options.directory = argv[6];
   options.priority = std::atoi(argv[7]);
   options.snapshot_mb = std::atoll(argv[8]);
-  options.is_smallest = std::string(argv[9]) == "smallest";
-  options.prefer = static_cast<uint32_t>(std::atoi(argv[10]));
-  options.places = std::string(argv[11]) == "places";
+  options.is_smoke_test = std::string(argv[9]) == "smallest";
+  options.preferred_leader = static_cast<uint32_t>(std::atoi(argv[10]));
+  options.runs_placement = std::string(argv[11]) == "places";
   InProcessHost host(options);
-  if (options.prefer != 0) {
-    yield_leadership(host, NodeId(options.prefer));
+  if (options.preferred_leader != 0) {
+    transfer_leaderships(host, NodeId(options.preferred_leader));
   }
   host.loop.run();
   return 0;
@@ -191,16 +194,16 @@ class InProcessClients {
       send(i);
     }
   }
-  void measure(bool on) { measuring_ = on; }
+  void set_measuring(bool on) { measuring_ = on; }
   void stop() { stopping_ = true; }
-  [[nodiscard]] bool idle() const { return in_flight_ == 0; }
-  [[nodiscard]] WorkloadEvidence find_last_keys() const {
+  [[nodiscard]] bool is_idle() const { return in_flight_ == 0; }
+  [[nodiscard]] WorkloadEvidence verify_last_keys() const {
     std::vector<StoredKey> keys;
     for (const auto& [group, number] : last_) {
       keys.push_back({group, {}});
       make_key(keys.back().key, number);
     }
-    return find_keys(host_, keys, value_);
+    return verify_keys(host_, keys, value_);
   }
 
   LoadResult result;
@@ -228,14 +231,14 @@ class InProcessClients {
     command.body = body_;
     last_[client] = {command.group, first};
     ++in_flight_;
-    const Instant begun = host_.clock.now();
+    const Instant started_at = host_.clock.now();
     host_.node->propose(command,
-                        [this, client, begun](const Status& status, std::string_view answer,
-                                              const state::AnswerOrigin&) {
-                          require_done(status, answer);
+                        [this, client, started_at](const Status& status, std::string_view response,
+                                                   const state::AnswerOrigin&) {
+                          require_write_ok(status, response);
                           --in_flight_;
                           if (measuring_) {
-                            result.latency.record(host_.clock.now() - begun);
+                            result.latency.record(host_.clock.now() - started_at);
                             ++result.requests;
                             result.items += options_.batch;
                           }
@@ -284,7 +287,7 @@ std::string rounded(double value, int digits) {
 
 }  // namespace
 
-std::string LoadResult::note() const {
+std::string LoadResult::summary() const {
   const auto micros = [this](uint32_t ppm) {
     return rounded(static_cast<double>(latency.quantile(ppm)) / 1000.0, 0);
   };
@@ -294,17 +297,17 @@ std::string LoadResult::note() const {
          rounded(static_cast<double>(syncs) / count, 4) + " per op";
 }
 
-void require_done(const Status& status, std::string_view answer) {
-  Reader reader(answer);
+void require_write_ok(const Status& status, std::string_view response) {
+  Reader reader(response);
   const Status outcome = status.ok() ? state::decode_status(reader) : status;
   if (!outcome.ok()) {
     fail("a request failed: " + outcome.to_string());
   }
 }
 
-WorkloadEvidence find_keys(InProcessHost& host, const std::vector<StoredKey>& keys,
-                           std::string_view value, state::ReadMode mode) {
-  uint64_t answered = 0;
+WorkloadEvidence verify_keys(InProcessHost& host, const std::vector<StoredKey>& keys,
+                             std::string_view value, state::ReadMode mode) {
+  uint64_t completed = 0;
   uint64_t found = 0;
   for (const StoredKey& stored : keys) {
     kv::Get get;
@@ -313,15 +316,15 @@ WorkloadEvidence find_keys(InProcessHost& host, const std::vector<StoredKey>& ke
     kv::encode(get, body);
     host.node->query(
         {stored.group, state::ServiceId::kKv, mode, body, Duration::seconds(kTimeoutSeconds)},
-        [&](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
-          require_done(status, answer);
-          if (answer.find(value) != std::string_view::npos) {
+        [&](const Status& status, std::string_view response, const state::AnswerOrigin&) {
+          require_write_ok(status, response);
+          if (response.find(value) != std::string_view::npos) {
             ++found;
           }
-          ++answered;
+          ++completed;
         });
   }
-  host.await("the keys to be read", [&] { return answered == keys.size(); });
+  host.await("the keys to be read", [&] { return completed == keys.size(); });
   return {"keys read back", found, keys.size()};
 }
 
@@ -330,45 +333,48 @@ LoadResult run_load(LeaderHostedCluster& cluster, const LoadOptions& options, Du
   InProcessClients clients(host, options);
   clients.start();
   host.run_for(duration / 5);
-  clients.measure(true);
-  const Instant begun = host.clock.now();
+  clients.set_measuring(true);
+  const Instant started_at = host.clock.now();
   const double cpu = cluster.cpu_seconds();
   const uint64_t syncs = host.node->storage().wal().stats().syncs;
   host.run_for(duration);
   host.await("a response", [&clients] { return clients.result.requests > 0; });
-  clients.measure(false);
+  clients.set_measuring(false);
   LoadResult result = clients.result;
-  result.seconds = static_cast<double>((host.clock.now() - begun).micros()) / 1e6;
+  result.seconds = static_cast<double>((host.clock.now() - started_at).micros()) / 1e6;
   result.cpu_seconds = cluster.cpu_seconds() - cpu;
   result.syncs = host.node->storage().wal().stats().syncs - syncs;
   clients.stop();
-  host.await("the last responses", [&clients] { return clients.idle(); });
-  result.proof = clients.find_last_keys();
+  host.await("the last responses", [&clients] { return clients.is_idle(); });
+  result.evidence = clients.verify_last_keys();
   return result;
 }
 
 LeaderHostedCluster::LeaderHostedCluster(const HostOptions& options, uint32_t members) {
-  HostOptions own = options;
-  own.members = members;
-  own.known = members;
+  HostOptions node_options = options;
+  node_options.members = members;
+  node_options.seed_nodes = members;
   for (uint32_t n = 2; n <= members; ++n) {
-    HostOptions other = own;
+    HostOptions other = node_options;
     other.id = n;
-    other.prefer = 1;
+    other.preferred_leader = 1;
     children_.push_back(std::make_unique<NodeProcess>(other));
   }
-  own.id = 1;
-  own.priority = 10;
-  host_ = std::make_unique<InProcessHost>(own);
+  node_options.id = 1;
+  node_options.priority = 10;
+  host_ = std::make_unique<InProcessHost>(node_options);
   host_->await("the load-generating node to become leader", [this] { return host_->leads_all(); });
   // A new node preallocates spare WAL segments in the background. Wait until it has finished, so
   // that this disk traffic does not affect the results.
   (void)host_->run_until(
-      [&] { return !own.waits_for_spares || own.is_smallest || settled(own.directory, members); },
+      [&] {
+        return !node_options.waits_for_spare_segments || node_options.is_smoke_test ||
+               has_spare_segments(node_options.directory, members);
+      },
       Duration::seconds(20));
 }
 
-bool LeaderHostedCluster::settled(const std::string& directory, uint32_t members) {
+bool LeaderHostedCluster::has_spare_segments(const std::string& directory, uint32_t members) {
   for (uint32_t n = 1; n <= members; ++n) {
     const std::string spare = directory + "/" + std::to_string(n) + "/wal/spare-2";
     if (!std::filesystem::exists(spare)) {

@@ -32,18 +32,19 @@ struct HostOptions {
   // The cluster consists of nodes 1 to `members`. If `members` is 0, this node is a gateway: it
   // starts without replicas, and forwards requests to an existing cluster.
   uint32_t members = 3;
-  uint32_t known = 3;  // a gateway is given the addresses of nodes 1 to `known`
+  uint32_t seed_nodes = 3;  // a gateway is given the addresses of nodes 1 to `seed_nodes`
   uint32_t groups = 12;
   uint16_t port = 0;      // node n listens on port + n
   std::string directory;  // node n uses directory/n
   int priority = 0;
   int64_t snapshot_mb = 64;
-  bool is_smallest = false;  // for a smoke test: no busy polling, long election timeouts
-  uint32_t prefer = 0;       // a NodeProcess hands its leaderships to this node; 0: it keeps them
+  bool is_smoke_test = false;  // for a smoke test: no busy polling, long election timeouts
+  uint32_t preferred_leader =
+      0;  // a NodeProcess hands its leaderships to this node; 0: it keeps them
   // If true, LeaderHostedCluster's constructor waits until the nodes have preallocated their spare
   // WAL segments, so that this disk traffic does not disturb the measurement.
-  bool waits_for_spares = true;
-  bool places = false;  // run automatic replica placement, as a real server does
+  bool waits_for_spare_segments = true;
+  bool runs_placement = false;  // run automatic replica placement, as a real server does
 };
 
 [[nodiscard]] std::string address_of(const HostOptions& options, uint32_t node);
@@ -61,7 +62,7 @@ class InProcessHost {
   // become true within `limit`.
   [[nodiscard]] bool run_until(const std::function<bool()>& condition, Duration limit);
   // Like run_until(), but fails the run after kTimeoutSeconds.
-  void await(std::string_view what, const std::function<bool()>& condition);
+  void await(std::string_view description, const std::function<bool()>& condition);
   // True if this node leads every group, and has applied its log.
   [[nodiscard]] bool leads_all();
 
@@ -71,7 +72,7 @@ class InProcessHost {
   std::unique_ptr<os::Net> net;
   state::Registry registry;
   std::unique_ptr<node::Node> node;
-  std::unique_ptr<node::PlacementDriver> placement;  // null unless HostOptions::places
+  std::unique_ptr<node::PlacementDriver> placement;  // null unless HostOptions::runs_placement
 
  private:
   [[nodiscard]] node::Options node_options(const HostOptions& options) const;
@@ -84,13 +85,13 @@ class NodeProcess {
   explicit NodeProcess(const HostOptions& options) : options_(options) { start(); }
 
   void start();
-  void kill() { program_.reset(); }
+  void kill() { process_.reset(); }
   // REQUIRES: the process is running.
-  [[nodiscard]] double cpu_seconds() const { return program_->cpu_seconds(); }
+  [[nodiscard]] double cpu_seconds() const { return process_->cpu_seconds(); }
 
  private:
   HostOptions options_;
-  std::optional<ChildProcess> program_;
+  std::optional<ChildProcess> process_;
 };
 
 struct LoadOptions {
@@ -105,29 +106,29 @@ struct LoadResult {
   uint64_t items = 0;  // keys written by acknowledged requests
   uint64_t requests = 0;
   double seconds = 0;
-  double cpu_seconds = 0;                 // all processes of the cluster, including the load
-  uint64_t syncs = 0;                     // log syncs on the node with the load
-  Histogram latency;                      // ns per request
-  std::optional<WorkloadEvidence> proof;  // the result of reading keys back; set by run_load()
+  double cpu_seconds = 0;                    // all processes of the cluster, including the load
+  uint64_t syncs = 0;                        // log syncs on the node with the load
+  Histogram latency;                         // ns per request
+  std::optional<WorkloadEvidence> evidence;  // the result of reading keys back; set by run_load()
 
   [[nodiscard]] double per_second() const { return static_cast<double>(items) / seconds; }
   // Returns a text with the latency (p50, p99 and p99.9 in microseconds), the CPU seconds per
   // million items, and the syncs per item.
-  [[nodiscard]] std::string note() const;
+  [[nodiscard]] std::string summary() const;
 };
 
 class LeaderHostedCluster;
 
 // Fails the run if a write has failed or was rejected.
-void require_done(const Status& status, std::string_view answer);
+void require_write_ok(const Status& status, std::string_view response);
 
 struct StoredKey {
   GroupId group;
   std::string key;
 };
 // Reads the keys back, and fails the run unless each has `value`.
-[[nodiscard]] WorkloadEvidence find_keys(InProcessHost& host, const std::vector<StoredKey>& keys,
-                                         std::string_view value, state::ReadMode mode = {});
+[[nodiscard]] WorkloadEvidence verify_keys(InProcessHost& host, const std::vector<StoredKey>& keys,
+                                           std::string_view value, state::ReadMode mode = {});
 
 // Warms up for a fifth of `duration`, measures for `duration`, and waits for the requests in
 // flight. Finally reads back the last key that each client wrote.
@@ -144,7 +145,7 @@ class LeaderHostedCluster {
 
  private:
   // Returns true once every node has preallocated its spare WAL segments.
-  [[nodiscard]] static bool settled(const std::string& directory, uint32_t members);
+  [[nodiscard]] static bool has_spare_segments(const std::string& directory, uint32_t members);
 
   std::vector<std::unique_ptr<NodeProcess>> children_;
   std::unique_ptr<InProcessHost> host_;

@@ -24,11 +24,11 @@ constexpr int kWaitTurnMillis = 5;
 constexpr int kEventsMax = 128;
 constexpr auto kReconnectPause = std::chrono::milliseconds(20);
 
-bool is_good(LockProtocol protocol, const std::string& answer) {
+bool is_success(LockProtocol protocol, const std::string& response) {
   if (protocol == LockProtocol::kResp) {
-    return answer[0] == ':';
+    return response[0] == ':';
   }
-  return answer.compare(0, 12, "HTTP/1.1 200") == 0;
+  return response.compare(0, 12, "HTTP/1.1 200") == 0;
 }
 
 // ---- the resource -------------------------------------------------------------------------------
@@ -36,29 +36,29 @@ bool is_good(LockProtocol protocol, const std::string& answer) {
 struct LockedResource {
   uint32_t readers = 0;
   uint32_t writers = 0;
-  Time::time_point released = {};  // time of the last release
+  Time::time_point released_at = {};  // time of the last release
 };
 
 struct LockClient {
   int descriptor = -1;
   size_t port = 0;  // index into the ports
   uint32_t number = 0;
-  uint64_t life = 0;  // part of the owner's name; incremented to continue as a new owner
+  uint64_t incarnation = 0;  // part of the owner's name; incremented to continue as a new owner
   bool releasing = false;
   bool shared = false;
-  bool inside = false;
+  bool holds_lock = false;
   uint32_t resource = 0;
-  Time::time_point sent = {};
+  Time::time_point sent_at = {};
   Time::time_point reconnect_at = {};
-  std::string heard = {};
+  std::string received = {};
 };
 
 // A scheduled release: worker `number` releases its lock at the time `until`. The release is
-// skipped if `life` no longer equals LockClient::life, which grows whenever the worker takes a new
-// owner name.
+// skipped if `incarnation` no longer equals LockClient::incarnation, which grows whenever the
+// worker takes a new owner name.
 struct ScheduledRelease {
   uint32_t number;
-  uint64_t life;
+  uint64_t incarnation;
   Time::time_point until;
 };
 
@@ -71,85 +71,87 @@ class LockLoad {
       worker.number = number;
       worker.port = number % options.ports.size();
       workers_.push_back(std::move(worker));
-      lost_.push_back(number);
+      disconnected_.push_back(number);
     }
-    if (options.own_resource) {
+    if (options.resource_per_client) {
       resources_.resize(options.clients);
     }
   }
 
   LockLoadResult run() {
-    begun_ = last_grant_ = Time::now();
-    if (options_.fault) {
+    started_at_ = last_grant_ = Time::now();
+    if (options_.inject_fault) {
       run_until(options_.seconds / 4);
-      options_.fault();
+      options_.inject_fault();
       fault_at_ = Time::now();
-      has_granted_ = false;
+      has_recovered_ = false;
     }
     run_until(options_.seconds);
-    result_.seconds = seconds_between(begun_, Time::now());
+    result_.seconds = seconds_between(started_at_, Time::now());
     for (LockClient& worker : workers_) {
-      drop(worker);
+      disconnect(worker);
     }
-    close(ready_);
+    close(epoll_fd_);
     return std::move(result_);
   }
 
  private:
   void run_until(double seconds) {
-    while (seconds_between(begun_, Time::now()) < seconds || !has_granted_) {
+    while (seconds_between(started_at_, Time::now()) < seconds || !has_recovered_) {
       require(seconds_between(last_grant_, Time::now()) < kTimeoutSeconds, "no lock is granted");
-      turn();
+      poll_once();
     }
   }
 
   // Errors are expected only after the injected server failure. An earlier error fails the run.
-  void note_error(std::string_view what) const { require(fault_at_ != Time::time_point(), what); }
+  void require_fault_injected(std::string_view error) const {
+    require(fault_at_ != Time::time_point(), error);
+  }
 
   // Runs one iteration of the load generator's event loop. It visits only workers that have
   // something to do, to leave as much CPU time as possible to the servers on the same machine.
-  void turn() {
-    connect_lost();
+  void poll_once() {
+    reconnect_all();
     std::array<epoll_event, kEventsMax> events;
     const auto wait = rate_.send_due(std::chrono::milliseconds(kWaitTurnMillis),
                                      [this](size_t number, Time::time_point due) {
                                        send_acquire(workers_[number]);
-                                       workers_[number].sent = due;
+                                       workers_[number].sent_at = due;
                                      });
     const timespec timeout{0, wait.count()};
-    const int count = epoll_pwait2(ready_, events.data(), kEventsMax, &timeout, nullptr);
+    const int count = epoll_pwait2(epoll_fd_, events.data(), kEventsMax, &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       LockClient& worker = workers_[events[static_cast<size_t>(at)].data.u32];
       if (worker.descriptor >= 0) {
         read(worker);
       }
     }
-    let_go();
+    release_due_locks();
   }
 
   // Releases the locks whose hold time is over. Even with a hold time of zero, a lock is held until
   // all responses of the current iteration have been read. If it were released immediately, two
   // conflicting grants would never overlap, and could not be detected.
-  void let_go() {
+  void release_due_locks() {
     const Time::time_point now = Time::now();
-    while (!inside_.empty() && inside_.front().until <= now) {
-      const ScheduledRelease stay = inside_.front();
-      inside_.pop_front();
-      LockClient& worker = workers_[stay.number];
-      if (worker.inside && worker.life == stay.life) {
+    while (!scheduled_releases_.empty() && scheduled_releases_.front().until <= now) {
+      const ScheduledRelease scheduled = scheduled_releases_.front();
+      scheduled_releases_.pop_front();
+      LockClient& worker = workers_[scheduled.number];
+      if (worker.holds_lock && worker.incarnation == scheduled.incarnation) {
         release(worker);
       }
     }
   }
 
-  void connect_lost() {
-    std::vector<uint32_t> lost;
-    lost.swap(lost_);
-    for (const uint32_t number : lost) {
+  void reconnect_all() {
+    std::vector<uint32_t> disconnected;
+    disconnected.swap(disconnected_);
+    for (const uint32_t number : disconnected) {
       if (Time::now() >= workers_[number].reconnect_at) {
         begin(workers_[number]);
       } else {
-        lost_.push_back(number);
+        disconnected_.push_back(number);
       }
     }
   }
@@ -157,38 +159,39 @@ class LockLoad {
   void begin(LockClient& worker) {
     worker.descriptor = connect_to(options_.ports[worker.port]);
     if (worker.descriptor < 0) {
-      note_error("a client cannot connect");
-      move_on(worker);
+      require_fault_injected("a client cannot connect");
+      switch_port(worker);
       return;
     }
     epoll_event event{};
     event.events = EPOLLIN;
     event.data.u32 = worker.number;
-    (void)epoll_ctl(ready_, EPOLL_CTL_ADD, worker.descriptor, &event);
-    ++worker.life;
-    worker.heard.clear();
+    (void)epoll_ctl(epoll_fd_, EPOLL_CTL_ADD, worker.descriptor, &event);
+    ++worker.incarnation;
+    worker.received.clear();
     acquire(worker);
   }
-  void move_on(LockClient& worker) {
+  void switch_port(LockClient& worker) {
     worker.port = (worker.port + 1) % options_.ports.size();
     worker.reconnect_at = Time::now() + kReconnectPause;
-    lost_.push_back(worker.number);
+    disconnected_.push_back(worker.number);
   }
   // Closes the worker's connection. On the server, the worker keeps its lock until its lease
   // expires. The mutual exclusion check cannot know when that happens, so it stops counting the
   // worker as a holder now.
-  void drop(LockClient& worker) {
+  void disconnect(LockClient& worker) {
     if (worker.descriptor >= 0) {
       close(worker.descriptor);
       worker.descriptor = -1;
     }
-    leave(worker);
+    record_release(worker);
   }
 
   [[nodiscard]] std::string owner_of(const LockClient& worker) const {
-    return options_.name + "-" + std::to_string(worker.number) + "-" + std::to_string(worker.life);
+    return options_.name + "-" + std::to_string(worker.number) + "-" +
+           std::to_string(worker.incarnation);
   }
-  [[nodiscard]] std::string name_of(const LockClient& worker) const {
+  [[nodiscard]] std::string lock_name_of(const LockClient& worker) const {
     return options_.name + "-" + std::to_string(worker.resource);
   }
   [[nodiscard]] std::string domain_of(const LockClient& worker) const {
@@ -208,125 +211,128 @@ class LockLoad {
   void send_acquire(LockClient& worker) {
     worker.releasing = false;
     worker.shared = prng_.below(100) < options_.shared_percent;
-    if (options_.own_resource) {
+    if (options_.resource_per_client) {
       worker.resource = worker.number;
     } else {
       worker.resource = static_cast<uint32_t>(prng_.below(options_.resources));
     }
     if (options_.protocol == LockProtocol::kResp) {
-      say(worker, "LOCK.ACQUIRE " + name_of(worker) + (worker.shared ? " SHARED " : " EXCLUSIVE ") +
-                      owner_of(worker) + " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
-                      std::to_string(kWaitMillis) + domain_of(worker) + "\r\n");
+      send_request(worker, "LOCK.ACQUIRE " + lock_name_of(worker) +
+                               (worker.shared ? " SHARED " : " EXCLUSIVE ") + owner_of(worker) +
+                               " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
+                               std::to_string(kWaitMillis) + domain_of(worker) + "\r\n");
     } else {
-      say(worker, http_request("POST", "/v1/locks/" + name_of(worker) + "/acquire",
-                               R"({"owner":")" + owner_of(worker) + R"(","mode":")" +
-                                   (worker.shared ? "shared" : "exclusive") +
-                                   R"(","wait":"30s","lease":"60s"})"));
+      send_request(worker, http_request("POST", "/v1/locks/" + lock_name_of(worker) + "/acquire",
+                                        R"({"owner":")" + owner_of(worker) + R"(","mode":")" +
+                                            (worker.shared ? "shared" : "exclusive") +
+                                            R"(","wait":"30s","lease":"60s"})"));
     }
   }
   // The worker must stop counting as a holder before it sends the release. Otherwise the grant to
   // the next holder could arrive first, and would look like a violation of mutual exclusion.
   void release(LockClient& worker) {
-    leave(worker);
-    resources_[worker.resource].released = Time::now();
+    record_release(worker);
+    resources_[worker.resource].released_at = Time::now();
     worker.releasing = true;
     if (options_.protocol == LockProtocol::kResp) {
-      say(worker,
-          "LOCK.RELEASE " + name_of(worker) + " " + owner_of(worker) + domain_of(worker) + "\r\n");
+      send_request(worker, "LOCK.RELEASE " + lock_name_of(worker) + " " + owner_of(worker) +
+                               domain_of(worker) + "\r\n");
     } else {
-      say(worker, http_request("POST", "/v1/locks/" + name_of(worker) + "/release",
-                               R"({"owner":")" + owner_of(worker) + "\"}"));
+      send_request(worker, http_request("POST", "/v1/locks/" + lock_name_of(worker) + "/release",
+                                        R"({"owner":")" + owner_of(worker) + "\"}"));
     }
   }
-  void say(LockClient& worker, const std::string& bytes) {
-    worker.sent = Time::now();
+  void send_request(LockClient& worker, const std::string& bytes) {
+    worker.sent_at = Time::now();
     if (!send_all(worker.descriptor, bytes)) {
-      lose(worker);
+      on_connection_lost(worker);
     }
   }
-  void lose(LockClient& worker) {
-    note_error("a client has lost its connection");
-    drop(worker);
-    move_on(worker);
+  void on_connection_lost(LockClient& worker) {
+    require_fault_injected("a client has lost its connection");
+    disconnect(worker);
+    switch_port(worker);
   }
 
   void read(LockClient& worker) {
-    if (!read_more(worker.descriptor, worker.heard)) {
-      lose(worker);
+    if (!read_more(worker.descriptor, worker.received)) {
+      on_connection_lost(worker);
       return;
     }
-    const auto size_of = options_.protocol == LockProtocol::kResp ? resp_size : http_size;
-    if (const size_t size = size_of(worker.heard); size != 0) {
-      const std::string answer = worker.heard.substr(0, size);
-      worker.heard.erase(0, size);
-      handle_response(worker, answer);
+    const auto response_size =
+        options_.protocol == LockProtocol::kResp ? resp_response_size : http_response_size;
+    if (const size_t size = response_size(worker.received); size != 0) {
+      const std::string response = worker.received.substr(0, size);
+      worker.received.erase(0, size);
+      handle_response(worker, response);
     }
   }
 
-  void handle_response(LockClient& worker, const std::string& answer) {
+  void handle_response(LockClient& worker, const std::string& response) {
     const Time::time_point now = Time::now();
-    const uint64_t took = nanos_between(worker.sent, now);
-    if (!is_good(options_.protocol, answer)) {
-      start_over(worker, answer);
+    const uint64_t latency = nanos_between(worker.sent_at, now);
+    if (!is_success(options_.protocol, response)) {
+      restart_as_new_owner(worker, response);
       return;
     }
     ++result_.operations;
-    result_.operation.record(took);
+    result_.operation.record(latency);
     if (worker.releasing) {
-      result_.release.record(took);
+      result_.release.record(latency);
       acquire(worker);
       return;
     }
-    result_.acquire.record(took);
-    enter(worker, now);
-    inside_.push_back({worker.number, worker.life, now + hold_});
+    result_.acquire.record(latency);
+    record_grant(worker, now);
+    scheduled_releases_.push_back({worker.number, worker.incarnation, now + hold_time_});
   }
   // Handles an error response. The worker cannot know whether it now holds the lock, so it starts
   // over under a new owner name, which holds no locks.
-  void start_over(LockClient& worker, const std::string& answer) {
-    note_error("a client got an unexpected response: " + answer);
-    ++worker.life;
-    leave(worker);
+  void restart_as_new_owner(LockClient& worker, const std::string& response) {
+    require_fault_injected("a client got an unexpected response: " + response);
+    ++worker.incarnation;
+    record_release(worker);
     acquire(worker);
   }
 
-  void enter(LockClient& worker, Time::time_point now) {
+  void record_grant(LockClient& worker, Time::time_point now) {
     LockedResource& resource = resources_[worker.resource];
     require(resource.writers == 0 && (worker.shared || resource.readers == 0),
             "mutual exclusion was violated: a lock has two conflicting holders");
-    has_granted_ = has_granted_ || worker.sent > fault_at_;
+    has_recovered_ = has_recovered_ || worker.sent_at > fault_at_;
     (worker.shared ? resource.readers : resource.writers) += 1;
-    worker.inside = true;
+    worker.holds_lock = true;
     ++result_.grants;
     result_.longest_gap_ms =
         std::max(result_.longest_gap_ms, seconds_between(last_grant_, now) * 1e3);
     last_grant_ = now;
-    if (resource.released > worker.sent) {  // the worker was already waiting at the last release
-      result_.hand_over.record(nanos_between(resource.released, now));
+    if (resource.released_at >
+        worker.sent_at) {  // the worker was already waiting at the last release
+      result_.handoff.record(nanos_between(resource.released_at, now));
     }
   }
-  void leave(LockClient& worker) {
-    if (worker.inside) {
-      worker.inside = false;
+  void record_release(LockClient& worker) {
+    if (worker.holds_lock) {
+      worker.holds_lock = false;
       LockedResource& resource = resources_[worker.resource];
       (worker.shared ? resource.readers : resource.writers) -= 1;
     }
   }
 
   const LockLoadOptions options_;
-  const Time::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
+  const Time::duration hold_time_ = std::chrono::milliseconds(options_.hold_ms);
   FixedRatePacer rate_{options_.per_second / 2};  // paces the acquires, half of all operations
   Prng prng_;
   std::vector<LockedResource> resources_;
   std::vector<LockClient> workers_;
-  std::deque<ScheduledRelease> inside_;  // the scheduled releases, earliest first
-  std::vector<uint32_t> lost_;           // workers without a connection
-  const int ready_ = epoll_create1(EPOLL_CLOEXEC);
+  std::deque<ScheduledRelease> scheduled_releases_;  // the scheduled releases, earliest first
+  std::vector<uint32_t> disconnected_;               // workers without a connection
+  const int epoll_fd_ = epoll_create1(EPOLL_CLOEXEC);
   LockLoadResult result_;
-  Time::time_point begun_;
+  Time::time_point started_at_;
   Time::time_point last_grant_;
   Time::time_point fault_at_ = {};
-  bool has_granted_ = false;  // a request sent after the failure was granted
+  bool has_recovered_ = false;  // a request sent after the failure was granted
 };
 
 }  // namespace
@@ -342,12 +348,13 @@ std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t
   const std::string b = "dead-b-" + number;
   const std::string x = "dead-x-" + number;
   const std::string y = "dead-y-" + number;
-  const bool have = left.try_ask({"LOCK.ACQUIRE", x, "EXCLUSIVE", a})[0] == ':' &&
-                    right.try_ask({"LOCK.ACQUIRE", y, "EXCLUSIVE", b, "DOMAIN", domain})[0] == ':';
-  left.send(command_of({"LOCK.ACQUIRE", y, "EXCLUSIVE", a, "WAIT", "20000", "DOMAIN", domain}));
+  const bool both_acquired =
+      left.try_call({"LOCK.ACQUIRE", x, "EXCLUSIVE", a})[0] == ':' &&
+      right.try_call({"LOCK.ACQUIRE", y, "EXCLUSIVE", b, "DOMAIN", domain})[0] == ':';
+  left.send(encode_command({"LOCK.ACQUIRE", y, "EXCLUSIVE", a, "WAIT", "20000", "DOMAIN", domain}));
   usleep(20'000);
-  const Time::time_point begun = Time::now();
-  right.send(command_of({"LOCK.ACQUIRE", x, "EXCLUSIVE", b, "WAIT", "20000"}));
+  const Time::time_point started_at = Time::now();
+  right.send(encode_command({"LOCK.ACQUIRE", x, "EXCLUSIVE", b, "WAIT", "20000"}));
   std::array<pollfd, 2> wait = {{{left.descriptor(), POLLIN, 0}, {right.descriptor(), POLLIN, 0}}};
   require(poll(wait.data(), wait.size(), kTimeoutSeconds * 1'000) > 0,
           "both deadlocked clients timed out waiting for a response");
@@ -355,12 +362,12 @@ std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t
   RedisClient& victim = left_first ? left : right;
   const std::string& owner = left_first ? a : b;
   const bool found = victim.try_receive().starts_with("-DEADLOCK");
-  const double took_ms = micros_since(begun) / 1e3;
-  (void)victim.try_ask({"LOCK.CLOSE", owner});
-  (void)victim.try_ask({"LOCK.CLOSE", owner, "DOMAIN", domain});
-  const bool goes_on = (left_first ? right : left).try_receive()[0] == ':';
-  if (have && found && goes_on) {
-    return took_ms;
+  const double elapsed_ms = micros_since(started_at) / 1e3;
+  (void)victim.try_call({"LOCK.CLOSE", owner});
+  (void)victim.try_call({"LOCK.CLOSE", owner, "DOMAIN", domain});
+  const bool survivor_acquired = (left_first ? right : left).try_receive()[0] == ':';
+  if (both_acquired && found && survivor_acquired) {
+    return elapsed_ms;
   }
   return std::nullopt;
 }

@@ -22,15 +22,15 @@ struct LockLoadOptions {
   uint32_t resources = 50;
   uint32_t domains = 1;  // number of lock namespaces to spread the resources over; RESP only
   uint32_t shared_percent = 60;
-  bool own_resource = false;  // client i takes resource i and no other
-  uint32_t hold_ms = 0;       // how long a client holds a lock
+  bool resource_per_client = false;  // client i takes resource i and no other
+  uint32_t hold_ms = 0;              // how long a client holds a lock
   double seconds = 3;
-  double per_second = 0;       // acquires plus releases; 0: unlimited. Not together with `fault`
+  double per_second = 0;  // acquires plus releases; 0: unlimited. Not together with `inject_fault`
   std::string name = "bench";  // prefix for resource and owner names
   // An optional function that injects a server failure. It is called after a quarter of `seconds`.
   // The load then continues at least until a request that was sent after the failure is granted.
   // Any request that fails before the injected failure fails the run.
-  std::function<void()> fault = {};
+  std::function<void()> inject_fault = {};
 };
 
 struct LockLoadResult {
@@ -41,7 +41,7 @@ struct LockLoadResult {
   Histogram operation;        // latency of acquires and releases together, in nanoseconds
   Histogram acquire;
   Histogram release;
-  Histogram hand_over;  // nanoseconds from sending a release until a waiting client has the lock
+  Histogram handoff;  // nanoseconds from sending a release until a waiting client has the lock
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };
 

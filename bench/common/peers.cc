@@ -36,37 +36,37 @@ LatencyProxy::LatencyProxy(std::chrono::milliseconds round_trip)
     : round_trip_(round_trip), thread_([this] { run(); }) {}
 
 LatencyProxy::~LatencyProxy() {
-  ends_ = true;
+  is_stopping_ = true;
   thread_.join();
   for (const auto& [target, listener] : listeners_) {
     close(listener.descriptor);
   }
   for (const Connection& connection : connections_) {
-    close(connection.there.source);
-    close(connection.there.target);
+    close(connection.upstream.source);
+    close(connection.upstream.target);
   }
 }
 
-uint16_t LatencyProxy::port_to(uint16_t target) {
+uint16_t LatencyProxy::proxy_port_for(uint16_t target) {
   const std::lock_guard lock(mutex_);
   if (!listeners_.contains(target)) {
-    listeners_.emplace(target, listen_anywhere(SOCK_NONBLOCK));
+    listeners_.emplace(target, listen_on_free_port(SOCK_NONBLOCK));
   }
   return listeners_.at(target).port;
 }
 
 void LatencyProxy::run() {
-  while (!ends_) {
+  while (!is_stopping_) {
     wait();
     accept_all();
     connections_.remove_if([this](Connection& connection) {
-      read_from(connection.there);
-      read_from(connection.back);
-      if (deliver(connection.there) && deliver(connection.back)) {
+      read_from(connection.upstream);
+      read_from(connection.downstream);
+      if (deliver(connection.upstream) && deliver(connection.downstream)) {
         return false;
       }
-      close(connection.there.source);
-      close(connection.there.target);
+      close(connection.upstream.source);
+      close(connection.upstream.target);
       return true;
     });
   }
@@ -75,14 +75,14 @@ void LatencyProxy::run() {
 // The listeners are not polled, so a new connection may wait for up to 10 ms.
 void LatencyProxy::wait() {
   Time::time_point until = Time::now() + std::chrono::milliseconds(10);
-  std::vector<pollfd> watched;
+  std::vector<pollfd> poll_fds;
   for (const Connection& connection : connections_) {
-    for (const ProxyDirection* const direction : {&connection.there, &connection.back}) {
+    for (const ProxyDirection* const direction : {&connection.upstream, &connection.downstream}) {
       if (!direction->has_ended) {
-        watched.push_back({direction->source, POLLIN, 0});
+        poll_fds.push_back({direction->source, POLLIN, 0});
       }
       if (direction->is_blocked) {
-        watched.push_back({direction->target, POLLOUT, 0});
+        poll_fds.push_back({direction->target, POLLOUT, 0});
       } else if (!direction->in_transit.empty()) {
         until = std::min(until, direction->in_transit.front().first);
       }
@@ -90,20 +90,20 @@ void LatencyProxy::wait() {
   }
   const timespec pause{0,
                        std::max<int64_t>(std::chrono::nanoseconds(until - Time::now()).count(), 0)};
-  ppoll(watched.data(), watched.size(), &pause, nullptr);
+  ppoll(poll_fds.data(), poll_fds.size(), &pause, nullptr);
 }
 
 void LatencyProxy::accept_all() {
   const std::lock_guard lock(mutex_);
   for (const auto& [port, listener] : listeners_) {
-    const int caller = accept4(listener.descriptor, nullptr, nullptr, SOCK_CLOEXEC);
-    const int called = caller < 0 ? -1 : connect_to(port);
-    if (called >= 0) {
-      const int one = 1;
-      setsockopt(caller, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
-      connections_.push_back({{caller, called}, {called, caller}});
-    } else if (caller >= 0) {
-      close(caller);
+    const int client_fd = accept4(listener.descriptor, nullptr, nullptr, SOCK_CLOEXEC);
+    const int server_fd = client_fd < 0 ? -1 : connect_to(port);
+    if (server_fd >= 0) {
+      const int enable = 1;
+      setsockopt(client_fd, IPPROTO_TCP, TCP_NODELAY, &enable, sizeof(enable));
+      connections_.push_back({{client_fd, server_fd}, {server_fd, client_fd}});
+    } else if (client_fd >= 0) {
+      close(client_fd);
     }
   }
 }
@@ -115,7 +115,7 @@ void LatencyProxy::read_from(ProxyDirection& direction) {
   }
   direction.has_ended = size <= 0;
   const auto per_mille =
-      500 + prng_.between(0, 50) + (prng_.bernoulli(late_ppm_, 1'000'000) ? 2'000 : 0);
+      500 + prng_.between(0, 50) + (prng_.bernoulli(delayed_ppm_, 1'000'000) ? 2'000 : 0);
   direction.in_transit.emplace_back(
       Time::now() + round_trip_ * per_mille / 1'000,
       buffer_.substr(0, direction.has_ended ? 0 : static_cast<size_t>(size)));
@@ -155,7 +155,7 @@ constexpr int kBrokerNodes = 3;
 constexpr auto kBrokerPause = std::chrono::milliseconds(200);
 constexpr const char* kRabbitScripts = "/usr/lib/rabbitmq/bin";
 
-std::string rabbit_node(int node) { return "bench" + std::to_string(node) + "@localhost"; }
+std::string rabbit_node_name(int node) { return "bench" + std::to_string(node) + "@localhost"; }
 
 }  // namespace
 
@@ -176,12 +176,12 @@ ChildProcess::ChildProcess(std::vector<std::string> words, const std::string& lo
       _exit(1);
     }
   }
-  std::vector<char*> pointers;
+  std::vector<char*> argv;
   for (std::string& word : words) {
-    pointers.push_back(word.data());
+    argv.push_back(word.data());
   }
-  pointers.push_back(nullptr);
-  execv(pointers.front(), pointers.data());
+  argv.push_back(nullptr);
+  execv(argv.front(), argv.data());
   _exit(127);
 }
 
@@ -214,7 +214,7 @@ double cpu_seconds_of(pid_t pid) {
 }
 
 std::string find_program(const std::string& name) {
-  std::string path = output_of("command -v " + name);
+  std::string path = shell_output("command -v " + name);
   while (!path.empty() && path.back() == '\n') {
     path.pop_back();
   }
@@ -223,15 +223,15 @@ std::string find_program(const std::string& name) {
 
 std::string quorate_program() {
   std::error_code ignored;
-  const std::string beside =
+  const std::string sibling_path =
       std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename("quorate");
-  if (access(beside.c_str(), X_OK) == 0) {
-    return beside;
+  if (access(sibling_path.c_str(), X_OK) == 0) {
+    return sibling_path;
   }
   return find_program("quorate");
 }
 
-std::string output_of(const std::string& command) {
+std::string shell_output(const std::string& command) {
   FILE* const pipe = popen(command.c_str(), "r");
   if (pipe == nullptr) {
     return {};
@@ -244,7 +244,7 @@ std::string output_of(const std::string& command) {
   return pclose(pipe) == 0 ? text : std::string();
 }
 
-std::string version_in(const std::string& text) {
+std::string extract_version(const std::string& text) {
   std::istringstream words(text);
   for (std::string word; words >> word;) {
     if (std::ranges::count(word, '.') == 2) {
@@ -255,35 +255,35 @@ std::string version_in(const std::string& text) {
 }
 
 StoreUnderTest::StoreUnderTest(uint32_t nodes) {
-  const uint16_t base = take_ports();
+  const uint16_t base = reserve_ports();
   for (uint32_t node = 1; node <= nodes; ++node) {
     ports_.push_back(static_cast<uint16_t>(base + node));
   }
 }
 
 double StoreUnderTest::cpu_seconds() const {
-  const std::vector<double> each = cpu_seconds_of_each();
-  return std::accumulate(each.begin(), each.end(), 0.0);
+  const std::vector<double> per_process = cpu_seconds_per_process();
+  return std::accumulate(per_process.begin(), per_process.end(), 0.0);
 }
 
-std::vector<double> StoreUnderTest::cpu_seconds_of_each() const {
-  std::vector<double> each;
-  for (const std::unique_ptr<ChildProcess>& program : programs_) {
-    each.push_back(program == nullptr ? 0 : program->cpu_seconds());
+std::vector<double> StoreUnderTest::cpu_seconds_per_process() const {
+  std::vector<double> per_process;
+  for (const std::unique_ptr<ChildProcess>& process : processes_) {
+    per_process.push_back(process == nullptr ? 0 : process->cpu_seconds());
   }
-  return each;
+  return per_process;
 }
 
 double StoreUnderTest::busiest_cpu_seconds(const std::vector<double>& before) const {
-  std::vector<double> used = cpu_seconds_of_each();
+  std::vector<double> used = cpu_seconds_per_process();
   std::ranges::transform(used, before, used.begin(), std::minus());
   return std::ranges::max(used);
 }
 
 double StoreUnderTest::resident_mb() const {
   double largest = 0;
-  for (const std::unique_ptr<ChildProcess>& program : programs_) {
-    largest = std::max(largest, program == nullptr ? 0 : program->resident_mb());
+  for (const std::unique_ptr<ChildProcess>& process : processes_) {
+    largest = std::max(largest, process == nullptr ? 0 : process->resident_mb());
   }
   return largest;
 }
@@ -301,11 +301,11 @@ void StoreUnderTest::wait_until_idle() const {
 
 RedisStore::RedisStore(const std::string& directory) : StoreUnderTest(1) {
   std::filesystem::create_directories(directory);
-  programs_.push_back(std::make_unique<ChildProcess>(
+  processes_.push_back(std::make_unique<ChildProcess>(
       Words{find_program("redis-server"), "--port", std::to_string(leader()), "--bind", "127.0.0.1",
             "--dir", directory, "--save", "", "--appendonly", "yes", "--appendfsync", "always"},
       directory + "/log"));
-  wait_for("redis-server", [this] { return RedisClient(leader()).try_ask({"PING"})[0] == '+'; });
+  wait_for("redis-server", [this] { return RedisClient(leader()).try_call({"PING"})[0] == '+'; });
 }
 
 std::unique_ptr<RedisStore> RedisStore::start(const std::string& directory) {
@@ -316,18 +316,18 @@ std::unique_ptr<RedisStore> RedisStore::start(const std::string& directory) {
 }
 
 std::string RedisStore::version() {
-  return version_in(output_of("redis-server --version 2>/dev/null"));
+  return extract_version(shell_output("redis-server --version 2>/dev/null"));
 }
 
 QuorateStore::QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
-                           std::vector<std::string> flags, LatencyProxy* relay)
+                           std::vector<std::string> flags, LatencyProxy* proxy)
     : StoreUnderTest(nodes),
       directory_(directory),
       program_(arguments.server.empty() ? quorate_program() : arguments.server),
-      is_smallest_(arguments.smallest),
-      relay_(relay),
+      is_smoke_test_(arguments.smoke_test),
+      proxy_(proxy),
       flags_(std::move(flags)) {
-  if (is_smallest_) {
+  if (is_smoke_test_) {
     // A smoke test (--smallest) measures nothing. These flags make it use less CPU time, and keep a
     // busy machine from causing an unwanted election.
     flags_.insert(flags_.end(),
@@ -338,22 +338,22 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
     }
   }
   std::filesystem::create_directories(directory);
-  programs_.resize(nodes);
+  processes_.resize(nodes);
   for (const uint16_t port : ports_) {
     launch_node(port);
   }
-  settled_ = std::async(std::launch::async, [this] {
-               wait_until_ready();
-               wait_for_balance();
-             }).share();
+  stable_ = std::async(std::launch::async, [this] {
+              wait_until_ready();
+              wait_for_balance();
+            }).share();
 }
 
 void QuorateStore::launch_node(uint16_t port) {
   const auto address = [](int number) { return "127.0.0.1:" + std::to_string(number); };
-  const auto id_of = [this](uint16_t node) { return std::to_string(place_of(node) + 1); };
+  const auto id_of = [this](uint16_t node) { return std::to_string(index_of(node) + 1); };
   const auto advertised = [&](uint16_t node) {
-    const auto own = static_cast<uint16_t>(node + 200);
-    return address(relay_ == nullptr ? own : relay_->port_to(own));
+    const auto peer_port = static_cast<uint16_t>(node + 200);
+    return address(proxy_ == nullptr ? peer_port : proxy_->proxy_port_for(peer_port));
   };
   std::string members;
   for (const uint16_t member : ports_) {
@@ -362,22 +362,23 @@ void QuorateStore::launch_node(uint16_t port) {
     }
     members += id_of(member) + "=" + advertised(member);
   }
-  const std::string own = directory_ + "/" + id_of(port);
+  const std::string node_directory = directory_ + "/" + id_of(port);
   Words words = {program_,           "server",
                  "--node",           id_of(port),
-                 "--data",           own,
+                 "--data",           node_directory,
                  "--resp-listen",    address(port),
-                 "--http-listen",    address(http_of(port)),
+                 "--http-listen",    address(http_port_of(port)),
                  "--raft-listen",    address(port + 200),
                  "--raft-advertise", advertised(port),
                  "--cluster-nodes",  members};
   words.insert(words.end(), flags_.begin(), flags_.end());
-  programs_[place_of(port)] = std::make_unique<ChildProcess>(std::move(words), own + ".log");
+  processes_[index_of(port)] =
+      std::make_unique<ChildProcess>(std::move(words), node_directory + ".log");
 }
 
-void QuorateStore::lose_node(uint16_t port) {
+void QuorateStore::destroy_node(uint16_t port) {
   kill_node(port);
-  std::filesystem::remove_all(directory_ + "/" + std::to_string(place_of(port) + 1));
+  std::filesystem::remove_all(directory_ + "/" + std::to_string(index_of(port) + 1));
 }
 
 // A request may fail while the leadership of its group moves, so this also waits for leader
@@ -385,7 +386,7 @@ void QuorateStore::lose_node(uint16_t port) {
 // requests that fail after a restart.
 void QuorateStore::wait_until_stable() const {
   wait_until_ready();
-  if (!is_smallest_) {
+  if (!is_smoke_test_) {
     wait_for_balance();
   }
 }
@@ -401,39 +402,39 @@ void QuorateStore::wait_until_ready() const {
 // transfer and abort the benchmark.
 void QuorateStore::wait_for_balance() const {
   if (ports_.size() == 1) {
-    std::this_thread::sleep_for(std::chrono::seconds(is_smallest_ ? 0 : 1));
+    std::this_thread::sleep_for(std::chrono::seconds(is_smoke_test_ ? 0 : 1));
     return;
   }
   std::this_thread::sleep_for(kBalanceBegins);
   std::vector<uint16_t> leaders = leaders_by_slot();
-  for (int same = 0, polls = 0; same < kStablePolls && polls < kPollsMax; ++polls) {
+  for (int stable_polls = 0, polls = 0; stable_polls < kStablePolls && polls < kPollsMax; ++polls) {
     std::this_thread::sleep_for(kLeaderPollInterval);
     std::vector<uint16_t> now = leaders_by_slot();
     const bool all_lead = std::ranges::all_of(
         ports_, [&now](uint16_t port) { return std::ranges::count(now, port) > 0; });
-    same = now == leaders && all_lead ? same + 1 : 0;
+    stable_polls = now == leaders && all_lead ? stable_polls + 1 : 0;
     leaders = std::move(now);
   }
 }
 
-void QuorateStore::pause_node(uint16_t port, bool pauses) const {
-  programs_[place_of(port)]->signal(pauses ? SIGSTOP : SIGCONT);
+void QuorateStore::pause_node(uint16_t port, bool should_pause) const {
+  processes_[index_of(port)]->signal(should_pause ? SIGSTOP : SIGCONT);
 }
 
 std::vector<uint16_t> QuorateStore::http_ports() const {
   std::vector<uint16_t> ports = ports_;
-  std::ranges::transform(ports, ports.begin(), http_of);
+  std::ranges::transform(ports, ports.begin(), http_port_of);
   return ports;
 }
 
 // The default keyspace is stored entirely in the first data group, which also owns hash slot 0.
 uint16_t QuorateStore::leader() const {
-  settled_.wait();
+  stable_.wait();
   return leaders_by_slot().front();
 }
 
 uint16_t QuorateStore::leader_of_name(const std::string& name) const {
-  settled_.wait();
+  stable_.wait();
   return leaders_by_slot()[slot_of(name)];
 }
 
@@ -463,14 +464,14 @@ std::string QuorateStore::get(const std::string& path) const {
 }
 
 double QuorateStore::metric(uint16_t port, const std::string& name) const {
-  const std::string page = http_ask(http_of(port), http_request("GET", "/metrics"));
-  const size_t at = page.find("\n" + name + " ");
+  const std::string metrics_text = http_call(http_port_of(port), http_request("GET", "/metrics"));
+  const size_t at = metrics_text.find("\n" + name + " ");
   require(at != std::string::npos, "there is no metric " + name);
-  return std::strtod(page.c_str() + at + name.size() + 2, nullptr);
+  return std::strtod(metrics_text.c_str() + at + name.size() + 2, nullptr);
 }
 
 UsageMeter::UsageMeter(const QuorateStore& store)
-    : store_(store), sent_bytes_(sent_bytes()), cpu_seconds_(store.cpu_seconds_of_each()) {}
+    : store_(store), sent_bytes_(sent_bytes()), cpu_seconds_(store.cpu_seconds_per_process()) {}
 
 std::vector<NamedValue> UsageMeter::read() const {
   const double seconds = seconds_between(begin_, Time::now());
@@ -478,34 +479,35 @@ std::vector<NamedValue> UsageMeter::read() const {
     std::ranges::transform(now, before, now.begin(), std::minus());
     return std::ranges::max(now) / seconds;
   };
-  return {{"cpu", 100 * highest_rate(store_.cpu_seconds_of_each(), cpu_seconds_), "% of core"},
+  return {{"cpu", 100 * highest_rate(store_.cpu_seconds_per_process(), cpu_seconds_), "% of core"},
           {"sent", highest_rate(sent_bytes(), sent_bytes_) / 1e3, "kB/s"},
           {"memory", store_.resident_mb(), "MB"}};
 }
 
 std::vector<double> UsageMeter::sent_bytes() const {
-  std::vector<double> each;
+  std::vector<double> per_process;
   for (const uint16_t port : store_.ports()) {
-    each.push_back(store_.metric(port, "quorate_net_sent_bytes_total"));
+    per_process.push_back(store_.metric(port, "quorate_net_sent_bytes_total"));
   }
-  return each;
+  return per_process;
 }
 
 // ---- message queues -----------------------------------------------------------------------------
 
-void BrokerCluster::wait_until_ready(const QueueProtocolFactory& wire, const char* name) const {
+void BrokerCluster::wait_until_ready(const QueueProtocolFactory& make_protocol,
+                                     const char* name) const {
   for (const uint16_t port : ports_) {
-    wait_for(name, [&wire, port] {
+    wait_for(name, [&make_protocol, port] {
       std::this_thread::sleep_for(kBrokerPause);
       const int descriptor = connect_to(port);
-      const bool is_ready = descriptor >= 0 && wire()->open(descriptor, {"ready", true});
+      const bool is_ready = descriptor >= 0 && make_protocol()->open(descriptor, {"ready", true});
       close(descriptor);
       return is_ready;
     });
   }
 }
 
-std::string RabbitCluster::installed() {
+std::string RabbitCluster::find_server_script() {
   const std::string server = std::string(kRabbitScripts) + "/rabbitmq-server";
   return std::filesystem::exists(server) ? server : std::string();
 }
@@ -522,24 +524,24 @@ RabbitCluster::RabbitCluster(const std::string& directory)
   settings << "cluster_formation.peer_discovery_backend = classic_config\n"
               "log.console = true\nlog.file = false\n";
   for (int node = 1; node <= kBrokerNodes; ++node) {
-    settings << "cluster_formation.classic_config.nodes." << node << " = " << rabbit_node(node)
+    settings << "cluster_formation.classic_config.nodes." << node << " = " << rabbit_node_name(node)
              << "\n";
   }
   settings.close();
   for (int node = 1; node <= kBrokerNodes; ++node) {
-    const std::string own = home + "/" + std::to_string(node);
-    programs_.push_back(std::make_unique<ChildProcess>(
+    const std::string node_directory = home + "/" + std::to_string(node);
+    processes_.push_back(std::make_unique<ChildProcess>(
         std::vector<std::string>{
             "/usr/bin/env", "HOME=" + home, "ERL_EPMD_PORT=" + epmd_port_,
             "ERL_EPMD_ADDRESS=127.0.0.1",
             "RUNNING_UNDER_SYSTEMD=1",  // makes the script run as one process that can be killed
-            "RABBITMQ_NODENAME=" + rabbit_node(node), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
+            "RABBITMQ_NODENAME=" + rabbit_node_name(node), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
             "RABBITMQ_NODE_PORT=" + std::to_string(port + node),
             "RABBITMQ_DIST_PORT=" + std::to_string(port + 100 + node),
-            "RABBITMQ_CONFIG_FILE=" + config, "RABBITMQ_MNESIA_BASE=" + own,
-            "RABBITMQ_LOG_BASE=" + own, "RABBITMQ_PID_FILE=" + own + ".pid",
-            "RABBITMQ_ENABLED_PLUGINS_FILE=" + home + "/plugins", installed()},
-        own + ".log"));
+            "RABBITMQ_CONFIG_FILE=" + config, "RABBITMQ_MNESIA_BASE=" + node_directory,
+            "RABBITMQ_LOG_BASE=" + node_directory, "RABBITMQ_PID_FILE=" + node_directory + ".pid",
+            "RABBITMQ_ENABLED_PLUGINS_FILE=" + home + "/plugins", find_server_script()},
+        node_directory + ".log"));
     if (node == 1) {
       std::this_thread::sleep_for(std::chrono::seconds(2));  // let node 1 write the Erlang cookie
     }
@@ -548,8 +550,8 @@ RabbitCluster::RabbitCluster(const std::string& directory)
 
 // epmd outlives the nodes, so it must be stopped separately.
 RabbitCluster::~RabbitCluster() {
-  programs_.clear();
-  (void)output_of("ERL_EPMD_PORT=" + epmd_port_ + " epmd -kill 2>/dev/null");
+  processes_.clear();
+  (void)shell_output("ERL_EPMD_PORT=" + epmd_port_ + " epmd -kill 2>/dev/null");
 }
 
 NatsCluster::NatsCluster(const std::string& directory) {
@@ -561,15 +563,15 @@ NatsCluster::NatsCluster(const std::string& directory) {
               ("nats://127.0.0.1:" + std::to_string(port + 100 + node)) + "\"";
   }
   for (int node = 1; node <= kBrokerNodes; ++node) {
-    const std::string own = directory + "/n" + std::to_string(node);
-    std::ofstream(own + ".conf") << "server_name: n" << node
-                                 << "\nlisten: \"127.0.0.1:" << port + node
-                                 << "\"\njetstream { store_dir: \"" << own
-                                 << "\", sync_interval: always }\n"
-                                 << "cluster { name: bench, listen: \"127.0.0.1:"
-                                 << port + 100 + node << "\", routes: [" << routes << "] }\n";
-    programs_.push_back(std::make_unique<ChildProcess>(
-        std::vector<std::string>{find_program("nats-server"), "-c", own + ".conf"}, own + ".log"));
+    const std::string node_directory = directory + "/n" + std::to_string(node);
+    std::ofstream(node_directory + ".conf")
+        << "server_name: n" << node << "\nlisten: \"127.0.0.1:" << port + node
+        << "\"\njetstream { store_dir: \"" << node_directory << "\", sync_interval: always }\n"
+        << "cluster { name: bench, listen: \"127.0.0.1:" << port + 100 + node << "\", routes: ["
+        << routes << "] }\n";
+    processes_.push_back(std::make_unique<ChildProcess>(
+        std::vector<std::string>{find_program("nats-server"), "-c", node_directory + ".conf"},
+        node_directory + ".log"));
   }
 }
 

@@ -35,10 +35,10 @@ class LatencyProxy {
   ~LatencyProxy();
 
   // Returns the relay port that forwards to `target`.
-  [[nodiscard]] uint16_t port_to(uint16_t target);
+  [[nodiscard]] uint16_t proxy_port_for(uint16_t target);
   // Delays `ppm` out of a million packets by two extra round trips, to simulate packet loss and
   // retransmission.
-  void set_late(uint32_t ppm) { late_ppm_ = ppm; }
+  void set_delayed_ppm(uint32_t ppm) { delayed_ppm_ = ppm; }
 
  private:
   struct ProxyDirection {
@@ -50,8 +50,8 @@ class LatencyProxy {
     bool is_blocked = false;  // the target's buffer is full
   };
   struct Connection {
-    ProxyDirection there;
-    ProxyDirection back;
+    ProxyDirection upstream;
+    ProxyDirection downstream;
   };
 
   void run();
@@ -62,8 +62,8 @@ class LatencyProxy {
   [[nodiscard]] static bool deliver(ProxyDirection& direction);
 
   const std::chrono::microseconds round_trip_;
-  std::atomic<uint32_t> late_ppm_ = 0;
-  std::atomic<bool> ends_ = false;
+  std::atomic<uint32_t> delayed_ppm_ = 0;
+  std::atomic<bool> is_stopping_ = false;
   std::mutex mutex_;                                // guards listeners_
   std::map<uint16_t, LoopbackListener> listeners_;  // by target port
   std::list<Connection> connections_;
@@ -94,9 +94,9 @@ class ChildProcess {
 // Returns the program to measure: the `quorate` next to this executable, or else the one in PATH.
 [[nodiscard]] std::string quorate_program();
 // Returns the stdout of a shell command, or "" if it fails.
-[[nodiscard]] std::string output_of(const std::string& command);
+[[nodiscard]] std::string shell_output(const std::string& command);
 // Returns the first word of the form 1.2.3, or "none".
-[[nodiscard]] std::string version_in(const std::string& text);
+[[nodiscard]] std::string extract_version(const std::string& text);
 
 // The processes of one system under test: a single server, or the nodes of a cluster.
 class StoreUnderTest {
@@ -109,8 +109,9 @@ class StoreUnderTest {
   [[nodiscard]] virtual uint16_t leader() const { return ports_.front(); }
   // Returns the CPU time that all processes have used together.
   [[nodiscard]] double cpu_seconds() const;
-  [[nodiscard]] std::vector<double> cpu_seconds_of_each() const;
-  // Returns the most CPU time that one process has used since cpu_seconds_of_each() gave `before`.
+  [[nodiscard]] std::vector<double> cpu_seconds_per_process() const;
+  // Returns the most CPU time that one process has used since cpu_seconds_per_process() gave
+  // `before`.
   [[nodiscard]] double busiest_cpu_seconds(const std::vector<double>& before) const;
   // Returns the resident memory of the largest process, in MiB.
   [[nodiscard]] double resident_mb() const;
@@ -120,7 +121,7 @@ class StoreUnderTest {
 
  protected:
   std::vector<uint16_t> ports_;
-  std::vector<std::unique_ptr<ChildProcess>> programs_;
+  std::vector<std::unique_ptr<ChildProcess>> processes_;
 };
 
 // A single redis-server that syncs every write (appendfsync always).
@@ -138,12 +139,12 @@ class RedisStore final : public StoreUnderTest {
 class QuorateStore final : public StoreUnderTest {
  public:
   QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
-               std::vector<std::string> flags = {}, LatencyProxy* relay = nullptr);
-  ~QuorateStore() override { settled_.wait(); }
+               std::vector<std::string> flags = {}, LatencyProxy* proxy = nullptr);
+  ~QuorateStore() override { stable_.wait(); }
 
-  void kill_node(uint16_t port) { programs_[place_of(port)].reset(); }
+  void kill_node(uint16_t port) { processes_[index_of(port)].reset(); }
   // Kills the node and deletes its data.
-  void lose_node(uint16_t port);
+  void destroy_node(uint16_t port);
   // Restarts a killed node, and waits as wait_until_stable() does.
   void start_node(uint16_t port) {
     launch_node(port);
@@ -154,17 +155,19 @@ class QuorateStore final : public StoreUnderTest {
   // balancing has ended.
   void wait_until_stable() const;
   // Sends SIGSTOP or SIGCONT. A paused node keeps its connections open.
-  void pause_node(uint16_t port, bool pauses) const;
+  void pause_node(uint16_t port, bool should_pause) const;
 
-  [[nodiscard]] static uint16_t http_of(uint16_t port) { return static_cast<uint16_t>(port + 100); }
+  [[nodiscard]] static uint16_t http_port_of(uint16_t port) {
+    return static_cast<uint16_t>(port + 100);
+  }
   [[nodiscard]] std::vector<uint16_t> http_ports() const;
   // Returns the RESP port of the node that leads the default keyspace.
   [[nodiscard]] uint16_t leader() const override;
   // Returns the RESP port of the node that leads the group for `name`, which is the name of a
   // queue, a lock domain or a task pool, for example.
   [[nodiscard]] uint16_t leader_of_name(const std::string& name) const;
-  [[nodiscard]] uint16_t other_than(uint16_t port) const {
-    return ports_[(place_of(port) + 1) % ports_.size()];
+  [[nodiscard]] uint16_t other_port(uint16_t port) const {
+    return ports_[(index_of(port) + 1) % ports_.size()];
   }
   // Returns the body of the response to a GET, from any running node.
   [[nodiscard]] std::string get(const std::string& path) const;
@@ -173,15 +176,15 @@ class QuorateStore final : public StoreUnderTest {
  private:
   void wait_until_ready() const;
   void wait_for_balance() const;
-  [[nodiscard]] size_t place_of(uint16_t port) const { return port - ports_.front(); }
+  [[nodiscard]] size_t index_of(uint16_t port) const { return port - ports_.front(); }
   [[nodiscard]] std::vector<uint16_t> leaders_by_slot() const;
 
   const std::string directory_;
   const std::string program_;
-  const bool is_smallest_;
-  LatencyProxy* const relay_;  // delays the traffic between the nodes; may be null
+  const bool is_smoke_test_;
+  LatencyProxy* const proxy_;  // delays the traffic between the nodes; may be null
   std::vector<std::string> flags_;
-  std::shared_future<void> settled_;
+  std::shared_future<void> stable_;
 };
 
 // Measures the resources that the nodes use after this object is created. All nodes must be
@@ -206,7 +209,7 @@ class UsageMeter {
 class BrokerCluster : public StoreUnderTest {
  public:
   BrokerCluster() : StoreUnderTest(3) {}
-  void wait_until_ready(const QueueProtocolFactory& wire, const char* name) const;
+  void wait_until_ready(const QueueProtocolFactory& make_protocol, const char* name) const;
 };
 
 // RabbitMQ as installed by the distribution's package.
@@ -215,7 +218,7 @@ class RabbitCluster final : public BrokerCluster {
   explicit RabbitCluster(const std::string& directory);
   ~RabbitCluster() override;
   // Returns the path of the server script, or "" if it is not installed.
-  [[nodiscard]] static std::string installed();
+  [[nodiscard]] static std::string find_server_script();
 
  private:
   const std::string epmd_port_;

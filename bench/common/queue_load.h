@@ -17,8 +17,8 @@ namespace quorate::bench {
 class QuorateStore;
 
 struct QueueLoadOptions {
-  QueueProtocolFactory wire;   // creates the protocol encoder; called once for each client
-  std::string name = "bench";  // prefix of the queue names
+  QueueProtocolFactory make_protocol;  // creates the protocol encoder; called once for each client
+  std::string name = "bench";          // prefix of the queue names
   // Clients of queue n connect to ports[n % ports.size()], and fail over to the next port.
   std::vector<uint16_t> ports;
   uint32_t producers = 50;
@@ -32,34 +32,37 @@ struct QueueLoadOptions {
   // The backlog: the number of messages to enqueue before the measurement starts. With a backlog,
   // consumers always find a message, so an open-loop load paces them at the producers' rate.
   // Without a backlog, consumers block until a message arrives.
-  uint32_t stock = 0;
-  bool keep = false;   // only enqueue the `stock` messages, and consume nothing
-  bool names = false;  // give messages deduplication IDs, so that producers can retry safely
-  double seconds = 3;  // how long producers send; consumers then drain the queues
+  uint32_t backlog = 0;
+  bool enqueue_only = false;  // only enqueue the `backlog` messages, and consume nothing
+  bool names = false;         // give messages deduplication IDs, so that producers can retry safely
+  double seconds = 3;         // how long producers send; consumers then drain the queues
   // An optional function that injects a server failure. It is called after a quarter of `seconds`.
   // Producers then continue at least until each queue has delivered a message that was sent after
-  // the failure. Without `fault`, any error, lost connection or duplicate delivery fails the run.
-  std::function<void()> fault = {};
+  // the failure. Without `inject_fault`, any error, lost connection or duplicate delivery fails the
+  // run.
+  std::function<void()> inject_fault = {};
   // If set, this cluster must have counted every acknowledgement at the end. A protocol that
   // acknowledges with its next consume needs this check, because its last requests get no response.
   const QuorateStore* store = nullptr;
 };
 
 struct QueueLoadResult {
-  uint64_t sent = 0;          // messages whose enqueue was confirmed
-  uint64_t settled = 0;       // messages whose acknowledgement was confirmed
-  uint64_t delivered = 0;     // sent messages that were delivered at least once
-  uint64_t doubles = 0;       // duplicate deliveries
-  uint64_t cut = 0;           // connections that were lost
-  double seconds = 0;         // from the first request to the last acknowledgement
+  uint64_t sent = 0;              // messages whose enqueue was confirmed
+  uint64_t acknowledged = 0;      // messages whose acknowledgement was confirmed
+  uint64_t delivered = 0;         // sent messages that were delivered at least once
+  uint64_t duplicates = 0;        // duplicate deliveries
+  uint64_t lost_connections = 0;  // connections that were lost
+  double seconds = 0;             // from the first request to the last acknowledgement
   double longest_gap_ms = 0;  // longest pause between deliveries of a queue while producers send
   Histogram enqueue;          // ns from when an enqueue was due until its response
-  Histogram dequeue;          // ns from when a consume was due until its response; needs a `stock`
-  Histogram delivery;         // ns from when a message was due to be sent until a consumer has it
-  [[nodiscard]] WorkloadEvidence proof() const { return {"messages delivered", delivered, sent}; }
+  Histogram dequeue;   // ns from when a consume was due until its response; needs a `backlog`
+  Histogram delivery;  // ns from when a message was due to be sent until a consumer has it
+  [[nodiscard]] WorkloadEvidence evidence() const {
+    return {"messages delivered", delivered, sent};
+  }
   [[nodiscard]] double per_second() const {
     if (seconds > 0) {
-      return static_cast<double>(settled) / seconds;
+      return static_cast<double>(acknowledged) / seconds;
     }
     return 0;
   }

@@ -23,7 +23,7 @@ constexpr std::string_view kRespLineEnd = "\r\n";
 constexpr std::string_view kWaitSecondsWord = "20";
 constexpr std::string_view kWaitWord = "20000";
 
-uint64_t number_at(std::string_view text) {
+uint64_t parse_leading_number(std::string_view text) {
   uint64_t number = 0;
   (void)std::from_chars(text.data(), text.data() + text.size(), number);
   return number;
@@ -31,7 +31,8 @@ uint64_t number_at(std::string_view text) {
 
 class HttpQueueProtocol final : public QueueProtocol {
  public:
-  HttpQueueProtocol(size_t bytes, bool combines) : QueueProtocol(bytes), combines_(combines) {}
+  HttpQueueProtocol(size_t bytes, bool acks_with_consume)
+      : QueueProtocol(bytes), acks_with_consume_(acks_with_consume) {}
 
   void send(std::string_view queue, const MessageRange& batch, bool names,
             std::string& out) override {
@@ -41,53 +42,54 @@ class HttpQueueProtocol final : public QueueProtocol {
              (names ? "?id=" + std::to_string(batch.first) : std::string()),
          body, out);
   }
-  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
+  void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) override {
     post(std::string(queue) + "/consume",
-         R"({"limit":)" + std::to_string(consume.limit) + R"(,"lease":")" +
-             std::to_string(consume.lease_seconds) + R"(s","wait":")" +
+         R"({"limit":)" + std::to_string(request.limit) + R"(,"lease":")" +
+             std::to_string(request.lease_seconds) + R"(s","wait":")" +
              std::string(kWaitSecondsWord) + R"(s")" + std::exchange(ack_field_, {}) + "}",
          out);
   }
-  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
+  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
                    std::string& out) override {
     std::string list;
-    for (const ReceivedMessage& message : taken) {
-      list += (&message == taken.data() ? "\"" : ",\"") + message.receipt + "\"";
+    for (const ReceivedMessage& message : messages) {
+      list += (&message == messages.data() ? "\"" : ",\"") + message.receipt + "\"";
     }
-    if (combines_) {
+    if (acks_with_consume_) {
       ack_field_ = R"(,"ack":[)" + list + "]";
     } else {
       post(std::string(queue) + "/ack", R"({"receipts":[)" + list + "]}", out);
     }
   }
 
-  [[nodiscard]] size_t whole(RequestKind, std::string_view heard) override {
-    return http_size(heard);
+  [[nodiscard]] size_t response_size(RequestKind, std::string_view received) override {
+    return http_response_size(received);
   }
 
-  [[nodiscard]] bool is_good(std::string_view answer) const override {
-    return answer.starts_with("HTTP/1.1 2");
+  [[nodiscard]] bool is_success(std::string_view response) const override {
+    return response.starts_with("HTTP/1.1 2");
   }
-  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+  [[nodiscard]] std::vector<ReceivedMessage> parse_messages(
+      std::string_view response) const override {
     constexpr std::string_view kReceipt = R"("receipt":")";
-    std::vector<ReceivedMessage> all;
-    for (size_t at = answer.find(kReceipt); at != std::string_view::npos;
-         at = answer.find(kReceipt, at + bytes_)) {
+    std::vector<ReceivedMessage> messages;
+    for (size_t at = response.find(kReceipt); at != std::string_view::npos;
+         at = response.find(kReceipt, at + bytes_)) {
       at += kReceipt.size();
-      all.push_back({std::string(answer.substr(at, answer.find('"', at) - at)),
-                     number_in(answer.substr(at))});
+      messages.push_back({std::string(response.substr(at, response.find('"', at) - at)),
+                          find_message_number(response.substr(at))});
     }
-    return all;
+    return messages;
   }
-  [[nodiscard]] bool pipelines() const override { return false; }
-  [[nodiscard]] bool acks_with_consume() const override { return combines_; }
+  [[nodiscard]] bool supports_pipelining() const override { return false; }
+  [[nodiscard]] bool acks_with_consume() const override { return acks_with_consume_; }
 
  private:
   static void post(const std::string& path, std::string_view body, std::string& out) {
     out += http_request("POST", "/v1/queues/" + path, body);
   }
 
-  const bool combines_;
+  const bool acks_with_consume_;
   std::string ack_field_;  // for the next consume
 };
 
@@ -105,44 +107,50 @@ class RespQueueProtocol final : public QueueProtocol {
       out += kRespLineEnd;
     }
     if (names) {
-      out += bulk("ID") + bulk(std::to_string(batch.first));
+      out += encode_bulk("ID") + encode_bulk(std::to_string(batch.first));
     }
   }
-  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
+  void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) override {
     begin("QUEUE.CONSUME", queue, 6, out);
-    out += bulk("COUNT") + bulk(std::to_string(consume.limit)) + bulk("LEASE") +
-           bulk(std::to_string(consume.lease_seconds * 1'000)) + bulk("WAIT") + bulk(kWaitWord);
+    out += encode_bulk("COUNT") + encode_bulk(std::to_string(request.limit)) +
+           encode_bulk("LEASE") + encode_bulk(std::to_string(request.lease_seconds * 1'000)) +
+           encode_bulk("WAIT") + encode_bulk(kWaitWord);
   }
-  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
+  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
                    std::string& out) override {
-    begin("QUEUE.ACK", queue, taken.size(), out);
-    for (const ReceivedMessage& message : taken) {
-      out += bulk(message.receipt);
+    begin("QUEUE.ACK", queue, messages.size(), out);
+    for (const ReceivedMessage& message : messages) {
+      out += encode_bulk(message.receipt);
     }
   }
 
-  [[nodiscard]] size_t whole(RequestKind, std::string_view heard) override {
-    return resp_size(heard);
+  [[nodiscard]] size_t response_size(RequestKind, std::string_view received) override {
+    return resp_response_size(received);
   }
-  [[nodiscard]] bool is_good(std::string_view answer) const override { return answer[0] != '-'; }
-  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+  [[nodiscard]] bool is_success(std::string_view response) const override {
+    return response[0] != '-';
+  }
+  [[nodiscard]] std::vector<ReceivedMessage> parse_messages(
+      std::string_view response) const override {
     constexpr std::string_view kReceipt = "\r\nreceipt\r\n$";
-    std::vector<ReceivedMessage> all;
-    for (size_t at = answer.find(kReceipt); at != std::string_view::npos;
-         at = answer.find(kReceipt, at + bytes_)) {
+    std::vector<ReceivedMessage> messages;
+    for (size_t at = response.find(kReceipt); at != std::string_view::npos;
+         at = response.find(kReceipt, at + bytes_)) {
       at += kReceipt.size();
-      const uint64_t size = number_at(answer.substr(at));
-      at = answer.find(kRespLineEnd, at) + kRespLineEnd.size();
-      all.push_back({std::string(answer.substr(at, size)), number_in(answer.substr(at))});
+      const uint64_t size = parse_leading_number(response.substr(at));
+      at = response.find(kRespLineEnd, at) + kRespLineEnd.size();
+      messages.push_back(
+          {std::string(response.substr(at, size)), find_message_number(response.substr(at))});
     }
-    return all;
+    return messages;
   }
-  [[nodiscard]] bool pipelines() const override { return true; }
+  [[nodiscard]] bool supports_pipelining() const override { return true; }
 
  private:
-  static void begin(std::string_view command, std::string_view queue, size_t more,
+  static void begin(std::string_view command, std::string_view queue, size_t extra_arguments,
                     std::string& out) {
-    out += "*" + std::to_string(2 + more) + "\r\n" + bulk(command) + bulk(queue);
+    out += "*" + std::to_string(2 + extra_arguments) + "\r\n" + encode_bulk(command) +
+           encode_bulk(queue);
   }
 };
 
@@ -157,21 +165,21 @@ void QueueProtocol::add_body(uint64_t number, std::string& out) const {
   out.append(bytes_ - std::min(bytes_, out.size() - begin), 'x');
 }
 
-uint64_t QueueProtocol::number_in(std::string_view text) {
+uint64_t QueueProtocol::find_message_number(std::string_view text) {
   const size_t at = text.find(kMark);
   if (at == std::string_view::npos) {
     return UINT64_MAX;
   }
-  return number_at(text.substr(at + kMark.size()));
+  return parse_leading_number(text.substr(at + kMark.size()));
 }
 
-std::unique_ptr<QueueProtocol> http_wire(size_t bytes) {
+std::unique_ptr<QueueProtocol> make_http_protocol(size_t bytes) {
   return std::make_unique<HttpQueueProtocol>(bytes, false);
 }
-std::unique_ptr<QueueProtocol> combined_http_wire(size_t bytes) {
+std::unique_ptr<QueueProtocol> make_combined_http_protocol(size_t bytes) {
   return std::make_unique<HttpQueueProtocol>(bytes, true);
 }
-std::unique_ptr<QueueProtocol> resp_wire(size_t bytes) {
+std::unique_ptr<QueueProtocol> make_resp_protocol(size_t bytes) {
   return std::make_unique<RespQueueProtocol>(bytes);
 }
 
@@ -225,10 +233,10 @@ uint64_t read_number(std::string_view text, size_t at, size_t bytes) {
   }
   return value;
 }
-std::string short_text(std::string_view text) {
+std::string short_string(std::string_view text) {
   return big_endian(text.size(), 1) + std::string(text);
 }
-std::string long_text(std::string_view text) {
+std::string long_string(std::string_view text) {
   return big_endian(text.size(), 4) + std::string(text);
 }
 
@@ -238,9 +246,9 @@ void add_frame(char type, uint16_t channel, std::string_view payload, std::strin
   out += payload;
   out += kFrameEnd;
 }
-std::string method(uint16_t channel, uint64_t what, const std::string& arguments) {
+std::string method_frame(uint16_t channel, uint64_t method_id, const std::string& arguments) {
   std::string frame;
-  add_frame(kMethodFrame, channel, big_endian(what, 4) + arguments, frame);
+  add_frame(kMethodFrame, channel, big_endian(method_id, 4) + arguments, frame);
   return frame;
 }
 
@@ -248,11 +256,11 @@ struct AmqpFrame {
   char type = 0;
   std::string_view payload = {};
   size_t size = 0;  // zero if the frame is incomplete
-  [[nodiscard]] bool is(uint64_t what) const {
-    return type == kMethodFrame && read_number(payload, 0, 4) == what;
+  [[nodiscard]] bool is_method(uint64_t method_id) const {
+    return type == kMethodFrame && read_number(payload, 0, 4) == method_id;
   }
 };
-AmqpFrame frame_at(std::string_view text) {
+AmqpFrame parse_amqp_frame(std::string_view text) {
   const size_t size = kHeadBytes + read_number(text, 3, 4) + 1;
   if (text.size() < kHeadBytes || text.size() < size) {
     return AmqpFrame();
@@ -264,40 +272,43 @@ class AmqpQueueProtocol final : public QueueProtocol {
  public:
   using QueueProtocol::QueueProtocol;
 
-  bool open(int descriptor, const OpenOptions& opening) override {
+  bool open(int descriptor, const OpenOptions& options) override {
     sent_ = 0;
-    const std::string none(4, '\0');  // an empty table
-    const std::string declared = big_endian(0, 2) + short_text(opening.queue) + big_endian(2, 1) +
-                                 long_text(short_text("x-queue-type") + "S" + long_text("quorum"));
+    const std::string empty_table(4, '\0');  // an empty table
+    const std::string declare_arguments =
+        big_endian(0, 2) + short_string(options.queue) + big_endian(2, 1) +
+        long_string(short_string("x-queue-type") + "S" + long_string("quorum"));
     const bool is_open =
         send_all(descriptor, std::string_view("AMQP\0\0\x09\x01", 8)) &&
         read_response(descriptor, kStart) &&
-        ask(descriptor, kTune,
-            method(0, kStartOk,
-                   none + short_text("PLAIN") + long_text(std::string_view("\0guest\0guest", 12)) +
-                       short_text("en_US"))) &&
-        ask(descriptor, kOpenOk,
-            method(0, kTuneOk, big_endian(2'047, 2) + big_endian(131'072, 4) + big_endian(0, 2)) +
-                method(0, kOpen, short_text("/") + short_text("") + big_endian(0, 1))) &&
-        ask(descriptor, kChannelOpenOk, method(1, kChannelOpen, short_text(""))) &&
-        ask(descriptor, kDeclareOk, method(1, kDeclare, declared));
-    if (!is_open || opening.produces) {
-      return is_open && ask(descriptor, kConfirmOk, method(1, kConfirm, big_endian(0, 1)));
+        call(descriptor, kTune,
+             method_frame(0, kStartOk,
+                          empty_table + short_string("PLAIN") +
+                              long_string(std::string_view("\0guest\0guest", 12)) +
+                              short_string("en_US"))) &&
+        call(descriptor, kOpenOk,
+             method_frame(0, kTuneOk,
+                          big_endian(2'047, 2) + big_endian(131'072, 4) + big_endian(0, 2)) +
+                 method_frame(0, kOpen, short_string("/") + short_string("") + big_endian(0, 1))) &&
+        call(descriptor, kChannelOpenOk, method_frame(1, kChannelOpen, short_string(""))) &&
+        call(descriptor, kDeclareOk, method_frame(1, kDeclare, declare_arguments));
+    if (!is_open || options.is_producer) {
+      return is_open && call(descriptor, kConfirmOk, method_frame(1, kConfirm, big_endian(0, 1)));
     }
-    return ask(descriptor, kQosOk,
-               method(1, kQos,
-                      big_endian(0, 4) + big_endian(opening.limit, 2) + big_endian(0, 1))) &&
-           ask(descriptor, kConsumeOk,
-               method(1, kConsume,
-                      big_endian(0, 2) + short_text(opening.queue) + short_text("") +
-                          big_endian(0, 1) + none));
+    return call(descriptor, kQosOk,
+                method_frame(1, kQos,
+                             big_endian(0, 4) + big_endian(options.limit, 2) + big_endian(0, 1))) &&
+           call(descriptor, kConsumeOk,
+                method_frame(1, kConsume,
+                             big_endian(0, 2) + short_string(options.queue) + short_string("") +
+                                 big_endian(0, 1) + empty_table));
   }
 
   void send(std::string_view queue, const MessageRange& batch, bool, std::string& out) override {
     constexpr uint64_t kHasDeliveryMode = 0x1000;
     constexpr uint64_t kPersistent = 2;
-    const std::string publish = method(
-        1, kPublish, big_endian(0, 2) + short_text("") + short_text(queue) + big_endian(0, 1));
+    const std::string publish = method_frame(
+        1, kPublish, big_endian(0, 2) + short_string("") + short_string(queue) + big_endian(0, 1));
     const std::string header = big_endian(60, 2) + big_endian(0, 2) + big_endian(bytes_, 8) +
                                big_endian(kHasDeliveryMode, 2) + big_endian(kPersistent, 1);
     std::string body;
@@ -313,41 +324,44 @@ class AmqpQueueProtocol final : public QueueProtocol {
   }
   // An AMQP broker pushes messages to its consumers, so there is no request to send.
   void consume(std::string_view, const ReceiveRequest&, std::string&) override {}
-  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& taken,
+  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& messages,
                    std::string& out) override {
     constexpr uint64_t kAllBefore = 1;
-    out += method(1, kAck, taken.back().receipt + big_endian(kAllBefore, 1));
+    out += method_frame(1, kAck, messages.back().receipt + big_endian(kAllBefore, 1));
   }
 
-  size_t whole(RequestKind asked, std::string_view heard) override {
-    if (asked == RequestKind::kSend) {
-      return confirmed(heard);
+  size_t response_size(RequestKind kind, std::string_view received) override {
+    if (kind == RequestKind::kSend) {
+      return confirms_size(received);
     }
-    return delivered(heard);
+    return deliveries_size(received);
   }
-  [[nodiscard]] bool is_good(std::string_view answer) const override {
-    const AmqpFrame first = frame_at(answer);
-    return first.is(kAck) || first.is(kDeliver);
+  [[nodiscard]] bool is_success(std::string_view response) const override {
+    const AmqpFrame first = parse_amqp_frame(response);
+    return first.is_method(kAck) || first.is_method(kDeliver);
   }
-  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
-    std::vector<ReceivedMessage> all;
-    for (AmqpFrame frame = frame_at(answer); frame.size > 0; frame = frame_at(answer)) {
-      if (frame.is(kDeliver)) {
+  [[nodiscard]] std::vector<ReceivedMessage> parse_messages(
+      std::string_view response) const override {
+    std::vector<ReceivedMessage> messages;
+    for (AmqpFrame frame = parse_amqp_frame(response); frame.size > 0;
+         frame = parse_amqp_frame(response)) {
+      if (frame.is_method(kDeliver)) {
         const size_t tag = 5 + read_number(frame.payload, 4, 1);  // offset of the delivery tag
-        all.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
-      } else if (frame.type == kBodyFrame && !all.empty()) {
-        all.back().number = number_in(frame.payload);
+        messages.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
+      } else if (frame.type == kBodyFrame && !messages.empty()) {
+        messages.back().number = find_message_number(frame.payload);
       }
-      answer.remove_prefix(frame.size);
+      response.remove_prefix(frame.size);
     }
-    return all;
+    return messages;
   }
-  [[nodiscard]] bool pipelines() const override { return true; }
-  [[nodiscard]] bool answers_settle() const override { return false; }
+  [[nodiscard]] bool supports_pipelining() const override { return true; }
+  [[nodiscard]] bool confirms_acks() const override { return false; }
 
  private:
-  // Reads exactly one frame, and returns true if it carries the AMQP method whose id is `what`.
-  static bool read_response(int descriptor, uint64_t what) {
+  // Reads exactly one frame, and returns true if it carries the AMQP method whose id is
+  // `method_id`.
+  static bool read_response(int descriptor, uint64_t method_id) {
     std::string frame(kHeadBytes, '\0');
     if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {
       return false;
@@ -356,44 +370,48 @@ class AmqpQueueProtocol final : public QueueProtocol {
     frame.resize(kHeadBytes + rest);
     return recv(descriptor, frame.data() + kHeadBytes, rest, MSG_WAITALL) ==
                static_cast<ssize_t>(rest) &&
-           frame_at(frame).is(what);
+           parse_amqp_frame(frame).is_method(method_id);
   }
-  static bool ask(int descriptor, uint64_t answer, const std::string& frames) {
-    return send_all(descriptor, frames) && read_response(descriptor, answer);
+  static bool call(int descriptor, uint64_t expected_method, const std::string& frames) {
+    return send_all(descriptor, frames) && read_response(descriptor, expected_method);
   }
 
   // Returns the size in bytes of the publisher confirms for the last batch, or 0 if some are still
   // missing. They arrive in any order, and each confirms one message or all messages up to its tag.
-  [[nodiscard]] size_t confirmed(std::string_view heard) const {
-    std::vector<bool> is_there(sent_ - first_ + 1);
+  [[nodiscard]] size_t confirms_size(std::string_view received) const {
+    std::vector<bool> is_confirmed(sent_ - first_ + 1);
     size_t size = 0;
-    for (AmqpFrame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+    for (AmqpFrame frame = parse_amqp_frame(received); frame.size > 0;
+         frame = parse_amqp_frame(received.substr(size))) {
       size += frame.size;
-      if (!frame.is(kAck)) {
-        return size;  // an unexpected frame, which is_good() will reject
+      if (!frame.is_method(kAck)) {
+        return size;  // an unexpected frame, which is_success() will reject
       }
       const uint64_t tag = read_number(frame.payload, 4, 8);
-      const bool all_before = read_number(frame.payload, 12, 1) != 0;
-      for (uint64_t each = all_before ? first_ : tag; each >= first_ && each <= tag; ++each) {
-        is_there[each - first_] = true;
+      const bool is_multiple = read_number(frame.payload, 12, 1) != 0;
+      for (uint64_t confirmed_tag = is_multiple ? first_ : tag;
+           confirmed_tag >= first_ && confirmed_tag <= tag; ++confirmed_tag) {
+        is_confirmed[confirmed_tag - first_] = true;
       }
-      if (std::all_of(is_there.begin(), is_there.end(), [](bool there) { return there; })) {
+      if (std::all_of(is_confirmed.begin(), is_confirmed.end(),
+                      [](bool confirmed) { return confirmed; })) {
         return size;
       }
     }
     return 0;
   }
-  // Returns the size of the complete deliveries at the front of `heard`, or 0 if there is none.
-  [[nodiscard]] size_t delivered(std::string_view heard) const {
+  // Returns the size of the complete deliveries at the front of `received`, or 0 if there is none.
+  [[nodiscard]] size_t deliveries_size(std::string_view received) const {
     size_t size = 0;
-    size_t whole = 0;
-    for (AmqpFrame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+    size_t complete_size = 0;
+    for (AmqpFrame frame = parse_amqp_frame(received); frame.size > 0;
+         frame = parse_amqp_frame(received.substr(size))) {
       size += frame.size;
-      if (frame.type == kBodyFrame || (frame.type == kMethodFrame && !frame.is(kDeliver))) {
-        whole = size;
+      if (frame.type == kBodyFrame || (frame.type == kMethodFrame && !frame.is_method(kDeliver))) {
+        complete_size = size;
       }
     }
-    return whole;
+    return complete_size;
   }
 
   uint64_t first_ = 0;  // delivery tags of the last batch: first_..sent_
@@ -402,7 +420,7 @@ class AmqpQueueProtocol final : public QueueProtocol {
 
 }  // namespace
 
-std::unique_ptr<QueueProtocol> amqp_wire(size_t bytes) {
+std::unique_ptr<QueueProtocol> make_amqp_protocol(size_t bytes) {
   return std::make_unique<AmqpQueueProtocol>(bytes);
 }
 
@@ -432,35 +450,35 @@ struct NatsFrame {
   size_t size = 0;  // zero if the event is incomplete
   [[nodiscard]] bool is_message() const { return head.starts_with("MSG "); }
 };
-NatsFrame event_at(std::string_view text) {
+NatsFrame parse_nats_frame(std::string_view text) {
   const size_t end = text.find(kNatsLineEnd);
   if (end == std::string_view::npos) {
     return {};
   }
-  NatsFrame event{text.substr(0, end), {}, end + kNatsLineEnd.size()};
-  if (event.head.starts_with("MSG ") || event.head.starts_with("HMSG ")) {
+  NatsFrame frame{text.substr(0, end), {}, end + kNatsLineEnd.size()};
+  if (frame.head.starts_with("MSG ") || frame.head.starts_with("HMSG ")) {
     size_t size = 0;
-    const size_t last = event.head.rfind(' ') + 1;
-    (void)std::from_chars(event.head.data() + last, event.head.data() + end, size);
-    if (text.size() < event.size + size + kNatsLineEnd.size()) {
+    const size_t last = frame.head.rfind(' ') + 1;
+    (void)std::from_chars(frame.head.data() + last, frame.head.data() + end, size);
+    if (text.size() < frame.size + size + kNatsLineEnd.size()) {
       return {};
     }
-    event.body = text.substr(event.size, size);
-    event.size += size + kNatsLineEnd.size();
+    frame.body = text.substr(frame.size, size);
+    frame.size += size + kNatsLineEnd.size();
   }
-  return event;
+  return frame;
 }
 
 class NatsQueueProtocol final : public QueueProtocol {
  public:
   using QueueProtocol::QueueProtocol;
 
-  bool open(int descriptor, const OpenOptions& opening) override {
+  bool open(int descriptor, const OpenOptions& options) override {
     // The servers do not answer at all until they have a leader for JetStream.
     constexpr timeval kNatsTimeout = {2, 0};
     (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsTimeout, sizeof(kNatsTimeout));
-    asked_ = 0;
-    const std::string queue(opening.queue);
+    outstanding_ = 0;
+    const std::string queue(options.queue);
     inbox_ = "_INBOX." + queue + "." + std::to_string(descriptor) + "." +
              std::to_string(reinterpret_cast<uintptr_t>(this));
     const std::string hello = R"(CONNECT {"verbose":false,"pedantic":false,"lang":"c",)"
@@ -474,9 +492,10 @@ class NatsQueueProtocol final : public QueueProtocol {
         R"(","ack_policy":"explicit","deliver_policy":"all","ack_wait":30000000000,)"
         R"("max_ack_pending":100000}})";
     return send_all(descriptor, hello) && read_response(descriptor, "PONG") &&
-           ask(descriptor, "$JS.API.STREAM.CREATE." + queue, stream) &&
-           ask(descriptor,
-               "$JS.API.CONSUMER.DURABLE.CREATE." + queue + "." + std::string(kConsumer), consumer);
+           call(descriptor, "$JS.API.STREAM.CREATE." + queue, stream) &&
+           call(descriptor,
+                "$JS.API.CONSUMER.DURABLE.CREATE." + queue + "." + std::string(kConsumer),
+                consumer);
   }
 
   void send(std::string_view queue, const MessageRange& batch, bool, std::string& out) override {
@@ -490,83 +509,86 @@ class NatsQueueProtocol final : public QueueProtocol {
   }
   // A JetStream pull request stays open until it has delivered all the messages that it asked for,
   // or expires. A new request is sent only when the previous one has ended.
-  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
-    if (asked_ == 0) {
-      asked_ = consume.limit;
+  void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) override {
+    if (outstanding_ == 0) {
+      outstanding_ = request.limit;
       out += publish(
           "$JS.API.CONSUMER.MSG.NEXT." + std::string(queue) + "." + std::string(kConsumer), inbox_,
-          R"({"batch":)" + std::to_string(consume.limit) + R"(,"expires":)" + kWaitNanos + "}");
+          R"({"batch":)" + std::to_string(request.limit) + R"(,"expires":)" + kWaitNanos + "}");
     }
   }
-  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& taken,
+  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& messages,
                    std::string& out) override {
-    for (const ReceivedMessage& message : taken) {
+    for (const ReceivedMessage& message : messages) {
       out += publish(message.receipt, "", "");
     }
   }
 
-  size_t whole(RequestKind asked, std::string_view heard) override {
+  size_t response_size(RequestKind kind, std::string_view received) override {
     size_t size = 0;
     uint32_t count = 0;
     bool has_ended = false;  // the pull request has expired
-    const uint32_t max = asked == RequestKind::kSend ? sent_ : UINT32_MAX;
-    for (NatsFrame event = event_at(heard); event.size > 0 && count < max;
-         event = event_at(heard.substr(size))) {
-      size += event.size;
-      if (event.is_message()) {
+    const uint32_t max = kind == RequestKind::kSend ? sent_ : UINT32_MAX;
+    for (NatsFrame frame = parse_nats_frame(received); frame.size > 0 && count < max;
+         frame = parse_nats_frame(received.substr(size))) {
+      size += frame.size;
+      if (frame.is_message()) {
         ++count;
       }
-      has_ended = has_ended || event.head.starts_with("HMSG ");
+      has_ended = has_ended || frame.head.starts_with("HMSG ");
     }
-    if (asked == RequestKind::kSend) {
+    if (kind == RequestKind::kSend) {
       return count == max ? size : 0;
     }
-    asked_ = has_ended ? 0 : asked_ - std::min(asked_, count);
+    outstanding_ = has_ended ? 0 : outstanding_ - std::min(outstanding_, count);
     return count > 0 || has_ended ? size : 0;
   }
-  [[nodiscard]] bool is_good(std::string_view answer) const override {
-    return answer.find("\"error\"") == std::string_view::npos && !answer.starts_with("-ERR");
+  [[nodiscard]] bool is_success(std::string_view response) const override {
+    return response.find("\"error\"") == std::string_view::npos && !response.starts_with("-ERR");
   }
-  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
-    std::vector<ReceivedMessage> all;
-    for (NatsFrame event = event_at(answer); event.size > 0; event = event_at(answer)) {
-      if (event.is_message()) {  // the head is "MSG subject sid reply size"; acks go to `reply`
-        const size_t end = event.head.rfind(' ');
-        const size_t begin = event.head.rfind(' ', end - 1) + 1;
-        all.push_back({std::string(event.head.substr(begin, end - begin)), number_in(event.body)});
+  [[nodiscard]] std::vector<ReceivedMessage> parse_messages(
+      std::string_view response) const override {
+    std::vector<ReceivedMessage> messages;
+    for (NatsFrame frame = parse_nats_frame(response); frame.size > 0;
+         frame = parse_nats_frame(response)) {
+      if (frame.is_message()) {  // the head is "MSG subject sid reply size"; acks go to `reply`
+        const size_t end = frame.head.rfind(' ');
+        const size_t begin = frame.head.rfind(' ', end - 1) + 1;
+        messages.push_back(
+            {std::string(frame.head.substr(begin, end - begin)), find_message_number(frame.body)});
       }
-      answer.remove_prefix(event.size);
+      response.remove_prefix(frame.size);
     }
-    return all;
+    return messages;
   }
-  [[nodiscard]] bool pipelines() const override { return true; }
-  [[nodiscard]] bool answers_settle() const override { return false; }
+  [[nodiscard]] bool supports_pipelining() const override { return true; }
+  [[nodiscard]] bool confirms_acks() const override { return false; }
 
  private:
   // Reads from the socket until `text` has arrived. Use it only during the handshake: it discards
   // everything that it reads, so it would lose messages later on.
   static bool read_response(int descriptor, std::string_view text) {
-    std::string heard;
-    while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {
-      if (!read_more(descriptor, heard)) {
+    std::string received;
+    while (received.find(text) == std::string::npos || !received.ends_with(kNatsLineEnd)) {
+      if (!read_more(descriptor, received)) {
         return false;
       }
     }
-    return heard.find("\"error\"") == std::string::npos;
+    return received.find("\"error\"") == std::string::npos;
   }
-  bool ask(int descriptor, const std::string& subject, const std::string& body) const {
+  bool call(int descriptor, const std::string& subject, const std::string& body) const {
     return send_all(descriptor, publish(subject, inbox_, body)) &&
            read_response(descriptor, "io.nats.jetstream.api");
   }
 
   std::string inbox_;
-  uint32_t sent_ = 0;   // messages in the last batch
-  uint32_t asked_ = 0;  // messages outstanding for the last pull request
+  uint32_t sent_ = 0;         // messages in the last batch
+  uint32_t outstanding_ = 0;  // messages outstanding for the last pull request
 };
 
 }  // namespace
 
-std::unique_ptr<QueueProtocol> nats_wire(size_t bytes) {
+std::unique_ptr<QueueProtocol> make_nats_protocol(size_t bytes) {
   return std::make_unique<NatsQueueProtocol>(bytes);
 }
 

@@ -42,13 +42,13 @@ class QueueProtocol {
 
   struct OpenOptions {
     std::string_view queue;  // must not need escaping
-    bool produces = false;
+    bool is_producer = false;
     uint32_t limit = 1;  // maximum number of messages per consume
   };
   // Performs the protocol's handshake on a new connection, and blocks until it is done. Returns
   // false if the server does not respond as expected.
-  [[nodiscard]] virtual bool open(int descriptor, const OpenOptions& opening) {
-    (void)descriptor, (void)opening;
+  [[nodiscard]] virtual bool open(int descriptor, const OpenOptions& options) {
+    (void)descriptor, (void)options;
     return true;
   }
 
@@ -56,20 +56,21 @@ class QueueProtocol {
   // messages deduplication IDs, in the protocols that implement this (HTTP and RESP).
   virtual void send(std::string_view queue, const MessageRange& batch, bool names,
                     std::string& out) = 0;
-  virtual void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) = 0;
-  virtual void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
+  virtual void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) = 0;
+  virtual void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
                            std::string& out) = 0;
 
-  // Returns the size of the response at the front of `heard`, or zero if it is incomplete.
-  [[nodiscard]] virtual size_t whole(RequestKind asked, std::string_view heard) = 0;
-  [[nodiscard]] virtual bool is_good(std::string_view answer) const = 0;
+  // Returns the size of the response at the front of `received`, or zero if it is incomplete.
+  [[nodiscard]] virtual size_t response_size(RequestKind kind, std::string_view received) = 0;
+  [[nodiscard]] virtual bool is_success(std::string_view response) const = 0;
   // Returns the messages in a response to consume().
-  [[nodiscard]] virtual std::vector<ReceivedMessage> taken(std::string_view answer) const = 0;
+  [[nodiscard]] virtual std::vector<ReceivedMessage> parse_messages(
+      std::string_view response) const = 0;
   // True if a client may send the next request before the previous response has arrived.
-  [[nodiscard]] virtual bool pipelines() const = 0;
+  [[nodiscard]] virtual bool supports_pipelining() const = 0;
   // Returns false if the server sends no response to an acknowledgement. The workload then counts a
   // message as acknowledged as soon as it sends the request.
-  [[nodiscard]] virtual bool answers_settle() const { return true; }
+  [[nodiscard]] virtual bool confirms_acks() const { return true; }
   // Returns true if acknowledge() sends nothing, and the next consume() carries the receipts.
   [[nodiscard]] virtual bool acks_with_consume() const { return false; }
 
@@ -77,19 +78,19 @@ class QueueProtocol {
   void add_body(uint64_t number, std::string& out) const;
   // Each message body starts with "m=" and the message's number. Returns the first such number in
   // `text`, or UINT64_MAX if there is none.
-  [[nodiscard]] static uint64_t number_in(std::string_view text);
+  [[nodiscard]] static uint64_t find_message_number(std::string_view text);
 
   const size_t bytes_;
 };
 
 using QueueProtocolFactory = std::function<std::unique_ptr<QueueProtocol>()>;
-[[nodiscard]] std::unique_ptr<QueueProtocol> http_wire(size_t bytes);
-// Like http_wire(), but a consumer acknowledges with its next consume.
-[[nodiscard]] std::unique_ptr<QueueProtocol> combined_http_wire(size_t bytes);
-[[nodiscard]] std::unique_ptr<QueueProtocol> resp_wire(size_t bytes);
+[[nodiscard]] std::unique_ptr<QueueProtocol> make_http_protocol(size_t bytes);
+// Like make_http_protocol(), but a consumer acknowledges with its next consume.
+[[nodiscard]] std::unique_ptr<QueueProtocol> make_combined_http_protocol(size_t bytes);
+[[nodiscard]] std::unique_ptr<QueueProtocol> make_resp_protocol(size_t bytes);
 // RabbitMQ: quorum queues, whose messages are confirmed when they are on the disks of a majority.
-[[nodiscard]] std::unique_ptr<QueueProtocol> amqp_wire(size_t bytes);
+[[nodiscard]] std::unique_ptr<QueueProtocol> make_amqp_protocol(size_t bytes);
 // NATS JetStream: one stream with three replicas for each queue.
-[[nodiscard]] std::unique_ptr<QueueProtocol> nats_wire(size_t bytes);
+[[nodiscard]] std::unique_ptr<QueueProtocol> make_nats_protocol(size_t bytes);
 
 }  // namespace quorate::bench

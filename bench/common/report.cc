@@ -18,22 +18,23 @@
 
 namespace quorate::bench {
 
-void fail(std::string_view why) {
+void fail(std::string_view reason) {
   constexpr size_t kShownBytesMax = 600;
   std::fflush(stdout);
-  std::fprintf(stderr, "bench: FAILED: %s\n", std::string(why.substr(0, kShownBytesMax)).c_str());
+  std::fprintf(stderr, "bench: FAILED: %s\n",
+               std::string(reason.substr(0, kShownBytesMax)).c_str());
   std::_Exit(1);
 }
 
-void require(bool holds, std::string_view otherwise) {
-  if (!holds) {
-    fail(otherwise);
+void require(bool condition, std::string_view message) {
+  if (!condition) {
+    fail(message);
   }
 }
 
-WorkloadEvidence::WorkloadEvidence(std::string_view what, uint64_t found, uint64_t expected)
-    : text_(std::to_string(found) + " " + std::string(what)) {
-  require(expected > 0, "nothing to verify: the workload produced 0 " + std::string(what));
+WorkloadEvidence::WorkloadEvidence(std::string_view description, uint64_t found, uint64_t expected)
+    : text_(std::to_string(found) + " " + std::string(description)) {
+  require(expected > 0, "nothing to verify: the workload produced 0 " + std::string(description));
   require(found == expected, text_ + ", but " + std::to_string(expected) + " were expected");
 }
 
@@ -72,7 +73,7 @@ std::string processor_model() {
 }
 
 // Raises the limit on open files to its maximum, because some benches open 10,000 connections.
-void allow_many_files() {
+void raise_open_file_limit() {
   rlimit files = {};
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
     files.rlim_cur = files.rlim_max;
@@ -103,17 +104,17 @@ double idle_or_own_seconds() {
   double seconds = (idle + iowait) / static_cast<double>(sysconf(_SC_CLK_TCK));
   while (waitpid(-1, nullptr, WNOHANG) > 0) {
   }
-  for (const auto who : {RUSAGE_SELF, RUSAGE_CHILDREN}) {
-    rusage used{};
-    getrusage(who, &used);
-    seconds += static_cast<double>(used.ru_utime.tv_sec + used.ru_stime.tv_sec) +
-               static_cast<double>(used.ru_utime.tv_usec + used.ru_stime.tv_usec) / 1e6;
+  for (const auto usage_target : {RUSAGE_SELF, RUSAGE_CHILDREN}) {
+    rusage usage{};
+    getrusage(usage_target, &usage);
+    seconds += static_cast<double>(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) +
+               static_cast<double>(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec) / 1e6;
   }
   return seconds;
 }
 
 // Calls `run`, and reports the share of the processors that other programs used meanwhile.
-void watch_other_load(Report& report, const std::function<void()>& run) {
+void measure_background_load(Report& report, const std::function<void()>& run) {
   constexpr double kBusyPercent = 10;  // kernel threads take a few per cent for the bench's own I/O
   prctl(PR_SET_CHILD_SUBREAPER, 1);    // the children of a killed server count as our own
   const Time::time_point begin = Time::now();
@@ -122,7 +123,7 @@ void watch_other_load(Report& report, const std::function<void()>& run) {
   const double capacity =
       seconds_between(begin, Time::now()) * static_cast<double>(sysconf(_SC_NPROCESSORS_ONLN));
   const double percent = std::max(0.0, 100 * (1 - (idle_or_own_seconds() - before) / capacity));
-  report.fact("other_load_percent", number(std::round(percent)));
+  report.add_property("other_load_percent", number(std::round(percent)));
   if (percent > kBusyPercent) {
     std::printf("WARNING: the machine was busy with other programs, which distorts the results\n");
   }
@@ -131,13 +132,13 @@ void watch_other_load(Report& report, const std::function<void()>& run) {
 }  // namespace
 
 bool Arguments::wants(std::string_view id) const {
-  std::istringstream prefixes(only);
+  std::istringstream prefixes(only_ids);
   for (std::string prefix; std::getline(prefixes, prefix, ',');) {
     if (id.starts_with(prefix) || prefix.starts_with(id)) {
       return true;
     }
   }
-  return only.empty();
+  return only_ids.empty();
 }
 
 double median(std::vector<double> values) {
@@ -163,92 +164,93 @@ double seconds_between(Time::time_point begin, Time::time_point end) {
   return static_cast<double>(nanos_between(begin, end)) / 1e9;
 }
 
-double millis_at(const Histogram& took, uint32_t ppm) {
-  return static_cast<double>(took.quantile(ppm)) / 1e6;
+double quantile_millis(const Histogram& latency, uint32_t ppm) {
+  return static_cast<double>(latency.quantile(ppm)) / 1e6;
 }
 
-double mean_millis(const Histogram& took) { return static_cast<double>(took.mean()) / 1e6; }
+double mean_millis(const Histogram& latency) { return static_cast<double>(latency.mean()) / 1e6; }
 
-void Report::fact(const std::string& name, const std::string& value) {
-  facts_.emplace_back(name, value);
+void Report::add_property(const std::string& name, const std::string& value) {
+  properties_.emplace_back(name, value);
   std::printf("  %-24s %s\n", name.c_str(), value.c_str());
 }
 
-void Report::header() const {
+void Report::print_header() const {
   std::printf("\n%-28s %14s %-10s %14s  %-4s %s\n", "id", "value", "unit", "bar", "ok", "what");
 }
 
-void Report::add(ReportRow row, const WorkloadEvidence& proof) {
+void Report::add(ReportRow row, const WorkloadEvidence& evidence) {
   require(std::isfinite(row.value), "the row " + row.id + " has no value");
-  row.proof = proof.text();
-  const bool has_bar = std::isfinite(row.bar);
+  row.evidence = evidence.text();
+  const bool has_target = std::isfinite(row.target);
   const char* sign = "";
   const char* verdict = "";
-  if (has_bar) {
+  if (has_target) {
     sign = row.better == BetterDirection::kHigher ? ">=" : "<=";
     verdict = row.ok() ? "yes" : "NO";
   }
   std::printf("%-28s %14s %-10s %3s %10s  %-4s %s%s%s; checked: %s\n", row.id.c_str(),
               number(row.value).c_str(), row.unit.c_str(), sign,
-              has_bar ? number(row.bar).c_str() : "none", verdict, row.what.c_str(),
-              row.note.empty() ? "" : "; ", row.note.c_str(), row.proof.c_str());
+              has_target ? number(row.target).c_str() : "none", verdict, row.description.c_str(),
+              row.note.empty() ? "" : "; ", row.note.c_str(), row.evidence.c_str());
   std::fflush(stdout);
   const auto now = std::chrono::steady_clock::now();
-  char took[32];
-  std::snprintf(took, sizeof(took), " %.1f", std::chrono::duration<double>(now - last_).count());
+  char elapsed[32];
+  std::snprintf(elapsed, sizeof(elapsed), " %.1f",
+                std::chrono::duration<double>(now - last_).count());
   last_ = now;
-  times_ += " " + row.id + took;
+  row_timings_ += " " + row.id + elapsed;
   rows_.push_back(std::move(row));
 }
 
-void Report::add_values(const std::string& prefix, const std::string& what,
-                        const std::vector<NamedValue>& values, const WorkloadEvidence& proof) {
-  for (const NamedValue& one : values) {
-    const bool is_rate = one.unit[0] == '/';
-    add({prefix + "_" + one.name, what, one.value, one.unit, HUGE_VAL,
+void Report::add_values(const std::string& prefix, const std::string& description,
+                        const std::vector<NamedValue>& values, const WorkloadEvidence& evidence) {
+  for (const NamedValue& value : values) {
+    const bool is_rate = value.unit[0] == '/';
+    add({prefix + "_" + value.name, description, value.value, value.unit, HUGE_VAL,
          is_rate ? BetterDirection::kHigher : BetterDirection::kLower, ""},
-        proof);
+        evidence);
   }
 }
 
-void Report::skip(std::string id, std::string what, std::string why) {
+void Report::skip(std::string id, std::string description, std::string reason) {
   std::printf("%-28s %14s %-10s %3s %10s  %-4s %s; skipped: %s\n", id.c_str(), "-", "", "", "", "",
-              what.c_str(), why.c_str());
+              description.c_str(), reason.c_str());
   ReportRow row;
   row.id = std::move(id);
-  row.what = std::move(what);
-  row.value = row.bar = std::numeric_limits<double>::quiet_NaN();
-  row.note = "skipped: " + why;
+  row.description = std::move(description);
+  row.value = row.target = std::numeric_limits<double>::quiet_NaN();
+  row.note = "skipped: " + reason;
   rows_.push_back(std::move(row));
 }
 
-void Report::tell_times() const {
-  const std::chrono::duration<double> took = std::chrono::steady_clock::now() - begin_;
-  std::printf("\ntook %.1f s:%s\n", took.count(), times_.c_str());
+void Report::print_timings() const {
+  const std::chrono::duration<double> elapsed = std::chrono::steady_clock::now() - begin_;
+  std::printf("\ntook %.1f s:%s\n", elapsed.count(), row_timings_.c_str());
 }
 
 std::string Report::to_json() const {
   std::string out = "{\"bench\": " + quoted(name_) + ", \"machine\": {";
-  for (size_t i = 0; i < facts_.size(); ++i) {
+  for (size_t i = 0; i < properties_.size(); ++i) {
     if (i != 0) {
       out += ", ";
     }
-    out += quoted(facts_[i].first) + ": " + quoted(facts_[i].second);
+    out += quoted(properties_[i].first) + ": " + quoted(properties_[i].second);
   }
   out += "}, \"rows\": [";
   for (size_t i = 0; i < rows_.size(); ++i) {
     const ReportRow& row = rows_[i];
     const char* verdict = "null";
-    if (std::isfinite(row.bar)) {
+    if (std::isfinite(row.target)) {
       verdict = row.ok() ? "true" : "false";
     }
     out += (i == 0 ? "\n" : ",\n");
-    out += "  {\"id\": " + quoted(row.id) + ", \"what\": " + quoted(row.what) +
+    out += "  {\"id\": " + quoted(row.id) + ", \"what\": " + quoted(row.description) +
            ", \"value\": " + number(row.value) + ", \"unit\": " + quoted(row.unit) +
-           ", \"bar\": " + number(row.bar) + ", \"better\": " +
+           ", \"bar\": " + number(row.target) + ", \"better\": " +
            (row.better == BetterDirection::kHigher ? "\"higher\"" : "\"lower\"") +
            ", \"ok\": " + verdict + ", \"note\": " + quoted(row.note) +
-           ", \"proof\": " + quoted(row.proof) + ", \"figures\": " + json_of(row.metrics) + "}";
+           ", \"proof\": " + quoted(row.evidence) + ", \"figures\": " + json_of(row.metrics) + "}";
   }
   return out + "\n]}\n";
 }
@@ -262,15 +264,15 @@ bool Report::write_json(const std::string& path) const {
 void describe_machine(Report& report) {
   utsname name{};
   uname(&name);
-  report.fact("processor", processor_model());
-  report.fact("cores", std::to_string(sysconf(_SC_NPROCESSORS_ONLN)));
+  report.add_property("processor", processor_model());
+  report.add_property("cores", std::to_string(sysconf(_SC_NPROCESSORS_ONLN)));
   const double pages = static_cast<double>(sysconf(_SC_PHYS_PAGES));
-  report.fact("memory_gib",
-              number(pages * static_cast<double>(sysconf(_SC_PAGE_SIZE)) / (1 << 30)));
-  report.fact("kernel", std::string(name.sysname) + " " + name.release);
+  report.add_property("memory_gib",
+                      number(pages * static_cast<double>(sysconf(_SC_PAGE_SIZE)) / (1 << 30)));
+  report.add_property("kernel", std::string(name.sysname) + " " + name.release);
 }
 
-int run_bench(const Arguments& arguments, const char* about,
+int run_bench(const Arguments& arguments, const char* description,
               const std::function<void(Report& report, const std::string& directory)>& run) {
   namespace fs = std::filesystem;
   const fs::path root =
@@ -278,17 +280,18 @@ int run_bench(const Arguments& arguments, const char* about,
   const fs::path directory = fs::absolute(root) / (arguments.name + "-" + std::to_string(getpid()));
   fs::create_directories(directory);
   Report report(arguments.name);
-  std::printf("bench %s: %s\n", arguments.name.c_str(), about);
+  std::printf("bench %s: %s\n", arguments.name.c_str(), description);
   describe_machine(report);
-  report.fact("size", arguments.sized("full", "quick", "smallest: results are meaningless"));
-  report.fact("directory", directory.string());
-  allow_many_files();
-  watch_other_load(report, [&] { run(report, directory.string()); });
+  report.add_property("size",
+                      arguments.by_mode("full", "quick", "smallest: results are meaningless"));
+  report.add_property("directory", directory.string());
+  raise_open_file_limit();
+  measure_background_load(report, [&] { run(report, directory.string()); });
   fs::remove_all(directory);
-  report.tell_times();
+  report.print_timings();
   if (report.rows().empty()) {
     std::fprintf(stderr, "bench %s: no measurement has an ID that begins with '%s'\n",
-                 arguments.name.c_str(), arguments.only.c_str());
+                 arguments.name.c_str(), arguments.only_ids.c_str());
     return 2;
   }
   if (!arguments.json.empty() && !report.write_json(arguments.json)) {

@@ -34,17 +34,17 @@ namespace quorate::bench {
 // long enough for a heavily loaded machine.
 inline constexpr int kTimeoutSeconds = 120;
 
-// Prints `why` and exits with code 1. It may be called from any thread. The server processes die
+// Prints `reason` and exits with code 1. It may be called from any thread. The server processes die
 // with this one, and their logs are kept.
-[[noreturn]] void fail(std::string_view why);
-void require(bool holds, std::string_view otherwise);
+[[noreturn]] void fail(std::string_view reason);
+void require(bool condition, std::string_view message);
 
 // Evidence that a workload had its effect, such as the number of written keys that were read back.
 class WorkloadEvidence {
  public:
   // Fails the run unless `found` equals `expected`, which must not be zero. `found` must come from
-  // the server. `what` is a plural, such as "keys read back".
-  WorkloadEvidence(std::string_view what, uint64_t found, uint64_t expected);
+  // the server. `description` is a plural, such as "keys read back".
+  WorkloadEvidence(std::string_view description, uint64_t found, uint64_t expected);
   [[nodiscard]] const std::string& text() const { return text_; }
 
  private:
@@ -55,17 +55,17 @@ enum class BetterDirection { kHigher, kLower };
 
 struct ReportRow {
   std::string id;
-  std::string what;
+  std::string description;
   double value = 0;
   std::string unit;
-  double bar = 0;
+  double target = 0;
   BetterDirection better = BetterDirection::kHigher;
   std::string note;  // percentiles, CPU time and other details; not judged
   std::vector<std::pair<std::string, double>> metrics = {};  // numbers from the note, for tools
-  std::string proof = {};  // the text of the WorkloadEvidence; empty if the row was skipped
+  std::string evidence = {};  // the text of the WorkloadEvidence; empty if the row was skipped
 
   [[nodiscard]] bool ok() const {
-    return better == BetterDirection::kHigher ? value >= bar : value <= bar;
+    return better == BetterDirection::kHigher ? value >= target : value <= target;
   }
 };
 
@@ -77,23 +77,23 @@ struct NamedValue {
 
 struct Arguments {
   std::string name;
-  bool quick = false;     // --quick: finish within 40 seconds; implied by `smallest`
-  bool smallest = false;  // --smallest: only check that each measurement runs
-  std::string json;       // file to write; empty: none
-  std::string only;       // comma-separated ID prefixes of the rows to run
-  std::string directory;  // where data goes; empty: under the current directory
-  std::string server;     // the program to measure; empty: quorate_program()
-  std::string against;    // for `bench queue`: another program to measure in turn
+  bool quick = false;            // --quick: finish within 40 seconds; implied by `smoke_test`
+  bool smoke_test = false;       // --smallest: only check that each measurement runs
+  std::string json;              // file to write; empty: none
+  std::string only_ids;          // comma-separated ID prefixes of the rows to run
+  std::string directory;         // where data goes; empty: under the current directory
+  std::string server;            // the program to measure; empty: quorate_program()
+  std::string baseline_program;  // for `bench queue`: another program to measure in turn
   // The following options apply only to `bench redundancy` and `bench regions`.
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
   uint64_t operations = 1'000;
   uint32_t runs = 3;
 
   template <class T>
-  [[nodiscard]] T sized(T if_full, std::type_identity_t<T> if_quick,
-                        std::type_identity_t<T> if_smallest) const {
-    if (smallest) {
-      return if_smallest;
+  [[nodiscard]] T by_mode(T if_full, std::type_identity_t<T> if_quick,
+                          std::type_identity_t<T> if_smoke_test) const {
+    if (smoke_test) {
+      return if_smoke_test;
     }
     if (quick) {
       return if_quick;
@@ -115,47 +115,47 @@ using Time = std::chrono::steady_clock;
 [[nodiscard]] double seconds_between(Time::time_point begin, Time::time_point end);
 // Returns a quantile of a histogram of nanoseconds, converted to milliseconds. `ppm` is in parts
 // per million: 990'000 is p99.
-[[nodiscard]] double millis_at(const Histogram& took, uint32_t ppm);
-[[nodiscard]] double mean_millis(const Histogram& took);
+[[nodiscard]] double quantile_millis(const Histogram& latency, uint32_t ppm);
+[[nodiscard]] double mean_millis(const Histogram& latency);
 
 class Report {
  public:
   explicit Report(std::string name) : name_(std::move(name)) {}
   // Records a property of the machine or the run, such as its cores or its fdatasync latency.
-  void fact(const std::string& name, const std::string& value);
+  void add_property(const std::string& name, const std::string& value);
   // Adds the row and prints it immediately, so that a long run shows progress. Fails the run if the
   // value is not finite.
-  void add(ReportRow row, const WorkloadEvidence& proof);
+  void add(ReportRow row, const WorkloadEvidence& evidence);
   // Reports several measurements of one workload, with one row per element of `values`. These rows
   // have no target, and their IDs are "<prefix>_<name of the value>".
-  void add_values(const std::string& prefix, const std::string& what,
-                  const std::vector<NamedValue>& values, const WorkloadEvidence& proof);
+  void add_values(const std::string& prefix, const std::string& description,
+                  const std::vector<NamedValue>& values, const WorkloadEvidence& evidence);
   // Adds a row that was not measured, with the reason.
-  void skip(std::string id, std::string what, std::string why);
-  void header() const;
+  void skip(std::string id, std::string description, std::string reason);
+  void print_header() const;
   [[nodiscard]] std::string to_json() const;
   [[nodiscard]] bool write_json(const std::string& path) const;
   [[nodiscard]] const std::vector<ReportRow>& rows() const { return rows_; }
   // Prints how long the whole run took, and how long each row took with its set-up.
-  void tell_times() const;
+  void print_timings() const;
 
  private:
   const std::chrono::steady_clock::time_point begin_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::time_point last_ = begin_;
-  std::string times_;
+  std::string row_timings_;
   std::string name_;
-  std::vector<std::pair<std::string, std::string>> facts_;
+  std::vector<std::pair<std::string, std::string>> properties_;
   std::vector<ReportRow> rows_;
 };
 
 // Adds the facts needed to interpret the results: processor, cores, memory and kernel.
 void describe_machine(Report& report);
 
-// Runs a bench: prints `about` and a description of the machine, calls `run` with a temporary
-// directory, and writes the JSON file. `run` must call Report::header() after its last fact() and
-// before its first row. Prints a warning if other programs kept the machine busy. Returns the exit
-// code.
-int run_bench(const Arguments& arguments, const char* about,
+// Runs a bench: prints `description` and a description of the machine, calls `run` with a temporary
+// directory, and writes the JSON file. `run` must call Report::print_header() after its last
+// add_property() and before its first row. Prints a warning if other programs kept the machine
+// busy. Returns the exit code.
+int run_bench(const Arguments& arguments, const char* description,
               const std::function<void(Report& report, const std::string& directory)>& run);
 
 }  // namespace quorate::bench

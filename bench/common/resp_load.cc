@@ -10,11 +10,11 @@ namespace {
 
 constexpr uint64_t kReadBackMax = 20'000;
 
-// Returns the next number of a scrambled sequence below `numbers`, which is a power of ten. The
-// step is coprime to ten, so the sequence visits every number before it repeats.
-uint64_t number_after(uint64_t number, uint64_t numbers) {
+// Returns the next number of a scrambled sequence below `distinct_numbers`, which is a power of
+// ten. The step is coprime to ten, so the sequence visits every number before it repeats.
+uint64_t next_scrambled(uint64_t number, uint64_t distinct_numbers) {
   constexpr uint64_t kStep = 618'033'988'749;
-  return (number + kStep) % numbers;
+  return (number + kStep) % distinct_numbers;
 }
 
 // Overwrites a kNumber placeholder with `number`. Patching a request is cheaper than building a new
@@ -29,89 +29,91 @@ class RespLoadGenerator final : public LoadGenerator {
  public:
   explicit RespLoadGenerator(const RespWorkload& workload) : workload_(workload) {
     for (uint32_t left = workload.pipeline; left > 0; --left) {
-      request_ += command_of(workload.words);
+      request_ += encode_command(workload.words);
     }
     for (size_t at = request_.find(kNumber); at != std::string::npos;
          at = request_.find(kNumber, at + kNumber.size())) {
-      places_.push_back(at);
+      placeholder_offsets_.push_back(at);
     }
   }
 
   std::string_view next(size_t) override {
-    for (const size_t place : places_) {
-      write_digits(number_, &request_[place]);
-      number_ = number_after(number_, workload_.numbers);
+    for (const size_t offset : placeholder_offsets_) {
+      write_digits(number_, &request_[offset]);
+      number_ = next_scrambled(number_, workload_.distinct_numbers);
     }
     return request_;
   }
-  ResponseParseStatus read_response(size_t, std::string_view answer) override {
+  ResponseParseStatus read_response(size_t, std::string_view response) override {
     for (uint32_t left = workload_.pipeline; left > 0; --left) {
-      const size_t size = resp_size(answer);
+      const size_t size = resp_response_size(response);
       if (size == 0) {
         return ResponseParseStatus::kPart;
       }
-      if (!answer.starts_with(workload_.response)) {
+      if (!response.starts_with(workload_.response)) {
         fail(workload_.words[0] +
-             " got an unexpected response: " + std::string(answer.substr(0, size)));
+             " got an unexpected response: " + std::string(response.substr(0, size)));
       }
-      answer.remove_prefix(size);
+      response.remove_prefix(size);
     }
-    return answer.empty() ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
+    return response.empty() ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
   }
 
  private:
   const RespWorkload workload_;
   std::string request_;
-  std::vector<size_t> places_;
+  std::vector<size_t> placeholder_offsets_;
   uint64_t number_ = 0;
 };
 
 struct RoundResult {
-  LoadRunResult ran;
+  LoadRunResult result;
   double cpu_seconds = 0;
 };
 
-RoundResult take_turn(const Arguments& arguments, const ComparedServer& contender) {
-  const uint64_t operations = arguments.smallest ? contender.clients : UINT64_MAX;
-  const uint16_t port = contender.store->leader();
-  const double before = contender.store->cpu_seconds();
-  LoadRunResult ran =
-      run_closed_loop({port}, contender.clients, {operations, arguments.quick ? 0.25 : 0.7},
-                      *contender.conversation);
-  return {std::move(ran), contender.store->cpu_seconds() - before};
+RoundResult run_round(const Arguments& arguments, const ComparedServer& server) {
+  const uint64_t operations = arguments.smoke_test ? server.clients : UINT64_MAX;
+  const uint16_t port = server.store->leader();
+  const double before = server.store->cpu_seconds();
+  LoadRunResult result = run_closed_loop(
+      {port}, server.clients, {operations, arguments.quick ? 0.25 : 0.7}, *server.generator);
+  return {std::move(result), server.store->cpu_seconds() - before};
 }
 
-Measurement median_of(std::vector<RoundResult> turns, const ComparedServer& contender) {
+Measurement median_of(std::vector<RoundResult> results, const ComparedServer& server) {
   uint64_t requests = 0;
-  for (const RoundResult& turn : turns) {
-    requests += turn.ran.operations * contender.pipeline;
+  for (const RoundResult& round_result : results) {
+    requests += round_result.result.operations * server.pipeline;
   }
-  std::ranges::sort(turns, {}, [](const RoundResult& turn) { return turn.ran.per_second(); });
-  const auto& [ran, cpu_seconds] = turns[turns.size() / 2];
-  return {ran.per_second() * contender.pipeline, millis_at(ran.took, 500'000),
-          millis_at(ran.took, 990'000),
-          cpu_seconds * 1e6 / static_cast<double>(ran.operations * contender.pipeline),
-          contender.check(requests)};
+  std::ranges::sort(results, {}, [](const RoundResult& round_result) {
+    return round_result.result.per_second();
+  });
+  const auto& [result, cpu_seconds] = results[results.size() / 2];
+  return {result.per_second() * server.pipeline, quantile_millis(result.latency, 500'000),
+          quantile_millis(result.latency, 990'000),
+          cpu_seconds * 1e6 / static_cast<double>(result.operations * server.pipeline),
+          server.verify(requests)};
 }
 
 }  // namespace
 
-std::vector<Measurement> by_turns(const Arguments& arguments, std::vector<ComparedServer> sides) {
+std::vector<Measurement> measure_alternately(const Arguments& arguments,
+                                             std::vector<ComparedServer> servers) {
   const uint64_t rounds = arguments.quick ? 1 : 3;
-  std::vector<std::vector<RoundResult>> turns(sides.size());
+  std::vector<std::vector<RoundResult>> results(servers.size());
   for (uint64_t round = 0; round < rounds; ++round) {
-    for (size_t at = 0; at < sides.size(); ++at) {
+    for (size_t at = 0; at < servers.size(); ++at) {
       // Wait until all servers are idle, so that the background work of one (a snapshot, or freeing
       // memory) does not slow down the one that is measured next.
-      for (size_t other = 0; other < sides.size() && !arguments.quick; ++other) {
-        sides[other].store->wait_until_idle();
+      for (size_t other = 0; other < servers.size() && !arguments.quick; ++other) {
+        servers[other].store->wait_until_idle();
       }
-      turns[at].push_back(take_turn(arguments, sides[at]));
+      results[at].push_back(run_round(arguments, servers[at]));
     }
   }
   std::vector<Measurement> measured;
-  for (size_t at = 0; at < sides.size(); ++at) {
-    measured.push_back(median_of(std::move(turns[at]), sides[at]));
+  for (size_t at = 0; at < servers.size(); ++at) {
+    measured.push_back(median_of(std::move(results[at]), servers[at]));
   }
   return measured;
 }
@@ -123,7 +125,7 @@ void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& me
   if (measured.size() == 1) {
     std::snprintf(note, sizeof(note), "the server to compare with is not in PATH; Quorate: %.0f/s",
                   ours.per_second);
-    return report.skip(row.id, row.what, note);
+    return report.skip(row.id, row.description, note);
   }
   std::snprintf(note, sizeof(note),
                 "%.0f/s against %.0f/s; p50 %.2f and %.2f ms; server CPU %.1f and %.1f us/op",
@@ -139,43 +141,45 @@ void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& me
                  {"cpu_us", ours.cpu_us},
                  {"peer_per_second", theirs.per_second},
                  {"peer_cpu_us", theirs.cpu_us}};
-  report.add(std::move(row), ours.proof);
+  report.add(std::move(row), ours.evidence);
 }
 
-std::string digits_of(uint64_t number) {
+std::string padded_digits(uint64_t number) {
   std::string digits = kNumber;
   write_digits(number, digits.data());
   return digits;
 }
 
-ComparedServer side_of(const StoreUnderTest& store, const RespWorkload& workload) {
-  RedisClient(store.leader()).ask({"FLUSHALL"});
+ComparedServer prepare_server(const StoreUnderTest& store, const RespWorkload& workload) {
+  RedisClient(store.leader()).call({"FLUSHALL"});
   return {&store, std::make_unique<RespLoadGenerator>(workload), workload.prepare(store.leader()),
           workload.clients, workload.pipeline};
 }
 
-std::vector<Measurement> beside_redis(const Arguments& arguments, const StoreUnderTest& ours,
-                                      const StoreUnderTest* redis, const RespWorkload& workload) {
-  std::vector<ComparedServer> sides;
-  sides.push_back(side_of(ours, workload));
+std::vector<Measurement> compare_with_redis(const Arguments& arguments, const StoreUnderTest& ours,
+                                            const StoreUnderTest* redis,
+                                            const RespWorkload& workload) {
+  std::vector<ComparedServer> servers;
+  servers.push_back(prepare_server(ours, workload));
   if (redis != nullptr) {
-    sides.push_back(side_of(*redis, workload));
+    servers.push_back(prepare_server(*redis, workload));
   }
-  return by_turns(arguments, std::move(sides));
+  return measure_alternately(arguments, std::move(servers));
 }
 
-VerifyStored read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
+VerifyStored make_read_back(uint16_t port, Words words, std::string response,
+                            uint64_t distinct_numbers) {
   return [=](uint64_t requests) {
-    const uint64_t count = std::min({requests, numbers, kReadBackMax});
+    const uint64_t count = std::min({requests, distinct_numbers, kReadBackMax});
     uint64_t number = 0;
     const auto command = [&](uint64_t) {
       Words numbered = words;
       write_digits(number, &numbered.back()[numbered.back().find(kNumber)]);
-      number = number_after(number, numbers);
+      number = next_scrambled(number, distinct_numbers);
       return numbered;
     };
     return WorkloadEvidence("values read back",
-                            RedisClient(port).ask_many(count, command, response), count);
+                            RedisClient(port).call_pipelined(count, command, response), count);
   };
 }
 
@@ -183,7 +187,7 @@ RespWorkload set_workload() {
   constexpr uint64_t kSetKeys = 100'000;
   const std::string value(100, 'x');
   const auto prepare = [value](uint16_t port) {
-    return read_back(port, {"GET", "key:" + kNumber}, bulk(value), kSetKeys);
+    return make_read_back(port, {"GET", "key:" + kNumber}, encode_bulk(value), kSetKeys);
   };
   return {{"SET", "key:" + kNumber, value}, "+OK", prepare, kSetKeys};
 }

@@ -24,8 +24,8 @@ using VerifyStored = std::function<WorkloadEvidence(uint64_t requests)>;
 // One side of a comparison: a server, the workload for it, and the check of its data.
 struct ComparedServer {
   const StoreUnderTest* store = nullptr;
-  std::unique_ptr<LoadGenerator> conversation;
-  VerifyStored check;
+  std::unique_ptr<LoadGenerator> generator;
+  VerifyStored verify;
   uint32_t clients = 50;
   uint32_t pipeline = 1;  // number of pipelined requests that one LoadGenerator::next() returns
 };
@@ -35,12 +35,12 @@ struct Measurement {
   double p50_ms;
   double p99_ms;
   double cpu_us;  // CPU time per request, over all processes of the server
-  WorkloadEvidence proof;
+  WorkloadEvidence evidence;
 };
 
-// Benchmarks the servers in `sides`, which take turns. Returns one result for each server.
-[[nodiscard]] std::vector<Measurement> by_turns(const Arguments& arguments,
-                                                std::vector<ComparedServer> sides);
+// Benchmarks the servers in `servers`, which take turns. Returns one result for each server.
+[[nodiscard]] std::vector<Measurement> measure_alternately(const Arguments& arguments,
+                                                           std::vector<ComparedServer> servers);
 // Reports Quorate's throughput (measured[0]) divided by the other server's (measured[1]). If the
 // other server is not installed, `measured` has one element and the row is marked as skipped.
 void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& measured);
@@ -52,7 +52,7 @@ void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& me
 inline const std::string kNumber = "############";
 inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
 
-[[nodiscard]] std::string digits_of(uint64_t number);
+[[nodiscard]] std::string padded_digits(uint64_t number);
 
 struct RespWorkload {
   Words words;
@@ -62,23 +62,24 @@ struct RespWorkload {
   std::function<VerifyStored(uint16_t port)> prepare;
   // How many distinct numbers replace the placeholder kNumber in `words`; this must be a power of
   // ten. Each number is used once, in scrambled order, before any is repeated.
-  uint64_t numbers = kAllNumbers;
+  uint64_t distinct_numbers = kAllNumbers;
   uint32_t clients = 50;
   uint32_t pipeline = 1;
 };
 
 // Prepares a server for a comparison: runs FLUSHALL and stores the workload's initial data.
-[[nodiscard]] ComparedServer side_of(const StoreUnderTest& store, const RespWorkload& workload);
+[[nodiscard]] ComparedServer prepare_server(const StoreUnderTest& store,
+                                            const RespWorkload& workload);
 // Runs the workload against `ours` and, unless it is null, against `redis`. Returns the results in
 // that order.
-[[nodiscard]] std::vector<Measurement> beside_redis(const Arguments& arguments,
-                                                    const StoreUnderTest& ours,
-                                                    const StoreUnderTest* redis,
-                                                    const RespWorkload& workload);
+[[nodiscard]] std::vector<Measurement> compare_with_redis(const Arguments& arguments,
+                                                          const StoreUnderTest& ours,
+                                                          const StoreUnderTest* redis,
+                                                          const RespWorkload& workload);
 // Returns a check that sends the command `words` with the same sequence of numbers that the
 // workload used, and expects `response` each time.
-[[nodiscard]] VerifyStored read_back(uint16_t port, Words words, std::string response,
-                                     uint64_t numbers);
+[[nodiscard]] VerifyStored make_read_back(uint16_t port, Words words, std::string response,
+                                          uint64_t distinct_numbers);
 // Returns a workload of SETs with 100-byte values over 100,000 keys.
 [[nodiscard]] RespWorkload set_workload();
 

@@ -14,23 +14,24 @@ namespace quorate::bench {
 
 class Zipf {
  public:
-  explicit Zipf(size_t numbers, double skew = 0.99) {
+  explicit Zipf(size_t count, double skew = 0.99) {
     double sum = 0;
-    for (size_t rank = 1; rank <= numbers; ++rank) {
+    for (size_t rank = 1; rank <= count; ++rank) {
       sum += 1 / std::pow(static_cast<double>(rank), skew);
-      sums_.push_back(sum);
+      cumulative_weights_.push_back(sum);
     }
   }
-  [[nodiscard]] size_t draw(Prng& prng) const {
+  [[nodiscard]] size_t sample(Prng& prng) const {
     constexpr uint64_t kSteps = uint64_t{1} << 53;
-    const double at =
-        static_cast<double>(prng.below(kSteps)) / static_cast<double>(kSteps) * sums_.back();
-    const auto found = std::upper_bound(sums_.begin(), sums_.end(), at);
-    return std::min(static_cast<size_t>(found - sums_.begin()), sums_.size() - 1);
+    const double at = static_cast<double>(prng.below(kSteps)) / static_cast<double>(kSteps) *
+                      cumulative_weights_.back();
+    const auto found = std::upper_bound(cumulative_weights_.begin(), cumulative_weights_.end(), at);
+    return std::min(static_cast<size_t>(found - cumulative_weights_.begin()),
+                    cumulative_weights_.size() - 1);
   }
 
  private:
-  std::vector<double> sums_;
+  std::vector<double> cumulative_weights_;
 };
 
 }  // namespace quorate::bench

@@ -99,13 +99,13 @@ class EmbeddedBench {
       : report_(report),
         arguments_(arguments),
         id_(std::move(id)),
-        keys_(arguments.sized(5'000, 1'000, 10)),
-        load_time_(arguments.sized(5'000, 1'000, 10)),
+        keys_(arguments.by_mode(5'000, 1'000, 10)),
+        load_time_(arguments.by_mode(5'000, 1'000, 10)),
         nodes_(value_or_fail(Database::open_cluster(options, nodes))) {
     for (const auto& node : nodes_) {
       require(node->wait_ready(Duration::seconds(kTimeoutSeconds)).ok(), "a node is not ready");
     }
-    if (!arguments.smallest) {
+    if (!arguments.smoke_test) {
       std::this_thread::sleep_for(nodes == 1 ? std::chrono::seconds(1) : kLeaderBalancingTime);
     }
     value_or_fail(nodes_[0]->put("leader", ""));
@@ -127,7 +127,7 @@ class EmbeddedBench {
     });
     add_latency("rate_limit",
                 [&](Key key) { return value_or_fail(leader().rate_limit(key, limit)).allowed; });
-    const size_t sessions = arguments_.sized(10'000, 10'000, 10);
+    const size_t sessions = arguments_.by_mode(10'000, 10'000, 10);
     store_keys(sessions);
     add_session_latency(sessions);
     add_session_rate(sessions);
@@ -136,8 +136,8 @@ class EmbeddedBench {
   }
 
   void measure_rates() {
-    add_put_rate("single", arguments_.sized(4'096, 4'096, 4), 1);
-    add_put_rate("bulk", arguments_.sized(16, 16, 2), 500);
+    add_put_rate("single", arguments_.by_mode(4'096, 4'096, 4), 1);
+    add_put_rate("bulk", arguments_.by_mode(16, 16, 2), 500);
   }
 
   // The writer overwrites the keys that are being read, one after the other without a pause.
@@ -210,25 +210,25 @@ class EmbeddedBench {
   // Makes the call for each key, and goes on until `time_min` has passed.
   void add_latency(const std::string& name, const BlockingCall& call,
                    Time::duration time_min = {}) {
-    Histogram took;
+    Histogram latency;
     uint64_t expected = 0;
     const Time::time_point end = Time::now() + time_min;
-    while (took.count() < keys_ || Time::now() < end) {
-      const std::string key = numbered_key(took.count() % keys_);
+    while (latency.count() < keys_ || Time::now() < end) {
+      const std::string key = numbered_key(latency.count() % keys_);
       const Time::time_point begin = Time::now();
       if (call(key)) {
         ++expected;
       }
-      took.record(nanos_between(begin, Time::now()));
+      latency.record(nanos_between(begin, Time::now()));
     }
     const size_t measured = leader_;
     find_leader();
-    require(leader_ == measured || arguments_.smallest, "the leader changed during " + name);
+    require(leader_ == measured || arguments_.smoke_test, "the leader changed during " + name);
     add_row(name, "one caller",
-            {{"p50", 1e3 * millis_at(took, 500'000), "us"},
-             {"mean", 1e3 * mean_millis(took), "us"},
-             {"p99", 1e3 * millis_at(took, 990'000), "us"}},
-            {"expected results", expected, took.count()});
+            {{"p50", 1e3 * quantile_millis(latency, 500'000), "us"},
+             {"mean", 1e3 * mean_millis(latency), "us"},
+             {"p99", 1e3 * quantile_millis(latency, 990'000), "us"}},
+            {"expected results", expected, latency.count()});
   }
 
   // A call that starts late counts from when it was due.
@@ -236,23 +236,23 @@ class EmbeddedBench {
     constexpr std::chrono::microseconds kInterval(50);
     const auto calls = static_cast<uint64_t>(2 * load_time_ / kInterval);
     std::minstd_rand prng(1);
-    Histogram took;  // used on the node's thread until `finished` is set
+    Histogram latency;  // used on the node's thread until `finished` is set
     std::promise<void> finished;
-    const std::future<void> all = finished.get_future();
+    const std::future<void> all_finished = finished.get_future();
     Time::time_point due = Time::now();
     for (size_t call = 0; call < calls; ++call, due += kInterval) {
       std::this_thread::sleep_until(due);
       use_session(call % sessions, prng, [&, due] {
-        took.record(nanos_between(due, Time::now()));
-        if (took.count() == calls) {
+        latency.record(nanos_between(due, Time::now()));
+        if (latency.count() == calls) {
           std::exchange(finished, {}).set_value();
         }
       });
     }
-    all.wait();
+    all_finished.wait();
     add_row("sessions", "10,000 sessions, 20,000 calls a second",
-            {{"p999", 1e3 * millis_at(took, 999'000), "us"}},
-            {"sessions found or stored", took.count(), calls});
+            {{"p999", 1e3 * quantile_millis(latency, 999'000), "us"}},
+            {"sessions found or stored", latency.count(), calls});
   }
 
   // Reads or, in 30 % of the calls, writes a session. Fails the run if the session is missing.
@@ -310,9 +310,9 @@ class EmbeddedBench {
             rates, {"keys read back", found, samples});
   }
 
-  void add_row(const std::string& name, const std::string& what,
-               const std::vector<NamedValue>& values, const WorkloadEvidence& proof) {
-    report_.add_values(id_ + "_" + name, what, values, proof);
+  void add_row(const std::string& name, const std::string& description,
+               const std::vector<NamedValue>& values, const WorkloadEvidence& evidence) {
+    report_.add_values(id_ + "_" + name, description, values, evidence);
   }
 
   Report& report_;
@@ -334,7 +334,7 @@ void measure_embedded_cluster(Report& report, const Arguments& arguments,
   if (mode == "unsynced") {
     options.settings["storage.sync"] = "never";
   }
-  if (arguments.smallest) {  // saves processor time, and prevents elections on a busy machine
+  if (arguments.smoke_test) {  // saves processor time, and prevents elections on a busy machine
     options.settings.insert({{"storage.segment_bytes", "1MiB"},
                              {"cluster.groups", "1"},
                              {"consensus.election_timeout_min", "1500ms"},
@@ -352,14 +352,14 @@ void measure_embedded_cluster(Report& report, const Arguments& arguments,
 }
 
 void measure_embedded(Report& report, const Arguments& arguments, const std::string& directory) {
-  report.header();
+  report.print_header();
   if (arguments.wants("bare")) {
-    const double sync = measure_bare_sync(directory, arguments.sized(5'000, 1'000, 5)).p50_us;
-    report.add_values("bare", "a write and fdatasync of 4 KiB, p50", {{"sync", sync, "us"}},
-                      {"measurements without an error", sync > 0 ? 1U : 0U, 1});
+    const double sync_us = measure_bare_sync(directory, arguments.by_mode(5'000, 1'000, 5)).p50_us;
+    report.add_values("bare", "a write and fdatasync of 4 KiB, p50", {{"sync", sync_us, "us"}},
+                      {"measurements without an error", sync_us > 0 ? 1U : 0U, 1});
   }
   for (const std::string mode : {"reads", "synced", "unsynced"}) {
-    const uint32_t nodes_max = mode == "reads" || arguments.smallest ? 3 : 7;
+    const uint32_t nodes_max = mode == "reads" || arguments.smoke_test ? 3 : 7;
     for (uint32_t nodes = 1; nodes <= nodes_max; nodes += 2) {
       if (arguments.wants(mode + "_" + std::to_string(nodes))) {
         measure_embedded_cluster(report, arguments, directory + "/cluster", mode, nodes);

@@ -35,34 +35,35 @@ class LockBench {
       : report_(report), arguments_(arguments), directory_(std::move(directory)) {}
 
   void run() {
-    double alone = 0;
+    double single_node_rate = 0;
     if (arguments_.wants("lock_1_to_3")) {
       start(1);
-      alone = measure(load(LockProtocol::kHttp)).first.per_second();
+      single_node_rate = measure(load_options(LockProtocol::kHttp)).first.per_second();
     }
     start(3);
-    hundred_clients({"lock_http100", "over HTTP", 15'000, 15, arguments_.sized(300.0, 2.2, 0.05)},
-                    LockProtocol::kHttp, alone);
-    hundred_clients({"lock_resp100", "by RESP", 40'000, 8, seconds()}, LockProtocol::kResp, 0);
-    uncontended();
-    hand_over();
-    deadlocks();
-    no_deadlocks();
-    against_redis();
-    against_etcd();
-    leader_killed();
+    measure_100_clients(
+        {"lock_http100", "over HTTP", 15'000, 15, arguments_.by_mode(300.0, 2.2, 0.05)},
+        LockProtocol::kHttp, single_node_rate);
+    measure_100_clients({"lock_resp100", "by RESP", 40'000, 8, seconds()}, LockProtocol::kResp, 0);
+    measure_uncontended();
+    measure_handoff();
+    measure_deadlocks();
+    measure_false_deadlocks();
+    compare_with_redis_lock();
+    compare_with_etcd();
+    measure_leader_kill();
   }
 
  private:
   struct RowTitle {
     const char* id;
-    const char* what;
-    double bar;
-    double bar_p99_ms;
+    const char* description;
+    double target;
+    double target_p99_ms;
     double seconds;
   };
 
-  [[nodiscard]] double seconds() const { return arguments_.sized(20.0, 2.2, 0.05); }
+  [[nodiscard]] double seconds() const { return arguments_.by_mode(20.0, 2.2, 0.05); }
 
   void start(uint32_t nodes) {
     store_.reset();
@@ -72,7 +73,7 @@ class LockBench {
   }
   // HTTP clients connect to all nodes, as if through a load balancer. RESP clients connect directly
   // to the leader, as Redis Cluster clients do.
-  [[nodiscard]] LockLoadOptions load(LockProtocol protocol) {
+  [[nodiscard]] LockLoadOptions load_options(LockProtocol protocol) {
     LockLoadOptions options;
     // Each run uses its own lock names, because an earlier run may have ended with locks still
     // held.
@@ -89,72 +90,74 @@ class LockBench {
 
   // Returns how many locks the cluster has granted. The count is replicated, so it is not lost when
   // the leader is killed.
-  [[nodiscard]] uint64_t grants() const {
+  [[nodiscard]] uint64_t count_grants() const {
     return json_number(store_->get("/v1/locks:stats"), "grants");
   }
   // Runs the load, and verifies that the cluster has counted at least as many grants as the
   // clients. It may have counted more, because the load ends without waiting for its last
   // responses.
   std::pair<LockLoadResult, WorkloadEvidence> measure(const LockLoadOptions& options) {
-    const uint64_t before = grants();
+    const uint64_t before = count_grants();
     const LockLoadResult result = run_lock_load(options);
     return {result,
-            {"grants that the cluster has counted", std::min(grants() - before, result.grants),
-             result.grants}};
+            {"grants that the cluster has counted",
+             std::min(count_grants() - before, result.grants), result.grants}};
   }
 
-  static std::string note_of(const LockLoadResult& result) {
+  static std::string summary_of(const LockLoadResult& result) {
     char text[240];
     std::snprintf(text, sizeof(text),
                   "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f",
-                  millis_at(result.operation, kP50), millis_at(result.operation, kP99),
-                  millis_at(result.acquire, kP50), millis_at(result.acquire, kP99),
-                  millis_at(result.release, kP50), millis_at(result.release, kP99));
+                  quantile_millis(result.operation, kP50), quantile_millis(result.operation, kP99),
+                  quantile_millis(result.acquire, kP50), quantile_millis(result.acquire, kP99),
+                  quantile_millis(result.release, kP50), quantile_millis(result.release, kP99));
     return text;
   }
 
-  void hundred_clients(const RowTitle& title, LockProtocol protocol, double alone) {
-    if (!arguments_.wants(title.id) && alone == 0) {
+  void measure_100_clients(const RowTitle& title, LockProtocol protocol, double single_node_rate) {
+    if (!arguments_.wants(title.id) && single_node_rate == 0) {
       return;
     }
-    LockLoadOptions options = load(protocol);
+    LockLoadOptions options = load_options(protocol);
     options.seconds = title.seconds;
-    const auto [result, proof] = measure(options);
+    const auto [result, evidence] = measure(options);
     const std::string id = title.id;
-    const std::string what =
-        std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + title.what;
-    report_.add({id + "_ops", what, result.per_second(), "ops/s", title.bar,
-                 BetterDirection::kHigher, note_of(result)},
-                proof);
+    const std::string description =
+        std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + title.description;
+    report_.add({id + "_ops", description, result.per_second(), "ops/s", title.target,
+                 BetterDirection::kHigher, summary_of(result)},
+                evidence);
     report_.add(
-        {id + "_p99", what + ", p99", millis_at(result.operation, kP99), "ms", title.bar_p99_ms,
-         BetterDirection::kLower, "acquire (including the wait) and release"},
-        proof);
-    if (alone > 0) {
+        {id + "_p99", description + ", p99", quantile_millis(result.operation, kP99), "ms",
+         title.target_p99_ms, BetterDirection::kLower, "acquire (including the wait) and release"},
+        evidence);
+    if (single_node_rate > 0) {
       char note[80];
-      std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s", alone, result.per_second());
+      std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s", single_node_rate,
+                    result.per_second());
       report_.add({"lock_1_to_3", "throughput lost from 1 node to 3 nodes, over HTTP",
-                   (1 - result.per_second() / alone) * 100, "%", 40, BetterDirection::kLower, note},
-                  proof);
+                   (1 - result.per_second() / single_node_rate) * 100, "%", 40,
+                   BetterDirection::kLower, note},
+                  evidence);
     }
   }
 
-  void uncontended() {
+  void measure_uncontended() {
     if (!arguments_.wants("lock_one")) {
       return;
     }
-    LockLoadOptions options = load(LockProtocol::kResp);
+    LockLoadOptions options = load_options(LockProtocol::kResp);
     options.clients = 1;
-    options.own_resource = true;
+    options.resource_per_client = true;
     options.shared_percent = 0;
-    options.seconds = arguments_.sized(8.0, 1.5, 0.05);
-    const int rounds = arguments_.sized(2'000, 400, 5);
+    options.seconds = arguments_.by_mode(8.0, 1.5, 0.05);
+    const int rounds = arguments_.by_mode(2'000, 400, 5);
     const LatencyPercentiles before = measure_bare_sync(directory_, rounds);
-    const auto [result, proof] = measure(options);
+    const auto [result, evidence] = measure(options);
     const LatencyPercentiles after = measure_bare_sync(directory_, rounds);
     const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
-    const double acquire_ms = millis_at(result.acquire, kP50);
-    const double release_ms = millis_at(result.release, kP50);
+    const double acquire_ms = quantile_millis(result.acquire, kP50);
+    const double release_ms = quantile_millis(result.release, kP50);
     char note[120];
     std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
                   acquire_ms, release_ms, sync_ms);
@@ -163,50 +166,50 @@ class LockBench {
          "one client, uncontended, 3 nodes, p50 of the slower of acquire and release, as a "
          "multiple of fdatasync p50",
          std::max(acquire_ms, release_ms) / sync_ms, "x", 2.5, BetterDirection::kLower, note},
-        proof);
+        evidence);
   }
 
   // Measures how quickly a released lock reaches the next waiter. Four clients, spread over all
   // nodes, contend for one lock.
-  void hand_over() {
+  void measure_handoff() {
     if (!arguments_.wants("lock_hand_over")) {
       return;
     }
-    LockLoadOptions options = load(LockProtocol::kResp);
+    LockLoadOptions options = load_options(LockProtocol::kResp);
     options.ports = store_->ports();
     options.clients = 4;
     options.resources = 1;
     options.shared_percent = 0;
-    options.seconds = arguments_.sized(8.0, 1.5, 0.05);
-    const auto [result, proof] = measure(options);
+    options.seconds = arguments_.by_mode(8.0, 1.5, 0.05);
+    const auto [result, evidence] = measure(options);
     char note[120];
     std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu hand-overs",
-                  millis_at(result.hand_over, kP50),
-                  static_cast<unsigned long long>(result.hand_over.count()));
+                  quantile_millis(result.handoff, kP50),
+                  static_cast<unsigned long long>(result.handoff.count()));
     report_.add({"lock_hand_over_p99", "from sending a release to the next waiter's grant, p99",
-                 millis_at(result.hand_over, kP99), "ms", 3, BetterDirection::kLower, note},
-                proof);
+                 quantile_millis(result.handoff, kP99), "ms", 3, BetterDirection::kLower, note},
+                evidence);
   }
 
-  void deadlocks() {
-    const int times = arguments_.sized(12, 12, 2);
-    for (const auto& [id, what, domain] :
+  void measure_deadlocks() {
+    const int times = arguments_.by_mode(12, 12, 2);
+    for (const auto& [id, description, domain] :
          {std::tuple("lock_deadlock_ms", "one group", std::string(kDomain)),
-          std::tuple("lock_deadlock_wide_ms", "two groups", domain_elsewhere())}) {
+          std::tuple("lock_deadlock_wide_ms", "two groups", domain_with_other_leader())}) {
       if (!arguments_.wants(id)) {
         continue;
       }
       uint64_t resolved = 0;
       double longest_ms = 0;
       for (int time = 0; time < times; ++time) {
-        const std::optional<double> took_ms = time_deadlock(store_->ports(), ++runs_, domain);
-        if (took_ms) {
+        const std::optional<double> elapsed_ms = time_deadlock(store_->ports(), ++runs_, domain);
+        if (elapsed_ms) {
           ++resolved;
         }
-        longest_ms = std::max(longest_ms, took_ms.value_or(0));
+        longest_ms = std::max(longest_ms, elapsed_ms.value_or(0));
       }
       report_.add(
-          {id, std::string("provoked deadlocks in ") + what + ": longest time to detect one",
+          {id, std::string("provoked deadlocks in ") + description + ": longest time to detect one",
            longest_ms, "ms", 100, BetterDirection::kLower, ""},
           {"deadlocks resolved", resolved, static_cast<uint64_t>(times)});
     }
@@ -217,66 +220,66 @@ class LockBench {
   // in another lock domain. A detector that reads the domains one after the other could see both
   // waits, although they never overlapped. The rounds vary how long A waits, so that B's release
   // sometimes happens just while the detector runs.
-  void no_deadlocks() {
+  void measure_false_deadlocks() {
     if (!arguments_.wants("lock_deadlocks_false")) {
       return;
     }
-    const size_t rounds = arguments_.sized(20, 20, 2);
-    const size_t pairs = arguments_.sized(50, 50, 3);
-    const std::string other = domain_elsewhere();
+    const size_t rounds = arguments_.by_mode(20, 20, 2);
+    const size_t pairs = arguments_.by_mode(50, 50, 3);
+    const std::string other = domain_with_other_leader();
     const std::vector<uint16_t> ports = store_->ports();
-    std::deque<RedisClient> callers;
+    std::deque<RedisClient> clients;
     for (size_t at = 0; at < 2 * pairs; ++at) {
-      callers.emplace_back(ports[at % ports.size()]);
+      clients.emplace_back(ports[at % ports.size()]);
     }
-    uint64_t false_ones = 0;
+    uint64_t false_deadlocks = 0;
     uint64_t granted = 0;
     for (size_t round = 0; round < rounds; ++round) {
-      const std::string mark = "-" + std::to_string(round) + "-";
+      const std::string suffix = "-" + std::to_string(round) + "-";
       for (size_t pair = 0; pair < pairs; ++pair) {
-        const std::string number = mark + std::to_string(pair);
-        RedisClient& a = callers[2 * pair];
-        RedisClient& b = callers[2 * pair + 1];
-        a.ask({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "a" + number});
-        b.ask({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "b" + number, "DOMAIN", other});
-        a.send(command_of({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "a" + number, "WAIT", "20000",
-                           "DOMAIN", other}));
+        const std::string number = suffix + std::to_string(pair);
+        RedisClient& a = clients[2 * pair];
+        RedisClient& b = clients[2 * pair + 1];
+        a.call({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "a" + number});
+        b.call({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "b" + number, "DOMAIN", other});
+        a.send(encode_command({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "a" + number, "WAIT",
+                               "20000", "DOMAIN", other}));
       }
       usleep(static_cast<useconds_t>(500 * round));
       for (size_t pair = 0; pair < pairs; ++pair) {
-        const std::string number = mark + std::to_string(pair);
-        RedisClient& b = callers[2 * pair + 1];
-        b.send(command_of({"LOCK.RELEASE", "y" + number, "b" + number, "DOMAIN", other}));
-        b.send(
-            command_of({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "b" + number, "WAIT", "20000"}));
+        const std::string number = suffix + std::to_string(pair);
+        RedisClient& b = clients[2 * pair + 1];
+        b.send(encode_command({"LOCK.RELEASE", "y" + number, "b" + number, "DOMAIN", other}));
+        b.send(encode_command(
+            {"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "b" + number, "WAIT", "20000"}));
       }
       for (size_t pair = 0; pair < pairs; ++pair) {
-        const std::string number = mark + std::to_string(pair);
-        RedisClient& a = callers[2 * pair];
-        RedisClient& b = callers[2 * pair + 1];
+        const std::string number = suffix + std::to_string(pair);
+        RedisClient& a = clients[2 * pair];
+        RedisClient& b = clients[2 * pair + 1];
         const std::string first = a.try_receive();
-        (void)a.try_ask({"LOCK.CLOSE", "a" + number});
+        (void)a.try_call({"LOCK.CLOSE", "a" + number});
         (void)b.try_receive();
         const std::string second = b.try_receive();
         if (first.starts_with("-DEADLOCK")) {
-          ++false_ones;
+          ++false_deadlocks;
         }
         if (second.starts_with("-DEADLOCK")) {
-          ++false_ones;
+          ++false_deadlocks;
         }
         granted += (first[0] == ':' ? 1 : 0) + (second[0] == ':' ? 1 : 0);
-        (void)a.try_ask({"LOCK.CLOSE", "a" + number, "DOMAIN", other});
-        (void)b.try_ask({"LOCK.CLOSE", "b" + number});
+        (void)a.try_call({"LOCK.CLOSE", "a" + number, "DOMAIN", other});
+        (void)b.try_call({"LOCK.CLOSE", "b" + number});
       }
     }
     report_.add({"lock_deadlocks_false",
                  "falsely reported deadlocks among 1,000 waits across two lock domains",
-                 static_cast<double>(false_ones), "", 0, BetterDirection::kLower, ""},
-                {"waits that have ended", granted + false_ones, 2 * rounds * pairs});
+                 static_cast<double>(false_deadlocks), "", 0, BetterDirection::kLower, ""},
+                {"waits that have ended", granted + false_deadlocks, 2 * rounds * pairs});
   }
 
   // Returns a lock domain that is led by a different node than the default domain "0".
-  [[nodiscard]] std::string domain_elsewhere() const {
+  [[nodiscard]] std::string domain_with_other_leader() const {
     const uint16_t first = store_->leader_of_name(kDomain);
     for (int domain = 1; domain < 100; ++domain) {
       if (store_->leader_of_name(std::to_string(domain)) != first) {
@@ -289,19 +292,19 @@ class LockBench {
   // Compares with the usual Redis lock, SET NX PX, on a single Redis that syncs every write. For
   // Redis only acquires are measured. For Quorate, acquires and releases each count as an
   // operation.
-  void against_redis() {
+  void compare_with_redis_lock() {
     if (!arguments_.wants("lock_redis")) {
       return;
     }
-    std::vector<Measurement> measured = {own_locks()};
+    std::vector<Measurement> measured = {measure_lock_per_client()};
     if (const std::unique_ptr<RedisStore> redis = RedisStore::start(directory_ + "/redis")) {
       const auto prepare = [](uint16_t port) {
-        return read_back(port, {"GET", "lock:" + kNumber}, bulk("me"), kAllNumbers);
+        return make_read_back(port, {"GET", "lock:" + kNumber}, encode_bulk("me"), kAllNumbers);
       };
-      RespWorkload recipe = {
+      RespWorkload workload = {
           {"SET", "lock:" + kNumber, "me", "NX", "PX", "600000"}, "+OK", prepare};
-      recipe.clients = 100;
-      measured.push_back(beside_redis(arguments_, *redis, nullptr, recipe).front());
+      workload.clients = 100;
+      measured.push_back(compare_with_redis(arguments_, *redis, nullptr, workload).front());
     }
     add_ratio(report_,
               {"lock_redis_x",
@@ -312,16 +315,16 @@ class LockBench {
 
   // Compares with etcd's lock service. Each client has its own lock, because the two systems handle
   // waiting too differently for a fair comparison under contention.
-  void against_etcd() {
+  void compare_with_etcd() {
     if (!arguments_.wants("lock_etcd")) {
       return;
     }
-    std::vector<Measurement> measured = {own_locks()};
+    std::vector<Measurement> measured = {measure_lock_per_client()};
     if (!find_program("etcd").empty()) {
       const EtcdStore etcd(directory_ + "/etcd");
-      std::vector<ComparedServer> sides;
-      sides.push_back(etcd_locks(etcd, 100));
-      measured.push_back(by_turns(arguments_, std::move(sides)).front());
+      std::vector<ComparedServer> servers;
+      servers.push_back(etcd_locks(etcd, 100));
+      measured.push_back(measure_alternately(arguments_, std::move(servers)).front());
     }
     add_ratio(report_,
               {"lock_etcd_x",
@@ -330,47 +333,48 @@ class LockBench {
               measured);
   }
 
-  Measurement own_locks() {
-    LockLoadOptions options = load(LockProtocol::kResp);
-    options.own_resource = true;
+  Measurement measure_lock_per_client() {
+    LockLoadOptions options = load_options(LockProtocol::kResp);
+    options.resource_per_client = true;
     options.shared_percent = 0;
     options.seconds = std::min(options.seconds, 3.0);
     const double before = store_->cpu_seconds();
-    const auto [result, proof] = measure(options);
-    return {result.per_second(), millis_at(result.operation, kP50),
-            millis_at(result.operation, kP99),
-            (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(result.operations), proof};
+    const auto [result, evidence] = measure(options);
+    return {result.per_second(), quantile_millis(result.operation, kP50),
+            quantile_millis(result.operation, kP99),
+            (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(result.operations),
+            evidence};
   }
 
-  void leader_killed() {
+  void measure_leader_kill() {
     if (!arguments_.wants("lock_killed")) {
       return;
     }
-    const int kills = arguments_.sized(10, 2, 1);
+    const int kills = arguments_.by_mode(10, 2, 1);
     std::optional<WorkloadEvidence> last;
     double longest_ms = 0;
-    std::string each = "each:";
+    std::string gaps_note = "each:";
     for (int kill = 1; kill <= kills; ++kill) {
-      LockLoadOptions options = load(LockProtocol::kResp);
+      LockLoadOptions options = load_options(LockProtocol::kResp);
       options.ports = store_->ports();
-      options.seconds = arguments_.sized(5.0, 2.5, 0.1);
+      options.seconds = arguments_.by_mode(5.0, 2.5, 0.1);
       // Use many locks. The clients of the killed node keep their locks until their leases expire.
       // With only a few locks, all other clients would block on those, and the result would show
       // the lease duration instead of the failover time.
       options.resources = 400;
       options.hold_ms = 2;  // long enough to detect a second holder
       const uint16_t leader = store_->leader_of_name(kDomain);
-      options.fault = [this, leader] { store_->kill_node(leader); };
-      const auto [result, proof] = measure(options);
-      last = proof;
+      options.inject_fault = [this, leader] { store_->kill_node(leader); };
+      const auto [result, evidence] = measure(options);
+      last = evidence;
       longest_ms = std::max(longest_ms, result.longest_gap_ms);
-      each += " " + std::to_string(std::lround(result.longest_gap_ms));
+      gaps_note += " " + std::to_string(std::lround(result.longest_gap_ms));
       if (kill < kills) {
         store_->start_node(leader);
       }
     }
     report_.add({"lock_killed_gap", "leader killed under load: longest time without grants",
-                 longest_ms, "ms", 1'000, BetterDirection::kLower, each + " ms"},
+                 longest_ms, "ms", 1'000, BetterDirection::kLower, gaps_note + " ms"},
                 *last);
   }
 
@@ -387,9 +391,9 @@ int run_lock(const Arguments& arguments) {
   return run_bench(arguments,
                    "the load generator and all servers, each with its own log, share this machine",
                    [&arguments](Report& report, const std::string& directory) {
-                     report.fact("redis", RedisStore::version());
-                     report.fact("etcd", EtcdStore::version());
-                     report.header();
+                     report.add_property("redis", RedisStore::version());
+                     report.add_property("etcd", EtcdStore::version());
+                     report.print_header();
                      LockBench(report, arguments, directory).run();
                    });
 }

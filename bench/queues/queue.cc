@@ -49,8 +49,8 @@ class ClientQueueLoad {
     require_acknowledged(store, options, sent_);
     require(received_ == sent_, "a message was delivered twice or damaged");
     QueueLoadResult result;
-    result.sent = result.settled = result.delivered = sent_;
-    result.seconds = seconds_between(begun_, Time::now());
+    result.sent = result.acknowledged = result.delivered = sent_;
+    result.seconds = seconds_between(started_at_, Time::now());
     return result;
   }
 
@@ -62,7 +62,7 @@ class ClientQueueLoad {
         co_return false;
       }
       ++sent_;
-    } while (seconds_between(begun_, Time::now()) < seconds);
+    } while (seconds_between(started_at_, Time::now()) < seconds);
     co_return true;
   }
   // Runs until the client is closed.
@@ -70,17 +70,17 @@ class ClientQueueLoad {
     Queue::Messages batch;
     const ReceiveOptions next = {.limit = kBatch, .wait = Duration::seconds(1), .ack = &batch};
     while (true) {
-      Result<Queue::Messages> taken = co_await queue.receive(next);
-      if (!taken.ok()) {
+      Result<Queue::Messages> received = co_await queue.receive(next);
+      if (!received.ok()) {
         co_return false;
       }
-      batch = std::move(*taken);
+      batch = std::move(*received);
       received_ += static_cast<uint64_t>(std::ranges::count(batch, body_, &QueueMessage::body));
     }
   }
 
   const std::string body_ = std::string(kBodyBytes, 'x');
-  const Time::time_point begun_ = Time::now();
+  const Time::time_point started_at_ = Time::now();
   std::atomic<uint64_t> sent_ = 0;
   std::atomic<uint64_t> received_ = 0;
 };
@@ -96,34 +96,34 @@ class QueueBench {
   void run() {
     store_ = std::make_unique<QuorateStore>(arguments_, directory_ + "/three", kQueueNodes);
     (void)store_->leader();  // waits until the cluster has started and balanced its leaders
-    through_http();
-    in_batches();
-    processor_time();
-    at_a_rate();
-    against_rabbitmq();
-    against_nats();
-    node_killed();
+    measure_http();
+    measure_batches();
+    measure_cpu_time();
+    measure_fixed_rate();
+    compare_with_rabbitmq();
+    compare_with_nats();
+    measure_node_kill();
     store_.reset();
-    waiting();
+    measure_backlog_memory();
   }
 
  private:
-  [[nodiscard]] bool is_short() const { return quick_ && arguments_.only.empty(); }
+  [[nodiscard]] bool is_short_run() const { return quick_ && arguments_.only_ids.empty(); }
 
   // Clients connect to all nodes over HTTP, as if through a load balancer.
-  [[nodiscard]] QueueLoadOptions http_load() {
+  [[nodiscard]] QueueLoadOptions http_options() {
     QueueLoadOptions options;
-    options.wire = [] { return http_wire(kBodyBytes); };
+    options.make_protocol = [] { return make_http_protocol(kBodyBytes); };
     options.name = "run" + std::to_string(++runs_);
     options.queues = kQueues;
-    options.seconds = arguments_.sized(20.0, 2.5, 0.05);
+    options.seconds = arguments_.by_mode(20.0, 2.5, 0.05);
     options.ports = store_->http_ports();
     return options;
   }
   // Clients connect over RESP directly to the leader of their queue, as Redis Cluster clients do.
-  [[nodiscard]] QueueLoadOptions resp_load() {
-    QueueLoadOptions options = http_load();
-    options.wire = [] { return resp_wire(kBodyBytes); };
+  [[nodiscard]] QueueLoadOptions resp_options() {
+    QueueLoadOptions options = http_options();
+    options.make_protocol = [] { return make_resp_protocol(kBodyBytes); };
     options.ports.clear();
     for (uint32_t queue = 0; queue < kQueues; ++queue) {
       options.ports.push_back(store_->leader_of_name(options.name + "-" + std::to_string(queue)));
@@ -131,56 +131,57 @@ class QueueBench {
     return options;
   }
 
-  QueueLoadResult run_faultless(const QueueLoadOptions& options) {
+  QueueLoadResult run_without_faults(const QueueLoadOptions& options) {
     const double before = store_->cpu_seconds();
     QueueLoadResult result = run_queue_load(options);
     server_cpu_us_ = (store_->cpu_seconds() - before) * 1e6 /
-                     static_cast<double>(std::max<uint64_t>(result.settled, 1));
+                     static_cast<double>(std::max<uint64_t>(result.acknowledged, 1));
     return result;
   }
 
-  void through_http() {
+  void measure_http() {
     if (arguments_.wants("queue_http")) {
-      const QueueLoadResult result = run_faultless(http_load());
+      const QueueLoadResult result = run_without_faults(http_options());
       report_.add({"queue_http",
                    "50 producers, 100 consumers, 10 queues, 1 KB, HTTP: messages sent, delivered "
                    "and acknowledged",
-                   result.per_second(), "/s", 10'000, BetterDirection::kHigher, note_of(result)},
-                  result.proof());
+                   result.per_second(), "/s", 10'000, BetterDirection::kHigher, summary_of(result)},
+                  result.evidence());
     }
   }
-  void in_batches() {
+  void measure_batches() {
     if (arguments_.wants("queue_resp")) {
-      QueueLoadOptions options = resp_load();
+      QueueLoadOptions options = resp_options();
       options.batch = kBatch;
-      const QueueLoadResult result = run_faultless(options);
+      const QueueLoadResult result = run_without_faults(options);
       report_.add({"queue_resp32", "the same by RESP, in batches of up to 32", result.per_second(),
-                   "/s", 50'000, BetterDirection::kHigher, note_of(result)},
-                  result.proof());
+                   "/s", 50'000, BetterDirection::kHigher, summary_of(result)},
+                  result.evidence());
     }
   }
-  [[nodiscard]] std::string note_of(const QueueLoadResult& result) const {
+  [[nodiscard]] std::string summary_of(const QueueLoadResult& result) const {
     char text[200];
     std::snprintf(text, sizeof(text),
                   "send p50 %.2f p99 %.2f ms; from send to consumer p50 %.2f p99 %.2f ms; servers' "
                   "CPU %.0f us per message",
-                  millis_at(result.enqueue, kMedianPart), millis_at(result.enqueue, kTailPart),
-                  millis_at(result.delivery, kMedianPart), millis_at(result.delivery, kTailPart),
-                  server_cpu_us_);
+                  quantile_millis(result.enqueue, kMedianPart),
+                  quantile_millis(result.enqueue, kTailPart),
+                  quantile_millis(result.delivery, kMedianPart),
+                  quantile_millis(result.delivery, kTailPart), server_cpu_us_);
     return text;
   }
 
   // Compares ways to use a queue with the plainest: three HTTP requests for a message, to any node.
   // With --against, another program serves that baseline. The loads take turns, so that a change in
   // the speed of the machine affects all of them.
-  void processor_time() {
+  void measure_cpu_time() {
     if (!arguments_.wants("queue_cpu")) {
       return;
     }
     std::optional<QuorateStore> other;
-    if (!arguments_.against.empty()) {
+    if (!arguments_.baseline_program.empty()) {
       Arguments theirs = arguments_;
-      theirs.server = arguments_.against;
+      theirs.server = arguments_.baseline_program;
       (void)other.emplace(theirs, directory_ + "/other", kQueueNodes).leader();
     }
     CostRow base = {Usage::kPlain, "base", "three HTTP requests to any node", HUGE_VAL};
@@ -202,23 +203,23 @@ class QueueBench {
   struct CostRow {
     Usage usage;
     std::string id;
-    std::string what;
-    double bar;
+    std::string description;
+    double target;
     std::vector<double> micros = {};  // the CPU time of all nodes for a message, in each run
     uint64_t sent = 0;
     uint64_t delivered = 0;
   };
   void measure_cost(const QuorateStore& store, CostRow& row) {
-    QueueLoadOptions options = row.usage == Usage::kAtLeader ? resp_load() : http_load();
-    options.seconds = arguments_.sized(5.0, 1, 0.05);
+    QueueLoadOptions options = row.usage == Usage::kAtLeader ? resp_options() : http_options();
+    options.seconds = arguments_.by_mode(5.0, 1, 0.05);
     options.store = &store;
     if (row.usage == Usage::kAtLeader) {
-      std::ranges::transform(options.ports, options.ports.begin(), QuorateStore::http_of);
+      std::ranges::transform(options.ports, options.ports.begin(), QuorateStore::http_port_of);
     } else {
       options.ports = store.http_ports();
     }
     if (row.usage != Usage::kPlain) {
-      options.wire = [] { return combined_http_wire(kBodyBytes); };
+      options.make_protocol = [] { return make_combined_http_protocol(kBodyBytes); };
     }
     const double before = store.cpu_seconds();
     const QueueLoadResult result = row.usage == Usage::kClient
@@ -229,8 +230,8 @@ class QueueBench {
     row.delivered += result.delivered;
   }
   void report_cost(const CostRow& row, const CostRow& base) {
-    report_.add({"queue_cpu_" + row.id, "CPU time of all nodes for a message: " + row.what,
-                 median(row.micros) / median(base.micros), "x", row.bar, BetterDirection::kLower,
+    report_.add({"queue_cpu_" + row.id, "CPU time of all nodes for a message: " + row.description,
+                 median(row.micros) / median(base.micros), "x", row.target, BetterDirection::kLower,
                  std::to_string(std::lround(median(row.micros))) + " us"},
                 {"messages delivered", row.delivered, row.sent});
   }
@@ -238,160 +239,164 @@ class QueueBench {
   // Measures latencies at a fixed rate, in two runs. In the first, the queues have a backlog, which
   // gives the latencies of enqueue and dequeue. In the second, consumers wait on empty queues,
   // which gives the time from enqueue to delivery.
-  void at_a_rate() {
+  void measure_fixed_rate() {
     constexpr double kRate = 1'000;
     if (!arguments_.wants("queue_p50")) {
       return;
     }
-    QueueLoadOptions options = http_load();
+    QueueLoadOptions options = http_options();
     options.per_second = kRate;
-    options.seconds = arguments_.sized(10.0, 2, 0.05);
-    options.stock = arguments_.sized(500, 500, 150);
-    const QueueLoadResult stocked = run_faultless(options);
+    options.seconds = arguments_.by_mode(10.0, 2, 0.05);
+    options.backlog = arguments_.by_mode(500, 500, 150);
+    const QueueLoadResult with_backlog = run_without_faults(options);
     options.name += "-waiting";
-    options.stock = 0;
-    const QueueLoadResult waiting = run_faultless(options);
-    const WorkloadEvidence proof("messages delivered", stocked.delivered + waiting.delivered,
-                                 stocked.sent + waiting.sent);
-    const auto add = [&](const char* id, const char* what, const Histogram& took, double bar) {
+    options.backlog = 0;
+    const QueueLoadResult without_backlog = run_without_faults(options);
+    const WorkloadEvidence evidence("messages delivered",
+                                    with_backlog.delivered + without_backlog.delivered,
+                                    with_backlog.sent + without_backlog.sent);
+    const auto add = [&](const char* id, const char* description, const Histogram& latency,
+                         double target) {
       char note[60];
-      std::snprintf(note, sizeof(note), "p99 %.2f ms", millis_at(took, kTailPart));
-      report_.add(
-          {id, what, millis_at(took, kMedianPart), "ms", bar, BetterDirection::kLower, note},
-          proof);
+      std::snprintf(note, sizeof(note), "p99 %.2f ms", quantile_millis(latency, kTailPart));
+      report_.add({id, description, quantile_millis(latency, kMedianPart), "ms", target,
+                   BetterDirection::kLower, note},
+                  evidence);
     };
-    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", stocked.enqueue, 1);
-    add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue", stocked.dequeue,
-        1);
+    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", with_backlog.enqueue, 1);
+    add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue",
+        with_backlog.dequeue, 1);
     add("queue_p50_way", "from enqueue to a waiting consumer, p50 at 1,000/s, HTTP",
-        waiting.delivery, 2);
+        without_backlog.delivery, 2);
   }
 
   // RabbitMQ and NATS get the same batched workload, each over its own protocol. Like Quorate, they
   // confirm a message only after a majority has synced it. They are slow to start, so --quick skips
   // them unless --only selects them.
   static constexpr const char* kTooSlow = "too slow for --quick; select it with --only to run it";
-  void against_rabbitmq() {
+  void compare_with_rabbitmq() {
     if (!arguments_.wants("queue_rabbitmq")) {
       return;
     }
-    if (is_short() || RabbitCluster::installed().empty()) {
+    if (is_short_run() || RabbitCluster::find_server_script().empty()) {
       return report_.skip("queue_rabbitmq_x", "against RabbitMQ quorum queues, same run",
-                          is_short() ? kTooSlow : "apt-get install rabbitmq-server");
+                          is_short_run() ? kTooSlow : "apt-get install rabbitmq-server");
     }
-    const RabbitCluster rabbits(directory_ + "/rabbitmq");
-    against({"queue_rabbitmq_x", "RabbitMQ quorum queues"}, rabbits,
-            [] { return amqp_wire(kBodyBytes); });
+    const RabbitCluster rabbitmq(directory_ + "/rabbitmq");
+    compare_with({"queue_rabbitmq_x", "RabbitMQ quorum queues"}, rabbitmq,
+                 [] { return make_amqp_protocol(kBodyBytes); });
   }
-  void against_nats() {
+  void compare_with_nats() {
     if (!arguments_.wants("queue_nats")) {
       return;
     }
-    if (is_short() || find_program("nats-server").empty()) {
+    if (is_short_run() || find_program("nats-server").empty()) {
       return report_.skip("queue_nats_x", "against NATS JetStream, same run",
-                          is_short() ? kTooSlow
-                                     : "go install github.com/nats-io/nats-server/v2@latest, and "
-                                       "have it in PATH");
+                          is_short_run()
+                              ? kTooSlow
+                              : "go install github.com/nats-io/nats-server/v2@latest, and "
+                                "have it in PATH");
     }
     const NatsCluster servers(directory_ + "/nats");
-    against({"queue_nats_x", "NATS JetStream"}, servers, [] { return nats_wire(kBodyBytes); });
+    compare_with({"queue_nats_x", "NATS JetStream"}, servers,
+                 [] { return make_nats_protocol(kBodyBytes); });
   }
   struct RowTitle {
     const char* id;
-    const char* what;
+    const char* description;
   };
-  void against(const RowTitle& title, const BrokerCluster& broker,
-               const QueueProtocolFactory& wire) {
-    broker.wait_until_ready(wire, title.what);
-    QueueLoadOptions load = resp_load();
+  void compare_with(const RowTitle& title, const BrokerCluster& broker,
+                    const QueueProtocolFactory& make_protocol) {
+    broker.wait_until_ready(make_protocol, title.description);
+    QueueLoadOptions load = resp_options();
     load.batch = kBatch;
     const QueueLoadResult ours = run_queue_load(load);
-    load.wire = wire;
+    load.make_protocol = make_protocol;
     load.ports = broker.ports();
     const QueueLoadResult theirs = run_queue_load(load);
     char note[200];
-    std::snprintf(note, sizeof(note),
-                  "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
-                  ours.per_second(), theirs.per_second(), millis_at(ours.enqueue, kMedianPart),
-                  millis_at(theirs.enqueue, kMedianPart), theirs.proof().text().c_str());
-    report_.add(
-        {title.id, std::string("against ") + title.what + ", same run, in batches of up to 32",
-         ours.per_second() / theirs.per_second(), "x", 1.5, BetterDirection::kHigher, note},
-        ours.proof());
+    std::snprintf(
+        note, sizeof(note), "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
+        ours.per_second(), theirs.per_second(), quantile_millis(ours.enqueue, kMedianPart),
+        quantile_millis(theirs.enqueue, kMedianPart), theirs.evidence().text().c_str());
+    report_.add({title.id,
+                 std::string("against ") + title.description + ", same run, in batches of up to 32",
+                 ours.per_second() / theirs.per_second(), "x", 1.5, BetterDirection::kHigher, note},
+                ours.evidence());
   }
 
   // Kills the leader of one queue under load, and measures the longest pause in deliveries.
   // Messages that were consumed but not yet acknowledged are redelivered, which is expected.
   // Producers retry each message whose outcome is unknown.
-  void node_killed() {
+  void measure_node_kill() {
     if (!arguments_.wants("queue_killed")) {
       return;
     }
-    QueueLoadOptions options = http_load();
+    QueueLoadOptions options = http_options();
     options.names = true;
-    options.lease_seconds = arguments_.sized(2, 2, 1);
-    options.seconds = arguments_.sized(8.0, 3, 0.1);
+    options.lease_seconds = arguments_.by_mode(2, 2, 1);
+    options.seconds = arguments_.by_mode(8.0, 3, 0.1);
     const uint16_t leader = store_->leader_of_name(options.name + "-0");
-    options.fault = [this, leader] { store_->kill_node(leader); };
+    options.inject_fault = [this, leader] { store_->kill_node(leader); };
     const QueueLoadResult result = run_queue_load(options);
     char note[160];
     std::snprintf(note, sizeof(note), "%llu messages; %llu delivered again; %llu connections cut",
                   static_cast<unsigned long long>(result.sent),
-                  static_cast<unsigned long long>(result.doubles),
-                  static_cast<unsigned long long>(result.cut));
+                  static_cast<unsigned long long>(result.duplicates),
+                  static_cast<unsigned long long>(result.lost_connections));
     report_.add({"queue_killed_gap",
                  "one node killed: recovery (the longest that any one queue delivered nothing)",
                  result.longest_gap_ms, "ms", 1'000, BetterDirection::kLower, note},
-                result.proof());
+                result.evidence());
   }
 
   // Measures the memory per waiting message. Beyond a limit, the node moves message bodies to
   // files. Memory then grows only by the metadata of each message, plus occasional jumps of a few
   // megabytes for a snapshot. The two samples are 1.5 million messages apart, so that those jumps
   // matter little.
-  void waiting() {
+  void measure_backlog_memory() {
     if (!arguments_.wants("queue_waiting")) {
       return;
     }
-    if (is_short() && !arguments_.smallest) {
+    if (is_short_run() && !arguments_.smoke_test) {
       return report_.skip("queue_waiting_10m", "a node with ten million messages of 1 KB",
                           kTooSlow);
     }
-    const uint32_t first = arguments_.sized(500'000, 500'000, 256);
+    const uint32_t first = arguments_.by_mode(500'000, 500'000, 256);
     const uint32_t messages = 4 * first;
     constexpr uint32_t kMany = 10'000'000;
     const QuorateStore store(arguments_, directory_ + "/waiting", 1);
     QueueLoadOptions options;
-    options.wire = [] { return resp_wire(kBodyBytes); };
+    options.make_protocol = [] { return make_resp_protocol(kBodyBytes); };
     options.ports = {store.leader()};
     options.queues = 1;
     options.producers = options.consumers = 4;
     options.batch = 256;
     options.seconds = 0;
     double resident[2] = {};
-    options.stock = first;
-    options.keep = true;
+    options.backlog = first;
+    options.enqueue_only = true;
     uint64_t sent = run_queue_load(options).sent;
     resident[0] = store.resident_mb();
-    options.stock = messages - first;
+    options.backlog = messages - first;
     sent += run_queue_load(options).sent;
     resident[1] = store.resident_mb();
-    const WorkloadEvidence proof("messages that wait",
-                                 json_number(store.get("/v1/queues/bench-0"), "waiting"), sent);
+    const WorkloadEvidence evidence("messages that wait",
+                                    json_number(store.get("/v1/queues/bench-0"), "waiting"), sent);
     constexpr double kMebibyte = 1024 * 1024;
-    const double each = (resident[1] - resident[0]) * kMebibyte / (messages - first);
-    const double ten_million = resident[1] + (kMany - messages) * each / kMebibyte;
+    const double bytes_per_message = (resident[1] - resident[0]) * kMebibyte / (messages - first);
+    const double projected_mb = resident[1] + (kMany - messages) * bytes_per_message / kMebibyte;
     char note[160];
     std::snprintf(note, sizeof(note),
                   "%.0f MB with 500,000 messages, %.0f MB with 2,000,000; extrapolated: %.0f MB "
                   "with 10,000,000",
-                  resident[0], resident[1], ten_million);
-    report_.add({"queue_waiting", "memory per queued 1 KB message on one node", each, "B", 70,
-                 BetterDirection::kLower, note},
-                proof);
-    report_.add({"queue_waiting_10m", "extrapolated: a node with ten million messages", ten_million,
-                 "MB", 1'000, BetterDirection::kLower, ""},
-                proof);
+                  resident[0], resident[1], projected_mb);
+    report_.add({"queue_waiting", "memory per queued 1 KB message on one node", bytes_per_message,
+                 "B", 70, BetterDirection::kLower, note},
+                evidence);
+    report_.add({"queue_waiting_10m", "extrapolated: a node with ten million messages",
+                 projected_mb, "MB", 1'000, BetterDirection::kLower, ""},
+                evidence);
   }
 
   Report& report_;
@@ -400,7 +405,7 @@ class QueueBench {
   const std::string directory_;
   std::unique_ptr<QuorateStore> store_;
   uint32_t runs_ = 0;
-  double server_cpu_us_ = 0;  // the servers' CPU time per message in the last run_faultless()
+  double server_cpu_us_ = 0;  // the servers' CPU time per message in the last run_without_faults()
 };
 
 }  // namespace
@@ -409,7 +414,7 @@ int run_queue(const Arguments& arguments) {
   return run_bench(arguments,
                    "the load generator and all servers, each with its own log, share this machine",
                    [&arguments](Report& report, const std::string& directory) {
-                     report.header();
+                     report.print_header();
                      QueueBench(report, arguments, directory).run();
                    });
 }

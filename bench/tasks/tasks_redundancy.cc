@@ -27,22 +27,22 @@ constexpr const char* kHome = "default";   // the worker pool; its name determin
 // of a million tasks per run.
 constexpr uint64_t kTasksOfRun = 250'000;
 
-std::string task_of(uint64_t number) {
+std::string task_json(uint64_t number) {
   return R"({"name":"suite/test_)" + std::to_string(number) +
          R"(","payload":"{\"command\":[\"pytest\",\"suite\"]}"})";
 }
 
-std::string run_of(uint64_t task) { return "bench-" + std::to_string(task / kTasksOfRun); }
+std::string run_name_of(uint64_t task) { return "bench-" + std::to_string(task / kTasksOfRun); }
 
-std::string list_path() { return "/v1/runs/" + run_of(0) + "/tasks?limit=1"; }
+std::string list_path() { return "/v1/runs/" + run_name_of(0) + "/tasks?limit=1"; }
 
-std::string registration_of(uint64_t number, const std::string& capabilities) {
+std::string registration_request(uint64_t number, const std::string& capabilities) {
   return http_request("POST", "/api/workers/register",
                       R"({"worker_id":"w)" + std::to_string(number % kClientsAtOnce) +
                           R"(","capabilities":[)" + capabilities + "]}");
 }
 
-WorkloadEvidence find_workers(const QuorateStore& store) {
+WorkloadEvidence verify_workers(const QuorateStore& store) {
   uint64_t found = 0;
   const std::string workers = store.get("/v1/workers");
   for (uint32_t id = 0; id < kClientsAtOnce; ++id) {
@@ -80,7 +80,7 @@ class RedundancyBench {
         // The low Redis limit leaves the file descriptors to the 10,000 HTTP clients.
         store_.emplace(arguments_, directory + "/" + size, nodes_,
                        Words{"--cluster-replication", size, "--resp-connections-max", "1000"});
-        http_ask(leader(), submission(1));
+        http_call(leader(), make_submit_request(1));
       }
       (this->*measure)();
     }
@@ -100,27 +100,27 @@ class RedundancyBench {
   };
 
   [[nodiscard]] uint16_t leader() const {
-    return QuorateStore::http_of(store_->leader_of_name(kHome));
+    return QuorateStore::http_port_of(store_->leader_of_name(kHome));
   }
 
   // Returns a request that submits `count` tasks. The caller must send it, because the tasks are
-  // already added to the counts that find_tasks() verifies.
-  std::string submission(uint64_t count) {
-    const std::string run = run_of(tasks_);
+  // already added to the counts that verify_tasks() verifies.
+  std::string make_submit_request(uint64_t count) {
+    const std::string run = run_name_of(tasks_);
     submitted_[run] += count;
     std::string tasks;
     for (uint64_t at = 0; at < count; ++at) {
       if (at != 0) {
         tasks += ",";
       }
-      tasks += task_of(tasks_++);
+      tasks += task_json(tasks_++);
     }
     return http_request("POST", "/v1/runs/" + run + "/tasks", R"({"tasks":[)" + tasks + "]}");
   }
 
   // Verifies that each run has all the tasks that were submitted. It may have more, because a
   // request that was retried after a failure may have added its task twice.
-  [[nodiscard]] WorkloadEvidence find_tasks() const {
+  [[nodiscard]] WorkloadEvidence verify_tasks() const {
     uint64_t found = 0;
     uint64_t expected = 0;
     for (const auto& [run, tasks] : submitted_) {
@@ -130,25 +130,26 @@ class RedundancyBench {
     return {"tasks in the runs", found, expected};
   }
 
-  void add(const std::string& name, const std::string& what,
+  void add(const std::string& name, const std::string& description,
            const std::vector<NamedValue>& values) {
-    report_.add_values(id_ + "_" + name, what, values, find_tasks());
+    report_.add_values(id_ + "_" + name, description, values, verify_tasks());
   }
 
-  [[nodiscard]] ThroughputResult load(uint32_t clients, const HttpLoadGenerator::Make& make) const {
-    return load(clients, std::max<uint64_t>(arguments_.operations, clients), make);
+  [[nodiscard]] ThroughputResult run_load(uint32_t clients,
+                                          const HttpLoadGenerator::Make& make) const {
+    return run_load(clients, std::max<uint64_t>(arguments_.operations, clients), make);
   }
-  [[nodiscard]] ThroughputResult load(uint32_t clients, uint64_t operations,
-                                      const HttpLoadGenerator::Make& make) const {
+  [[nodiscard]] ThroughputResult run_load(uint32_t clients, uint64_t operations,
+                                          const HttpLoadGenerator::Make& make) const {
     std::vector<double> rates;
     std::vector<double> latencies;
     const uint16_t port = leader();
     const double cpu = store_->cpu_seconds();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      HttpLoadGenerator conversation(clients, make);
-      const LoadRunResult ran = run_closed_loop({port}, clients, {operations}, conversation);
-      rates.push_back(ran.per_second());
-      latencies.push_back(millis_at(ran.took, 500'000));
+      HttpLoadGenerator generator(clients, make);
+      const LoadRunResult result = run_closed_loop({port}, clients, {operations}, generator);
+      rates.push_back(result.per_second());
+      latencies.push_back(quantile_millis(result.latency, 500'000));
     }
     return {median(rates), median(latencies),
             static_cast<double>(operations * arguments_.runs) / (store_->cpu_seconds() - cpu)};
@@ -163,7 +164,7 @@ class RedundancyBench {
     const uint64_t operations = std::max<uint64_t>(arguments_.operations, kClientsAtOnce);
     HttpLoadGenerator clients(kClientsAtOnce, make);
     std::vector<double> rates;
-    const std::vector<double> cpu = store_->cpu_seconds_of_each();
+    const std::vector<double> cpu = store_->cpu_seconds_per_process();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
       rates.push_back(run_closed_loop(ports, kClientsAtOnce, {operations}, clients).per_second());
     }
@@ -172,15 +173,15 @@ class RedundancyBench {
         ports, kClientsAtOnce, {.operations = operations, .per_second = kPacedPerSecond}, clients);
     return {{"rate", median(rates), "/s"},
             {"busiest", busiest_us / static_cast<double>(operations * arguments_.runs), "us"},
-            {"paced", millis_at(paced.took, 500'000), "ms"}};
+            {"paced", quantile_millis(paced.latency, 500'000), "ms"}};
   }
 
   void measure_operations() {
     uint64_t number = 0;
     const std::vector<NamedValue> registered = measure_operation(
-        {leader()}, [&number](size_t) { return registration_of(++number, R"("cuda")"); });
+        {leader()}, [&number](size_t) { return registration_request(++number, R"("cuda")"); });
     report_.add_values(id_ + "_register", "50 clients register workers", registered,
-                       find_workers(*store_));
+                       verify_workers(*store_));
     measure_status_updates();
     uint64_t& tasks = submitted_["tasks"];
     const auto submit = [&tasks](size_t) {
@@ -207,14 +208,14 @@ class RedundancyBench {
     });
     const std::string workers = store_->get("/v1/workers");
     const auto found = std::ranges::count_if(
-        newest, [&](const auto& each) { return workers.find(each.second) != std::string::npos; });
+        newest, [&](const auto& entry) { return workers.find(entry.second) != std::string::npos; });
     report_.add_values(
         id_ + "_update", "50 clients update the status of workers", values,
         {"workers with their last status", static_cast<uint64_t>(found), newest.size()});
   }
 
   void measure_usage() {
-    const double seconds = arguments_.sized(10.0, 1.5, 0.01);
+    const double seconds = arguments_.by_mode(10.0, 1.5, 0.01);
     const uint16_t port = leader();
     store_->wait_until_idle();
     for (const int rate : {0, 100, 1'000, 3'000}) {
@@ -222,7 +223,8 @@ class RedundancyBench {
       if (rate == 0) {
         std::this_thread::sleep_for(std::chrono::duration<double>(seconds));
       } else {
-        HttpLoadGenerator clients(kClientsAtOnce, [this](size_t) { return submission(1); });
+        HttpLoadGenerator clients(kClientsAtOnce,
+                                  [this](size_t) { return make_submit_request(1); });
         run_closed_loop({port}, kClientsAtOnce,
                         {.seconds = seconds, .per_second = static_cast<double>(rate)}, clients);
       }
@@ -239,10 +241,11 @@ class RedundancyBench {
     for (const uint64_t size : {1U, 10U, 50U, 100U, 500U}) {
       const uint64_t requests =
           std::clamp<uint64_t>(arguments_.operations * 10 / size, 1, arguments_.operations);
-      const ThroughputResult loaded = load(1, requests, [&](size_t) { return submission(size); });
+      const ThroughputResult result =
+          run_load(1, requests, [&](size_t) { return make_submit_request(size); });
       add(std::to_string(size), "one client submits batches of " + std::to_string(size) + " tasks",
-          {{"rate", loaded.per_second * static_cast<double>(size), "/s"},
-           {"p50", loaded.median_millis, "ms"}});
+          {{"rate", result.per_second * static_cast<double>(size), "/s"},
+           {"p50", result.median_millis, "ms"}});
     }
   }
 
@@ -250,23 +253,23 @@ class RedundancyBench {
     const std::string request = http_request("GET", list_path());
     for (const uint32_t size : {10U, 50U, 100U}) {
       add(std::to_string(size), "queries on " + std::to_string(size) + " persistent connections",
-          load(size, [&request](size_t) { return request; }).values());
+          run_load(size, [&request](size_t) { return request; }).values());
     }
   }
 
   void measure_clients() {
     for (const uint32_t clients : {100U, 500U, 1'000U, 5'000U, 10'000U}) {
-      const ThroughputResult loaded = load(arguments_.sized(clients, clients, clients / 100),
-                                           [&](size_t) { return submission(1); });
+      const ThroughputResult result = run_load(arguments_.by_mode(clients, clients, clients / 100),
+                                               [&](size_t) { return make_submit_request(1); });
       add(std::to_string(clients), std::to_string(clients) + " clients submit tasks",
-          {{"p50", loaded.median_millis, "ms"}});
+          {{"p50", result.median_millis, "ms"}});
     }
   }
 
   void grow_to(uint64_t tasks) {
     const uint16_t port = leader();
-    while (tasks_ < arguments_.sized(tasks, tasks, tasks / 1'000)) {
-      http_ask(port, submission(arguments_.sized(1'000, 1'000, 10)));
+    while (tasks_ < arguments_.by_mode(tasks, tasks, tasks / 1'000)) {
+      http_call(port, make_submit_request(arguments_.by_mode(1'000, 1'000, 10)));
     }
   }
 
@@ -302,11 +305,11 @@ class RedundancyBench {
   // Injects a failure into `count` nodes, including the leader, and then brings them back. Reports
   // two times: "gap", from the failure until another node accepts a task; and "back", from the
   // restart until every failed node has replicated a newly submitted task.
-  void measure_failure(const char* name, const std::string& what, InjectedFault failure,
+  void measure_failure(const char* name, const std::string& description, InjectedFault failure,
                        size_t count) {
     std::vector<double> gaps;
-    std::vector<double> returns;
-    for (uint32_t left = arguments_.sized(arguments_.runs, 1, 1); left > 0; --left) {
+    std::vector<double> recovery_times;
+    for (uint32_t left = arguments_.by_mode(arguments_.runs, 1, 1); left > 0; --left) {
       std::vector<uint16_t> rest = store_->ports();
       std::vector<uint16_t> failed = {store_->leader_of_name(kHome)};
       std::erase(rest, failed.front());
@@ -320,14 +323,15 @@ class RedundancyBench {
         gaps.push_back(micros_since(begin) / 1e6);
       }
       begin = Time::now();
-      bring_back(failure, failed);
-      returns.push_back(micros_since(begin) / 1e6);
+      recover(failure, failed);
+      recovery_times.push_back(micros_since(begin) / 1e6);
       store_->wait_until_stable();
     }
     if (!gaps.empty()) {
-      add(name, what + ": time until a task is accepted", {{"gap", median(gaps), "s"}});
+      add(name, description + ": time until a task is accepted", {{"gap", median(gaps), "s"}});
     }
-    add(name, what + ": from the restart until it has caught up", {{"back", median(returns), "s"}});
+    add(name, description + ": from the restart until it has caught up",
+        {{"back", median(recovery_times), "s"}});
   }
 
   void inject(InjectedFault failure, const std::vector<uint16_t>& nodes) {
@@ -335,12 +339,12 @@ class RedundancyBench {
       switch (failure) {
         case InjectedFault::kKill: store_->kill_node(node); break;
         case InjectedFault::kPause: store_->pause_node(node, true); break;
-        case InjectedFault::kLoseDisk: store_->lose_node(node); break;
+        case InjectedFault::kLoseDisk: store_->destroy_node(node); break;
       }
     }
   }
 
-  void bring_back(InjectedFault failure, const std::vector<uint16_t>& nodes) {
+  void recover(InjectedFault failure, const std::vector<uint16_t>& nodes) {
     for (const uint16_t node : nodes) {
       if (failure == InjectedFault::kPause) {
         store_->pause_node(node, false);
@@ -348,11 +352,11 @@ class RedundancyBench {
         store_->launch_node(node);
       }
     }
-    const std::string run = run_of(tasks_);
+    const std::string run = run_name_of(tasks_);
     submit_until_accepted(nodes);
     const std::string local_read = http_request("GET", "/v1/runs/" + run + "?consistency=eventual");
     for (const uint16_t node : nodes) {
-      const uint16_t port = QuorateStore::http_of(node);
+      const uint16_t port = QuorateStore::http_port_of(node);
       // Wait until the node is ready. Before that, it may forward the read instead of serving it
       // from its own replica.
       http_retry({port}, http_request("GET", "/readyz"));
@@ -364,9 +368,9 @@ class RedundancyBench {
 
   // Submits a task to `nodes` in turn until one accepts it.
   void submit_until_accepted(std::vector<uint16_t> nodes) {
-    std::string request = submission(1);
+    std::string request = make_submit_request(1);
     request.replace(request.find("/tasks "), 7, "/tasks?timeout=100ms ");
-    std::ranges::transform(nodes, nodes.begin(), QuorateStore::http_of);
+    std::ranges::transform(nodes, nodes.begin(), QuorateStore::http_port_of);
     http_retry(nodes, request);
   }
 
@@ -395,9 +399,9 @@ void measure_compaction(Report& report, const Arguments& arguments, const std::s
   for (char letter = 'a'; letter < 'i'; ++letter) {
     capabilities += ",\"" + std::string(20, letter) + "\"";
   }
-  HttpLoadGenerator clients(kClientsAtOnce,
-                            [&](size_t client) { return registration_of(client, capabilities); });
-  const uint64_t requests = arguments.sized(1'000'000U, 110'000, kClientsAtOnce);
+  HttpLoadGenerator clients(
+      kClientsAtOnce, [&](size_t client) { return registration_request(client, capabilities); });
+  const uint64_t requests = arguments.by_mode(1'000'000U, 110'000, kClientsAtOnce);
   const double cpu = store.cpu_seconds();
   run_closed_loop(store.http_ports(), kClientsAtOnce, {requests}, clients);
   const std::vector<NamedValue> values = {
@@ -407,7 +411,7 @@ void measure_compaction(Report& report, const Arguments& arguments, const std::s
        store.metric(port, "quorate_node_snapshots_taken_total") * 1e5 /
            static_cast<double>(requests),
        "per 100k"}};
-  report.add_values(id, "a snapshot after " + size + " MiB of log", values, find_workers(store));
+  report.add_values(id, "a snapshot after " + size + " MiB of log", values, verify_workers(store));
 }
 
 }  // namespace
@@ -416,12 +420,12 @@ int run_redundancy(const Arguments& arguments) {
   return run_bench(arguments,
                    "measures the task service; all nodes and clients run on this machine",
                    [&](Report& report, const std::string& directory) {
-                     report.header();
+                     report.print_header();
                      for (const uint32_t nodes : arguments.cluster_sizes) {
                        RedundancyBench(report, arguments, nodes).run(directory);
                      }
                      for (const int mebibytes : {1, 2, 10, 1'024}) {
-                       if (!arguments.smallest || mebibytes == 1) {
+                       if (!arguments.smoke_test || mebibytes == 1) {
                          measure_compaction(report, arguments, directory, mebibytes);
                        }
                      }

@@ -19,7 +19,7 @@ struct RequestBatch {
   size_t bytes = 0;
 
   [[nodiscard]] bool accepts(const Request& request) const {
-    return !request.batch_head.empty() && request.batch_head == parts.front()->batch_head &&
+    return !request.batch_prefix.empty() && request.batch_prefix == parts.front()->batch_prefix &&
            words + request.batch_words <= kBatchWordsMax &&
            bytes + request.batch_part.size() <= kBatchBytesMax;
   }
@@ -31,20 +31,20 @@ struct RequestBatch {
 };
 
 // Returns true if the batch has had no effect, and one of its parts may be the cause.
-bool was_refused(const Request& merged, Code code) {
-  return !merged.doubtful && code != Code::kUnavailable && code != Code::kTimeout &&
+bool was_rejected(const Request& merged, Code code) {
+  return !merged.has_unknown_outcome && code != Code::kUnavailable && code != Code::kTimeout &&
          code != Code::kUnknownOutcome;
 }
 
 void complete_parts(ClientCore& core, const Request& merged, const std::vector<RequestRef>& parts,
                     ParsedReply reply) {
-  const bool is_refused = !reply.ok() && was_refused(merged, reply.status().code());
+  const bool is_rejected = !reply.ok() && was_rejected(merged, reply.status().code());
   if (reply.ok() && reply->items.size() != parts.size()) {
-    reply = not_expected(*reply);
+    reply = unexpected_reply(*reply);
   }
   for (size_t at = 0; at < parts.size(); ++at) {
-    if (is_refused || (reply.ok() && reply->items[at].integer == 0)) {
-      parts[at]->batch_head.clear();
+    if (is_rejected || (reply.ok() && reply->items[at].integer == 0)) {
+      parts[at]->batch_prefix.clear();
       core.submit(parts[at]);
     } else if (reply.ok()) {
       parts[at]->done(std::move(reply->items[at]));
@@ -54,15 +54,15 @@ void complete_parts(ClientCore& core, const Request& merged, const std::vector<R
   }
 }
 
-RequestRef request_of(ClientCore& core, RequestBatch batch) {
+RequestRef make_batch_request(ClientCore& core, RequestBatch batch) {
   const RequestRef first = batch.parts.front();
   const auto merged = std::make_shared<Request>();
   merged->slot = first->slot;
   merged->deadline = first->deadline;
   merged->is_merged = true;
   merged->words = batch.words;
-  set_command({first->batch_head.begin(), first->batch_head.end()}, nullptr, core.next_id(),
-              *merged);
+  set_command({first->batch_prefix.begin(), first->batch_prefix.end()}, nullptr,
+              core.next_idempotency_key(), *merged);
   for (const RequestRef& part : batch.parts) {
     merged->bytes += part->batch_part;
   }
@@ -74,28 +74,31 @@ RequestRef request_of(ClientCore& core, RequestBatch batch) {
 
 }  // namespace
 
-void allow_batching(std::vector<std::string> head, const Words& arguments, Request& request) {
+void allow_batching(std::vector<std::string> command_prefix, const Words& arguments,
+                    Request& request) {
   if (request.bytes.size() > kBatchBytesMax) {
     return;
   }
-  request.batch_head = std::move(head);
+  request.batch_prefix = std::move(command_prefix);
   request.batch_words = 1 + arguments.size();
   append_words({std::to_string(arguments.size())}, request.batch_part);
   append_words(arguments, request.batch_part);
 }
 
 std::vector<RequestRef> merge_requests(ClientCore& core, std::vector<RequestRef> requests) {
-  if (std::ranges::all_of(requests, [](const auto& each) { return each->batch_head.empty(); })) {
+  if (std::ranges::all_of(requests, [](const auto& part) { return part->batch_prefix.empty(); })) {
     return requests;
   }
   std::vector<RequestBatch> batches;
-  std::map<int, size_t> newest;  // the index in `batches` of each hash slot's last batch
+  std::map<int, size_t>
+      newest_batch_by_slot;  // the index in `batches` of each hash slot's last batch
   for (RequestRef& request : requests) {
-    if (request->waits.count() != 0) {  // it has its own connection, and so no place in the order
+    if (request->block_time.count() !=
+        0) {  // it has its own connection, and so no place in the order
       batches.emplace_back().add(std::move(request));
       continue;
     }
-    const auto [last, is_first] = newest.try_emplace(request->slot);
+    const auto [last, is_first] = newest_batch_by_slot.try_emplace(request->slot);
     if (is_first || !batches[last->second].accepts(*request)) {
       last->second = batches.size();
       batches.emplace_back();
@@ -106,8 +109,8 @@ std::vector<RequestRef> merge_requests(ClientCore& core, std::vector<RequestRef>
   // No call may follow a batch before its reply, so only the last calls of each slot are merged.
   for (size_t at = 0; at < batches.size(); ++at) {
     const std::vector<RequestRef>& parts = batches[at].parts;
-    if (parts.size() > 1 && newest.at(parts.front()->slot) == at) {
-      requests.push_back(request_of(core, std::move(batches[at])));
+    if (parts.size() > 1 && newest_batch_by_slot.at(parts.front()->slot) == at) {
+      requests.push_back(make_batch_request(core, std::move(batches[at])));
     } else {
       requests.insert(requests.end(), parts.begin(), parts.end());
     }

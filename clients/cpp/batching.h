@@ -13,8 +13,10 @@
 
 namespace quorate::wire {
 
-// Lets the request be sent as the part "count arguments..." of a command that begins with `head`.
-void allow_batching(std::vector<std::string> head, const Words& arguments, Request& request);
+// Lets the request be sent as the part "count arguments..." of a command that begins with
+// `command_prefix`.
+void allow_batching(std::vector<std::string> command_prefix, const Words& arguments,
+                    Request& request);
 
 // Returns the requests to send in place of `requests`. The calls on one hash slot stay in order.
 [[nodiscard]] std::vector<RequestRef> merge_requests(ClientCore& core,

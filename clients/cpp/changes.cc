@@ -15,33 +15,33 @@ void Watch::State::deliver(Change change) {
       return;
     }
     waiter = std::exchange(waiter_, nullptr);
-    given_ = change.cursor;
+    delivered_cursor_ = change.cursor;
   }
   // Call fill() outside the lock, because it may resume a coroutine that calls next().
   waiter->fill(std::move(change));
 }
 
-void Watch::State::move_to(const std::string& cursor) {
+void Watch::State::advance_cursor(const std::string& cursor) {
   const std::lock_guard lock(mutex_);
   // Advance the cursor only if the application has read all queued changes. A watch that resumes
   // from the new cursor would skip any unread changes.
   if (changes_.empty()) {
-    given_ = cursor;
+    delivered_cursor_ = cursor;
   }
 }
 
-bool Watch::State::takes_more() {
+bool Watch::State::can_accept_more() {
   const std::lock_guard lock(mutex_);
-  is_held_up_ = changes_.size() >= kChangesMax || bytes_ >= kBytesMax;
-  return !is_held_up_;
+  is_paused_ = changes_.size() >= kChangesMax || bytes_ >= kBytesMax;
+  return !is_paused_;
 }
 
 void Watch::State::end_with(const Status& status) {
   Slot waiter;
   {
     const std::lock_guard lock(mutex_);
-    if (over_.ok()) {
-      over_ = status;
+    if (end_status_.ok()) {
+      end_status_ = status;
     }
     waiter = std::exchange(waiter_, nullptr);
   }
@@ -52,31 +52,31 @@ void Watch::State::end_with(const Status& status) {
 
 void Watch::State::next(const Slot& slot) {
   std::unique_lock lock(mutex_);
-  if (changes_.empty() && over_.ok()) {
+  if (changes_.empty() && end_status_.ok()) {
     waiter_ = slot;
     return;
   }
   if (changes_.empty()) {
-    const Status status = over_;
+    const Status status = end_status_;
     lock.unlock();
     return slot->fill(status);
   }
   Change change = std::move(changes_.front());
   changes_.pop_front();
   bytes_ -= bytes_of(change);
-  given_ = change.cursor;
-  const bool has_room = is_held_up_ && changes_.size() < kChangesMax / 2 && bytes_ < kBytesMax / 2;
-  is_held_up_ = is_held_up_ && !has_room;
+  delivered_cursor_ = change.cursor;
+  const bool has_room = is_paused_ && changes_.size() < kChangesMax / 2 && bytes_ < kBytesMax / 2;
+  is_paused_ = is_paused_ && !has_room;
   lock.unlock();
   if (has_room) {
-    on_room();
+    on_space_available();
   }
   slot->fill(std::move(change));
 }
 
 std::string Watch::State::cursor() {
   const std::lock_guard lock(mutex_);
-  return given_;
+  return delivered_cursor_;
 }
 
 size_t Watch::State::bytes_of(const Change& change) {
@@ -84,7 +84,7 @@ size_t Watch::State::bytes_of(const Change& change) {
          (change.previous.has_value() ? change.previous->size() : 0);
 }
 
-Watch::~Watch() { state_->leave(); }
+Watch::~Watch() { state_->cancel(); }
 
 Pending<Change> Watch::next() {
   auto slot = std::make_shared<Pending<Change>::Slot>();

@@ -18,16 +18,17 @@ class Watch::State {
  public:
   using Slot = std::shared_ptr<Pending<Change>::Slot>;
 
-  explicit State(std::string_view after) : given_(after) {}
+  explicit State(std::string_view after) : delivered_cursor_(after) {}
   virtual ~State() = default;
 
   // ---- for the source of changes, on one thread ----------------------------------------------
   void deliver(Change change);
   // Advances the cursor without delivering a change. This is used when the node has processed log
   // entries that do not affect the watched keys.
-  void move_to(const std::string& cursor);
-  // Returns false while the queue is full. on_room() is called once the queue is half empty again.
-  [[nodiscard]] bool takes_more();
+  void advance_cursor(const std::string& cursor);
+  // Returns false while the queue is full. on_space_available() is called once the queue is half
+  // empty again.
+  [[nodiscard]] bool can_accept_more();
   // Ends the watch with `status`. A watch that has already ended keeps its first status.
   void end_with(const Status& status);
 
@@ -35,23 +36,23 @@ class Watch::State {
   void next(const Slot& slot);
   [[nodiscard]] std::string cursor();
   // Cancels the watch.
-  virtual void leave() = 0;
+  virtual void cancel() = 0;
 
  private:
   // The limits of the queue. When they are reached, the source pauses.
   static constexpr size_t kChangesMax = 1024;
   static constexpr size_t kBytesMax = 8u << 20;
 
-  virtual void on_room() {}  // called on the application's thread
+  virtual void on_space_available() {}  // called on the application's thread
   static size_t bytes_of(const Change& change);
 
   std::mutex mutex_;  // guards all members below
   std::deque<Change> changes_;
   size_t bytes_ = 0;
-  std::string given_;  // the cursor after the last change that next() returned
+  std::string delivered_cursor_;  // the cursor after the last change that next() returned
   Slot waiter_;
-  Status over_;
-  bool is_held_up_ = false;
+  Status end_status_;
+  bool is_paused_ = false;
 };
 
 }  // namespace quorate

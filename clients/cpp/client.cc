@@ -8,12 +8,12 @@ namespace quorate {
 namespace {
 
 using wire::as_number;
-using wire::not_expected;
-using wire::read_of;
-using wire::refused;
+using wire::invalid_call;
 using wire::RequestWithResult;
+using wire::send_read;
+using wire::send_write;
+using wire::unexpected_reply;
 using wire::Words;
-using wire::write_of;
 
 Result<std::optional<std::string>> as_value(Reply reply) {
   if (reply.kind == Reply::Kind::kText) {
@@ -22,12 +22,12 @@ Result<std::optional<std::string>> as_value(Reply reply) {
   if (reply.kind == Reply::Kind::kNull) {
     return std::optional<std::string>();
   }
-  return not_expected(reply);
+  return unexpected_reply(reply);
 }
 
-Result<bool> as_done(Reply reply) {
+Result<bool> as_success(Reply reply) {
   if (reply.kind != Reply::Kind::kText && reply.kind != Reply::Kind::kNull) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
   return reply.kind == Reply::Kind::kText;
 }
@@ -54,7 +54,7 @@ std::vector<std::string> Client::nodes() const {
 }
 
 Pending<std::optional<std::string>> Client::get(std::string_view key, const GetOptions& options) {
-  return read_of(*core_, {"GET", key}, key, options, as_value);
+  return send_read(*core_, {"GET", key}, key, options, as_value);
 }
 
 Pending<bool> Client::set(std::string_view key, std::string_view value, const SetOptions& options) {
@@ -72,44 +72,45 @@ Pending<bool> Client::set(std::string_view key, std::string_view value, const Se
   if (options.if_present) {
     words.emplace_back("XX");
   }
-  return write_of(*core_, words, {key, options.fence}, as_done);
+  return send_write(*core_, words, {key, options.fence}, as_success);
 }
 
 Pending<bool> Client::remove(std::string_view key, const Fence* fence) {
-  return write_of(*core_, {"DEL", key}, {key, fence}, as_number<bool>);
+  return send_write(*core_, {"DEL", key}, {key, fence}, as_number<bool>);
 }
 
 Pending<bool> Client::touch(std::string_view key, Duration ttl) {
-  return write_of(*core_, {"PEXPIRE", key, std::to_string(ttl.millis())}, {key, nullptr},
-                  as_number<bool>);
+  return send_write(*core_, {"PEXPIRE", key, std::to_string(ttl.millis())}, {key, nullptr},
+                    as_number<bool>);
 }
 
-Pending<int64_t> Client::increment(std::string_view key, int64_t by, const Fence* fence) {
-  return write_of(*core_, {"INCRBY", key, std::to_string(by)}, {key, fence}, as_number<int64_t>);
+Pending<int64_t> Client::increment(std::string_view key, int64_t delta, const Fence* fence) {
+  return send_write(*core_, {"INCRBY", key, std::to_string(delta)}, {key, fence},
+                    as_number<int64_t>);
 }
 
-Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_at) {
-  if (key_at >= words.size()) {
-    return refused<Reply>("'key_at' must be a valid index into 'words'");
+Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_index) {
+  if (key_index >= words.size()) {
+    return invalid_call<Reply>("'key_at' must be a valid index into 'words'");
   }
-  return read_of(*core_, Words(words.begin(), words.end()), words[key_at], {}, as_reply);
+  return send_read(*core_, Words(words.begin(), words.end()), words[key_index], {}, as_reply);
 }
 
-Pending<Reply> Client::write(const std::vector<std::string>& words, size_t key_at,
+Pending<Reply> Client::write(const std::vector<std::string>& words, size_t key_index,
                              const Fence* fence) {
-  if (key_at >= words.size()) {
-    return refused<Reply>("'key_at' must be a valid index into 'words'");
+  if (key_index >= words.size()) {
+    return invalid_call<Reply>("'key_at' must be a valid index into 'words'");
   }
-  return write_of(*core_, Words(words.begin(), words.end()), {words[key_at], fence}, as_reply);
+  return send_write(*core_, Words(words.begin(), words.end()), {words[key_index], fence}, as_reply);
 }
 
 Pending<Reply> Client::command(const std::vector<std::string>& words) {
   if (words.empty()) {
-    return refused<Reply>("the command must not be empty");
+    return invalid_call<Reply>("the command must not be empty");
   }
   const RequestWithResult<Reply> call(as_reply, core_->timeout());
-  call.request->again = wire::Request::RetryPolicy::kIfNotDone;
-  call.request->writes = true;
+  call.request->retry_policy = wire::Request::RetryPolicy::kIfNotDone;
+  call.request->is_write = true;
   wire::append_command(Words(words.begin(), words.end()), call.request->bytes);
   core_->submit(call.request);
   return call.pending();

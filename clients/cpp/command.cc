@@ -6,8 +6,8 @@
 namespace quorate::wire {
 namespace {
 
-std::string_view name_of(Txn::Compare::Property what) {
-  switch (what) {
+std::string_view name_of(Txn::Compare::Property property) {
+  switch (property) {
     case Txn::Compare::Property::kVersion: return "VERSION";
     case Txn::Compare::Property::kCreated: return "CREATED";
     case Txn::Compare::Property::kRevision: return "REVISION";
@@ -29,15 +29,15 @@ std::string_view name_of(Txn::Compare::Relation relation) {
 }  // namespace
 
 void CommandBuilder::add_conditions(const ChangeOptions& options) {
-  add_if("NX", options.if_absent);
-  add_if("XX", options.if_present);
+  add_if_set("NX", options.if_absent);
+  add_if_set("XX", options.if_present);
   if (options.if_version != 0) {
     add("IFVERSION", options.if_version);
   }
   if (options.if_revision != 0) {
     add("IFREVISION", options.if_revision);
   }
-  add_if("IFVALUE", options.if_value);
+  add_if_set("IFVALUE", options.if_value);
 }
 
 void CommandBuilder::add(const Txn& txn) {
@@ -50,22 +50,23 @@ void CommandBuilder::add(const Txn& txn) {
       add_number(compare.number);
     }
   }
-  add_all("THEN", txn.then);
-  add_all("ELSE", txn.otherwise);
+  add_branch("THEN", txn.then);
+  add_branch("ELSE", txn.otherwise);
 }
 
-void CommandBuilder::add_all(std::string_view branch, const std::vector<Txn::Command>& commands) {
-  for (const Txn::Command& each : commands) {
-    add(branch, each.size());
-    for (const std::string& word : each) {
+void CommandBuilder::add_branch(std::string_view branch,
+                                const std::vector<Txn::Command>& commands) {
+  for (const Txn::Command& command : commands) {
+    add(branch, command.size());
+    for (const std::string& word : command) {
       add(word);
     }
   }
 }
 
-Result<TxnResult> as_txn_done(Reply reply) {
+Result<TxnResult> as_txn_result(Reply reply) {
   if (reply.items.size() != 3) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
   return TxnResult{reply.items[0].integer != 0, static_cast<uint64_t>(reply.items[1].integer),
                    std::move(reply.items[2].items)};

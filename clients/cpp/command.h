@@ -23,51 +23,51 @@ class CommandBuilder {
   void add(std::string_view name, std::string_view text) {
     words_.insert(words_.end(), {name, text});
   }
-  void add_number(uint64_t number) { add(made_.emplace_back(std::to_string(number))); }
+  void add_number(uint64_t number) { add(owned_words_.emplace_back(std::to_string(number))); }
   void add(std::string_view name, uint64_t number) {
     add(name);
     add_number(number);
   }
-  void add_if(std::string_view name, std::string_view text) {
+  void add_if_set(std::string_view name, std::string_view text) {
     if (!text.empty()) {
       add(name, text);
     }
   }
-  void add_if(std::string_view name, const std::optional<std::string_view>& text) {
+  void add_if_set(std::string_view name, const std::optional<std::string_view>& text) {
     if (text.has_value()) {
       add(name, *text);
     }
   }
-  void add_if(std::string_view word, bool is_wanted) {
+  void add_if_set(std::string_view word, bool is_wanted) {
     if (is_wanted) {
       add(word);
     }
   }
   void add_ttl(Duration ttl) {
     if (ttl != Duration()) {
-      add("PX", made_.emplace_back(std::to_string(ttl.millis())));
+      add("PX", owned_words_.emplace_back(std::to_string(ttl.millis())));
     }
   }
   void add_conditions(const ChangeOptions& options);
   // Adds the arguments of KV.TXN for this transaction.
   void add(const Txn& txn);
   template <class Options>
-  void add_page(const Options& options) {
-    add_if("AFTER", options.after);
+  void add_page_options(const Options& options) {
+    add_if_set("AFTER", options.after);
     add("COUNT", options.limit);
-    add_if("REV", options.backwards);
-    add_if("NOVALUE", options.keys_only);
+    add_if_set("REV", options.backwards);
+    add_if_set("NOVALUE", options.keys_only);
   }
   [[nodiscard]] const std::vector<std::string_view>& words() const { return words_; }
 
  private:
-  void add_all(std::string_view branch, const std::vector<Txn::Command>& commands);
+  void add_branch(std::string_view branch, const std::vector<Txn::Command>& commands);
 
   std::vector<std::string_view> words_;
-  std::deque<std::string> made_;  // a deque, so that views into it stay valid
+  std::deque<std::string> owned_words_;  // a deque, so that views into it stay valid
 };
 
 // Converts the reply to KV.TXN.
-[[nodiscard]] Result<TxnResult> as_txn_done(Reply reply);
+[[nodiscard]] Result<TxnResult> as_txn_result(Reply reply);
 
 }  // namespace quorate::wire

@@ -36,17 +36,17 @@ constexpr int kPauseDoublingsMax = 5;
 constexpr auto kStreamSilenceMax = std::chrono::seconds(3);
 // The maximum number of dedicated connections that stay open for later blocking calls.
 constexpr size_t kIdleLinksMax = 64;
-// The value of Request::next_try while a call waits for the reply to an earlier batch.
+// The value of Request::retry_at while a call waits for the reply to an earlier batch.
 constexpr Time kHeldBack = Time::max();
 
 // Returns true if the request was a part of a batch, and must now be sent by itself.
-bool is_refused_part(const RequestRef& request) {
-  return request->batch_words != 0 && request->batch_head.empty();
+bool is_rejected_batch_part(const RequestRef& request) {
+  return request->batch_words != 0 && request->batch_prefix.empty();
 }
 
 // Returns 128 random bits as text. They are the prefix of this client's idempotency keys, so that
 // no two clients use the same key.
-std::string draw_prefix() {
+std::string random_id_prefix() {
   std::random_device device;
   std::string text;
   for (int i = 0; i < 4; ++i) {
@@ -60,20 +60,20 @@ std::string draw_prefix() {
 constexpr int kBusyTriesMax = 6;
 
 // Returns true if the error is worth a retry.
-bool passes(const Request& request, const Status& error) {
+bool is_retryable(const Request& request, const Status& error) {
   if (error.reason() == Reason::kForgotten) {
     return false;
   }
-  if (request.passes != nullptr) {
-    return request.passes(error);
+  if (request.is_retryable != nullptr) {
+    return request.is_retryable(error);
   }
   const Code code = error.code();
-  if (code == Code::kResourceExhausted && request.is_merged && !request.doubtful) {
+  if (code == Code::kResourceExhausted && request.is_merged && !request.has_unknown_outcome) {
     return false;  // the queue may have room for some of the parts
   }
   return code == Code::kUnavailable || code == Code::kNotLeader || code == Code::kTimeout ||
          code == Code::kUnknownOutcome ||
-         (code == Code::kResourceExhausted && request.tries < kBusyTriesMax);
+         (code == Code::kResourceExhausted && request.attempts < kBusyTriesMax);
 }
 
 // Returns true for errors that suggest that the address belongs to another cluster or program.
@@ -86,25 +86,25 @@ bool may_be_other_cluster(const Status& error) {
 // to select the keyspace.
 NodeConnection::Settings settings_of(const ClientOptions& options) {
   NodeConnection::Settings settings;
-  settings.silence_max = client::nanos(options.silence_max);
-  const auto greet_with = [&settings](const std::vector<std::string_view>& words) {
-    append_command(words, settings.greeting);
-    ++settings.greetings;
+  settings.read_timeout = client::nanos(options.silence_max);
+  const auto add_handshake_command = [&settings](const std::vector<std::string_view>& words) {
+    append_command(words, settings.handshake);
+    ++settings.handshake_commands;
   };
   if (!options.token.empty()) {
-    greet_with({"AUTH", options.token});
+    add_handshake_command({"AUTH", options.token});
   } else if (!options.user.empty()) {
-    greet_with({"AUTH", options.user, options.password});
+    add_handshake_command({"AUTH", options.user, options.password});
   }
   if (!options.keyspace.empty()) {
-    greet_with({"KV.USE", options.keyspace});
+    add_handshake_command({"KV.USE", options.keyspace});
   }
   return settings;
 }
 
 }  // namespace
 
-Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& options, bool stays) {
+Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& options, bool is_sticky) {
   std::vector<Address> seeds;
   for (const std::string& node : options.nodes) {
     const std::optional<Address> address = parse_address(node);
@@ -118,52 +118,52 @@ Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& option
   }
   NodeConnection::Settings settings = settings_of(options);
   if (options.tls) {
-    const auto tls = client::make_tls(options);
+    const auto tls = client::make_tls_context(options);
     RETURN_IF_ERROR(tls);
     settings.tls = *tls;
   }
-  return std::make_unique<ClientCore>(options, Router(std::move(seeds), stays), settings);
+  return std::make_unique<ClientCore>(options, Router(std::move(seeds), is_sticky), settings);
 }
 
 ClientCore::ClientCore(const ClientOptions& options, Router router,
                        const NodeConnection::Settings& settings)
     : options_(options),
       settings_(settings),
-      work_(asio::make_work_guard(loop_)),
+      work_guard_(asio::make_work_guard(loop_)),
       timer_(loop_),
       router_(std::move(router)),
-      slots_due_(router_.stays() ? Time::max() : Time()),
-      id_prefix_(draw_prefix()),
+      slots_refresh_at_(router_.is_sticky() ? Time::max() : Time()),
+      id_prefix_(random_id_prefix()),
       thread_([this] { loop_.run(); }) {
   asio::post(loop_, [this] { sweep(); });
 }
 
 ClientCore::~ClientCore() {
   asio::post(loop_, [this] {
-    for (auto* const links : {&links_, &own_links_}) {
-      for (const auto& link : *links) {
-        if (link != nullptr) {
-          link->close();
+    for (auto* const connections : {&connections_, &dedicated_connections_}) {
+      for (const auto& connection : *connections) {
+        if (connection != nullptr) {
+          connection->close();
         }
       }
     }
-    for (const auto& [node, link] : idle_links_) {
-      link->close();
+    for (const auto& [node, connection] : idle_connections_) {
+      connection->close();
     }
     timer_.cancel();
     // Ending a call runs its callback, which may start another call. So loop until no calls remain.
-    for (take_new(); !under_way_.empty(); take_new()) {
-      end(under_way_.front(), Status(Code::kUnavailable, "the client is closed"));
+    for (dispatch_submitted(); !in_flight_.empty(); dispatch_submitted()) {
+      end(in_flight_.front(), Status(Code::kUnavailable, "the client is closed"));
     }
-    work_.reset();
+    work_guard_.reset();
     loop_.stop();
   });
   thread_.join();
 }
 
-std::string ClientCore::next_id() { return id_prefix_ + std::to_string(++last_id_); }
+std::string ClientCore::next_idempotency_key() { return id_prefix_ + std::to_string(++last_id_); }
 
-int ClientCore::slot_of_all(std::string_view prefix) const {
+int ClientCore::slot_for_prefix(std::string_view prefix) const {
   if (!prefix.empty()) {
     return slot_of(prefix);
   }
@@ -182,14 +182,14 @@ void ClientCore::submit(RequestRef request) {
   bool first = false;
   {
     const std::lock_guard lock(mutex_);
-    first = new_.empty();
-    new_.push_back(std::move(request));
+    first = submitted_.empty();
+    submitted_.push_back(std::move(request));
   }
   // Wake the I/O thread, unless an earlier request in the queue has already done so. An idle client
   // checks for timeouts only rarely, so sweep() also restores the normal interval.
   if (first) {
     asio::post(loop_, [this] {
-      take_new();
+      dispatch_submitted();
       if (is_idle_) {
         sweep();
       } else {
@@ -199,155 +199,158 @@ void ClientCore::submit(RequestRef request) {
   }
 }
 
-void ClientCore::take_new() {
-  std::vector<RequestRef> taken;
+void ClientCore::dispatch_submitted() {
+  std::vector<RequestRef> submitted;
   {
     const std::lock_guard lock(mutex_);
-    taken.swap(new_);
+    submitted.swap(submitted_);
   }
   // A refused batch is sent again in parts, which later calls on its hash slot must not overtake.
-  // So these calls are held back. under_way_ begins with the batches, followed by the held calls.
+  // So these calls are held back. in_flight_ begins with the batches, followed by the held calls.
   std::set<int> busy_slots;
-  auto next = under_way_.begin();
-  for (; next != under_way_.end() && (*next)->is_merged; ++next) {
+  auto next = in_flight_.begin();
+  for (; next != in_flight_.end() && (*next)->is_merged; ++next) {
     busy_slots.insert((*next)->slot);
   }
   std::vector<RequestRef> ready;
-  std::ranges::copy_if(taken, std::back_inserter(ready), is_refused_part);
-  std::erase_if(taken, is_refused_part);
-  while (next != under_way_.end() && (*next)->next_try == kHeldBack) {
-    const auto held = next++;
-    if (!busy_slots.contains((*held)->slot)) {
-      (*held)->next_try = Time();
-      ready.push_back(*held);
-      under_way_.erase(held);
+  std::ranges::copy_if(submitted, std::back_inserter(ready), is_rejected_batch_part);
+  std::erase_if(submitted, is_rejected_batch_part);
+  while (next != in_flight_.end() && (*next)->retry_at == kHeldBack) {
+    const auto current = next++;
+    if (!busy_slots.contains((*current)->slot)) {
+      (*current)->retry_at = Time();
+      ready.push_back(*current);
+      in_flight_.erase(current);
     }
   }
-  for (RequestRef& request : taken) {
-    if (request->waits.count() == 0 && busy_slots.contains(request->slot)) {
-      request->next_try = kHeldBack;
-      request->place = under_way_.insert(next, request);
+  for (RequestRef& request : submitted) {
+    if (request->block_time.count() == 0 && busy_slots.contains(request->slot)) {
+      request->retry_at = kHeldBack;
+      request->in_flight_position = in_flight_.insert(next, request);
     } else {
       ready.push_back(std::move(request));
     }
   }
   for (RequestRef& request : merge_requests(*this, std::move(ready))) {
-    const auto before = request->is_merged ? under_way_.begin() : under_way_.end();
-    request->place = under_way_.insert(before, request);
+    const auto insert_at = request->is_merged ? in_flight_.begin() : in_flight_.end();
+    request->in_flight_position = in_flight_.insert(insert_at, request);
     send(request);
   }
 }
 
 size_t ClientCore::node_for(const Request& request) {
-  links_.resize(router_.nodes().size());
-  size_t number = router_.pick(request.slot, request.tries);
+  connections_.resize(router_.nodes().size());
+  size_t number = router_.pick_node(request.slot, request.attempts);
   // Prefer a node whose connection has not failed recently.
-  for (size_t i = 0; i < links_.size() && !router_.stays(); ++i) {
-    if (links_[number] == nullptr || links_[number]->rests_until() <= now()) {
+  for (size_t i = 0; i < connections_.size() && !router_.is_sticky(); ++i) {
+    if (connections_[number] == nullptr || connections_[number]->backoff_until() <= now()) {
       break;
     }
-    number = (number + 1) % links_.size();
+    number = (number + 1) % connections_.size();
   }
   return number;
 }
 
-std::shared_ptr<NodeConnection> ClientCore::link_to(size_t node,
-                                                    const NodeConnection::Settings& how) {
+std::shared_ptr<NodeConnection> ClientCore::connect_to(size_t node,
+                                                       const NodeConnection::Settings& settings) {
   const auto& [host, port] = router_.nodes()[node];
-  return std::make_shared<NodeConnection>(loop_, host, port, how, *this);
+  return std::make_shared<NodeConnection>(loop_, host, port, settings, *this);
 }
 
 void ClientCore::send(const RequestRef& request) {
   request->node = node_for(*request);
-  const bool is_alone = request->stream != nullptr || request->waits.count() != 0;
-  if (is_alone) {
-    send_alone(request);
+  const bool is_dedicated = request->stream != nullptr || request->block_time.count() != 0;
+  if (is_dedicated) {
+    send_dedicated(request);
   } else {
     send_shared(request);
   }
 }
 
 void ClientCore::send_shared(const RequestRef& request) {
-  std::shared_ptr<NodeConnection>& link = links_[request->node];
-  if (link == nullptr) {
-    link = link_to(request->node, settings_);
+  std::shared_ptr<NodeConnection>& connection = connections_[request->node];
+  if (connection == nullptr) {
+    connection = connect_to(request->node, settings_);
   }
-  link->add(request);
+  connection->add(request);
 }
 
 // ---- dedicated connections --------------------------------------------------------------------
 
-void ClientCore::send_alone(const RequestRef& request) {
-  end_alone(*request);
-  NodeConnection::Settings how = settings_;
-  how.silence_max += std::min(request->waits, kWaitSilenceMax);
+void ClientCore::send_dedicated(const RequestRef& request) {
+  close_dedicated(*request);
+  NodeConnection::Settings settings = settings_;
+  settings.read_timeout += std::min(request->block_time, kWaitSilenceMax);
   request->next_probe = now() + kBetweenProbes;
   if (request->stream != nullptr) {
-    how.silence_max = std::max<std::chrono::nanoseconds>(how.silence_max, kStreamSilenceMax);
+    settings.read_timeout =
+        std::max<std::chrono::nanoseconds>(settings.read_timeout, kStreamSilenceMax);
     request->bytes = request->stream->command();
   }
-  if (request->reuses_link) {
+  if (request->reuses_connection) {
     // The next request on this connection may wait longer.
-    request->silence_max = std::exchange(how.silence_max, settings_.silence_max + kWaitSilenceMax);
-    if (auto idle = idle_links_.extract(request->node)) {
-      request->link = std::move(idle.mapped());
+    request->read_timeout =
+        std::exchange(settings.read_timeout, settings_.read_timeout + kWaitSilenceMax);
+    if (auto idle = idle_connections_.extract(request->node)) {
+      request->connection = std::move(idle.mapped());
     }
   }
-  if (request->link == nullptr) {
-    request->link = link_to(request->node, how);
+  if (request->connection == nullptr) {
+    request->connection = connect_to(request->node, settings);
   }
-  own_links_.push_back(request->link);
-  request->link->add(request);
+  dedicated_connections_.push_back(request->connection);
+  request->connection->add(request);
 }
 
-void ClientCore::end_alone(Request& request) {
-  if (request.link != nullptr) {
-    request.link->close();
-    std::erase(own_links_, request.link);
-    request.link.reset();
+void ClientCore::close_dedicated(Request& request) {
+  if (request.connection != nullptr) {
+    request.connection->close();
+    std::erase(dedicated_connections_, request.connection);
+    request.connection.reset();
   }
 }
 
-void ClientCore::keep_link(Request& request) {
-  if (!request.reuses_link || request.link == nullptr) {
+void ClientCore::pool_connection(Request& request) {
+  if (!request.reuses_connection || request.connection == nullptr) {
     return;
   }
-  if (idle_links_.size() == kIdleLinksMax) {
+  if (idle_connections_.size() == kIdleLinksMax) {
     // Prefer to close a connection to another node, which may have lost its leadership.
-    const auto first = idle_links_.begin();
-    const auto victim = first->first == request.node ? std::prev(idle_links_.end()) : first;
-    idle_links_.extract(victim).mapped()->close();
+    const auto first = idle_connections_.begin();
+    const auto victim = first->first == request.node ? std::prev(idle_connections_.end()) : first;
+    idle_connections_.extract(victim).mapped()->close();
   }
-  std::erase(own_links_, request.link);
-  idle_links_.emplace(request.node, std::move(request.link));
+  std::erase(dedicated_connections_, request.connection);
+  idle_connections_.emplace(request.node, std::move(request.connection));
 }
 
-void ClientCore::probe(Request& wait) {
-  wait.next_probe = now() + kBetweenProbes;
+void ClientCore::probe(Request& blocking_request) {
+  blocking_request.next_probe = now() + kBetweenProbes;
   const auto ping = std::make_shared<Request>();
   append_command({"PING"}, ping->bytes);
-  ping->node = wait.node;
+  ping->node = blocking_request.node;
   ping->deadline = now() + kWaitSilenceMax;
-  // The ping checks that the node on which the call `wait` is blocked is still alive. A retried
-  // ping proves nothing, because it may have gone to a different node.
-  ping->done = [&tries = ping->tries, link = wait.link](const ParsedReply& reply) {
-    if (reply.ok() && tries == 0) {
-      link->note_alive();
+  // The ping checks that the node on which the call `blocking_request` is blocked is still alive. A
+  // retried ping proves nothing, because it may have gone to a different node.
+  ping->done = [&attempts = ping->attempts,
+                connection = blocking_request.connection](const ParsedReply& reply) {
+    if (reply.ok() && attempts == 0) {
+      connection->reset_read_timeout();
     }
   };
-  ping->place = under_way_.insert(under_way_.end(), ping);
+  ping->in_flight_position = in_flight_.insert(in_flight_.end(), ping);
   send_shared(ping);
 }
 
 void ClientCore::resume(const RequestRef& request) {
   asio::post(loop_, [request] {
-    if (request->link != nullptr) {
-      request->link->resume();
+    if (request->connection != nullptr) {
+      request->connection->resume();
     }
   });
 }
 
-void ClientCore::drop(const RequestRef& request) {
+void ClientCore::cancel(const RequestRef& request) {
   asio::post(loop_, [this, request] {
     if (request->done) {
       end(request, Status(Code::kUnavailable, "the call was cancelled"));
@@ -356,11 +359,12 @@ void ClientCore::drop(const RequestRef& request) {
 }
 
 void ClientCore::flush() {
-  for (auto* const links : {&links_, &own_links_}) {
+  for (auto* const connections : {&connections_, &dedicated_connections_}) {
     // Iterate by index and copy each pointer, because a callback may modify the list.
-    for (size_t i = 0; i < links->size(); ++i) {
-      if (const std::shared_ptr<NodeConnection> link = (*links)[i]; link != nullptr) {
-        link->flush();
+    for (size_t i = 0; i < connections->size(); ++i) {
+      if (const std::shared_ptr<NodeConnection> connection = (*connections)[i];
+          connection != nullptr) {
+        connection->flush();
       }
     }
   }
@@ -372,7 +376,7 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   }
   if (reply.ok() && request->stream != nullptr) {
     // A stream that delivers events is healthy, so its backoff and deadline are reset.
-    request->tries = 0;
+    request->attempts = 0;
     request->deadline = Time::max();
     return request->stream->on_event(std::move(*reply));
   }
@@ -380,76 +384,80 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   // of other nodes for failover. A discovered address might lead to an unrelated server, which must
   // not get our credentials. So discovery is enabled only if TLS verifies the server, or if we send
   // no credentials.
-  if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
-    slots_due_ = now() + kNodesFirst;
+  if (reply.ok() && slots_refresh_at_ == Time::max() &&
+      (options_.tls || settings_.handshake_commands == 0)) {
+    slots_refresh_at_ = now() + kNodesFirst;
   }
-  const bool is_stranger = router_.is_spare(request->node) && may_be_other_cluster(reply.status());
-  if (reply.ok() || !(is_stranger || passes(*request, reply.status()))) {
-    keep_link(*request);
+  const bool is_foreign_node =
+      router_.is_fallback(request->node) && may_be_other_cluster(reply.status());
+  if (reply.ok() || !(is_foreign_node || is_retryable(*request, reply.status()))) {
+    pool_connection(*request);
     return end(request, std::move(reply));
   }
-  const bool was_not_done = reply.status().code() != Code::kUnknownOutcome;
-  if (request->again == RetryPolicy::kIfNotDone && !was_not_done) {
+  const bool was_not_applied = reply.status().code() != Code::kUnknownOutcome;
+  if (request->retry_policy == RetryPolicy::kIfNotDone && !was_not_applied) {
     return end(request, std::move(reply));
   }
-  request->doubtful = request->doubtful || !was_not_done;
-  // `reached` means that the request may have been executed. Now that this attempt has failed, that
-  // is true only if some attempt has ended with an unknown outcome (`doubtful`).
-  request->reached = request->doubtful;
-  router_.leave(request->node);
+  request->has_unknown_outcome = request->has_unknown_outcome || !was_not_applied;
+  // `may_have_executed` means that the request may have been executed. Now that this attempt has
+  // failed, that is true only if some attempt has ended with an unknown outcome
+  // (`has_unknown_outcome`).
+  request->may_have_executed = request->has_unknown_outcome;
+  router_.fail_over_from(request->node);
   retry(request, reply.status());
 }
 
-void ClientCore::on_lost(NodeConnection&, std::vector<RequestRef> requests, const Status& why,
-                         bool refused) {
+void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> requests,
+                                    const Status& status, bool is_tls_error) {
   for (const RequestRef& request : requests) {
-    router_.leave(request->node);
+    router_.fail_over_from(request->node);
     if (!request->done) {
       continue;
     }
-    if (refused && !request->reached && !router_.is_spare(request->node)) {
-      end(request, why);
-    } else if (request->reached && request->again == RetryPolicy::kIfNotDone) {
-      end(request, Status(Code::kUnknownOutcome, why.message()));
+    if (is_tls_error && !request->may_have_executed && !router_.is_fallback(request->node)) {
+      end(request, status);
+    } else if (request->may_have_executed && request->retry_policy == RetryPolicy::kIfNotDone) {
+      end(request, Status(Code::kUnknownOutcome, status.message()));
     } else {
-      request->doubtful = request->reached;
-      retry(request, why);
+      request->has_unknown_outcome = request->may_have_executed;
+      retry(request, status);
     }
   }
   // A lost connection suggests a failover, so the slot map is refreshed at the next periodic check.
-  if (!router_.stays()) {
-    slots_due_ = Time();
+  if (!router_.is_sticky()) {
+    slots_refresh_at_ = Time();
   }
 }
 
-void ClientCore::retry(const RequestRef& request, const Status& why) {
-  const auto pause = kPauseMin * (1 << std::min(request->tries, kPauseDoublingsMax));
-  ++request->tries;
-  request->next_try = now() + pause;
-  const bool unknown = request->writes && request->reached;
+void ClientCore::retry(const RequestRef& request, const Status& status) {
+  const auto pause = kPauseMin * (1 << std::min(request->attempts, kPauseDoublingsMax));
+  ++request->attempts;
+  request->retry_at = now() + pause;
+  const bool is_outcome_unknown = request->is_write && request->may_have_executed;
   // If we know that a write has not been executed, do not retry it just before its deadline. The
   // retry could time out, which would turn a definite failure into an unknown outcome.
-  const Time latest = request->deadline - (request->writes && !unknown ? pause / 2 : pause.zero());
-  if (request->next_try >= latest) {
-    return end(request,
-               Status(unknown ? Code::kUnknownOutcome : Code::kUnavailable,
-                      why.message() + ", after " + std::to_string(request->tries) + " tries"));
+  const Time last_retry_at =
+      request->deadline - (request->is_write && !is_outcome_unknown ? pause / 2 : pause.zero());
+  if (request->retry_at >= last_retry_at) {
+    return end(request, Status(is_outcome_unknown ? Code::kUnknownOutcome : Code::kUnavailable,
+                               status.message() + ", after " + std::to_string(request->attempts) +
+                                   " tries"));
   }
-  resting_.push_back(request);
+  backing_off_.push_back(request);
 }
 
 void ClientCore::end(const RequestRef& request, ParsedReply result) {
   // Copy the pointer, because `request` may be a reference to the list element that is erased
   // below.
-  const RequestRef held = request;
-  under_way_.erase(held->place);
-  end_alone(*held);
-  auto done = std::move(held->done);
-  held->done = nullptr;
+  const RequestRef retained = request;
+  in_flight_.erase(retained->in_flight_position);
+  close_dedicated(*retained);
+  auto done = std::move(retained->done);
+  retained->done = nullptr;
   done(std::move(result));
-  if (held->is_merged) {
+  if (retained->is_merged) {
     asio::post(loop_, [this] {
-      take_new();  // releases the calls that were held back
+      dispatch_submitted();  // releases the calls that were held back
       flush();
     });
   }
@@ -457,45 +465,46 @@ void ClientCore::end(const RequestRef& request, ParsedReply result) {
 
 void ClientCore::sweep() {
   const Time time = now();
-  for (auto next = under_way_.begin(); next != under_way_.end();) {
+  for (auto next = in_flight_.begin(); next != in_flight_.end();) {
     const RequestRef request = *next++;
     if (request->deadline <= time) {
-      const bool unknown = request->writes && request->reached;
+      const bool is_outcome_unknown = request->is_write && request->may_have_executed;
       // After a failed attempt, report kUnavailable as retry() does. The error code then does not
       // depend on whether the deadline passed during an attempt or between two attempts.
-      const Code otherwise = request->tries > 0 ? Code::kUnavailable : Code::kTimeout;
+      const Code fallback_code = request->attempts > 0 ? Code::kUnavailable : Code::kTimeout;
       end(request,
-          Status(unknown ? Code::kUnknownOutcome : otherwise,
-                 "no response in time, after " + std::to_string(request->tries + 1) + " tries"));
-    } else if (request->waits > kWaitSilenceMax && request->next_probe <= time) {
+          Status(is_outcome_unknown ? Code::kUnknownOutcome : fallback_code,
+                 "no response in time, after " + std::to_string(request->attempts + 1) + " tries"));
+    } else if (request->block_time > kWaitSilenceMax && request->next_probe <= time) {
       probe(*request);
     }
   }
-  std::vector<RequestRef> rested;
-  rested.swap(resting_);
-  for (const RequestRef& request : rested) {
-    if (request->done && request->next_try <= time) {
+  std::vector<RequestRef> backed_off;
+  backed_off.swap(backing_off_);
+  for (const RequestRef& request : backed_off) {
+    if (request->done && request->retry_at <= time) {
       send(request);
     } else if (request->done) {
-      resting_.push_back(request);
+      backing_off_.push_back(request);
     }
   }
-  for (auto* const links : {&links_, &own_links_}) {
-    for (size_t i = 0; i < links->size(); ++i) {
-      if (const std::shared_ptr<NodeConnection> link = (*links)[i]; link != nullptr) {
-        link->check(time);
+  for (auto* const connections : {&connections_, &dedicated_connections_}) {
+    for (size_t i = 0; i < connections->size(); ++i) {
+      if (const std::shared_ptr<NodeConnection> connection = (*connections)[i];
+          connection != nullptr) {
+        connection->check_timeout(time);
       }
     }
   }
-  if (slot_requests_ == 0 && time >= slots_due_) {
-    slots_due_ = time + (router_.stays() ? kNodesEvery : kSlotsEvery);
-    ask_for_slots({"KV.SLOTS"}, 0);
-    if (!router_.stays()) {
-      ask_for_slots({"KV.SLOTS", "QUEUES"}, kFirstQueueSlot);
+  if (slot_map_requests_ == 0 && time >= slots_refresh_at_) {
+    slots_refresh_at_ = time + (router_.is_sticky() ? kNodesEvery : kSlotsEvery);
+    request_slot_map({"KV.SLOTS"}, 0);
+    if (!router_.is_sticky()) {
+      request_slot_map({"KV.SLOTS", "QUEUES"}, kFirstQueueSlot);
     }
   }
   flush();
-  is_idle_ = under_way_.empty();
+  is_idle_ = in_flight_.empty();
   timer_.expires_after(is_idle_ ? kIdleSweep : kSweep);
   timer_.async_wait([this](const boost::system::error_code& error) {
     if (!error) {
@@ -504,19 +513,19 @@ void ClientCore::sweep() {
   });
 }
 
-void ClientCore::ask_for_slots(const Words& command, int first_slot) {
-  ++slot_requests_;
+void ClientCore::request_slot_map(const Words& command, int first_slot) {
+  ++slot_map_requests_;
   auto request = std::make_shared<Request>();
   append_command(command, request->bytes);
   request->deadline = now() + kSlotsEvery;
   request->done = [this, first_slot](const ParsedReply& reply) {
-    --slot_requests_;
+    --slot_map_requests_;
     if (reply.ok()) {
       const std::lock_guard lock(mutex_);
-      router_.learn(*reply, first_slot);
+      router_.update_slots(*reply, first_slot);
     }
   };
-  request->place = under_way_.insert(under_way_.end(), request);
+  request->in_flight_position = in_flight_.insert(in_flight_.end(), request);
   send(request);
 }
 

@@ -32,10 +32,10 @@ namespace quorate::wire {
 
 class ClientCore final : public NodeConnection::ReplyHandler {
  public:
-  // If `stays` is set, the ClientCore is "sticky": all calls go to one node until it fails (see
+  // If `is_sticky` is set, the ClientCore is "sticky": all calls go to one node until it fails (see
   // Router). Fails only for invalid options.
   [[nodiscard]] static Result<std::unique_ptr<ClientCore>> open(const ClientOptions& options,
-                                                                bool stays);
+                                                                bool is_sticky);
   ClientCore(const ClientOptions& options, Router router, const NodeConnection::Settings& settings);
   ~ClientCore() override;
   ClientCore(const ClientCore&) = delete;
@@ -44,11 +44,11 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   // May be called on any thread.
   void submit(RequestRef request);
   // resume() continues reading from a watch's connection, which was paused because the watch's
-  // event queue was full. drop() cancels a call.
+  // event queue was full. cancel() cancels a call.
   void resume(const RequestRef& request);
-  void drop(const RequestRef& request);
+  void cancel(const RequestRef& request);
   // Returns a new idempotency key for a write, unique among all clients.
-  [[nodiscard]] std::string next_id();
+  [[nodiscard]] std::string next_idempotency_key();
   [[nodiscard]] Duration timeout() const { return options_.timeout; }
   [[nodiscard]] std::vector<Address> nodes();
   // Returns the hash slot for routing a call that covers a key prefix, such as a scan, or -1 if any
@@ -56,53 +56,54 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   // - A named keyspace uses slot 0. If the keyspace is stored in one Raft group, every slot routes
   //   to that group's leader.
   // - The default keyspace uses -1, because its keys may be spread over all groups.
-  [[nodiscard]] int slot_of_all(std::string_view prefix) const;
+  [[nodiscard]] int slot_for_prefix(std::string_view prefix) const;
 
  private:
   using RetryPolicy = Request::RetryPolicy;
 
   void on_reply(const RequestRef& request, ParsedReply reply) override;
-  void on_lost(NodeConnection& link, std::vector<RequestRef> requests, const Status& why,
-               bool refused) override;
+  void on_connection_lost(NodeConnection& connection, std::vector<RequestRef> requests,
+                          const Status& status, bool is_tls_error) override;
 
-  void take_new();
+  void dispatch_submitted();
   void send(const RequestRef& request);
-  void retry(const RequestRef& request, const Status& why);
+  void retry(const RequestRef& request, const Status& status);
   void end(const RequestRef& request, ParsedReply result);
   [[nodiscard]] size_t node_for(const Request& request);
-  [[nodiscard]] std::shared_ptr<NodeConnection> link_to(size_t node,
-                                                        const NodeConnection::Settings& how);
+  [[nodiscard]] std::shared_ptr<NodeConnection> connect_to(
+      size_t node, const NodeConnection::Settings& settings);
   void send_shared(const RequestRef& request);
   // Sends the request over a dedicated connection. This is for streams and blocking calls.
-  void send_alone(const RequestRef& request);
-  void end_alone(Request& request);
-  // Moves the dedicated connection of a request that has its reply to idle_links_, if allowed.
-  void keep_link(Request& request);
+  void send_dedicated(const RequestRef& request);
+  void close_dedicated(Request& request);
+  // Moves the dedicated connection of a request that has its reply to idle_connections_, if
+  // allowed.
+  void pool_connection(Request& request);
   void flush();
   void sweep();
-  void probe(Request& wait);
-  void ask_for_slots(const std::vector<std::string_view>& command, int first_slot);
+  void probe(Request& blocking_request);
+  void request_slot_map(const std::vector<std::string_view>& command, int first_slot);
 
   const ClientOptions options_;
   const NodeConnection::Settings settings_;
   boost::asio::io_context loop_{1};
-  boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_;
+  boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_guard_;
   boost::asio::steady_timer timer_;
   Router router_;  // the I/O thread changes its node list under mutex_, for nodes()
   std::vector<std::shared_ptr<NodeConnection>>
-      links_;  // shared connections, by the router's node number
+      connections_;  // shared connections, by the router's node number
   std::vector<std::shared_ptr<NodeConnection>>
-      own_links_;  // dedicated connections of single requests
-  // Dedicated connections without a request, by node number; see Request::reuses_link.
-  std::multimap<size_t, std::shared_ptr<NodeConnection>> idle_links_;
-  std::list<RequestRef> under_way_;
-  std::vector<RequestRef> resting_;  // requests that wait for their backoff
-  bool is_idle_ = true;              // no call was in progress at the last sweep
-  Time slots_due_;
-  int slot_requests_ = 0;  // the number of KV.SLOTS requests in progress
+      dedicated_connections_;  // dedicated connections of single requests
+  // Dedicated connections without a request, by node number; see Request::reuses_connection.
+  std::multimap<size_t, std::shared_ptr<NodeConnection>> idle_connections_;
+  std::list<RequestRef> in_flight_;
+  std::vector<RequestRef> backing_off_;  // requests that wait for their backoff
+  bool is_idle_ = true;                  // no call was in progress at the last sweep
+  Time slots_refresh_at_;
+  int slot_map_requests_ = 0;  // the number of KV.SLOTS requests in progress
 
   std::mutex mutex_;
-  std::vector<RequestRef> new_;  // guarded by mutex_
+  std::vector<RequestRef> submitted_;  // guarded by mutex_
   std::string id_prefix_;
   std::atomic<uint64_t> last_id_ = 0;
   std::thread thread_;
@@ -112,7 +113,7 @@ class ClientCore final : public NodeConnection::ReplyHandler {
 
 using Words = std::vector<std::string_view>;
 
-[[nodiscard]] inline Status not_expected(const Reply& reply) {
+[[nodiscard]] inline Status unexpected_reply(const Reply& reply) {
   return Status(Code::kInternal, "unexpected response from the node" +
                                      (reply.text.empty() ? "" : ": " + reply.text.substr(0, 100)));
 }
@@ -120,12 +121,14 @@ using Words = std::vector<std::string_view>;
 template <class T>
 [[nodiscard]] Result<T> as_number(Reply reply) {
   if (reply.kind != Reply::Kind::kInteger) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
   return static_cast<T>(reply.integer);
 }
 
-[[nodiscard]] inline Time after(Duration timeout) { return now() + client::nanos(timeout); }
+[[nodiscard]] inline Time deadline_after(Duration timeout) {
+  return now() + client::nanos(timeout);
+}
 
 // Encodes the command into the request. A fence adds the prefix "FENCE lock token DOMAIN n", and an
 // idempotency key (`id`) adds "ONCE id". A caller that will append more words must first set
@@ -134,35 +137,35 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
                         Request& request) {
   std::string token;
   std::string domain;
-  Words front;
+  Words prefix;
   if (fence != nullptr) {
     token = std::to_string(fence->token);
     domain = std::to_string(fence->domain);
-    front = {"FENCE", fence->lock, token, "DOMAIN", domain};
+    prefix = {"FENCE", fence->lock, token, "DOMAIN", domain};
   }
   if (!id.empty()) {
-    front.insert(front.end(), {"ONCE", id});
+    prefix.insert(prefix.end(), {"ONCE", id});
   }
-  request.writes = !id.empty();
-  request.words += front.size() + words.size();
-  append_head(request.words, request.bytes);
-  append_words(front, request.bytes);
-  request.behind_id = id.empty() ? 0 : request.bytes.size();
+  request.is_write = !id.empty();
+  request.words += prefix.size() + words.size();
+  append_array_header(request.words, request.bytes);
+  append_words(prefix, request.bytes);
+  request.age_offset = id.empty() ? 0 : request.bytes.size();
   append_words(words, request.bytes);
 }
 
 // A request, together with the state that delivers its result to the caller's Pending (a future).
-// `read` converts the Redis reply to that result.
+// `decode` converts the Redis reply to that result.
 template <class T>
 struct RequestWithResult {
   RequestRef request = std::make_shared<Request>();
   std::shared_ptr<typename Pending<T>::Slot> slot = std::make_shared<typename Pending<T>::Slot>();
 
-  RequestWithResult(Result<T> (*read)(Reply), Duration timeout) {
-    request->deadline = after(timeout);
-    request->done = [slot = slot, read](ParsedReply reply) {
+  RequestWithResult(Result<T> (*decode)(Reply), Duration timeout) {
+    request->deadline = deadline_after(timeout);
+    request->done = [slot = slot, decode](ParsedReply reply) {
       if (reply.ok()) {
-        slot->fill(read(std::move(*reply)));
+        slot->fill(decode(std::move(*reply)));
       } else {
         slot->fill(Result<T>(reply.status()));
       }
@@ -174,34 +177,35 @@ struct RequestWithResult {
 // Sends a read. A linearizable read goes to the leader of the slot; weaker reads go round-robin to
 // any node.
 template <class T>
-Pending<T> read_at(ClientCore& core, const Words& words, int slot, const GetOptions& how,
-                   Result<T> (*read)(Reply)) {
-  const RequestWithResult<T> call(read, how.timeout == Duration() ? core.timeout() : how.timeout);
-  const std::string bound = std::to_string(how.bound.millis());
+Pending<T> send_read_to_slot(ClientCore& core, const Words& words, int slot,
+                             const GetOptions& options, Result<T> (*decode)(Reply)) {
+  const RequestWithResult<T> call(decode,
+                                  options.timeout == Duration() ? core.timeout() : options.timeout);
+  const std::string bound = std::to_string(options.bound.millis());
   const bool reads_keys =
       words.front() == "GET" || words.front() == "PTTL" || words.front().starts_with("KV.");
-  Words all;
-  switch (how.level) {
+  Words full_command;
+  switch (options.level) {
     // Ask for a linearizable read explicitly. Otherwise a node that is configured with
     // `minority_reads` could return a stale value.
     case ReadLevel::kLinearizable:
-      all = reads_keys ? Words{"READ", "LINEARIZABLE"} : Words();
+      full_command = reads_keys ? Words{"READ", "LINEARIZABLE"} : Words();
       break;
-    case ReadLevel::kFollower: all = {"READ", "FOLLOWER"}; break;
-    case ReadLevel::kBounded: all = {"READ", "BOUNDED", bound}; break;
-    case ReadLevel::kEventual: all = {"READ", "EVENTUAL"}; break;
+    case ReadLevel::kFollower: full_command = {"READ", "FOLLOWER"}; break;
+    case ReadLevel::kBounded: full_command = {"READ", "BOUNDED", bound}; break;
+    case ReadLevel::kEventual: full_command = {"READ", "EVENTUAL"}; break;
   }
-  call.request->slot = how.level == ReadLevel::kLinearizable ? slot : -1;
-  all.insert(all.end(), words.begin(), words.end());
-  append_command(all, call.request->bytes);
+  call.request->slot = options.level == ReadLevel::kLinearizable ? slot : -1;
+  full_command.insert(full_command.end(), words.begin(), words.end());
+  append_command(full_command, call.request->bytes);
   core.submit(call.request);
   return call.pending();
 }
 
 template <class T>
-Pending<T> read_of(ClientCore& core, const Words& words, std::string_view key,
-                   const GetOptions& how, Result<T> (*read)(Reply)) {
-  return read_at(core, words, slot_of(key), how, read);
+Pending<T> send_read(ClientCore& core, const Words& words, std::string_view key,
+                     const GetOptions& options, Result<T> (*decode)(Reply)) {
+  return send_read_to_slot(core, words, slot_of(key), options, decode);
 }
 
 // The key that determines which node receives a write, and the write's optional fencing token.
@@ -212,20 +216,20 @@ struct WriteTarget {
 };
 
 template <class T>
-Pending<T> write_of(ClientCore& core, const Words& words, const WriteTarget& target,
-                    Result<T> (*read)(Reply)) {
-  const RequestWithResult<T> call(read, core.timeout());
+Pending<T> send_write(ClientCore& core, const Words& words, const WriteTarget& target,
+                      Result<T> (*decode)(Reply)) {
+  const RequestWithResult<T> call(decode, core.timeout());
   call.request->slot = target.key.empty() ? -1 : target.first_slot + slot_of(target.key);
-  set_command(words, target.fence, core.next_id(), *call.request);
+  set_command(words, target.fence, core.next_idempotency_key(), *call.request);
   core.submit(call.request);
   return call.pending();
 }
 
 // Returns a Pending that has already failed with invalid_argument. Nothing is sent.
 template <class T>
-Pending<T> refused(std::string why) {
+Pending<T> invalid_call(std::string message) {
   auto slot = std::make_shared<typename Pending<T>::Slot>();
-  slot->fill(Status(Code::kInvalidArgument, std::move(why)));
+  slot->fill(Status(Code::kInvalidArgument, std::move(message)));
   return Pending<T>(std::move(slot));
 }
 

@@ -9,12 +9,12 @@ namespace {
 
 using wire::as_number;
 using wire::CommandBuilder;
-using wire::not_expected;
-using wire::read_at;
-using wire::read_of;
-using wire::refused;
+using wire::invalid_call;
+using wire::send_read;
+using wire::send_read_to_slot;
+using wire::send_write;
+using wire::unexpected_reply;
 using wire::Words;
-using wire::write_of;
 
 // ---- replies ------------------------------------------------------------------------------------
 
@@ -28,7 +28,7 @@ const Reply* reply_field(const Reply& map, std::string_view name) {
   return nullptr;
 }
 
-uint64_t number_of(const Reply& map, std::string_view name) {
+uint64_t number_field(const Reply& map, std::string_view name) {
   const Reply* const field = reply_field(map, name);
   if (field == nullptr) {
     return 0;
@@ -49,9 +49,9 @@ bool is_map(const Reply& reply) {
 }
 
 template <class T>
-Result<T> expected(bool is_expected, T value, const Reply& reply) {
+Result<T> value_if_expected(bool is_expected, T value, const Reply& reply) {
   if (!is_expected) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
   return value;
 }
@@ -68,10 +68,10 @@ Entry entry_of(const Reply& map) {
   entry.value = text_of(map, "value");
   if (reply_field(map, "type") != nullptr) {
     entry.type = text_of(map, "type");
-    entry.count = number_of(map, "count");
+    entry.count = number_field(map, "count");
   }
-  entry.version = number_of(map, "version");
-  entry.revision = number_of(map, "revision");
+  entry.version = number_field(map, "version");
+  entry.revision = number_field(map, "revision");
   const Reply* const expires = reply_field(map, "expires");
   if (expires != nullptr && expires->integer >= 0) {
     entry.expires = Stamp::from_millis(expires->integer);
@@ -81,28 +81,28 @@ Entry entry_of(const Reply& map) {
   return entry;
 }
 
-Result<WriteResult> as_written(Reply reply) {
+Result<WriteResult> as_write_result(Reply reply) {
   if (!is_map(reply)) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
-  return WriteResult{number_of(reply, "version"), number_of(reply, "revision")};
+  return WriteResult{number_field(reply, "version"), number_field(reply, "revision")};
 }
 
 Result<Entry> as_entry(Reply reply) {
   if (reply.kind == Reply::Kind::kNull) {
     return Status(Reason::kNoSuchKey);
   }
-  return expected(is_map(reply), entry_of(reply), reply);
+  return value_if_expected(is_map(reply), entry_of(reply), reply);
 }
 
 Result<bool> as_removed(Reply reply) {
-  return expected(is_map(reply), number_of(reply, "count") > 0, reply);
+  return value_if_expected(is_map(reply), number_field(reply, "count") > 0, reply);
 }
 
 // PTTL returns -2 for a missing key and -1 for a key without a TTL.
 Result<std::optional<Duration>> as_ttl(Reply reply) {
   if (reply.kind != Reply::Kind::kInteger) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
   if (reply.integer == -2) {
     return Status(Reason::kNoSuchKey);
@@ -113,12 +113,12 @@ Result<std::optional<Duration>> as_ttl(Reply reply) {
   return std::optional(Duration::millis(reply.integer));
 }
 
-Result<RateLimitResult> as_rated(Reply reply) {
+Result<RateLimitResult> as_rate_limit(Reply reply) {
   if (!is_map(reply)) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
-  const auto retry_after = static_cast<int64_t>(number_of(reply, "retry_after_ms"));
-  return RateLimitResult{number_of(reply, "allowed") != 0, number_of(reply, "tokens_left"),
+  const auto retry_after = static_cast<int64_t>(number_field(reply, "retry_after_ms"));
+  return RateLimitResult{number_field(reply, "allowed") != 0, number_field(reply, "tokens_left"),
                          Duration::millis(retry_after)};
 }
 
@@ -135,7 +135,7 @@ Result<std::vector<std::optional<Entry>>> as_entries(Reply reply) {
 
 Result<Page> as_page(Reply reply) {
   if (reply.items.size() < 3) {
-    return not_expected(reply);
+    return unexpected_reply(reply);
   }
   Page page;
   page.resume = std::move(reply.items[0].text);
@@ -150,8 +150,8 @@ Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
   std::vector<IndexInfo> indexes;
   for (const Reply& item : reply.items) {
     indexes.push_back({text_of(item, "index"), text_of(item, "field"),
-                       number_of(item, "unique") != 0, text_of(item, "state"),
-                       number_of(item, "entries")});
+                       number_field(item, "unique") != 0, text_of(item, "state"),
+                       number_field(item, "entries")});
   }
   return indexes;
 }
@@ -160,7 +160,7 @@ Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
 
 // Returns a key by which the transaction is routed to a node. Any of its keys will do, because they
 // must all be in the same Raft group.
-std::string_view key_of(const Txn& txn) {
+std::string_view routing_key(const Txn& txn) {
   if (!txn.compares.empty()) {
     return txn.compares.front().key;
   }
@@ -177,36 +177,36 @@ std::string_view key_of(const Txn& txn) {
 // ---- one key -----------------------------------------------------------------------------------
 
 Pending<bool> Client::persist(std::string_view key) {
-  return write_of(*core_, {"PERSIST", key}, {key, nullptr}, as_number<bool>);
+  return send_write(*core_, {"PERSIST", key}, {key, nullptr}, as_number<bool>);
 }
 
 Pending<std::optional<Duration>> Client::ttl(std::string_view key) {
-  return read_of(*core_, {"PTTL", key}, key, {}, as_ttl);
+  return send_read(*core_, {"PTTL", key}, key, {}, as_ttl);
 }
 
 Pending<WriteResult> Client::put(std::string_view key, std::string_view value,
                                  const ChangeOptions& options) {
   CommandBuilder command = {"KV.PUT", key, value};
   command.add_ttl(options.ttl);
-  command.add_if("KEEPTTL", options.keep_ttl);
+  command.add_if_set("KEEPTTL", options.keep_ttl);
   command.add_conditions(options);
-  return write_of(*core_, command.words(), {key, options.fence}, as_written);
+  return send_write(*core_, command.words(), {key, options.fence}, as_write_result);
 }
 
 Pending<Entry> Client::entry(std::string_view key, const GetOptions& options) {
-  return read_of(*core_, {"KV.GET", key}, key, options, as_entry);
+  return send_read(*core_, {"KV.GET", key}, key, options, as_entry);
 }
 
 Pending<bool> Client::remove_if(std::string_view key, const ChangeOptions& conditions) {
   CommandBuilder command = {"KV.DEL", key};
   command.add_conditions(conditions);
-  return write_of(*core_, command.words(), {key, conditions.fence}, as_removed);
+  return send_write(*core_, command.words(), {key, conditions.fence}, as_removed);
 }
 
 Pending<TxnResult> Client::txn(const Txn& txn, const Fence* fence) {
   CommandBuilder command = {"KV.TXN"};
   command.add(txn);
-  return write_of(*core_, command.words(), {key_of(txn), fence}, wire::as_txn_done);
+  return send_write(*core_, command.words(), {routing_key(txn), fence}, wire::as_txn_result);
 }
 
 Pending<RateLimitResult> Client::rate_limit(std::string_view name, const RateLimit& limit) {
@@ -215,14 +215,14 @@ Pending<RateLimitResult> Client::rate_limit(std::string_view name, const RateLim
   command.add_number(limit.tokens);
   command.add_number(static_cast<uint64_t>(limit.period.millis()));
   command.add("COST", limit.cost);
-  return write_of(*core_, command.words(), {name, nullptr}, as_rated);
+  return send_write(*core_, command.words(), {name, nullptr}, as_rate_limit);
 }
 
 // ---- many keys ---------------------------------------------------------------------------------
 
 Pending<uint64_t> Client::put_many(const Pairs& pairs, const SetManyOptions& options) {
   if (pairs.empty()) {
-    return refused<uint64_t>("the batch must not be empty");
+    return invalid_call<uint64_t>("the batch must not be empty");
   }
   CommandBuilder command = {"KV.MPUT"};
   command.add_number(pairs.size());
@@ -230,75 +230,77 @@ Pending<uint64_t> Client::put_many(const Pairs& pairs, const SetManyOptions& opt
     command.add(key, value);
   }
   command.add_ttl(options.ttl);
-  command.add_if("NX", options.if_absent);
-  return write_of(*core_, command.words(), {pairs.front().first, options.fence},
-                  as_number<uint64_t>);
+  command.add_if_set("NX", options.if_absent);
+  return send_write(*core_, command.words(), {pairs.front().first, options.fence},
+                    as_number<uint64_t>);
 }
 
 Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
                                                             const GetOptions& options) {
   if (keys.empty()) {
-    return refused<std::vector<std::optional<Entry>>>("the batch must not be empty");
+    return invalid_call<std::vector<std::optional<Entry>>>("the batch must not be empty");
   }
   Words words = {"KV.MGET"};
   words.insert(words.end(), keys.begin(), keys.end());
-  return read_of(*core_, words, keys.front(), options, as_entries);
+  return send_read(*core_, words, keys.front(), options, as_entries);
 }
 
 Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
   if (keys.empty()) {
-    return refused<uint64_t>("the batch must not be empty");
+    return invalid_call<uint64_t>("the batch must not be empty");
   }
   Words words = {"KV.MDEL"};
   words.insert(words.end(), keys.begin(), keys.end());
-  return write_of(*core_, words, {keys.front(), fence}, as_number<uint64_t>);
+  return send_write(*core_, words, {keys.front(), fence}, as_number<uint64_t>);
 }
 
 Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
   if (keys.empty()) {
-    return refused<uint64_t>("the batch must not be empty");
+    return invalid_call<uint64_t>("the batch must not be empty");
   }
   const std::string millis = std::to_string(ttl.millis());
   Words words = {"KV.MTOUCH", millis};
   words.insert(words.end(), keys.begin(), keys.end());
-  return write_of(*core_, words, {keys.front(), nullptr}, as_number<uint64_t>);
+  return send_write(*core_, words, {keys.front(), nullptr}, as_number<uint64_t>);
 }
 
-Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& how) {
+Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& get_options) {
   CommandBuilder command = {"KV.SCAN"};
-  command.add_if("PREFIX", options.prefix);
-  command.add_if("FROM", options.from);
-  command.add_if("BELOW", options.below);
-  command.add_page(options);
-  return read_at(*core_, command.words(), core_->slot_of_all(options.prefix), how, as_page);
+  command.add_if_set("PREFIX", options.prefix);
+  command.add_if_set("FROM", options.from);
+  command.add_if_set("BELOW", options.below);
+  command.add_page_options(options);
+  return send_read_to_slot(*core_, command.words(), core_->slot_for_prefix(options.prefix),
+                           get_options, as_page);
 }
 
 // ---- indexes -----------------------------------------------------------------------------------
 
 Pending<bool> Client::create_index(std::string_view index, std::string_view field, bool unique) {
   CommandBuilder command = {"KV.CREATEINDEX", index, field};
-  command.add_if("UNIQUE", unique);
-  return write_of(*core_, command.words(), {{}, nullptr}, as_number<bool>);
+  command.add_if_set("UNIQUE", unique);
+  return send_write(*core_, command.words(), {{}, nullptr}, as_number<bool>);
 }
 
 Pending<bool> Client::drop_index(std::string_view index) {
-  return write_of(*core_, {"KV.DROPINDEX", index}, {{}, nullptr}, as_number<bool>);
+  return send_write(*core_, {"KV.DROPINDEX", index}, {{}, nullptr}, as_number<bool>);
 }
 
 Pending<std::vector<IndexInfo>> Client::indexes() {
-  return read_at(*core_, {"KV.INDEXES"}, core_->slot_of_all({}), {}, as_indexes);
+  return send_read_to_slot(*core_, {"KV.INDEXES"}, core_->slot_for_prefix({}), {}, as_indexes);
 }
 
 Pending<Page> Client::find(std::string_view index, const FindOptions& options,
-                           const GetOptions& how) {
+                           const GetOptions& get_options) {
   CommandBuilder command = {"KV.FIND", index};
-  command.add_if("EQUALS", options.equals);
-  command.add_if("FROM", options.from);
-  command.add_if("ABOVE", options.above);
-  command.add_if("TO", options.to);
-  command.add_if("BELOW", options.below);
-  command.add_page(options);
-  return read_at(*core_, command.words(), core_->slot_of_all({}), how, as_page);
+  command.add_if_set("EQUALS", options.equals);
+  command.add_if_set("FROM", options.from);
+  command.add_if_set("ABOVE", options.above);
+  command.add_if_set("TO", options.to);
+  command.add_if_set("BELOW", options.below);
+  command.add_page_options(options);
+  return send_read_to_slot(*core_, command.words(), core_->slot_for_prefix({}), get_options,
+                           as_page);
 }
 
 }  // namespace quorate

@@ -9,15 +9,17 @@
 
 namespace quorate::locks {
 
-std::string new_key() { return client::new_idempotency_key(); }
+std::string new_idempotency_key() { return client::new_idempotency_key(); }
 
-bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
+bool is_idempotency_key_expired(const Status& status) {
+  return status.reason() == Reason::kForgotten;
+}
 
-// Finds out whether an acquire or upgrade (`claim`) with an unknown outcome was granted, by reading
-// the locks that the owner holds now. Locks are reentrant, so holding a lock is no proof: an
-// acquire was granted only if the hold count exceeds `item.held`, the count before the request.
-Result<LockBackend::AcquireOutcome> LockBackend::outcome_of(const AcquireRequest& claim,
-                                                            CallerKind caller) {
+// Finds out whether an acquire or upgrade (`request`) with an unknown outcome was granted, by
+// reading the locks that the owner holds now. Locks are reentrant, so holding a lock is no proof:
+// an acquire was granted only if the hold count exceeds `item.held`, the count before the request.
+Result<LockBackend::AcquireOutcome> LockBackend::query_outcome(const AcquireRequest& request,
+                                                               CallerKind caller) {
   std::map<std::string, OwnerLocks::HeldLock> held;
   for (bool more = true; more;) {
     Result<OwnerLocks> page = read_owner(held.empty() ? "" : held.rbegin()->first, caller);
@@ -32,9 +34,9 @@ Result<LockBackend::AcquireOutcome> LockBackend::outcome_of(const AcquireRequest
     held.merge(page->held);
   }
   AcquireOutcome outcome;
-  for (const RequestedLock& item : claim.items) {
+  for (const RequestedLock& item : request.items) {
     const OwnerLocks::HeldLock& hold = held[item.name];
-    if (claim.is_upgrade ? !hold.is_exclusive : hold.count <= item.held) {
+    if (request.is_upgrade ? !hold.is_exclusive : hold.count <= item.prior_holds) {
       return AcquireOutcome();
     }
     outcome.token = std::max(outcome.token, hold.token);
@@ -42,49 +44,51 @@ Result<LockBackend::AcquireOutcome> LockBackend::outcome_of(const AcquireRequest
   return outcome;
 }
 
-Status LockBackend::give_back(const ReleaseRequest& what) {
-  const Status status = send_back(what);
-  if (!is_forgotten(status)) {
+Status LockBackend::release(const ReleaseRequest& request) {
+  const Status status = send_release(request);
+  if (!is_idempotency_key_expired(status)) {
     return status;
   }
   // The idempotency key has expired, so the cluster cannot say whether the release was applied.
-  // Find out by reading the lock's hold count, which the release lowers to `what.kept`. If the
+  // Find out by reading the lock's hold count, which the release lowers to `request.kept`. If the
   // count is still higher, send the release again with a new idempotency key.
-  uint64_t left = 0;
+  uint64_t remaining = 0;
   std::string after;
   for (bool more = true; more;) {
     const Result<OwnerLocks> page = read_owner(after, CallerKind::kReleaser);
     RETURN_IF_ERROR(page);
-    const auto found = page->held.find(what.name);
+    const auto found = page->held.find(request.name);
     if (found != page->held.end()) {
-      left = found->second.count;
+      remaining = found->second.count;
     }
     more = !page->held.empty();
     after = more ? page->held.rbegin()->first : "";
   }
-  if (left <= what.kept) {
+  if (remaining <= request.remaining_holds) {
     return Status::success();
   }
-  return give_back({.name = what.name, .count = what.count, .kept = what.kept});
+  return release(
+      {.name = request.name, .count = request.count, .remaining_holds = request.remaining_holds});
 }
 
-Result<uint64_t> LockBackend::resume(AcquireRequest& claim, client::LeaseClock::time_point end,
-                                     const IsOver& is_over) {
+Result<uint64_t> LockBackend::resume_acquire(AcquireRequest& request,
+                                             client::LeaseClock::time_point end,
+                                             const IsOver& is_over) {
   constexpr std::chrono::milliseconds kPause(50);
   for (;;) {
-    const Duration left = Duration::nanos((end - client::LeaseClock::now()).count());
-    const Result<AcquireOutcome> outcome = outcome_of(claim, CallerKind::kSession);
+    const Duration remaining = Duration::nanos((end - client::LeaseClock::now()).count());
+    const Result<AcquireOutcome> outcome = query_outcome(request, CallerKind::kSession);
     if (outcome.ok() && outcome->token != 0) {
       return outcome->token;
     }
-    if (outcome.ok() && left > Duration()) {
-      claim.begin(left, outcome->ticket);
+    if (outcome.ok() && remaining > Duration()) {
+      request.begin(remaining, outcome->ticket);
       return 0;
     }
     if (outcome.ok() && outcome->ticket == 0) {
       return Status(Code::kTimeout, "the lock did not become free in time");
     }
-    if (is_over() || (!outcome.ok() && left <= Duration())) {
+    if (is_over() || (!outcome.ok() && remaining <= Duration())) {
       return Status(Code::kUnknownOutcome, "no node responded in time");
     }
     std::this_thread::sleep_for(kPause);
@@ -147,7 +151,7 @@ std::vector<LockState> states_of(const lock::LockPage& page) {
   return states;
 }
 
-OwnerLocks owner_of(const lock::OwnerDetails& details) {
+OwnerLocks to_owner_locks(const lock::OwnerDetails& details) {
   OwnerLocks now;
   for (const lock::HeldLock& each : details.held) {
     now.held[std::string(each.name)] = {.token = each.token.value(),
@@ -162,18 +166,19 @@ OwnerLocks owner_of(const lock::OwnerDetails& details) {
   return now;
 }
 
-// Builds the Acquire command for `claim`. The lease duration is left unset, because the session
+// Builds the Acquire command for `request`. The lease duration is left unset, because the session
 // already set it when creating the lock owner.
-lock::Acquire acquire_of(const AcquireRequest& claim, const lock::OwnerRef& who) {
-  lock::Acquire acquire{.who = who, .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
-  for (const RequestedLock& item : claim.items) {
+lock::Acquire make_acquire(const AcquireRequest& request, const lock::OwnerRef& owner) {
+  lock::Acquire acquire{
+      .owner = owner, .wait = request.wait, .ticket = lock::Ticket(request.ticket)};
+  for (const RequestedLock& item : request.items) {
     acquire.items.push_back({item.name, mode_of(item.mode), item.permits, item.limit});
   }
   return acquire;
 }
 
-lock::Upgrade upgrade_of(const AcquireRequest& claim, const lock::OwnerRef& who) {
-  return {who, claim.items.front().name, claim.wait};
+lock::Upgrade make_upgrade(const AcquireRequest& request, const lock::OwnerRef& owner) {
+  return {owner, request.items.front().name, request.wait};
 }
 
 }  // namespace quorate::locks

@@ -25,19 +25,19 @@ struct RequestedLock {
   Mode mode = Mode::kExclusive;
   uint64_t permits = 0;  // `permits` and `limit` are set only for a semaphore
   uint64_t limit = 0;
-  uint64_t held = 0;  // the session's hold count (or permits) before this request
+  uint64_t prior_holds = 0;  // the session's hold count (or permits) before this request
 };
 
 // Returns a new idempotency key.
-[[nodiscard]] std::string new_key();
+[[nodiscard]] std::string new_idempotency_key();
 // Returns true if the outcome is unknown because the cluster no longer remembers the idempotency
 // key.
-[[nodiscard]] bool is_forgotten(const Status& status);
+[[nodiscard]] bool is_idempotency_key_expired(const Status& status);
 
 // The idempotency key of a command.
 struct IdempotencyKey {
-  std::string key = new_key();
-  client::LeaseClock::time_point sent = {};  // when the key was first sent; zero if never
+  std::string key = new_idempotency_key();
+  client::LeaseClock::time_point first_sent_at = {};  // when the key was first sent; zero if never
 };
 
 // A request to acquire or upgrade locks, with the idempotency key that makes it safe to
@@ -45,14 +45,14 @@ struct IdempotencyKey {
 struct AcquireRequest {
   std::vector<RequestedLock> items;
   Duration wait = {};
-  bool is_upgrade = false;            // an upgrade has exactly one item
-  IdempotencyKey once = {.key = {}};  // the idempotency key of the newest attempt
-  uint64_t ticket = 0;                // the queued wait that this attempt continues; 0 if none
+  bool is_upgrade = false;                       // an upgrade has exactly one item
+  IdempotencyKey idempotency_key = {.key = {}};  // the idempotency key of the newest attempt
+  uint64_t ticket = 0;  // the queued wait that this attempt continues; 0 if none
 
-  void begin(Duration the_wait, uint64_t the_ticket = 0) {
-    wait = the_wait;
-    ticket = the_ticket;
-    once = {.sent = client::LeaseClock::now()};
+  void begin(Duration wait_time, uint64_t wait_ticket = 0) {
+    wait = wait_time;
+    ticket = wait_ticket;
+    idempotency_key = {.first_sent_at = client::LeaseClock::now()};
   }
 };
 
@@ -63,8 +63,8 @@ struct ReleaseRequest {
   // The hold count that the reentrant lock should have after this release; UINT64_MAX if unknown.
   // If the idempotency key expires, comparing the actual count with this value shows whether the
   // release was applied.
-  uint64_t kept = 0;
-  IdempotencyKey once = {.sent = client::LeaseClock::now()};
+  uint64_t remaining_holds = 0;
+  IdempotencyKey idempotency_key = {.first_sent_at = client::LeaseClock::now()};
 };
 
 // The locks that an owner currently holds, and its queued lock request, if any.
@@ -83,7 +83,7 @@ struct OwnerLocks {
 // - kSession: the application.
 // - kRenewer: the background thread that renews the lease. It calls renew() and read_owner(),
 //   possibly while a kSession call is in progress.
-// - kReleaser: the cleanup functions give_back() and resolve_claim(). They run on either thread,
+// - kReleaser: the cleanup functions release() and cancel_acquire(). They run on either thread,
 //   but never on both at once.
 enum class CallerKind : uint8_t { kSession, kRenewer, kReleaser };
 
@@ -108,17 +108,18 @@ class LockBackend {
   // when that returns true. The errors are:
   // - kTimeout: the lock did not become free in time (kPreconditionFailed if `wait` was zero).
   // - kUnavailable or kUnknownOutcome: no node responded, or the call gave up. The lock may still
-  //   be granted, so the caller must call resolve_claim().
+  //   be granted, so the caller must call cancel_acquire().
   using IsOver = std::function<bool()>;
-  [[nodiscard]] virtual Result<uint64_t> acquire(AcquireRequest& claim, const IsOver& is_over) = 0;
+  [[nodiscard]] virtual Result<uint64_t> acquire(AcquireRequest& request,
+                                                 const IsOver& is_over) = 0;
   // Cancels a lock request whose outcome is unknown. Returns the token if the lock had already been
   // granted, and otherwise 0.
-  [[nodiscard]] virtual Result<uint64_t> resolve_claim(const AcquireRequest& claim) = 0;
+  [[nodiscard]] virtual Result<uint64_t> cancel_acquire(const AcquireRequest& request) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
   // Releases a lock. The call can be retried safely at any time during the lease, even after the
   // idempotency key has expired. In that case, the release counts as already applied if the
-  // reentrant lock's hold count has dropped to `what.kept`.
-  [[nodiscard]] Status give_back(const ReleaseRequest& what);
+  // reentrant lock's hold count has dropped to `request.kept`.
+  [[nodiscard]] Status release(const ReleaseRequest& request);
 
   // info(), list() and break_lock() work like those of LockSession.
   [[nodiscard]] virtual Result<LockInfo> info(const std::string& name) = 0;
@@ -128,22 +129,24 @@ class LockBackend {
                                                     const std::string& owner) = 0;
 
  protected:
-  [[nodiscard]] virtual Status send_back(const ReleaseRequest& what) = 0;
+  [[nodiscard]] virtual Status send_release(const ReleaseRequest& request) = 0;
   // The outcome of a lock request. If the cluster has forgotten the request's idempotency key,
-  // outcome_of() derives the outcome from the locks that the owner holds and waits for.
+  // query_outcome() derives the outcome from the locks that the owner holds and waits for.
   struct AcquireOutcome {
     uint64_t token = 0;   // 0: it was not granted
     uint64_t ticket = 0;  // the pending wait; 0 if none
   };
-  [[nodiscard]] Result<AcquireOutcome> outcome_of(const AcquireRequest& claim, CallerKind caller);
+  [[nodiscard]] Result<AcquireOutcome> query_outcome(const AcquireRequest& request,
+                                                     CallerKind caller);
   // Recovers a lock request whose idempotency key has expired in the cluster. Returns the fencing
-  // token if the lock was granted. Otherwise returns 0 and prepares `claim` to be sent again, with
-  // a new idempotency key and the remaining wait time. If the request is still queued, `claim` also
-  // gets its ID (ticket), so that it keeps its place in the queue.
+  // token if the lock was granted. Otherwise returns 0 and prepares `request` to be sent again,
+  // with a new idempotency key and the remaining wait time. If the request is still queued,
+  // `request` also gets its ID (ticket), so that it keeps its place in the queue.
   //
   // Fails with kTimeout at the deadline `end`, or with kUnknownOutcome if no node has responded.
-  [[nodiscard]] Result<uint64_t> resume(AcquireRequest& claim, client::LeaseClock::time_point end,
-                                        const IsOver& is_over);
+  [[nodiscard]] Result<uint64_t> resume_acquire(AcquireRequest& request,
+                                                client::LeaseClock::time_point end,
+                                                const IsOver& is_over);
 };
 
 // VerbLockBackend: the code that the embedded and the remote backend share. It maps each operation
@@ -152,17 +155,21 @@ class LockBackend {
 //
 //   Result<T> call<T>(verb, asker, once, take)
 //
-// It sends `verb`, with the idempotency key `once` if the verb is a command. It then calls `take`
-// to convert the response to T, while the string views in the response are still valid.
+// It sends `verb`, with the idempotency key `idempotency_key` if the verb is a command. It then
+// calls `take` to convert the response to T, while the string views in the response are still
+// valid.
 
 namespace lock = service::lock;
 
 [[nodiscard]] LockInfo lock_info_of(const lock::LockDetails& details);
 [[nodiscard]] std::vector<LockState> states_of(const lock::LockPage& page);
-[[nodiscard]] OwnerLocks owner_of(const lock::OwnerDetails& details);
-// These build the command for a lock request. The command contains views into `claim` and `who`.
-[[nodiscard]] lock::Acquire acquire_of(const AcquireRequest& claim, const lock::OwnerRef& who);
-[[nodiscard]] lock::Upgrade upgrade_of(const AcquireRequest& claim, const lock::OwnerRef& who);
+[[nodiscard]] OwnerLocks to_owner_locks(const lock::OwnerDetails& details);
+// These build the command for a lock request. The command contains views into `request` and
+// `owner`.
+[[nodiscard]] lock::Acquire make_acquire(const AcquireRequest& request,
+                                         const lock::OwnerRef& owner);
+[[nodiscard]] lock::Upgrade make_upgrade(const AcquireRequest& request,
+                                         const lock::OwnerRef& owner);
 
 template <class Self>
 class VerbLockBackend : public LockBackend {
@@ -171,24 +178,25 @@ class VerbLockBackend : public LockBackend {
       : domain_(options.domain), owner_(options.owner) {}
 
   Result<Duration> lease() override {
-    return send(lock::GetOwner{who()}, [](const lock::OwnerDetails& owner) { return owner.lease; });
+    return send(lock::GetOwner{owner_ref()},
+                [](const lock::OwnerDetails& owner) { return owner.lease; });
   }
-  Result<OwnerLocks> read_owner(const std::string& after, CallerKind asker) override {
-    return send(lock::GetOwner{who(), after}, owner_of, asker);
+  Result<OwnerLocks> read_owner(const std::string& after, CallerKind caller) override {
+    return send(lock::GetOwner{owner_ref(), after}, to_owner_locks, caller);
   }
   Result<bool> open(Duration lease) override {
-    return send(lock::OpenOwner{who(), lease},
-                [](const lock::OwnerLease& owned) { return owned.opened; });
+    return send(lock::OpenOwner{owner_ref(), lease},
+                [](const lock::OwnerLease& owner_lease) { return owner_lease.opened; });
   }
   Result<uint64_t> renew() override {
-    const auto broken = [](const lock::OwnerLease& owned) { return owned.broken; };
-    return send(lock::Renew{who()}, broken, CallerKind::kRenewer);
+    const auto broken = [](const lock::OwnerLease& owner_lease) { return owner_lease.broken; };
+    return send(lock::Renew{owner_ref()}, broken, CallerKind::kRenewer);
   }
   void close() override {
-    (void)send(lock::CloseOwner{who()}, [](const lock::CloseResult&) { return true; });
+    (void)send(lock::CloseOwner{owner_ref()}, [](const lock::CloseResult&) { return true; });
   }
-  Result<uint64_t> resolve_claim(const AcquireRequest& claim) override {
-    const Result<AcquireOutcome> outcome = ask_again(claim);
+  Result<uint64_t> cancel_acquire(const AcquireRequest& request) override {
+    const Result<AcquireOutcome> outcome = poll_acquire(request);
     RETURN_IF_ERROR(outcome);
     if (outcome->ticket == 0) {
       return outcome->token;
@@ -196,7 +204,7 @@ class VerbLockBackend : public LockBackend {
     const lock::Ticket ticket(outcome->ticket);
     const auto cancelled = [](const lock::CancelResult& response) { return response.cancelled; };
     const Result<bool> is_cancelled =
-        send(lock::Cancel{who(), ticket}, cancelled, CallerKind::kReleaser);
+        send(lock::Cancel{owner_ref(), ticket}, cancelled, CallerKind::kReleaser);
     RETURN_IF_ERROR(is_cancelled);
     if (*is_cancelled) {
       return 0;
@@ -209,10 +217,10 @@ class VerbLockBackend : public LockBackend {
       }
       return wait.token.value();
     };
-    return send(lock::GetWait{who()}, token, CallerKind::kReleaser);
+    return send(lock::GetWait{owner_ref()}, token, CallerKind::kReleaser);
   }
   Result<uint64_t> downgrade(const std::string& name) override {
-    return send(lock::Downgrade{who(), name},
+    return send(lock::Downgrade{owner_ref(), name},
                 [](const lock::AcquireResult& acquired) { return acquired.token.value(); });
   }
   Result<LockInfo> info(const std::string& name) override {
@@ -228,40 +236,42 @@ class VerbLockBackend : public LockBackend {
   }
 
  protected:
-  Status send_back(const ReleaseRequest& what) override {
-    const auto left = [](const lock::ReleaseResult& released) { return released.left; };
-    return send(lock::Release{who(), what.name, what.count}, left, CallerKind::kReleaser, what.once)
+  Status send_release(const ReleaseRequest& request) override {
+    const auto remaining = [](const lock::ReleaseResult& released) { return released.left; };
+    return send(lock::Release{owner_ref(), request.name, request.count}, remaining,
+                CallerKind::kReleaser, request.idempotency_key)
         .status();
   }
-  [[nodiscard]] lock::OwnerRef who() const { return {domain_, owner_}; }
-  // Builds the Acquire or Upgrade command for `claim`, and returns use(command).
+  [[nodiscard]] lock::OwnerRef owner_ref() const { return {domain_, owner_}; }
+  // Builds the Acquire or Upgrade command for `request`, and returns use(command).
   template <class Use>
-  auto with_verb(const AcquireRequest& claim, Use use) const {
-    return claim.is_upgrade ? use(upgrade_of(claim, who())) : use(acquire_of(claim, who()));
+  auto with_acquire_command(const AcquireRequest& request, Use use) const {
+    return request.is_upgrade ? use(make_upgrade(request, owner_ref()))
+                              : use(make_acquire(request, owner_ref()));
   }
 
  private:
   template <class V, class Take>
-  auto send(const V& verb, Take take, CallerKind asker = CallerKind::kSession,
-            const IdempotencyKey& once = {})
+  auto send(const V& verb, Take take, CallerKind caller = CallerKind::kSession,
+            const IdempotencyKey& idempotency_key = {})
       -> Result<std::invoke_result_t<Take, const typename V::Answer&>> {
     using T = std::invoke_result_t<Take, const typename V::Answer&>;
-    return static_cast<Self&>(*this).template call<T>(verb, asker, once, take);
+    return static_cast<Self&>(*this).template call<T>(verb, caller, idempotency_key, take);
   }
   // Finds out the state of a lock request by repeating it with the same idempotency key. With the
   // `background` flag, the cluster responds at once: with the fencing token if the lock was
   // granted, or with the request's ID (ticket) if it is still queued.
-  Result<AcquireOutcome> ask_again(const AcquireRequest& claim) {
-    const auto outcome_in = [](const lock::AcquireResult& response) {
+  Result<AcquireOutcome> poll_acquire(const AcquireRequest& request) {
+    const auto to_outcome = [](const lock::AcquireResult& response) {
       return response.granted ? AcquireOutcome{.token = response.token.value()}
                               : AcquireOutcome{.ticket = response.ticket.value()};
     };
-    const Result<AcquireOutcome> outcome = with_verb(claim, [&](auto verb) {
+    const Result<AcquireOutcome> outcome = with_acquire_command(request, [&](auto verb) {
       verb.background = true;
-      return send(verb, outcome_in, CallerKind::kReleaser, claim.once);
+      return send(verb, to_outcome, CallerKind::kReleaser, request.idempotency_key);
     });
-    if (is_forgotten(outcome.status())) {
-      return outcome_of(claim, CallerKind::kReleaser);
+    if (is_idempotency_key_expired(outcome.status())) {
+      return query_outcome(request, CallerKind::kReleaser);
     }
     return outcome;
   }

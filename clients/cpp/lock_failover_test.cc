@@ -113,9 +113,9 @@ class LockFailoverTest : public ::testing::Test {
   // Returns the leader of the group that serves a GET of `target`.
   [[nodiscard]] uint32_t leader_of(const std::string& target) const {
     client::HttpClient http({.nodes = http_, .timeout = cluster_.timeout});
-    const Result<client::HttpResponse> answer = http.call({.target = target, .idempotent = true});
-    EXPECT_TRUE(answer.ok()) << answer.status().to_string();
-    const std::string text(answer.ok() ? answer->header("Quorate-Node").value_or("") : "");
+    const Result<client::HttpResponse> response = http.call({.target = target, .idempotent = true});
+    EXPECT_TRUE(response.ok()) << response.status().to_string();
+    const std::string text(response.ok() ? response->header("Quorate-Node").value_or("") : "");
     uint32_t leader = 0;
     std::from_chars(text.data(), text.data() + text.size(), leader);
     return leader;

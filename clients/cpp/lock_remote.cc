@@ -20,8 +20,8 @@ namespace {
 
 namespace lock = service::lock;
 using Clock = client::LeaseClock;
-using client::left_until;
 using client::nanos;
+using client::time_until;
 
 // The delay before the client requests a lock again, after a node has cancelled the waiting request
 // because the client's connection closed.
@@ -29,18 +29,21 @@ constexpr std::chrono::milliseconds kPause(50);
 // How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kBetweenChecks(100);
 
-std::string new_owner() {
+std::string new_owner_name() {
   char host[129] = {};
   (void)gethostname(host, sizeof host - 1);
-  return std::string(host) + ":" + std::to_string(getpid()) + ":" + locks::new_key().substr(0, 8);
+  return std::string(host) + ":" + std::to_string(getpid()) + ":" +
+         locks::new_idempotency_key().substr(0, 8);
 }
 
-bool passes_for_call(const Status& error) { return row_of(error.code()).retry != RetrySafety::kNo; }
+bool is_call_retryable(const Status& error) {
+  return info_of(error.code()).retry != RetrySafety::kNo;
+}
 
 // Returns true if an acquire should be retried after this error. A timeout (the lock did not become
 // free) and a deadlock are final results.
-bool passes_for_claim(const Status& error) {
-  return passes_for_call(error) && error.code() != Code::kTimeout &&
+bool is_acquire_retryable(const Status& error) {
+  return is_call_retryable(error) && error.code() != Code::kTimeout &&
          error.code() != Code::kDeadlock;
 }
 
@@ -48,7 +51,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
  public:
   RemoteLockBackend(std::unique_ptr<wire::ClientCore> core, const LockSessionOptions& session)
       : VerbLockBackend(session),
-        domain_word_(std::to_string(session.domain)),
+        domain_argument_(std::to_string(session.domain)),
         lease_(session.lease),
         core_(std::move(core)) {}
 
@@ -56,33 +59,36 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   // - A response is lost. The request is retried with the same idempotency key and stays queued.
   // - The node cancelled the request because the connection closed. A new request is sent with the
   //   remaining wait time.
-  // - The idempotency key expired during a long wait. resume() finds out the request's state.
-  Result<uint64_t> acquire(locks::AcquireRequest& claim, const IsOver& is_over) override {
-    const Clock::time_point end = Clock::now() + nanos(claim.wait);
+  // - The idempotency key expired during a long wait. resume_acquire() finds out the request's
+  // state.
+  Result<uint64_t> acquire(locks::AcquireRequest& acquire_request, const IsOver& is_over) override {
+    const Clock::time_point end = Clock::now() + nanos(acquire_request.wait);
     for (;;) {
-      const wire::RequestRef request =
-          with_verb(claim, [&](const auto& verb) { return request_of(verb, claim.once.key); });
-      request->waits = std::chrono::ceil<std::chrono::milliseconds>(nanos(claim.wait));
-      request->deadline += request->waits;
-      request->passes = passes_for_claim;
+      const wire::RequestRef request = with_acquire_command(acquire_request, [&](const auto& verb) {
+        return make_request(verb, acquire_request.idempotency_key.key);
+      });
+      request->block_time =
+          std::chrono::ceil<std::chrono::milliseconds>(nanos(acquire_request.wait));
+      request->deadline += request->block_time;
+      request->is_retryable = is_acquire_retryable;
       const Response response = exchange(request, is_over);
-      const auto acquire_result = client::received<lock::AcquireResult>(response.body);
+      const auto acquire_result = client::decode_response<lock::AcquireResult>(response.body);
       if (acquire_result.ok()) {
         // Every grant has a fencing token, so a successful response without one is invalid.
         if (acquire_result->token.none()) {
-          return wire::not_expected({});
+          return wire::unexpected_reply({});
         }
         return acquire_result->token.value();
       }
-      if (locks::is_forgotten(acquire_result.status())) {
-        const Result<uint64_t> token = resume(claim, end, is_over);
+      if (locks::is_idempotency_key_expired(acquire_result.status())) {
+        const Result<uint64_t> token = resume_acquire(acquire_request, end, is_over);
         if (!token.ok() || *token != 0) {
           return token;
         }
-      } else if (response.was_cut && client::is_wait_given_up(acquire_result.status()) &&
-                 left_until(end) > Duration()) {
+      } else if (response.was_interrupted && client::is_wait_cancelled(acquire_result.status()) &&
+                 time_until(end) > Duration()) {
         std::this_thread::sleep_for(kPause);
-        claim.begin(left_until(end));
+        acquire_request.begin(time_until(end));
       } else {
         return acquire_result.status();
       }
@@ -94,22 +100,22 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
 
   struct Response {
     Result<std::shared_ptr<client::ResponseBody>> body;
-    bool was_cut = false;  // an earlier attempt has an unknown outcome
+    bool was_interrupted = false;  // an earlier attempt has an unknown outcome
   };
 
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::CallerKind caller, const locks::IdempotencyKey& once,
-                 Take take) {
+  Result<T> call(const V& verb, locks::CallerKind caller,
+                 const locks::IdempotencyKey& idempotency_key, Take take) {
     const bool is_query = V::kVerb.http.starts_with("GET");
-    const wire::RequestRef request = request_of(verb, is_query ? "" : once.key);
-    request->begun = once.sent;
+    const wire::RequestRef request = make_request(verb, is_query ? "" : idempotency_key.key);
+    request->first_sent_at = idempotency_key.first_sent_at;
     // Use short timeouts for renewals and cleanup calls. If a node hangs, there must still be time
     // to renew the lease at another node.
     if (caller != locks::CallerKind::kSession) {
-      request->deadline = std::min(request->deadline, wire::after(lease_ / 3));
-      request->silence_max = nanos(lease_ / 6);
+      request->deadline = std::min(request->deadline, wire::deadline_after(lease_ / 3));
+      request->read_timeout = nanos(lease_ / 6);
     }
-    const auto answer = client::received<client::AnswerOf<V>>(exchange(request, {}).body);
+    const auto answer = client::decode_response<client::AnswerOf<V>>(exchange(request, {}).body);
     RETURN_IF_ERROR(answer);
     return take(*answer);
   }
@@ -118,14 +124,15 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   // encoder, which normally moves some fields into the URL path. A dummy route without path
   // parameters keeps them in the JSON.
   template <class V>
-  wire::RequestRef request_of(const V& verb, std::string_view key) {
+  wire::RequestRef make_request(const V& verb, std::string_view key) {
     static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
-    const std::string body = client::call_of(kBareRoute, client::RequestFields(verb), {}).body;
+    const std::string body =
+        client::make_http_request(kBareRoute, client::RequestFields(verb), {}).body;
     const auto request = std::make_shared<wire::Request>();
-    request->deadline = wire::after(core_->timeout());
-    request->passes = passes_for_call;
+    request->deadline = wire::deadline_after(core_->timeout());
+    request->is_retryable = is_call_retryable;
     const std::lock_guard guard(mutex_);
-    wire::set_command({"LOCK.CALL", cluster_, V::kVerb.name, domain_word_, body}, nullptr, key,
+    wire::set_command({"LOCK.CALL", cluster_, V::kVerb.name, domain_argument_, body}, nullptr, key,
                       *request);
     return request;
   }
@@ -133,14 +140,14 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   Response exchange(const wire::RequestRef& request, const IsOver& is_over) {
     std::promise<Response> promise;
     std::future<Response> response = promise.get_future();
-    request->done = [this, &attempted = *request,
+    request->done = [this, &sent_request = *request,
                      promise = std::move(promise)](wire::ParsedReply reply) mutable {
-      promise.set_value({read(std::move(reply), attempted), attempted.doubtful});
+      promise.set_value({read(std::move(reply), sent_request), sent_request.has_unknown_outcome});
     };
     core_->submit(request);
     while (is_over && response.wait_for(kBetweenChecks) != std::future_status::ready) {
       if (is_over()) {
-        core_->drop(request);
+        core_->cancel(request);
         break;
       }
     }
@@ -150,18 +157,19 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   // Decodes the reply to LOCK.CALL: an array of the cluster's id and the result. Returns the
   // result, and remembers the id from the first reply.
   Result<std::shared_ptr<client::ResponseBody>> read(wire::ParsedReply reply,
-                                                     const wire::Request& attempted) {
+                                                     const wire::Request& request) {
     if (!reply.ok()) {
       const Code code = reply.status().code();
-      const std::string word = std::string(row_of(code).resp) + " ";
+      const std::string word = std::string(info_of(code).resp) + " ";
       const std::string& text = reply.status().message();
       // Report a timeout of a request that was never sent as kUnavailable. To the caller of
       // acquire(), kTimeout would mean that another owner holds the lock.
-      return Status(code == Code::kTimeout && !attempted.reached ? Code::kUnavailable : code,
-                    text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
+      return Status(
+          code == Code::kTimeout && !request.may_have_executed ? Code::kUnavailable : code,
+          text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
     }
     if (reply->items.size() != 2) {
-      return wire::not_expected(*reply);
+      return wire::unexpected_reply(*reply);
     }
     if (const std::lock_guard guard(mutex_); cluster_ == kAnyCluster) {
       cluster_ = reply->items[0].text;
@@ -171,7 +179,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
 
   static constexpr std::string_view kAnyCluster = "any";
 
-  const std::string domain_word_;
+  const std::string domain_argument_;
   const Duration lease_;
   std::mutex mutex_;
   // The identity of the first cluster that responded; guarded by mutex_. It is sent with each later
@@ -185,16 +193,17 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
 
 Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& cluster,
                                                           LockSessionOptions options) {
-  ClientOptions own = cluster;
-  own.keyspace.clear();
-  Result<std::unique_ptr<wire::ClientCore>> core = wire::ClientCore::open(own, true);
+  ClientOptions client_options = cluster;
+  client_options.keyspace.clear();
+  Result<std::unique_ptr<wire::ClientCore>> core = wire::ClientCore::open(client_options, true);
   RETURN_IF_ERROR(core);
-  const bool is_named = !options.owner.empty();
-  if (!is_named) {
-    options.owner = new_owner();
+  const bool has_explicit_owner = !options.owner.empty();
+  if (!has_explicit_owner) {
+    options.owner = new_owner_name();
   }
   auto backend = std::make_unique<RemoteLockBackend>(std::move(*core), options);
-  return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
+  return State::open(
+      std::make_unique<State>(std::move(backend), std::move(options), has_explicit_owner));
 }
 
 Barrier::Barrier(Client& client, std::string name, uint32_t parties)

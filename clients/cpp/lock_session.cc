@@ -10,20 +10,20 @@ namespace quorate {
 
 SessionGrants::Grant SessionGrants::add(const std::vector<std::string>& names, uint64_t count,
                                         uint64_t token,
-                                        const std::map<std::string, uint64_t>& own) {
+                                        const std::map<std::string, uint64_t>& own_tokens) {
   const auto grant = std::make_shared<LockGuard::Grant>();
   grant->count = count;
   for (const std::string& name : names) {
-    const auto found = own.find(name);
-    grant->locks.push_back({name, found == own.end() ? token : found->second});
+    const auto found = own_tokens.find(name);
+    grant->locks.push_back({name, found == own_tokens.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
   // If a lock comes back with a larger fencing token than before, the session had lost it in
   // between. Checking that needs each lock's exact token. For several locks, `token` is only the
-  // maximum, so the check is skipped unless `own` has the individual tokens.
-  if (names.size() == 1 || !own.empty()) {
+  // maximum, so the check is skipped unless `own_tokens` has the individual tokens.
+  if (names.size() == 1 || !own_tokens.empty()) {
     for (const LockGuard::Grant::Lock& lock : grant->locks) {
-      mark_older(lock);
+      mark_superseded(lock);
     }
   }
   grants_.insert(grant);
@@ -33,10 +33,10 @@ SessionGrants::Grant SessionGrants::add(const std::vector<std::string>& names, u
 // Marks the session's earlier grants of a lock as lost if they have a smaller fencing token.
 // Re-acquiring a lock that is still held returns the same token, so a larger token proves that the
 // session lost the lock in between.
-void SessionGrants::mark_older(const LockGuard::Grant::Lock& newest) {
+void SessionGrants::mark_superseded(const LockGuard::Grant::Lock& newest) {
   for (const Grant& grant : grants_) {
     for (LockGuard::Grant::Lock& lock : grant->locks) {
-      lock.is_old |= lock.name == newest.name && lock.token < newest.token;
+      lock.is_superseded |= lock.name == newest.name && lock.token < newest.token;
     }
   }
 }
@@ -50,12 +50,12 @@ bool SessionGrants::has_any(const std::vector<std::string>& names) const {
   });
 }
 
-uint64_t SessionGrants::count_of(const std::string& name) const {
+uint64_t SessionGrants::hold_count(const std::string& name) const {
   const std::lock_guard guard(mutex_);
   uint64_t count = 0;
   for (const Grant& grant : grants_) {
     for (const LockGuard::Grant::Lock& lock : grant->locks) {
-      const bool is_held = lock.name == name && !lock.is_broken && !lock.is_old;
+      const bool is_held = lock.name == name && !lock.is_broken && !lock.is_superseded;
       if (is_held) {
         count += grant->count;
       }
@@ -78,7 +78,7 @@ bool SessionGrants::is_broken(const Grant& grant) const {
   const std::lock_guard guard(mutex_);
   return std::any_of(
       grant->locks.begin(), grant->locks.end(),
-      [](const LockGuard::Grant::Lock& lock) { return lock.is_broken || lock.is_old; });
+      [](const LockGuard::Grant::Lock& lock) { return lock.is_broken || lock.is_superseded; });
 }
 
 void SessionGrants::begin_upgrade(const std::string& name) {
@@ -95,26 +95,26 @@ void SessionGrants::set_token(const std::string& name, uint64_t token) {
   const std::lock_guard guard(mutex_);
   for (const Grant& grant : grants_) {
     for (LockGuard::Grant::Lock& lock : grant->locks) {
-      if (!lock.is_broken && !lock.is_old && lock.name == name) {
+      if (!lock.is_broken && !lock.is_superseded && lock.name == name) {
         lock.token = token;
       }
     }
   }
 }
 
-std::set<SessionGrants::Grant> SessionGrants::all() const {
+std::set<SessionGrants::Grant> SessionGrants::snapshot() const {
   const std::lock_guard guard(mutex_);
   return grants_;
 }
 
-// Compares the locks that this session believes it holds (`asked`) with the names and fencing
+// Compares the locks that this session believes it holds (`snapshot`) with the names and fencing
 // tokens that the cluster reports (`held`). Marks a lock as lost if it is missing there, or if it
 // has a larger token without being upgraded. Returns true if it found a new loss.
-bool SessionGrants::mark_broken(const std::set<Grant>& asked,
+bool SessionGrants::mark_broken(const std::set<Grant>& snapshot,
                                 const std::map<std::string, uint64_t>& held) {
   const std::lock_guard guard(mutex_);
-  bool any = false;
-  for (const Grant& grant : asked) {
+  bool any_marked = false;
+  for (const Grant& grant : snapshot) {
     if (!grants_.contains(grant)) {
       continue;
     }
@@ -122,18 +122,18 @@ bool SessionGrants::mark_broken(const std::set<Grant>& asked,
       const auto found = held.find(lock.name);
       const bool is_lost =
           found == held.end() || (found->second > lock.token && lock.name != upgrading_);
-      any = any || (is_lost && !lock.is_broken);
+      any_marked = any_marked || (is_lost && !lock.is_broken);
       lock.is_broken = lock.is_broken || is_lost;
     }
   }
-  return any;
+  return any_marked;
 }
 
 namespace {
 
 // Returns true if the cluster gave a definite response. That includes errors such as not_found,
 // after which there is nothing left to release.
-bool is_answered(const Status& status) {
+bool is_definite_response(const Status& status) {
   return status.code() != Code::kUnavailable && status.code() != Code::kUnknownOutcome &&
          status.code() != Code::kTimeout && status.code() != Code::kResourceExhausted;
 }
@@ -142,52 +142,52 @@ bool is_answered(const Status& status) {
 
 void PendingReleases::add(PendingRelease release) {
   const std::lock_guard guard(mutex_);
-  owed_.push_back(std::move(release));
+  pending_.push_back(std::move(release));
 }
 
-bool PendingReleases::pay() {
-  const std::lock_guard paying(paying_);
-  return pay_all();
+bool PendingReleases::flush() {
+  const std::lock_guard flush_lock(flush_mutex_);
+  return flush_locked();
 }
 
-bool PendingReleases::try_to_pay() {
-  const std::unique_lock paying(paying_, std::try_to_lock);
-  return paying.owns_lock() && pay_all();
+bool PendingReleases::try_flush() {
+  const std::unique_lock flush_lock(flush_mutex_, std::try_to_lock);
+  return flush_lock.owns_lock() && flush_locked();
 }
 
-bool PendingReleases::pay_all() {
+bool PendingReleases::flush_locked() {
   std::unique_lock guard(mutex_);
-  while (!owed_.empty()) {
-    const PendingRelease release = owed_.front();
+  while (!pending_.empty()) {
+    const PendingRelease release = pending_.front();
     guard.unlock();
-    const bool is_paid = std::visit([this](const auto& each) { return pay(each); }, release);
-    if (!is_paid) {
+    const bool is_released = std::visit([this](const auto& each) { return flush(each); }, release);
+    if (!is_released) {
       return false;
     }
     guard.lock();
-    owed_.pop_front();
+    pending_.pop_front();
   }
   return true;
 }
 
-bool PendingReleases::pay(const locks::ReleaseRequest& lock) {
-  return is_answered(backend_.give_back(lock));
+bool PendingReleases::flush(const locks::ReleaseRequest& lock) {
+  return is_definite_response(backend_.release(lock));
 }
 
 // Cleans up a lock request whose outcome is unknown. If the request did acquire locks, they are
 // released. If it upgraded a lock, the lock stays upgraded, and the new fencing token is recorded
 // (docs/decisions/locks.md).
-bool PendingReleases::pay(const locks::AcquireRequest& claim) {
-  const Result<uint64_t> token = backend_.resolve_claim(claim);
+bool PendingReleases::flush(const locks::AcquireRequest& request) {
+  const Result<uint64_t> token = backend_.cancel_acquire(request);
   const bool is_granted = token.ok() && *token != 0;
-  if (is_granted && claim.is_upgrade) {
-    grants_.set_token(claim.items.front().name, *token);
+  if (is_granted && request.is_upgrade) {
+    grants_.set_token(request.items.front().name, *token);
   } else if (is_granted) {
-    for (const locks::RequestedLock& item : claim.items) {
-      add(locks::ReleaseRequest{item.name, std::max<uint64_t>(item.permits, 1), item.held});
+    for (const locks::RequestedLock& item : request.items) {
+      add(locks::ReleaseRequest{item.name, std::max<uint64_t>(item.permits, 1), item.prior_holds});
     }
   }
-  return is_answered(token.status());
+  return is_definite_response(token.status());
 }
 
 namespace {
@@ -207,7 +207,7 @@ constexpr std::chrono::nanoseconds kRetryMax = std::chrono::seconds(1);
 
 Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<State> state) {
   RETURN_IF_ERROR(state->begin());
-  state->keeper = std::thread([at = state.get()] { at->keep(); });
+  state->renewer = std::thread([at = state.get()] { at->renew_loop(); });
   return std::unique_ptr<LockSession>(new LockSession(std::move(state)));
 }
 
@@ -215,31 +215,31 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
 // already use that owner. open() overwrites the lease duration, and could shorten that session's
 // lease. So the existing duration is read first, and the longer of the two is used.
 Status LockSession::State::begin() {
-  const Status taken(
+  const Status owner_in_use(
       Code::kAlreadyExists,
       "another session uses the name '" + options.owner +
           "', or used it and its lease has not expired; set the option 'join' to share the name");
   Duration lease = options.lease;
-  if (is_named) {
-    const Result<Duration> theirs = backend->lease();
-    if (theirs.ok() && !options.join) {
-      return taken;
+  if (has_explicit_owner) {
+    const Result<Duration> existing_lease = backend->lease();
+    if (existing_lease.ok() && !options.join) {
+      return owner_in_use;
     }
-    if (!theirs.ok() && theirs.status().code() != Code::kNotFound) {
-      return theirs.status();
+    if (!existing_lease.ok() && existing_lease.status().code() != Code::kNotFound) {
+      return existing_lease.status();
     }
-    if (theirs.ok()) {
-      lease = std::max(lease, *theirs);
+    if (existing_lease.ok()) {
+      lease = std::max(lease, *existing_lease);
     }
   }
-  const Clock::time_point sent = Clock::now();
+  const Clock::time_point sent_at = Clock::now();
   const Result<bool> opened = backend->open(lease);
   RETURN_IF_ERROR(opened);
-  good_until = sent + nanos(options.lease);
-  is_joined = is_named && !*opened;
+  lease_valid_until = sent_at + nanos(options.lease);
+  is_joined = has_explicit_owner && !*opened;
   // Another process may have created the owner between our calls to lease() and open().
   if (is_joined && !options.join) {
-    return taken;
+    return owner_in_use;
   }
   return Status::success();
 }
@@ -247,11 +247,11 @@ Status LockSession::State::begin() {
 void LockSession::State::stop() {
   {
     const std::lock_guard guard(mutex);
-    ends = true;
+    is_stopping = true;
   }
   wake.notify_all();
-  if (keeper.joinable()) {
-    keeper.join();
+  if (renewer.joinable()) {
+    renewer.join();
   }
 }
 
@@ -260,39 +260,40 @@ void LockSession::State::stop() {
 //
 // Once the lease has expired, the session is lost for good. A later renewal could succeed only
 // because a new owner has the same name, and that owner would not hold our locks.
-void LockSession::State::keep() {
+void LockSession::State::renew_loop() {
   std::unique_lock guard(mutex);
   auto pause = nanos(options.lease) / 3;
-  while (wake.wait_for(guard, pause, [this] { return ends || owes; }), !ends) {
-    owes = false;
+  while (wake.wait_for(guard, pause, [this] { return is_stopping || has_pending_releases; }),
+         !is_stopping) {
+    has_pending_releases = false;
     guard.unlock();
-    const Clock::time_point sent = Clock::now();
+    const Clock::time_point sent_at = Clock::now();
     const Result<uint64_t> renewed = backend->renew();
-    const bool is_over = renewed.status().code() == Code::kLeaseLost || is_lost();
-    if (renewed.ok() && !is_over) {
-      good_until = sent + nanos(options.lease);
+    const bool is_lease_lost = renewed.status().code() == Code::kLeaseLost || is_lost();
+    if (renewed.ok() && !is_lease_lost) {
+      lease_valid_until = sent_at + nanos(options.lease);
     }
     // Resolve requests with an unknown outcome before checking for lost locks. If an upgrade was
     // granted but its response never arrived, the lock has a new fencing token, and detect_broken()
     // would mistake that for a loss.
-    const bool is_settled = renewed.ok() && !is_over && pending_releases.try_to_pay();
-    if (is_settled) {
+    const bool is_flushed = renewed.ok() && !is_lease_lost && pending_releases.try_flush();
+    if (is_flushed) {
       pause = nanos(options.lease) / 3;
     } else {
       pause = std::min(nanos(options.lease) / 20, kRetryMax);
     }
-    lost = lost || is_over;
-    if ((is_over || (is_settled && detect_broken(*renewed))) && options.on_lost) {
+    lost = lost || is_lease_lost;
+    if ((is_lease_lost || (is_flushed && detect_broken(*renewed))) && options.on_lost) {
       options.on_lost();
     }
-    if (is_over) {
+    if (is_lease_lost) {
       return;
     }
     guard.lock();
   }
 }
 
-Result<LockSession::State::Tokens> LockSession::State::tokens(locks::CallerKind caller) {
+Result<LockSession::State::Tokens> LockSession::State::fetch_tokens(locks::CallerKind caller) {
   Tokens tokens;
   for (bool more = true; more;) {
     const Result<locks::OwnerLocks> page =
@@ -306,50 +307,50 @@ Result<LockSession::State::Tokens> LockSession::State::tokens(locks::CallerKind 
   return tokens;
 }
 
-// Marks force-released locks as lost, and returns true if it found a new loss. `broken` is the
-// total number of this owner's locks that were force-released. The cluster is queried only if that
-// number has changed. If the query fails, the next lease renewal checks again.
-bool LockSession::State::detect_broken(uint64_t broken) {
-  if (broken == broken_seen) {
+// Marks force-released locks as lost, and returns true if it found a new loss. `broken_count` is
+// the total number of this owner's locks that were force-released. The cluster is queried only if
+// that number has changed. If the query fails, the next lease renewal checks again.
+bool LockSession::State::detect_broken(uint64_t broken_count) {
+  if (broken_count == last_broken_count) {
     return false;
   }
-  const std::set<SessionGrants::Grant> asked = grants.all();
-  const Result<Tokens> held = tokens(locks::CallerKind::kRenewer);
+  const std::set<SessionGrants::Grant> snapshot = grants.snapshot();
+  const Result<Tokens> held = fetch_tokens(locks::CallerKind::kRenewer);
   if (!held.ok()) {
     return false;
   }
-  broken_seen = broken;
-  return grants.mark_broken(asked, *held);
+  last_broken_count = broken_count;
+  return grants.mark_broken(snapshot, *held);
 }
 
-bool LockSession::State::pay() {
-  if (pending_releases.pay()) {
+bool LockSession::State::flush_releases() {
+  if (pending_releases.flush()) {
     return true;
   }
   {
     const std::lock_guard guard(mutex);
-    owes = true;
+    has_pending_releases = true;
   }
   wake.notify_all();
   return false;
 }
 
-// Acquires the locks of `claim`. Earlier releases that got no response are retried first, because a
-// later retry could free the lock that this call acquires.
-Result<uint64_t> LockSession::State::acquire_claim(locks::AcquireRequest claim) {
-  const Clock::time_point end = Clock::now() + nanos(claim.wait);
-  bool is_settled = pay();
-  while (!is_settled && !is_lost() && Clock::now() < end) {
+// Acquires the locks of `request`. Earlier releases that got no response are retried first, because
+// a later retry could free the lock that this call acquires.
+Result<uint64_t> LockSession::State::acquire(locks::AcquireRequest request) {
+  const Clock::time_point end = Clock::now() + nanos(request.wait);
+  bool is_flushed = flush_releases();
+  while (!is_flushed && !is_lost() && Clock::now() < end) {
     std::this_thread::sleep_for(kPauseMax);
-    is_settled = pay();
-    claim.wait = Duration::nanos(std::max<int64_t>((end - Clock::now()).count(), 0));
+    is_flushed = flush_releases();
+    request.wait = Duration::nanos(std::max<int64_t>((end - Clock::now()).count(), 0));
   }
-  for (locks::RequestedLock& item : claim.items) {
-    item.held = grants.count_of(item.name);
+  for (locks::RequestedLock& item : request.items) {
+    item.prior_holds = grants.hold_count(item.name);
   }
-  claim.begin(claim.wait);
+  request.begin(request.wait);
   const Result<uint64_t> token =
-      is_settled ? backend->acquire(claim, [this] { return is_lost(); })
+      is_flushed ? backend->acquire(request, [this] { return is_lost(); })
                  : Result<uint64_t>(Status(Code::kUnavailable, "no node responds"));
   const Code code = token.status().code();
   if (code != Code::kUnavailable && code != Code::kUnknownOutcome) {
@@ -360,9 +361,9 @@ Result<uint64_t> LockSession::State::acquire_claim(locks::AcquireRequest claim) 
   }
   // If the request was sent, its outcome is unknown. Schedule a cleanup, which cancels the request
   // or, if it was granted after all, releases its locks.
-  if (is_settled) {
-    pending_releases.add(std::move(claim));
-    (void)pay();
+  if (is_flushed) {
+    pending_releases.add(std::move(request));
+    (void)flush_releases();
   }
   return token;
 }
@@ -374,7 +375,7 @@ LockSession::~LockSession() {
   if (!state_->is_joined) {
     state_->backend->close();
   } else {
-    (void)state_->pending_releases.pay();
+    (void)state_->pending_releases.flush();
   }
 }
 
@@ -389,22 +390,22 @@ Result<LockGuard> LockSession::acquire(std::string name, LockOptions options) {
 }
 
 Result<LockGuard> LockSession::acquire_many(std::vector<std::string> names, LockOptions options) {
-  Names all;
-  (options.shared ? all.shared : all.exclusive) = std::move(names);
-  return acquire_many(all, options.wait);
+  Names all_names;
+  (options.shared ? all_names.shared : all_names.exclusive) = std::move(names);
+  return acquire_many(all_names, options.wait);
 }
 
 Result<LockGuard> LockSession::acquire_many(const Names& names, Duration wait) {
-  std::vector<std::string> all = names.exclusive;
-  all.insert(all.end(), names.shared.begin(), names.shared.end());
+  std::vector<std::string> all_names = names.exclusive;
+  all_names.insert(all_names.end(), names.shared.begin(), names.shared.end());
   std::vector<locks::RequestedLock> items;
-  for (const std::string& name : all) {
+  for (const std::string& name : all_names) {
     const bool is_shared = items.size() >= names.exclusive.size();
     items.push_back({.name = name, .mode = is_shared ? LockMode::kShared : LockMode::kExclusive});
   }
-  const Result<uint64_t> token = state_->acquire_claim({.items = std::move(items), .wait = wait});
+  const Result<uint64_t> token = state_->acquire({.items = std::move(items), .wait = wait});
   RETURN_IF_ERROR(token);
-  return hold(all, 1, *token);
+  return hold(all_names, 1, *token);
 }
 
 Result<LockGuard> LockSession::acquire_permits(std::string name, Permits permits,
@@ -413,7 +414,7 @@ Result<LockGuard> LockSession::acquire_permits(std::string name, Permits permits
                                      .mode = locks::RequestedLock::Mode::kPermits,
                                      .permits = permits.count,
                                      .limit = permits.limit};
-  const Result<uint64_t> token = state_->acquire_claim({.items = {item}, .wait = options.wait});
+  const Result<uint64_t> token = state_->acquire({.items = {item}, .wait = options.wait});
   RETURN_IF_ERROR(token);
   return hold({std::move(name)}, permits.count, *token);
 }
@@ -421,7 +422,7 @@ Result<LockGuard> LockSession::acquire_permits(std::string name, Permits permits
 Result<uint64_t> LockSession::upgrade(const std::string& name, Duration wait) {
   state_->grants.begin_upgrade(name);
   const Result<uint64_t> token =
-      state_->acquire_claim({.items = {{.name = name}}, .wait = wait, .is_upgrade = true});
+      state_->acquire({.items = {{.name = name}}, .wait = wait, .is_upgrade = true});
   if (token.ok()) {
     state_->grants.set_token(name, *token);
   }
@@ -443,10 +444,12 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
 LockGuard LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   LockGuard held;
   held.session_ = this;
-  const bool may_differ = names.size() > 1 && (state_->is_joined || state_->grants.has_any(names));
-  const Result<State::Tokens> own =
-      may_differ ? state_->tokens(locks::CallerKind::kSession) : State::Tokens();
-  held.grant_ = state_->grants.add(names, count, token, own.ok() ? *own : State::Tokens());
+  const bool tokens_may_differ =
+      names.size() > 1 && (state_->is_joined || state_->grants.has_any(names));
+  const Result<State::Tokens> own_tokens =
+      tokens_may_differ ? state_->fetch_tokens(locks::CallerKind::kSession) : State::Tokens();
+  held.grant_ =
+      state_->grants.add(names, count, token, own_tokens.ok() ? *own_tokens : State::Tokens());
   return held;
 }
 
@@ -456,12 +459,13 @@ LockGuard LockSession::hold(const std::vector<std::string>& names, uint64_t coun
 void LockSession::release(const std::shared_ptr<LockGuard::Grant>& grant) {
   state_->grants.remove(grant);
   for (const LockGuard::Grant::Lock& lock : grant->locks) {
-    if (!lock.is_broken && !lock.is_old) {
-      const uint64_t kept = state_->is_joined ? UINT64_MAX : state_->grants.count_of(lock.name);
-      state_->pending_releases.add(locks::ReleaseRequest{lock.name, grant->count, kept});
+    if (!lock.is_broken && !lock.is_superseded) {
+      const uint64_t remaining_holds =
+          state_->is_joined ? UINT64_MAX : state_->grants.hold_count(lock.name);
+      state_->pending_releases.add(locks::ReleaseRequest{lock.name, grant->count, remaining_holds});
     }
   }
-  (void)state_->pay();
+  (void)state_->flush_releases();
 }
 
 LockGuard& LockGuard::operator=(LockGuard&& other) noexcept {
@@ -512,18 +516,18 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
   }
   const Clock::time_point end = Clock::now() + nanos(timeout);
   if (arrival_ == 0) {
-    const Result<int64_t> came = come_();
-    RETURN_IF_ERROR(came);
-    arrival_ = *came;
+    const Result<int64_t> arrival_result = come_();
+    RETURN_IF_ERROR(arrival_result);
+    arrival_ = *arrival_result;
   }
-  // A barrier can be reused, and its arrival counter is never reset. `full` is the value that the
-  // counter reaches once all parties of the current round have arrived.
+  // A barrier can be reused, and its arrival counter is never reset. `target_arrivals` is the value
+  // that the counter reaches once all parties of the current round have arrived.
   const int64_t number = (arrival_ - 1) % parties_;
-  const int64_t full = arrival_ - number - 1 + parties_;
+  const int64_t target_arrivals = arrival_ - number - 1 + parties_;
   for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMax)) {
     const Result<int64_t> arrived = arrived_();
     RETURN_IF_ERROR(arrived);
-    if (*arrived >= full) {
+    if (*arrived >= target_arrivals) {
       arrival_ = 0;
       return static_cast<uint32_t>(number);
     }
@@ -542,7 +546,7 @@ constexpr std::chrono::nanoseconds kLockPollInterval = std::chrono::milliseconds
 
 using States = std::map<std::string, LockState>;
 
-Result<States> all_of(locks::LockBackend& backend, const std::string& prefix) {
+Result<States> list_all_locks(locks::LockBackend& backend, const std::string& prefix) {
   States states;
   for (bool more = true; more;) {
     Result<std::vector<LockState>> page =
@@ -558,13 +562,13 @@ Result<States> all_of(locks::LockBackend& backend, const std::string& prefix) {
 
 // Reports the locks that became free, then those that are new or changed. Returns false if `see`
 // asks to stop.
-bool show_changes(const States& before, const States& now, const LockSession::See& see) {
+bool report_changes(const States& before, const States& now, const LockSession::See& see) {
   const bool wants_more = std::all_of(before.begin(), before.end(), [&](const auto& lock) {
     return now.contains(lock.first) || see({.name = lock.first});
   });
   return wants_more && std::all_of(now.begin(), now.end(), [&](const auto& lock) {
-           const auto known = before.find(lock.first);
-           return (known != before.end() && known->second == lock.second) || see(lock.second);
+           const auto previous = before.find(lock.first);
+           return (previous != before.end() && previous->second == lock.second) || see(lock.second);
          });
 }
 
@@ -592,13 +596,13 @@ Result<uint64_t> LockSession::break_lock(const std::string& name, const std::str
 
 Status LockSession::watch(const std::string& prefix, const See& see, Duration period) {
   const Clock::time_point end = Clock::now() + nanos(period);
-  for (States shown; Clock::now() < end;) {
-    Result<States> states = all_of(*state_->backend, prefix);
+  for (States reported; Clock::now() < end;) {
+    Result<States> states = list_all_locks(*state_->backend, prefix);
     RETURN_IF_ERROR(states);
-    if (!show_changes(shown, *states, see)) {
+    if (!report_changes(reported, *states, see)) {
       break;
     }
-    shown = std::move(*states);
+    reported = std::move(*states);
     std::this_thread::sleep_for(std::min(kLockPollInterval, end - Clock::now()));
   }
   return Status::success();

@@ -18,14 +18,14 @@ class FailingBackend final : public locks::LockBackend {
   }
   void close() override {}
   Result<uint64_t> acquire(locks::AcquireRequest&, const IsOver&) override { return status; }
-  Result<uint64_t> resolve_claim(const locks::AcquireRequest&) override { return status; }
+  Result<uint64_t> cancel_acquire(const locks::AcquireRequest&) override { return status; }
   Result<uint64_t> downgrade(const std::string&) override { return status; }
   Result<LockInfo> info(const std::string&) override { return status; }
   Result<std::vector<LockState>> list(const std::string&, const std::string&) override {
     return status;
   }
   Result<uint64_t> break_lock(const std::string&, const std::string&) override { return status; }
-  Status send_back(const locks::ReleaseRequest&) override { return status; }
+  Status send_release(const locks::ReleaseRequest&) override { return status; }
 
   Status status;
 };
@@ -36,9 +36,9 @@ TEST(pending_releases, a_release_that_is_refused_as_overloaded_stays_pending) {
   PendingReleases releases(backend, grants);
   releases.add(locks::ReleaseRequest{"x"});
   backend.status = Status(Reason::kOverloaded);
-  EXPECT_FALSE(releases.pay());
+  EXPECT_FALSE(releases.flush());
   backend.status = Status(Code::kNotFound, "this owner does not hold the lock");
-  EXPECT_TRUE(releases.pay());
+  EXPECT_TRUE(releases.flush());
 }
 
 }  // namespace

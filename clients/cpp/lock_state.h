@@ -29,8 +29,8 @@ struct LockGuard::Grant {
   struct Lock {
     std::string name;
     uint64_t token = 0;
-    bool is_broken = false;  // a renewal has revealed that the lock was force-released
-    bool is_old = false;     // a later grant has a larger token, so this hold was lost
+    bool is_broken = false;      // a renewal has revealed that the lock was force-released
+    bool is_superseded = false;  // a later grant has a larger token, so this hold was lost
   };
   std::vector<Lock> locks;  // never empty
   uint64_t count = 1;       // semaphore permits; 1 for a lock
@@ -44,14 +44,14 @@ class SessionGrants {
   using Grant = std::shared_ptr<LockGuard::Grant>;
 
   // Records the locks of one acquire call. The cluster returns only their largest fencing token,
-  // `token`. `own` can give the exact tokens of individual locks.
+  // `token`. `own_tokens` can give the exact tokens of individual locks.
   Grant add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
-            const std::map<std::string, uint64_t>& own = {});
+            const std::map<std::string, uint64_t>& own_tokens = {});
   // Returns true if the session already has a grant of any of these locks.
   [[nodiscard]] bool has_any(const std::vector<std::string>& names) const;
   // Returns the session's hold count for a reentrant lock, or its number of permits for a
   // semaphore.
-  [[nodiscard]] uint64_t count_of(const std::string& name) const;
+  [[nodiscard]] uint64_t hold_count(const std::string& name) const;
   void remove(const Grant& grant);
   [[nodiscard]] uint64_t token_of(const Grant& grant) const;
   // Returns true if any lock of the grant was lost.
@@ -67,17 +67,17 @@ class SessionGrants {
 
   // Returns a copy of the current grants for mark_broken(). Take it before querying the cluster: a
   // grant that is added later may be missing from the response, and must not count as lost.
-  [[nodiscard]] std::set<Grant> all() const;
-  // Finds the locks that another client has force-released. Compares `asked`, a snapshot from
-  // all(), with `held`, the owner's locks and tokens according to the cluster. A lock that the
+  [[nodiscard]] std::set<Grant> snapshot() const;
+  // Finds the locks that another client has force-released. Compares `snapshot`, a snapshot from
+  // snapshot(), with `held`, the owner's locks and tokens according to the cluster. A lock that the
   // owner no longer holds is marked as lost, unless the application has released it since the
   // snapshot. Returns true if any lock was newly marked.
-  bool mark_broken(const std::set<Grant>& asked, const std::map<std::string, uint64_t>& held);
+  bool mark_broken(const std::set<Grant>& snapshot, const std::map<std::string, uint64_t>& held);
 
  private:
   // A lock that is acquired again gets a larger token only if it was lost in between. So this marks
   // `newest.name` as lost in every grant that has it with a smaller token.
-  void mark_older(const LockGuard::Grant::Lock& newest);
+  void mark_superseded(const LockGuard::Grant::Lock& newest);
 
   mutable std::mutex mutex_;
   std::set<Grant> grants_;
@@ -99,65 +99,65 @@ class PendingReleases {
   void add(PendingRelease release);
   // Sends the pending releases until none is left or no node responds. Returns true if none is
   // left.
-  [[nodiscard]] bool pay();
+  [[nodiscard]] bool flush();
   // Like pay(), but returns false at once if another thread is already in pay().
-  [[nodiscard]] bool try_to_pay();
+  [[nodiscard]] bool try_flush();
 
  private:
-  [[nodiscard]] bool pay_all();
+  [[nodiscard]] bool flush_locked();
   // These return false if no node responds.
-  [[nodiscard]] bool pay(const locks::ReleaseRequest& lock);
-  [[nodiscard]] bool pay(const locks::AcquireRequest& claim);
+  [[nodiscard]] bool flush(const locks::ReleaseRequest& lock);
+  [[nodiscard]] bool flush(const locks::AcquireRequest& request);
 
   locks::LockBackend& backend_;
   SessionGrants& grants_;
-  std::mutex paying_;  // held while the list is processed
+  std::mutex flush_mutex_;  // held while the list is processed
   std::mutex mutex_;
-  std::deque<PendingRelease> owed_;  // guarded by mutex_; processed from the front
+  std::deque<PendingRelease> pending_;  // guarded by mutex_; processed from the front
 };
 
 struct LockSession::State {
   using Clock = client::LeaseClock;
 
-  State(std::unique_ptr<locks::LockBackend> the_backend, LockSessionOptions the_options,
-        bool the_name_is_given)
-      : backend(std::move(the_backend)),
-        options(std::move(the_options)),
-        is_named(the_name_is_given) {}
+  State(std::unique_ptr<locks::LockBackend> lock_backend, LockSessionOptions session_options,
+        bool is_owner_explicit)
+      : backend(std::move(lock_backend)),
+        options(std::move(session_options)),
+        has_explicit_owner(is_owner_explicit) {}
   ~State() { stop(); }
 
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(std::unique_ptr<State> state);
   [[nodiscard]] Status begin();
   // Stops the thread that renews the lease. on_lost is not called afterwards.
   void stop();
-  void keep();
-  // Returns true if a lock of this session was force-released since the last call. `broken` is the
-  // total number of the owner's force-released locks, as reported by the last lease renewal.
-  [[nodiscard]] bool detect_broken(uint64_t broken);
+  void renew_loop();
+  // Returns true if a lock of this session was force-released since the last call. `broken_count`
+  // is the total number of the owner's force-released locks, as reported by the last lease renewal.
+  [[nodiscard]] bool detect_broken(uint64_t broken_count);
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
-  [[nodiscard]] Result<Tokens> tokens(locks::CallerKind caller);
+  [[nodiscard]] Result<Tokens> fetch_tokens(locks::CallerKind caller);
   // Sends the lock releases that no node has confirmed yet. If some remain, returns false and wakes
   // the lease renewal thread to retry them.
-  [[nodiscard]] bool pay();
-  // Acquires or upgrades the locks that `claim` requests, and returns the fencing token.
-  [[nodiscard]] Result<uint64_t> acquire_claim(locks::AcquireRequest claim);
-  [[nodiscard]] bool is_lost() const { return lost || Clock::now() >= good_until.load(); }
+  [[nodiscard]] bool flush_releases();
+  // Acquires or upgrades the locks that `request` requests, and returns the fencing token.
+  [[nodiscard]] Result<uint64_t> acquire(locks::AcquireRequest request);
+  [[nodiscard]] bool is_lost() const { return lost || Clock::now() >= lease_valid_until.load(); }
 
   std::unique_ptr<locks::LockBackend> backend;
   LockSessionOptions options;
-  const bool is_named;  // the caller chose the name, so it may be in use
-  std::atomic<Clock::time_point> good_until = Clock::time_point();
+  const bool has_explicit_owner;  // the caller chose the name, so it may be in use
+  std::atomic<Clock::time_point> lease_valid_until = Clock::time_point();
   std::atomic<bool> lost = false;
   bool is_joined = false;  // the owner was created by another session (see `join`)
   SessionGrants grants;
   PendingReleases pending_releases{*backend, grants};
-  uint64_t broken_seen = 0;  // used only by the keeper thread
+  uint64_t last_broken_count = 0;  // used only by the keeper thread
   std::mutex mutex;
   std::condition_variable wake;
-  bool ends = false;  // this and `owes` are guarded by `mutex`
-  bool owes = false;
-  std::thread keeper;
+  bool is_stopping = false;  // this and `has_pending_releases` are guarded by `mutex`
+  bool has_pending_releases = false;
+  std::thread renewer;
 };
 
 }  // namespace quorate

@@ -24,52 +24,53 @@ constexpr auto kRest = std::chrono::milliseconds(100);
 // retry that is too old rather than risk applying the write twice.
 void append_attempt(Request& request, std::string& out) {
   const client::LeaseClock::time_point time = client::LeaseClock::now();
-  const bool is_first = request.begun == client::LeaseClock::time_point();
+  const bool is_first = request.first_sent_at == client::LeaseClock::time_point();
   if (is_first) {
-    request.begun = time;
+    request.first_sent_at = time;
   }
-  if (is_first || request.behind_id == 0) {
+  if (is_first || request.age_offset == 0) {
     out += request.bytes;
     return;
   }
   const std::string age = std::to_string(
-      std::chrono::duration_cast<std::chrono::milliseconds>(time - request.begun).count());
+      std::chrono::duration_cast<std::chrono::milliseconds>(time - request.first_sent_at).count());
   const size_t first_word = request.bytes.find('$');
-  append_head(request.words + 2, out);
-  out.append(request.bytes, first_word, request.behind_id - first_word);
+  append_array_header(request.words + 2, out);
+  out.append(request.bytes, first_word, request.age_offset - first_word);
   append_words({"AGE", age}, out);
-  out.append(request.bytes, request.behind_id);
+  out.append(request.bytes, request.age_offset);
 }
 
 }  // namespace
 
 NodeConnection::NodeConnection(asio::io_context& loop, std::string host, std::string port,
-                               const Settings& settings, ReplyHandler& owner)
+                               const Settings& settings, ReplyHandler& handler)
     : loop_(loop),
       host_(std::move(host)),
       port_(std::move(port)),
       settings_(settings),
-      owner_(&owner) {}
+      handler_(&handler) {}
 
 template <class Then>
-auto NodeConnection::guarded(Then then) {
-  return [ self = shared_from_this(), wire = wire_, then = std::move(then) ]<class... More>(
-      const Error& error,
-      More&&... more) mutable requires std::is_invocable_v<Then&, const Error&, More&&...> {
-    if (self->wire_ == wire) {
-      then(error, more...);
+auto NodeConnection::guard_handler(Then handler) {
+  return
+      [ self = shared_from_this(), socket = socket_, handler = std::move(handler) ]<class... More>(
+          const Error& error,
+          More&&... more) mutable requires std::is_invocable_v<Then&, const Error&, More&&...> {
+    if (self->socket_ == socket) {
+      handler(error, more...);
     }
   };
 }
 
 void NodeConnection::add(RequestRef request) {
-  const bool is_idle = waiting_.empty() && owed_.empty();
-  silence_max_ = std::min(is_idle ? settings_.silence_max : silence_max_, request->silence_max);
-  waiting_.push_back(std::move(request));
+  const bool is_idle = unsent_.empty() && awaiting_reply_.empty();
+  read_timeout_ = std::min(is_idle ? settings_.read_timeout : read_timeout_, request->read_timeout);
+  unsent_.push_back(std::move(request));
 }
 
 void NodeConnection::flush() {
-  if (waiting_.empty()) {
+  if (unsent_.empty()) {
     return;
   }
   if (state_ == State::kIdle) {
@@ -80,36 +81,38 @@ void NodeConnection::flush() {
 }
 
 void NodeConnection::close() {
-  owner_ = nullptr;
-  forget_connection();
-  waiting_.clear();
-  owed_.clear();
+  handler_ = nullptr;
+  reset_connection();
+  unsent_.clear();
+  awaiting_reply_.clear();
 }
 
-void NodeConnection::check(Time time) {
-  const bool owes = state_ == State::kConnecting || !owed_.empty() || writing_;
-  if (state_ != State::kIdle && owes && !is_read_paused_ && time - heard_ > silence_max_) {
+void NodeConnection::check_timeout(Time time) {
+  const bool expects_reply = state_ == State::kConnecting || !awaiting_reply_.empty() || writing_;
+  if (state_ != State::kIdle && expects_reply && !is_read_paused_ &&
+      time - last_activity_ > read_timeout_) {
     fail("the node does not respond");
   }
 }
 
-void NodeConnection::note_alive() {
+void NodeConnection::reset_read_timeout() {
   if (state_ == State::kOpen) {
-    heard_ = now();
+    last_activity_ = now();
   }
 }
 
 void NodeConnection::connect() {
   state_ = State::kConnecting;
-  wire_ = std::make_shared<BufferedSocket>(loop_);
-  heard_ = now();
-  wire_->resolver.async_resolve(
-      host_, port_, guarded([this](const Error& error, const tcp::resolver::results_type& found) {
+  socket_ = std::make_shared<BufferedSocket>(loop_);
+  last_activity_ = now();
+  socket_->resolver.async_resolve(
+      host_, port_,
+      guard_handler([this](const Error& error, const tcp::resolver::results_type& found) {
         if (error) {
           return fail("no such host: " + error.message());
         }
-        asio::async_connect(wire_->socket, found,
-                            guarded([this](const Error& problem, const tcp::endpoint&) {
+        asio::async_connect(socket_->socket, found,
+                            guard_handler([this](const Error& problem, const tcp::endpoint&) {
                               if (problem) {
                                 fail("cannot connect: " + problem.message());
                               } else {
@@ -121,59 +124,62 @@ void NodeConnection::connect() {
 
 void NodeConnection::on_connected() {
   Error ignored;
-  wire_->socket.set_option(tcp::no_delay(true), ignored);
+  socket_->socket.set_option(tcp::no_delay(true), ignored);
   if (settings_.tls == nullptr) {
-    return greet();
+    return send_handshake();
   }
-  wire_->tls.emplace(wire_->socket, *settings_.tls);
-  if (!client::expect_host(wire_->tls->native_handle(), host_)) {
+  socket_->tls.emplace(socket_->socket, *settings_.tls);
+  if (!client::expect_host(socket_->tls->native_handle(), host_)) {
     return fail("TLS: invalid host name for certificate verification", Code::kUnauthenticated);
   }
-  wire_->tls->async_handshake(
-      asio::ssl::stream_base::client, guarded([this](const Error& error) {
+  socket_->tls->async_handshake(
+      asio::ssl::stream_base::client, guard_handler([this](const Error& error) {
         // A TLS error, such as a rejected certificate, is not retried.
-        const bool refused = error.category() == asio::error::get_ssl_category();
-        const Code code = refused ? Code::kUnauthenticated : Code::kUnavailable;
+        const bool is_tls_error = error.category() == asio::error::get_ssl_category();
+        const Code code = is_tls_error ? Code::kUnauthenticated : Code::kUnavailable;
         if (error) {
-          fail("TLS: " + error.message() + client::verdict_on(wire_->tls->native_handle()), code);
+          fail("TLS: " + error.message() +
+                   client::verify_failure_reason(socket_->tls->native_handle()),
+               code);
         } else {
-          greet();
+          send_handshake();
         }
       }));
 }
 
 // Sends AUTH and KV.USE. Requests are held back until these have succeeded, so that none is
 // executed with the wrong identity or keyspace.
-void NodeConnection::greet() {
+void NodeConnection::send_handshake() {
   read();
-  state_ = settings_.greetings == 0 ? State::kOpen : State::kGreeting;
-  wire_->out = settings_.greeting;
-  owed_.assign(settings_.greetings, nullptr);
+  state_ = settings_.handshake_commands == 0 ? State::kOpen : State::kGreeting;
+  socket_->out = settings_.handshake;
+  awaiting_reply_.assign(settings_.handshake_commands, nullptr);
   write();
 }
 
 void NodeConnection::write() {
-  if (owed_.empty()) {
-    heard_ = now();
+  if (awaiting_reply_.empty()) {
+    last_activity_ = now();
   }
-  while (state_ == State::kOpen && !waiting_.empty() && wire_->out.size() < kWriteBytesMax) {
-    RequestRef request = std::move(waiting_.front());
-    waiting_.pop_front();
+  while (state_ == State::kOpen && !unsent_.empty() && socket_->out.size() < kWriteBytesMax) {
+    RequestRef request = std::move(unsent_.front());
+    unsent_.pop_front();
     if (!request->done) {
       continue;  // the call has already timed out
     }
-    append_attempt(*request, wire_->out);
-    request->reached = true;
-    owed_.push_back(std::move(request));
+    append_attempt(*request, socket_->out);
+    request->may_have_executed = true;
+    awaiting_reply_.push_back(std::move(request));
   }
-  if (wire_->out.empty()) {
+  if (socket_->out.empty()) {
     return;
   }
   writing_ = true;
   with_stream([this](auto& stream) {
-    asio::async_write(stream, asio::buffer(wire_->out), guarded([this](const Error& error, size_t) {
+    asio::async_write(stream, asio::buffer(socket_->out),
+                      guard_handler([this](const Error& error, size_t) {
                         writing_ = false;
-                        wire_->out.clear();
+                        socket_->out.clear();
                         if (error) {
                           fail("the connection broke: " + error.message());
                         } else {
@@ -184,55 +190,55 @@ void NodeConnection::write() {
 }
 
 void NodeConnection::read() {
-  if (wire_->in.size() - wire_->in_used < kReadBytes / 2) {
-    wire_->in.resize(std::max(wire_->in.size() * 2, kReadBytes));
+  if (socket_->in.size() - socket_->in_used < kReadBytes / 2) {
+    socket_->in.resize(std::max(socket_->in.size() * 2, kReadBytes));
   }
   with_stream([this](auto& stream) {
     stream.async_read_some(
-        asio::buffer(wire_->in.data() + wire_->in_used, wire_->in.size() - wire_->in_used),
-        guarded([this](const Error& error, size_t bytes) {
+        asio::buffer(socket_->in.data() + socket_->in_used, socket_->in.size() - socket_->in_used),
+        guard_handler([this](const Error& error, size_t bytes) {
           if (error) {
             return fail("the connection broke: " + error.message());
           }
-          wire_->in_used += bytes;
-          heard_ = now();
-          take_replies();
+          socket_->in_used += bytes;
+          last_activity_ = now();
+          parse_replies();
         }));
   });
 }
 
-void NodeConnection::take_replies() {
-  const std::shared_ptr<BufferedSocket> wire = wire_;
-  std::string_view left(wire->in.data(), wire->in_used);
-  while (!left.empty()) {
+void NodeConnection::parse_replies() {
+  const std::shared_ptr<BufferedSocket> socket = socket_;
+  std::string_view unparsed(socket->in.data(), socket->in_used);
+  while (!unparsed.empty()) {
     ParsedReply reply = Reply{};
-    const ReplyParser::ParseStatus step = parser_.parse(left, reply);
-    if (step == ReplyParser::ParseStatus::kMore) {
+    const ReplyParser::ParseStatus parse_status = parser_.parse(unparsed, reply);
+    if (parse_status == ReplyParser::ParseStatus::kMore) {
       break;
     }
-    if (step == ReplyParser::ParseStatus::kBroken || owed_.empty()) {
+    if (parse_status == ReplyParser::ParseStatus::kBroken || awaiting_reply_.empty()) {
       return fail("the response is not in the Redis protocol");
     }
-    const RequestRef request = owed_.front();
+    const RequestRef request = awaiting_reply_.front();
     if (request == nullptr || request->stream == nullptr || !reply.ok()) {
-      owed_.pop_front();  // a watch gets many replies, so it stays until one is an error
+      awaiting_reply_.pop_front();  // a watch gets many replies, so it stays until one is an error
     }
     if (request != nullptr) {
-      owner_->on_reply(request, std::move(reply));
+      handler_->on_reply(request, std::move(reply));
     } else if (!reply.ok()) {
       return fail(reply.status().message(), reply.status().code());
-    } else if (owed_.empty()) {
+    } else if (awaiting_reply_.empty()) {
       state_ = State::kOpen;
       flush();
     }
     // The callback may have closed this link.
-    if (wire_ != wire) {
+    if (socket_ != socket) {
       return;
     }
   }
   // Keep the unparsed bytes, which are the beginning of the next reply.
-  std::copy(left.begin(), left.end(), wire->in.begin());
-  wire->in_used = left.size();
+  std::copy(unparsed.begin(), unparsed.end(), socket->in.begin());
+  socket->in_used = unparsed.size();
   is_read_paused_ = is_full();
   if (!is_read_paused_) {
     read();
@@ -240,24 +246,24 @@ void NodeConnection::take_replies() {
 }
 
 bool NodeConnection::is_full() const {
-  const Request* const first = owed_.empty() ? nullptr : owed_.front().get();
+  const Request* const first = awaiting_reply_.empty() ? nullptr : awaiting_reply_.front().get();
   return first != nullptr && first->stream != nullptr && !first->stream->has_room();
 }
 
 void NodeConnection::resume() {
   if (is_read_paused_ && !is_full()) {
     is_read_paused_ = false;
-    heard_ = now();
+    last_activity_ = now();
     read();
   }
 }
 
-void NodeConnection::forget_connection() {
-  if (wire_ != nullptr) {
+void NodeConnection::reset_connection() {
+  if (socket_ != nullptr) {
     Error ignored;
-    wire_->resolver.cancel();
-    wire_->socket.close(ignored);
-    wire_.reset();
+    socket_->resolver.cancel();
+    socket_->socket.close(ignored);
+    socket_.reset();
   }
   state_ = State::kIdle;
   parser_ = {};
@@ -266,10 +272,10 @@ void NodeConnection::forget_connection() {
 }
 
 void NodeConnection::fail(const std::string& problem, Code code) {
-  forget_connection();
-  rests_until_ = now() + kRest;
+  reset_connection();
+  backoff_until_ = now() + kRest;
   std::vector<RequestRef> lost;
-  for (std::deque<RequestRef>* const queue : {&owed_, &waiting_}) {
+  for (std::deque<RequestRef>* const queue : {&awaiting_reply_, &unsent_}) {
     for (RequestRef& request : *queue) {
       if (request != nullptr) {
         lost.push_back(std::move(request));
@@ -277,8 +283,9 @@ void NodeConnection::fail(const std::string& problem, Code code) {
     }
     queue->clear();
   }
-  owner_->on_lost(*this, std::move(lost), Status(code, host_ + ":" + port_ + ": " + problem),
-                  row_of(code).retry == RetrySafety::kNo);
+  handler_->on_connection_lost(*this, std::move(lost),
+                               Status(code, host_ + ":" + port_ + ": " + problem),
+                               info_of(code).retry == RetrySafety::kNo);
 }
 
 }  // namespace quorate::wire

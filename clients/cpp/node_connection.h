@@ -5,7 +5,7 @@
 // A link connects when it has something to send. If the connection breaks, or a reply is
 // outstanding for too long, the link returns all its requests to its owner. The link can be used
 // again at once, but the owner should prefer other nodes during a backoff period, which ends at
-// rests_until().
+// backoff_until().
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -56,44 +56,45 @@ struct Request {
   // The offset in `bytes` just after the prefix "ONCE id", which carries the idempotency key. A
   // retry inserts "AGE ms" here, the time since the first attempt. Zero if the request has no
   // idempotency key.
-  size_t behind_id = 0;
+  size_t age_offset = 0;
   size_t words = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
   int slot = -1;     // hash slot of its key; -1: any node
-  RetryPolicy again = RetryPolicy::kFreely;
-  bool writes = false;
+  RetryPolicy retry_policy = RetryPolicy::kFreely;
+  bool is_write = false;
   Time deadline;
   UniqueFunction<void(ParsedReply)> done;  // called once with the result, and empty afterwards
   std::shared_ptr<PushReceiver> stream;    // set for a watch; `done` then reports only its end
   // How long the command may block at the node. No other request uses the connection meanwhile.
-  std::chrono::milliseconds waits{};
+  std::chrono::milliseconds block_time{};
   // A read timeout for this request: the connection is dropped if the node sends nothing for this
-  // long. It can shorten the connection's timeout (Settings::silence_max), but cannot extend it.
-  std::chrono::nanoseconds silence_max = std::chrono::nanoseconds::max();
+  // long. It can shorten the connection's timeout (Settings::read_timeout), but cannot extend it.
+  std::chrono::nanoseconds read_timeout = std::chrono::nanoseconds::max();
   // If set, decides whether an error is retried, in place of the default rule in core.cc.
-  bool (*passes)(const Status& error) = nullptr;
+  bool (*is_retryable)(const Status& error) = nullptr;
   // The dedicated connection holds no state after the reply, so a later call may use it.
-  bool reuses_link = false;
+  bool reuses_connection = false;
 
   // ---- batching (batching.h)
   // Requests with equal heads may be merged into one command that begins with these words.
-  std::vector<std::string> batch_head;
+  std::vector<std::string> batch_prefix;
   std::string batch_part;  // the encoded words that this request adds to that command
   size_t batch_words = 0;  // their number
   bool is_merged = false;
 
   // ---- the state of its attempts
-  int tries = 0;
+  int attempts = 0;
   size_t node = 0;  // the node of the last attempt
   // The time at which the request was first sent, or zero. The cluster remembers idempotency keys
   // only for a limited time, so a retry reports the request's age (the AGE argument). LeaseClock
   // keeps running while the machine is suspended.
-  client::LeaseClock::time_point begun;
-  bool reached = false;   // some attempt may have been executed
-  bool doubtful = false;  // an earlier attempt has an unknown outcome
-  Time next_try;
+  client::LeaseClock::time_point first_sent_at;
+  bool may_have_executed = false;    // some attempt may have been executed
+  bool has_unknown_outcome = false;  // an earlier attempt has an unknown outcome
+  Time retry_at;
   Time next_probe;  // When to ping the node next, during a long blocking call.
-  std::list<std::shared_ptr<Request>>::iterator place;  // its position in ClientCore::under_way_
-  std::shared_ptr<NodeConnection> link;                 // its dedicated connection, if any
+  std::list<std::shared_ptr<Request>>::iterator
+      in_flight_position;                      // its position in ClientCore::under_way_
+  std::shared_ptr<NodeConnection> connection;  // its dedicated connection, if any
 };
 using RequestRef = std::shared_ptr<Request>;
 
@@ -101,22 +102,22 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
  public:
   struct Settings {
     std::shared_ptr<boost::asio::ssl::context> tls;  // null: no TLS
-    std::string greeting;  // the commands that authenticate and select the keyspace
-    size_t greetings = 0;  // the number of those commands
-    std::chrono::nanoseconds silence_max{};
+    std::string handshake;          // the commands that authenticate and select the keyspace
+    size_t handshake_commands = 0;  // the number of those commands
+    std::chrono::nanoseconds read_timeout{};
   };
   class ReplyHandler {
    public:
     virtual ~ReplyHandler() = default;
     virtual void on_reply(const RequestRef& request, ParsedReply reply) = 0;
-    // `refused` is true for a permanent failure, such as wrong credentials.
-    virtual void on_lost(NodeConnection& link, std::vector<RequestRef> requests, const Status& why,
-                         bool refused) = 0;
+    // `is_tls_error` is true for a permanent failure, such as wrong credentials.
+    virtual void on_connection_lost(NodeConnection& connection, std::vector<RequestRef> requests,
+                                    const Status& status, bool is_tls_error) = 0;
   };
 
-  // `owner` must call close() on this NodeConnection before `owner` is destroyed.
+  // `handler` must call close() on this NodeConnection before `handler` is destroyed.
   NodeConnection(boost::asio::io_context& loop, std::string host, std::string port,
-                 const Settings& settings, ReplyHandler& owner);
+                 const Settings& settings, ReplyHandler& handler);
 
   void add(RequestRef request);
   void flush();
@@ -125,11 +126,11 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   // Resumes reading from the socket after backpressure from a watch has paused it.
   void resume();
   // Fails the connection if the node has been silent for too long.
-  void check(Time time);
+  void check_timeout(Time time);
   // Restarts the read timeout. Called when a reply on another connection shows that the same node
   // is alive.
-  void note_alive();
-  [[nodiscard]] Time rests_until() const { return rests_until_; }
+  void reset_read_timeout();
+  [[nodiscard]] Time backoff_until() const { return backoff_until_; }
 
  private:
   enum class State : uint8_t { kIdle, kConnecting, kGreeting, kOpen };
@@ -150,48 +151,48 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
 
   template <class Action>
   void with_stream(Action action) {
-    if (wire_->tls.has_value()) {
-      action(*wire_->tls);
+    if (socket_->tls.has_value()) {
+      action(*socket_->tls);
     } else {
-      action(wire_->socket);
+      action(socket_->socket);
     }
   }
   // Wraps an I/O completion handler. The handler is skipped if the NodeConnection has dropped or
   // replaced the socket since the operation began.
   template <class Then>
-  [[nodiscard]] auto guarded(Then then);
+  [[nodiscard]] auto guard_handler(Then handler);
 
   void connect();
   void on_connected();
-  void greet();
+  void send_handshake();
   void write();
   void read();
-  void take_replies();
+  void parse_replies();
   [[nodiscard]] bool is_full() const;
-  // Drops the connection, and hands all requests back through ReplyHandler::on_lost(). If `code` is
-  // not retryable, the failure is reported as permanent.
+  // Drops the connection, and hands all requests back through ReplyHandler::on_connection_lost().
+  // If `code` is not retryable, the failure is reported as permanent.
   void fail(const std::string& problem, Code code = Code::kUnavailable);
-  void forget_connection();
+  void reset_connection();
 
   boost::asio::io_context& loop_;
   const std::string host_;
   const std::string port_;
   const Settings settings_;
-  ReplyHandler* owner_;
+  ReplyHandler* handler_;
   State state_ = State::kIdle;
-  std::shared_ptr<BufferedSocket> wire_;  // null while there is no connection
-  std::deque<RequestRef> waiting_;        // not written yet
+  std::shared_ptr<BufferedSocket> socket_;  // null while there is no connection
+  std::deque<RequestRef> unsent_;           // not written yet
   // The requests that have been sent and await replies, in order. A null entry is a placeholder for
   // a handshake command (AUTH or KV.USE).
-  std::deque<RequestRef> owed_;
+  std::deque<RequestRef> awaiting_reply_;
   bool writing_ = false;
   bool is_read_paused_ = false;  // reading is paused because a stream has no room
   ReplyParser parser_;
-  Time heard_;  // when the node last responded, or when the wait for it began
+  Time last_activity_;  // when the node last responded, or when the wait for it began
   // The current read timeout: the connection is dropped if the node sends nothing for this long.
-  // Each request can lower it (Request::silence_max), until the connection is idle again.
-  std::chrono::nanoseconds silence_max_{};
-  Time rests_until_;
+  // Each request can lower it (Request::read_timeout), until the connection is idle again.
+  std::chrono::nanoseconds read_timeout_{};
+  Time backoff_until_;
 };
 
 }  // namespace quorate::wire

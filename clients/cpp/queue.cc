@@ -21,12 +21,12 @@ using Messages = Queue::Messages;
 constexpr std::chrono::seconds kWaitSliceMax(5);
 
 Result<Messages> as_messages(Reply reply) {
-  const auto delivered = wire::answer_of<queue::Consume>(std::move(reply));
+  const auto delivered = wire::decode_response<queue::Consume>(std::move(reply));
   RETURN_IF_ERROR(delivered);
   Messages messages;
   for (const queue::ConsumeResult::Delivery& each : delivered->messages) {
     if (each.receipt == queue::Receipt()) {
-      return wire::not_expected({});
+      return wire::unexpected_reply({});
     }
     messages.push_back({.receipt = queue::text_of(each.receipt),
                         .id = each.id.value(),
@@ -44,7 +44,7 @@ Result<Messages> as_messages(Reply reply) {
 
 Result<std::vector<uint64_t>> as_ids(Reply reply) {
   if (reply.kind != Reply::Kind::kArray) {
-    return wire::not_expected(reply);
+    return wire::unexpected_reply(reply);
   }
   std::vector<uint64_t> ids;
   for (const Reply& id : reply.items) {
@@ -55,18 +55,18 @@ Result<std::vector<uint64_t>> as_ids(Reply reply) {
 
 Result<bool> as_configured(Reply reply) {
   if (reply.text != "OK") {
-    return wire::not_expected(reply);
+    return wire::unexpected_reply(reply);
   }
   return true;
 }
 
 Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
-  const auto places = wire::answer_of<queue::Partitions>(std::move(reply));
-  if (!places.ok()) {  // an unknown queue gives a null reply
+  const auto partition_list = wire::decode_response<queue::Partitions>(std::move(reply));
+  if (!partition_list.ok()) {  // an unknown queue gives a null reply
     return Status(Code::kNotFound, "no such queue");
   }
   std::vector<QueuePartition> partitions;
-  for (const queue::PartitionList::PartitionInfo& each : places->partitions) {
+  for (const queue::PartitionList::PartitionInfo& each : partition_list->partitions) {
     partitions.push_back({each.partition, each.group.value(), each.node.value(),
                           each.counts.waiting, each.counts.in_flight});
   }
@@ -75,7 +75,7 @@ Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
 
 template <class V>
 std::vector<std::string> queue_words(const V& verb) {
-  return client::words_of("queue", V::kVerb, client::RequestFields(verb));
+  return client::to_redis_command("queue", V::kVerb, client::RequestFields(verb));
 }
 
 wire::Words views_of(const std::vector<std::string>& words) { return {words.begin(), words.end()}; }
@@ -92,7 +92,7 @@ Pending<uint64_t> write_batchable(wire::ClientCore& core, const wire::Words& wor
   const wire::RequestWithResult<uint64_t> call(wire::as_number<uint64_t>, core.timeout());
   const std::string_view name = words[1];
   call.request->slot = queue_slot(name);
-  wire::set_command(words, nullptr, core.next_id(), *call.request);
+  wire::set_command(words, nullptr, core.next_idempotency_key(), *call.request);
   wire::allow_batching({"QUEUE.BATCH", std::string(name), verb}, {words.begin() + 2, words.end()},
                        *call.request);
   core.submit(call.request);
@@ -106,7 +106,7 @@ Pending<uint64_t> send_receipts(wire::ClientCore& core, V command,
   for (const QueueMessage& message : messages) {
     const Result<queue::Receipt> receipt = queue::Receipt::parse(message.receipt);
     if (!receipt.ok()) {
-      return wire::refused<uint64_t>(receipt.status().message());
+      return wire::invalid_call<uint64_t>(receipt.status().message());
     }
     command.receipts.push_back(*receipt);
   }
@@ -114,8 +114,8 @@ Pending<uint64_t> send_receipts(wire::ClientCore& core, V command,
   if (std::same_as<V, queue::Ack> && fence == nullptr && !messages.empty()) {
     return write_batchable(core, views_of(words), "ACK");
   }
-  return wire::write_of(core, views_of(words), queue_target(command.queue, fence),
-                        wire::as_number<uint64_t>);
+  return wire::send_write(core, views_of(words), queue_target(command.queue, fence),
+                          wire::as_number<uint64_t>);
 }
 
 // The state of one receive() call. A request that does not wait uses the shared connection, and a
@@ -127,20 +127,20 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
         key_slot_(queue_slot(name)),
         words_(queue_words(queue::Consume{name, options.limit, options.lease})),
         fence_(options.fence == nullptr ? Fence() : *options.fence),
-        until_(wire::after(options.wait)) {}
+        deadline_(wire::deadline_after(options.wait)) {}
 
-  void ask(std::chrono::milliseconds left, std::span<const QueueMessage> ack = {}) {
+  void send_consume(std::chrono::milliseconds left, std::span<const QueueMessage> ack = {}) {
     const auto wait = std::clamp<std::chrono::milliseconds>(left, {}, kWaitSliceMax);
     const auto request = std::make_shared<wire::Request>();
     request->slot = key_slot_;
-    request->waits = wait;
-    request->reuses_link = true;
-    request->deadline = wire::after(core_.timeout()) + wait;
+    request->block_time = wait;
+    request->reuses_connection = true;
+    request->deadline = wire::deadline_after(core_.timeout()) + wait;
     request->done = [self = shared_from_this()](wire::ParsedReply reply) {
       if (reply.ok()) {
-        self->hear(as_messages(std::move(*reply)));
+        self->on_messages(as_messages(std::move(*reply)));
       } else {
-        self->hear(Result<Messages>(reply.status()));
+        self->on_messages(Result<Messages>(reply.status()));
       }
     };
     const std::string millis = std::to_string(wait.count());
@@ -158,19 +158,19 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
   const std::shared_ptr<Pending<Messages>::Slot> slot = std::make_shared<Pending<Messages>::Slot>();
 
  private:
-  void hear(Result<Messages> messages) {
-    const auto left = std::chrono::ceil<std::chrono::milliseconds>(until_ - wire::now());
+  void on_messages(Result<Messages> messages) {
+    const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline_ - wire::now());
     if (!messages.ok() || !messages->empty() || left.count() <= 0) {
       return slot->fill(std::move(messages));
     }
-    ask(left);
+    send_consume(left);
   }
 
   wire::ClientCore& core_;
   const int key_slot_;
   const std::vector<std::string> words_;
   const Fence fence_;
-  const wire::Time until_;
+  const wire::Time deadline_;
 };
 
 }  // namespace
@@ -188,34 +188,36 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
     }
   }
   wire::Words words = {"QUEUE.PRODUCE", name_, body};
-  std::vector<std::string> own;
+  std::vector<std::string> owned_words;
   if (message != queue::Produce::Message()) {  // skip the encoding if there are no options
-    own = client::words_of("queue", queue::Produce::kVerb, client::RequestFields(message));
-    words.insert(words.end(), own.begin() + 1, own.end());
+    owned_words =
+        client::to_redis_command("queue", queue::Produce::kVerb, client::RequestFields(message));
+    words.insert(words.end(), owned_words.begin() + 1, owned_words.end());
   }
   // A key or an id selects a partition, and a batch over several partitions could fail halfway.
   if (options.fence == nullptr && options.key.empty() && options.id.empty()) {
     return write_batchable(*client_.core_, words, "PRODUCE");
   }
-  return wire::write_of(*client_.core_, words, queue_target(name_, options.fence),
-                        wire::as_number<uint64_t>);
+  return wire::send_write(*client_.core_, words, queue_target(name_, options.fence),
+                          wire::as_number<uint64_t>);
 }
 
 Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& bodies,
                                                 const Fence* fence) {
   wire::Words words = {"QUEUE.PRODUCEMANY", name_};
   words.insert(words.end(), bodies.begin(), bodies.end());
-  return wire::write_of(*client_.core_, words, queue_target(name_, fence), as_ids);
+  return wire::send_write(*client_.core_, words, queue_target(name_, fence), as_ids);
 }
 
 Pending<Messages> Queue::receive(const ReceiveOptions& options) {
-  const auto receiving = std::make_shared<ReceiveCall>(*client_.core_, name_, options);
+  const auto receive_call = std::make_shared<ReceiveCall>(*client_.core_, name_, options);
   if (options.ack == nullptr) {
-    receiving->ask({});  // stays in order with the earlier calls on the shared connection
+    receive_call->send_consume(
+        {});  // stays in order with the earlier calls on the shared connection
   } else {
-    receiving->ask(std::chrono::milliseconds(options.wait.millis()), *options.ack);
+    receive_call->send_consume(std::chrono::milliseconds(options.wait.millis()), *options.ack);
   }
-  return Pending<Messages>(receiving->slot);
+  return Pending<Messages>(receive_call->slot);
 }
 
 Pending<uint64_t> Queue::ack(const Messages& messages, const Fence* fence) {
@@ -244,13 +246,13 @@ Pending<bool> Queue::configure(const QueueSettings& settings) {
                               .messages_max = settings.messages_max,
                               .paused = settings.paused,
                               .partitions = settings.partitions};
-  return wire::write_of(*client_.core_, views_of(queue_words(verb)), queue_target(name_, nullptr),
-                        as_configured);
+  return wire::send_write(*client_.core_, views_of(queue_words(verb)), queue_target(name_, nullptr),
+                          as_configured);
 }
 
 Pending<std::vector<QueuePartition>> Queue::partitions() {
-  return wire::read_at(*client_.core_, views_of(queue_words(queue::Partitions{name_})),
-                       queue_slot(name_), {}, as_partitions);
+  return wire::send_read_to_slot(*client_.core_, views_of(queue_words(queue::Partitions{name_})),
+                                 queue_slot(name_), {}, as_partitions);
 }
 
 }  // namespace quorate

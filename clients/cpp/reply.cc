@@ -10,9 +10,9 @@ namespace {
 
 constexpr std::string_view kEnd = "\r\n";
 
-std::optional<int64_t> number_of(std::string_view text) {
+std::optional<int64_t> parse_integer(std::string_view text) {
   int64_t number = 0;
-  if (!read_whole(text, number)) {
+  if (!parse_whole_number(text, number)) {
     return std::nullopt;
   }
   return number;
@@ -30,9 +30,9 @@ Reply text_reply(std::string_view text) {
 Status status_of_error(std::string_view text) {
   const std::string_view word = text.substr(0, text.find(' '));
   Code code = Code::kInvalidArgument;
-  for (const StatusCodeInfo& row : code_table()) {
-    if (row.resp == word && row.code != Code::kOk) {
-      code = row.code;
+  for (const StatusCodeInfo& info : code_table()) {
+    if (info.resp == word && info.code != Code::kOk) {
+      code = info.code;
     }
   }
   if (word == "WRONGPASS") {
@@ -42,43 +42,44 @@ Status status_of_error(std::string_view text) {
     return Status(Code::kPreconditionFailed, std::string(text), Reason::kWrongType);
   }
   // The text may end with a reason: "PRECONDITION it is not free [lock_not_free]".
-  const size_t open = text.ends_with(']') ? text.rfind(" [") : text.npos;
-  const Reason reason = open == text.npos || code == Code::kInvalidArgument
+  const size_t bracket = text.ends_with(']') ? text.rfind(" [") : text.npos;
+  const Reason reason = bracket == text.npos || code == Code::kInvalidArgument
                             ? Reason::kNone
-                            : reason_named(text.substr(open + 2, text.size() - open - 3));
-  return Status(code, std::string(reason == Reason::kNone ? text : text.substr(0, open)), reason);
+                            : reason_from_name(text.substr(bracket + 2, text.size() - bracket - 3));
+  return Status(code, std::string(reason == Reason::kNone ? text : text.substr(0, bracket)),
+                reason);
 }
 
 ReplyParser::ParseStatus ReplyParser::parse(std::string_view& bytes, ParsedReply& out) {
   while (true) {
-    ParsedReply one = Reply{};
-    const size_t depth = open_.size();
-    const ParseStatus step = value(bytes, one);
-    if (step != ParseStatus::kReply) {
-      return step;
+    ParsedReply element = Reply{};
+    const size_t depth = open_arrays_.size();
+    const ParseStatus parse_status = value(bytes, element);
+    if (parse_status != ParseStatus::kReply) {
+      return parse_status;
     }
-    if (open_.size() > depth) {
+    if (open_arrays_.size() > depth) {
       continue;  // an array has begun, its items follow
     }
     // Append the value to the innermost incomplete array. If that array is now complete, append it
     // to its parent in the same way.
     while (true) {
-      if (open_.empty()) {
-        out = std::move(one);
+      if (open_arrays_.empty()) {
+        out = std::move(element);
         return ParseStatus::kReply;
       }
-      PartialArray& around = open_.back();
-      if (one.ok()) {
-        around.array.items.push_back(std::move(*one));
+      PartialArray& parent = open_arrays_.back();
+      if (element.ok()) {
+        parent.array.items.push_back(std::move(*element));
       } else {
-        around.array.items.push_back(text_reply(one.status().message()));
-        around.array.items.back().kind = Reply::Kind::kError;
+        parent.array.items.push_back(text_reply(element.status().message()));
+        parent.array.items.back().kind = Reply::Kind::kError;
       }
-      if (--around.left > 0) {
+      if (--parent.remaining > 0) {
         break;
       }
-      one = std::move(around.array);
-      open_.pop_back();
+      element = std::move(parent.array);
+      open_arrays_.pop_back();
     }
   }
 }
@@ -96,7 +97,7 @@ ReplyParser::ParseStatus ReplyParser::value(std::string_view& bytes, ParsedReply
     case '+': out = text_reply(rest); break;
     case '-': out = status_of_error(rest); break;
     case ':': {
-      const std::optional<int64_t> number = number_of(rest);
+      const std::optional<int64_t> number = parse_integer(rest);
       if (!number.has_value()) {
         return ParseStatus::kBroken;
       }
@@ -108,11 +109,11 @@ ReplyParser::ParseStatus ReplyParser::value(std::string_view& bytes, ParsedReply
     }
     case '$': return text(bytes, rest, line, out);
     case '*': {
-      const ParseStatus step = array(rest, out);
-      if (step == ParseStatus::kReply) {
+      const ParseStatus parse_status = begin_array(rest, out);
+      if (parse_status == ParseStatus::kReply) {
         bytes.remove_prefix(line + kEnd.size());
       }
-      return step;
+      return parse_status;
     }
     default: return ParseStatus::kBroken;
   }
@@ -122,7 +123,7 @@ ReplyParser::ParseStatus ReplyParser::value(std::string_view& bytes, ParsedReply
 
 ReplyParser::ParseStatus ReplyParser::text(std::string_view& bytes, std::string_view number,
                                            size_t line, ParsedReply& out) {
-  const std::optional<int64_t> size = number_of(number);
+  const std::optional<int64_t> size = parse_integer(number);
   if (!size.has_value() || *size < -1 || *size > static_cast<int64_t>(kTextBytesMax)) {
     return ParseStatus::kBroken;
   }
@@ -144,8 +145,8 @@ ReplyParser::ParseStatus ReplyParser::text(std::string_view& bytes, std::string_
   return ParseStatus::kReply;
 }
 
-ReplyParser::ParseStatus ReplyParser::array(std::string_view number, ParsedReply& out) {
-  const std::optional<int64_t> size = number_of(number);
+ReplyParser::ParseStatus ReplyParser::begin_array(std::string_view number, ParsedReply& out) {
+  const std::optional<int64_t> size = parse_integer(number);
   if (!size.has_value() || *size < -1 || *size > static_cast<int64_t>(kItemsMax)) {
     return ParseStatus::kBroken;
   }
@@ -155,19 +156,19 @@ ReplyParser::ParseStatus ReplyParser::array(std::string_view number, ParsedReply
     out = std::move(reply);
     return ParseStatus::kReply;
   }
-  if (open_.size() == kDepthMax) {
+  if (open_arrays_.size() == kDepthMax) {
     return ParseStatus::kBroken;
   }
-  open_.push_back({std::move(reply), static_cast<size_t>(*size)});
+  open_arrays_.push_back({std::move(reply), static_cast<size_t>(*size)});
   return ParseStatus::kReply;
 }
 
 void append_command(const std::vector<std::string_view>& words, std::string& out) {
-  append_head(words.size(), out);
+  append_array_header(words.size(), out);
   append_words(words, out);
 }
 
-void append_head(size_t words, std::string& out) {
+void append_array_header(size_t words, std::string& out) {
   out += '*';
   out += std::to_string(words);
   out += kEnd;

@@ -33,21 +33,21 @@ class ReplyParser {
  private:
   struct PartialArray {
     Reply array;
-    size_t left;
+    size_t remaining;
   };
 
   [[nodiscard]] ParseStatus value(std::string_view& bytes, ParsedReply& out);
   [[nodiscard]] ParseStatus text(std::string_view& bytes, std::string_view number, size_t line,
                                  ParsedReply& out);
-  [[nodiscard]] ParseStatus array(std::string_view number, ParsedReply& out);
+  [[nodiscard]] ParseStatus begin_array(std::string_view number, ParsedReply& out);
 
-  std::vector<PartialArray> open_;  // incomplete arrays, the innermost last
+  std::vector<PartialArray> open_arrays_;  // incomplete arrays, the innermost last
 };
 
 [[nodiscard]] Status status_of_error(std::string_view text);
 void append_command(const std::vector<std::string_view>& words, std::string& out);
 // The two parts of append_command(): the array header and the arguments.
-void append_head(size_t words, std::string& out);
+void append_array_header(size_t words, std::string& out);
 void append_words(const std::vector<std::string_view>& words, std::string& out);
 
 }  // namespace quorate::wire

@@ -23,7 +23,7 @@ std::string show(const Reply& reply) {
 
 TEST(reply, an_error_ends_with_its_reason) {
   const Status busy = status_of_error("PRECONDITION the lock is not free [lock_not_free]");
-  EXPECT_EQ(busy, Status(Reason::kLockNotFree).saying("PRECONDITION the lock is not free"));
+  EXPECT_EQ(busy, Status(Reason::kLockNotFree).with_message("PRECONDITION the lock is not free"));
   EXPECT_EQ(status_of_error("WRONGTYPE Operation against a key").reason(), Reason::kWrongType);
   for (const char* text : {"NOTFOUND [later]", "ERR a script says [forgotten]", "NOTFOUND ]"}) {
     EXPECT_EQ(status_of_error(text).reason(), Reason::kNone);

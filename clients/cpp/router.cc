@@ -48,7 +48,7 @@ std::string to_text(const Address& address) {
   return (host.find(':') == std::string::npos ? host : "[" + host + "]") + ":" + port;
 }
 
-size_t Router::number_of(const Address& node) {
+size_t Router::index_of(const Address& node) {
   const auto found = std::find(nodes_.begin(), nodes_.end(), node);
   const size_t number = static_cast<size_t>(found - nodes_.begin());
   if (found == nodes_.end()) {
@@ -57,7 +57,7 @@ size_t Router::number_of(const Address& node) {
   return number;
 }
 
-bool Router::learn(const Reply& slots, int first_slot) {
+bool Router::update_slots(const Reply& slots, int first_slot) {
   if (slots.kind != Reply::Kind::kArray || slots.items.empty() ||
       !std::all_of(slots.items.begin(), slots.items.end(), is_range)) {
     return false;
@@ -67,14 +67,14 @@ bool Router::learn(const Reply& slots, int first_slot) {
   leaders_.resize(kFirstQueueSlot + kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
     // items[2] is the leader, and the remaining items are followers. A client that routes by slot
-    // needs only the leaders. A client that sends all calls to one node (`stays_`) also records the
-    // followers, as nodes to fail over to.
-    for (size_t at = 2; at < (stays_ ? range.items.size() : 3); ++at) {
+    // needs only the leaders. A client that sends all calls to one node (`is_sticky_`) also records
+    // the followers, as nodes to fail over to.
+    for (size_t at = 2; at < (is_sticky_ ? range.items.size() : 3); ++at) {
       const Reply& node = range.items[at];
       if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {
         continue;  // no usable address, or too many nodes
       }
-      const size_t number = number_of({node.items[0].text, std::to_string(node.items[1].integer)});
+      const size_t number = index_of({node.items[0].text, std::to_string(node.items[1].integer)});
       for (int64_t slot = range.items[0].integer; at == 2 && slot <= range.items[1].integer;
            ++slot) {
         leaders_[static_cast<size_t>(first_slot + slot)] = static_cast<uint16_t>(number);
@@ -84,14 +84,14 @@ bool Router::learn(const Reply& slots, int first_slot) {
   return true;
 }
 
-size_t Router::pick(int slot, int tries) {
-  if (stays_) {
+size_t Router::pick_node(int slot, int attempts) {
+  if (is_sticky_) {
     return current_;
   }
-  if (tries == 0 && leaders_.empty()) {
+  if (attempts == 0 && leaders_.empty()) {
     return 0;  // the first calls stay in order, behind the requests for the slot maps
   }
-  if (slot >= 0 && tries == 0) {
+  if (slot >= 0 && attempts == 0) {
     const uint16_t leader = leaders_[static_cast<size_t>(slot)];
     if (leader < nodes_.size()) {
       return leader;
@@ -100,14 +100,14 @@ size_t Router::pick(int slot, int tries) {
   return next_++ % nodes_.size();
 }
 
-void Router::leave(size_t node) {
-  if (stays_ && node == current_) {
-    const size_t others = nodes_.size() - seeds_;
-    const bool is_last_seed = current_ + 1 == seeds_;
-    if (current_ + 1 < seeds_) {
+void Router::fail_over_from(size_t node) {
+  if (is_sticky_ && node == current_) {
+    const size_t discovered_count = nodes_.size() - seed_count_;
+    const bool is_last_seed = current_ + 1 == seed_count_;
+    if (current_ + 1 < seed_count_) {
       ++current_;
-    } else if (is_last_seed && others != 0) {
-      current_ = seeds_ + next_++ % others;
+    } else if (is_last_seed && discovered_count != 0) {
+      current_ = seed_count_ + next_++ % discovered_count;
     } else {
       current_ = 0;
     }

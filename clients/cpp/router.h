@@ -28,38 +28,39 @@ class Router {
  public:
   static constexpr size_t kNodesMax = 1024;
 
-  // With `stays`, the router is "sticky": all calls go to one node until it fails. A lock session
-  // needs this, so that its lease renewals do not keep trying nodes that are down. `seeds` are the
-  // configured nodes.
-  explicit Router(std::vector<Address> seeds, bool stays = false)
-      : nodes_(std::move(seeds)), seeds_(nodes_.size()), stays_(stays) {}
+  // With `is_sticky`, the router is "sticky": all calls go to one node until it fails. A lock
+  // session needs this, so that its lease renewals do not keep trying nodes that are down. `seeds`
+  // are the configured nodes.
+  explicit Router(std::vector<Address> seeds, bool is_sticky = false)
+      : nodes_(std::move(seeds)), seed_count_(nodes_.size()), is_sticky_(is_sticky) {}
 
   // A node's number is its index here. Nodes are only appended, never removed.
   [[nodiscard]] const std::vector<Address>& nodes() const { return nodes_; }
   // Updates the slot map from a reply to KV.SLOTS. Returns false and changes nothing if the reply
   // is malformed. `first_slot` is 0 or kFirstQueueSlot.
-  bool learn(const Reply& slots, int first_slot = 0);
+  bool update_slots(const Reply& slots, int first_slot = 0);
   // Returns the node for an attempt: the leader of the hash slot for the first attempt, and the
   // next node in round-robin order for a retry.
-  [[nodiscard]] size_t pick(int slot, int tries);
-  // Reports that a request to `node` has failed. A sticky router (stays()) that was using this node
-  // switches to the next one. The order is: all configured nodes, one node learned from KV.SLOTS,
-  // and then the configured nodes again. Configured nodes are preferred because a learned address
-  // may be unreachable from this machine.
-  void leave(size_t node);
-  [[nodiscard]] bool stays() const { return stays_; }
+  [[nodiscard]] size_t pick_node(int slot, int attempts);
+  // Reports that a request to `node` has failed. A sticky router (is_sticky()) that was using this
+  // node switches to the next one. The order is: all configured nodes, one node learned from
+  // KV.SLOTS, and then the configured nodes again. Configured nodes are preferred because a learned
+  // address may be unreachable from this machine.
+  void fail_over_from(size_t node);
+  [[nodiscard]] bool is_sticky() const { return is_sticky_; }
   // Returns true if `node` is only a fallback for when the configured nodes have failed. This
-  // applies to discovered nodes, in a router that sends all calls to one node (stays()).
-  [[nodiscard]] bool is_spare(size_t node) const { return stays_ && node >= seeds_; }
+  // applies to discovered nodes, in a router that sends all calls to one node (is_sticky()).
+  [[nodiscard]] bool is_fallback(size_t node) const { return is_sticky_ && node >= seed_count_; }
 
  private:
-  [[nodiscard]] size_t number_of(const Address& node);
+  [[nodiscard]] size_t index_of(const Address& node);
 
   std::vector<Address> nodes_;
-  const size_t seeds_;  // the number of configured nodes, which come first
-  const bool stays_;
-  size_t current_ = 0;             // the node that a sticky router uses
-  std::vector<uint16_t> leaders_;  // the leader's node number by hash slot; empty until learn()
+  const size_t seed_count_;  // the number of configured nodes, which come first
+  const bool is_sticky_;
+  size_t current_ = 0;  // the node that a sticky router uses
+  std::vector<uint16_t>
+      leaders_;  // the leader's node number by hash slot; empty until update_slots()
   size_t next_ = 0;
 };
 

@@ -35,55 +35,55 @@ Reply range(int64_t first, int64_t last, const std::string& host, int64_t port) 
 
 TEST(wire_router, a_call_goes_to_the_node_that_leads_its_slot) {
   Router router(kSeeds);
-  ASSERT_TRUE(router.learn(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)})));
+  ASSERT_TRUE(router.update_slots(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)})));
   ASSERT_EQ(router.nodes().size(), 3u);
-  EXPECT_EQ(router.pick(0, 0), 1u);
-  EXPECT_EQ(router.pick(9, 0), 1u);
-  EXPECT_EQ(router.pick(10, 0), 2u);
-  EXPECT_EQ(router.pick(16383, 0), 2u);
-  ASSERT_TRUE(router.learn(array({range(0, 16383, "a", 1)})));
-  EXPECT_EQ(router.pick(9, 0), 0u);
+  EXPECT_EQ(router.pick_node(0, 0), 1u);
+  EXPECT_EQ(router.pick_node(9, 0), 1u);
+  EXPECT_EQ(router.pick_node(10, 0), 2u);
+  EXPECT_EQ(router.pick_node(16383, 0), 2u);
+  ASSERT_TRUE(router.update_slots(array({range(0, 16383, "a", 1)})));
+  EXPECT_EQ(router.pick_node(9, 0), 0u);
   EXPECT_EQ(router.nodes().size(), 3u);
 }
 
 TEST(wire_router, queues_and_keys_have_separate_slot_maps) {
   Router router(kSeeds);
   ASSERT_TRUE(
-      router.learn(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)}), kFirstQueueSlot));
-  ASSERT_TRUE(router.learn(array({range(0, 16383, "a", 1)})));
-  EXPECT_EQ(router.pick(16383, 0), 0u);
-  EXPECT_EQ(router.pick(kFirstQueueSlot, 0), 1u);
-  EXPECT_EQ(router.pick(kFirstQueueSlot + 16383, 0), 2u);
+      router.update_slots(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)}), kFirstQueueSlot));
+  ASSERT_TRUE(router.update_slots(array({range(0, 16383, "a", 1)})));
+  EXPECT_EQ(router.pick_node(16383, 0), 0u);
+  EXPECT_EQ(router.pick_node(kFirstQueueSlot, 0), 1u);
+  EXPECT_EQ(router.pick_node(kFirstQueueSlot + 16383, 0), 2u);
 }
 
 TEST(wire_router, retries_and_calls_without_a_key_go_to_the_nodes_round_robin) {
   Router router(kSeeds);
-  ASSERT_TRUE(router.learn(array({range(0, 16383, "b", 2)})));
-  EXPECT_NE(router.pick(5, 1), router.pick(5, 2));
-  EXPECT_NE(router.pick(-1, 0), router.pick(-1, 0));
+  ASSERT_TRUE(router.update_slots(array({range(0, 16383, "b", 2)})));
+  EXPECT_NE(router.pick_node(5, 1), router.pick_node(5, 2));
+  EXPECT_NE(router.pick_node(-1, 0), router.pick_node(-1, 0));
 }
 
 TEST(wire_router, failover_retries_all_seed_nodes_before_each_discovered_node) {
   Router router(kSeeds, true);
   Reply line = range(0, 16383, "c", 3);
   line.items.push_back(array({text("d"), integer(4)}));  // a node that leads no slots
-  ASSERT_TRUE(router.learn(array({line})));
+  ASSERT_TRUE(router.update_slots(array({line})));
   std::vector<size_t> visited;
   for (int failures = 0; failures < 7; ++failures) {
-    visited.push_back(router.pick(5, 0));
-    EXPECT_EQ(router.pick(-1, 3), visited.back());
-    router.leave(visited.back());
-    router.leave(visited.back());  // a second call failed on the same node
+    visited.push_back(router.pick_node(5, 0));
+    EXPECT_EQ(router.pick_node(-1, 3), visited.back());
+    router.fail_over_from(visited.back());
+    router.fail_over_from(visited.back());  // a second call failed on the same node
   }
   EXPECT_EQ(visited, (std::vector<size_t>{0, 1, 2, 0, 1, 3, 0}));
 }
 
 TEST(wire_router, the_first_seed_is_used_while_the_slot_map_is_unknown) {
   Router router(kSeeds);
-  EXPECT_EQ(router.pick(-1, 0), 0u);
-  EXPECT_EQ(router.pick(5, 0), 0u);
-  ASSERT_TRUE(router.learn(array({range(0, 9, "", 7)})));
-  EXPECT_LT(router.pick(5, 0), 2u) << "a node that is found nowhere";
+  EXPECT_EQ(router.pick_node(-1, 0), 0u);
+  EXPECT_EQ(router.pick_node(5, 0), 0u);
+  ASSERT_TRUE(router.update_slots(array({range(0, 9, "", 7)})));
+  EXPECT_LT(router.pick_node(5, 0), 2u) << "a node that is found nowhere";
 }
 
 TEST(wire_router, a_malformed_slot_map_is_ignored) {
@@ -101,7 +101,7 @@ TEST(wire_router, a_malformed_slot_map_is_ignored) {
   };
   for (const Reply& row : kRows) {
     Router router(kSeeds);
-    EXPECT_FALSE(router.learn(row));
+    EXPECT_FALSE(router.update_slots(row));
     EXPECT_EQ(router.nodes(), kSeeds);
   }
 }

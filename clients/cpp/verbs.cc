@@ -8,14 +8,14 @@ namespace {
 
 // Converts a Redis reply to a JSON value. The strings may contain bytes that are not valid UTF-8,
 // which is safe because the value is never serialized.
-void fill_tree(const Reply& reply, boost::json::value& tree) {
+void reply_to_json(const Reply& reply, boost::json::value& tree) {
   if (reply.kind == Reply::Kind::kArray) {
     boost::json::array& items = tree.emplace_array();
     // Use reserve() and not resize(). In Boost.JSON, resize(0) writes to storage that all empty
     // arrays share, which is a data race.
     items.reserve(reply.items.size());
     for (const Reply& item : reply.items) {
-      fill_tree(item, items.emplace_back(nullptr));
+      reply_to_json(item, items.emplace_back(nullptr));
     }
   } else if (reply.kind == Reply::Kind::kInteger) {
     tree.emplace_int64() = reply.integer;
@@ -36,7 +36,7 @@ Result<std::shared_ptr<client::ResponseBody>> body_of(const verb::Verb& verb,
   // together.
   const auto body = std::make_shared<client::ResponseBody>(client::ResponseBody{
       boost::json::value(boost::json::make_shared_resource<boost::json::monotonic_resource>())});
-  fill_tree(*reply, verb.reply.empty() ? body->tree : body->tree.emplace_object()[verb.reply]);
+  reply_to_json(*reply, verb.reply.empty() ? body->tree : body->tree.emplace_object()[verb.reply]);
   return body;
 }
 

@@ -19,8 +19,8 @@ namespace quorate::wire {
                                                                     const Result<Reply>& reply);
 
 template <verb::DeclaredVerb V>
-[[nodiscard]] client::ResponseOrError<V> answer_of(const Result<Reply>& reply) {
-  return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply));
+[[nodiscard]] client::ResponseOrError<V> decode_response(const Result<Reply>& reply) {
+  return client::decode_response<client::AnswerOf<V>>(body_of(V::kVerb, reply));
 }
 
 // A command or query that has been sent, and whose result is pending. Like
@@ -30,14 +30,14 @@ class PendingCall {
  public:
   // `wait` is how long the node may block if it has nothing to return.
   PendingCall(Client& client, std::string_view service, const V& verb, Duration wait = {})
-      : reply_(client.command(
-            with(client::words_of(service, V::kVerb, client::RequestFields(verb)), wait))) {}
+      : reply_(client.command(with_wait(
+            client::to_redis_command(service, V::kVerb, client::RequestFields(verb)), wait))) {}
 
   [[nodiscard]] bool ready() const { return reply_.ready(); }
-  [[nodiscard]] client::ResponseOrError<V> wait() { return answer_of<V>(reply_.wait()); }
+  [[nodiscard]] client::ResponseOrError<V> wait() { return decode_response<V>(reply_.wait()); }
 
  private:
-  static std::vector<std::string> with(std::vector<std::string> words, Duration wait) {
+  static std::vector<std::string> with_wait(std::vector<std::string> words, Duration wait) {
     if (wait != Duration()) {
       words.insert(words.end(), {"WAIT", std::to_string(wait.millis())});
     }

@@ -48,8 +48,8 @@ Change change_of(Reply& event) {
 // the user's Watch share ownership of this object.
 class RemoteWatch final : public Watch::State, public wire::PushReceiver {
  public:
-  RemoteWatch(std::string_view prefix, std::string_view after, Begun begun)
-      : State(after), prefix_(prefix), cursor_(after), begun_(std::move(begun)) {}
+  RemoteWatch(std::string_view prefix, std::string_view after, Begun started)
+      : State(after), prefix_(prefix), cursor_(after), begun_(std::move(started)) {}
 
   // ---- on the client's thread -------------------------------------------------------------------
   void on_event(Reply event) override {
@@ -62,12 +62,12 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
     }
     // An event without a key only advances the cursor. The first such event confirms that the watch
     // has started.
-    move_to(cursor_);
-    if (const Begun begun = std::exchange(begun_, nullptr)) {
-      begun->fill(std::make_unique<Watch>(self_.lock()));
+    advance_cursor(cursor_);
+    if (const Begun started = std::exchange(begun_, nullptr)) {
+      started->fill(std::make_unique<Watch>(self_.lock()));
     }
   }
-  [[nodiscard]] bool has_room() override { return takes_more(); }
+  [[nodiscard]] bool has_room() override { return can_accept_more(); }
   [[nodiscard]] std::string command() override {
     wire::Words words = {"KV.WATCH", "PREFIX", prefix_};
     if (!cursor_.empty()) {
@@ -83,8 +83,8 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
       core_ = nullptr;
       request_.reset();
     }
-    if (const Begun begun = std::exchange(begun_, nullptr)) {
-      begun->fill(status);
+    if (const Begun started = std::exchange(begun_, nullptr)) {
+      started->fill(status);
     }
     end_with(status);
   }
@@ -96,15 +96,15 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
     core_ = &core;
     request_ = std::move(request);
   }
-  void leave() override {
+  void cancel() override {
     const std::lock_guard lock(mutex_);
     if (core_ != nullptr) {
-      core_->drop(request_);
+      core_->cancel(request_);
     }
   }
 
  private:
-  void on_room() override {
+  void on_space_available() override {
     const std::lock_guard lock(mutex_);
     if (core_ != nullptr) {
       core_->resume(request_);
@@ -124,16 +124,16 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
 }  // namespace
 
 Pending<std::unique_ptr<Watch>> Client::watch(std::string_view prefix, std::string_view after) {
-  auto begun = std::make_shared<Pending<std::unique_ptr<Watch>>::Slot>();
-  const auto state = std::make_shared<RemoteWatch>(prefix, after, begun);
+  auto started = std::make_shared<Pending<std::unique_ptr<Watch>>::Slot>();
+  const auto state = std::make_shared<RemoteWatch>(prefix, after, started);
   const auto request = std::make_shared<wire::Request>();
-  request->slot = core_->slot_of_all(prefix);
-  request->deadline = wire::after(core_->timeout());
+  request->slot = core_->slot_for_prefix(prefix);
+  request->deadline = wire::deadline_after(core_->timeout());
   request->stream = state;
   request->done = [state](const wire::ParsedReply& end) { state->end(end.status()); };
   state->begin(*core_, state, request);
   core_->submit(request);
-  return Pending<std::unique_ptr<Watch>>(std::move(begun));
+  return Pending<std::unique_ptr<Watch>>(std::move(started));
 }
 
 }  // namespace quorate

@@ -22,15 +22,15 @@ struct Cache::State {
   std::shared_ptr<Host> host;
   std::string name;
   cached::Region region;
-  coherence::CacheFront& memory;
+  coherence::CacheFront& cache;
 
   // Runs the cache request on the node's thread and waits for the result. `take(answer)` converts
   // the result on that thread, while its string views are still valid.
   template <class T, class V, class Take>
-  [[nodiscard]] Result<T> ask(const V& verb, const verb::CallOptions& options, Take take) const {
+  [[nodiscard]] Result<T> call(const V& verb, const verb::CallOptions& options, Take take) const {
     std::promise<Result<T>> promise;
     host->post([&] {
-      host->assembly().services().of<service::cache::Verbs>().call(
+      host->runtime().services().api_of<service::cache::Verbs>().call(
           verb, options,
           [&promise, &take](const Result<typename V::Answer>& answer, const state::AnswerOrigin&) {
             if (answer.ok()) {
@@ -51,28 +51,28 @@ Result<std::unique_ptr<Cache>> Database::cache(std::string region) {
   const std::shared_ptr<Host>& host = state_->host;
   std::promise<Result<cached::Region>> found;
   host->post([&] {
-    host->assembly().services().of<service::cache::Verbs>().find_region(
-        region, [&found](const Status& status, const cached::Region& known) {
+    host->runtime().services().api_of<service::cache::Verbs>().find_region(
+        region, [&found](const Status& status, const cached::Region& region_info) {
           if (status.ok()) {
-            found.set_value(known);
+            found.set_value(region_info);
           } else {
             found.set_value(status);
           }
         });
   });
-  Result<cached::Region> known = found.get_future().get();
-  RETURN_IF_ERROR(known);
-  return std::unique_ptr<Cache>(new Cache(std::make_unique<Cache::State>(
-      Cache::State{host, std::move(region), std::move(*known), host->assembly().cache_memory()})));
+  Result<cached::Region> region_info = found.get_future().get();
+  RETURN_IF_ERROR(region_info);
+  return std::unique_ptr<Cache>(new Cache(std::make_unique<Cache::State>(Cache::State{
+      host, std::move(region), std::move(*region_info), host->runtime().local_cache()})));
 }
 
 Result<Cache::Value> Cache::get(std::string_view key) {
   thread_local std::string scratch;
   std::string value;
-  cached::PeekResult peeked = cached::peek(state_->memory, state_->region, key, scratch, value);
+  cached::PeekResult peeked = cached::peek(state_->cache, state_->region, key, scratch, value);
   if (peeked == cached::PeekResult::kNothing) {
     state_->host->try_run_inline([&] {
-      cached::Caches& caches = state_->host->assembly().services().of<cached::Verbs>();
+      cached::Caches& caches = state_->host->runtime().services().api_of<cached::Verbs>();
       peeked = caches.peek_as_leader({state_->name, key}, value);
     });
   }
@@ -81,7 +81,7 @@ Result<Cache::Value> Cache::get(std::string_view key) {
     case cached::PeekResult::kAbsent: return Value();
     case cached::PeekResult::kNothing: break;
   }
-  Result<Value> found = state_->ask<Value>(
+  Result<Value> found = state_->call<Value>(
       cached::Get{state_->name, key}, {},
       [](const cached::Entry& entry) { return Value(std::string(entry.value)); });
   if (found.status().code() == Code::kNotFound) {
@@ -92,20 +92,20 @@ Result<Cache::Value> Cache::get(std::string_view key) {
 
 Result<uint64_t> Cache::put(std::string_view key, std::string_view value,
                             const CacheOptions& options) {
-  return state_->ask<uint64_t>(cached::Put{state_->name, key, value, options.ttl},
-                               {.timeout = options.timeout},
-                               [](const cached::PutResult& written) { return written.version; });
+  return state_->call<uint64_t>(cached::Put{state_->name, key, value, options.ttl},
+                                {.timeout = options.timeout},
+                                [](const cached::PutResult& written) { return written.version; });
 }
 
 Result<bool> Cache::remove(std::string_view key) {
-  return state_->ask<bool>(cached::Delete{state_->name, {key}}, {},
-                           [](const cached::CountResult& removed) { return removed.count != 0; });
+  return state_->call<bool>(cached::Delete{state_->name, {key}}, {},
+                            [](const cached::CountResult& removed) { return removed.count != 0; });
 }
 
 Result<std::optional<CacheEntry>> Cache::get_entry(std::string_view key) {
   using Found = std::optional<CacheEntry>;
   Result<Found> found =
-      state_->ask<Found>(cached::Get{state_->name, key}, {}, [](const cached::Entry& entry) {
+      state_->call<Found>(cached::Get{state_->name, key}, {}, [](const cached::Entry& entry) {
         return Found(CacheEntry{std::string(entry.value), entry.version});
       });
   if (found.status().code() == Code::kNotFound) {
@@ -116,9 +116,9 @@ Result<std::optional<CacheEntry>> Cache::get_entry(std::string_view key) {
 
 Result<bool> Cache::cas(std::string_view key, std::string_view value, uint64_t version,
                         const CacheOptions& options) {
-  return state_->ask<bool>(cached::Cas{state_->name, key, value, version, options.ttl},
-                           {.timeout = options.timeout},
-                           [](const cached::CasResult& answer) { return answer.swapped; });
+  return state_->call<bool>(cached::Cas{state_->name, key, value, version, options.ttl},
+                            {.timeout = options.timeout},
+                            [](const cached::CasResult& answer) { return answer.swapped; });
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
@@ -127,7 +127,7 @@ Result<std::vector<Cache::Value>> Cache::get_many(const Keys& keys) {
   if (keys.empty()) {
     return std::vector<Value>();
   }
-  return state_->ask<std::vector<Value>>(
+  return state_->call<std::vector<Value>>(
       cached::GetMany{state_->name, {keys.begin(), keys.end()}}, {},
       [](const cached::EntryList& found) {
         std::vector<Value> values;
@@ -146,23 +146,23 @@ Result<uint64_t> Cache::put_many(const Pairs& pairs, const CacheOptions& options
   if (pairs.empty()) {
     return 0;
   }
-  return state_->ask<uint64_t>(verb, {.timeout = options.timeout}, count_of);
+  return state_->call<uint64_t>(verb, {.timeout = options.timeout}, count_of);
 }
 
 Result<uint64_t> Cache::remove_many(const Keys& keys) {
   if (keys.empty()) {
     return 0;
   }
-  return state_->ask<uint64_t>(cached::Delete{state_->name, {keys.begin(), keys.end()}}, {},
-                               count_of);
+  return state_->call<uint64_t>(cached::Delete{state_->name, {keys.begin(), keys.end()}}, {},
+                                count_of);
 }
 
 Result<uint64_t> Cache::invalidate(std::string_view prefix) {
-  return state_->ask<uint64_t>(cached::Invalidate{state_->name, prefix}, {}, count_of);
+  return state_->call<uint64_t>(cached::Invalidate{state_->name, prefix}, {}, count_of);
 }
 
 Result<std::vector<CacheUsage>> Cache::stats() {
-  return state_->ask<std::vector<CacheUsage>>(
+  return state_->call<std::vector<CacheUsage>>(
       cached::Info{state_->name}, {}, [](const cached::RegionInfo& region) {
         std::vector<CacheUsage> nodes;
         for (const cached::RegionUsageStats& node : region.nodes) {
@@ -186,32 +186,32 @@ Result<std::string> Cache::get_or_load(std::string_view key,
   const os::Clock clock;
   const Instant deadline = clock.now() + options.timeout;
   while (clock.now() < deadline) {
-    Result<Value> known = get(key);
-    if (!known.ok() || known->has_value()) {
-      if (!known.ok()) {
-        return known.status();
+    Result<Value> cached_value = get(key);
+    if (!cached_value.ok() || cached_value->has_value()) {
+      if (!cached_value.ok()) {
+        return cached_value.status();
       }
-      return std::move(**known);
+      return std::move(**cached_value);
     }
     // Request a lease for loading the key, so that only one client in the cluster loads it. If
     // another client has the lease, this call waits for that client's value.
-    const Result<LoadedValue> right = state_->ask<LoadedValue>(
-        cached::Load{state_->name, key, options.lease}, {.until = deadline},
+    const Result<LoadedValue> load_result = state_->call<LoadedValue>(
+        cached::Load{state_->name, key, options.lease}, {.wait_until = deadline},
         [](const cached::LoadResult& answer) {
           return LoadedValue{answer.found ? Value(std::string(answer.value)) : Value(),
                              answer.load.value()};
         });
-    RETURN_IF_ERROR(right);
-    if (right->value.has_value()) {
-      return *right->value;
+    RETURN_IF_ERROR(load_result);
+    if (load_result->value.has_value()) {
+      return *load_result->value;
     }
-    if (right->number == 0) {
+    if (load_result->number == 0) {
       break;  // another client was still loading the key at the deadline
     }
     Result<std::string> value = load();
     RETURN_IF_ERROR(value);
-    const Result<uint64_t> stored = state_->ask<uint64_t>(
-        cached::CompleteLoad{state_->name, key, *value, cached::LoadAttemptId(right->number),
+    const Result<uint64_t> stored = state_->call<uint64_t>(
+        cached::CompleteLoad{state_->name, key, *value, cached::LoadAttemptId(load_result->number),
                              options.ttl},
         {}, [](const cached::PutResult& written) { return written.version; });
     if (stored.status().code() != Code::kPreconditionFailed) {

@@ -24,9 +24,9 @@ Result<uint16_t> free_port() {
   address.sin_family = AF_INET;
   address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
   socklen_t size = sizeof address;
-  auto* generic = reinterpret_cast<sockaddr*>(&address);
-  const bool found =
-      probe >= 0 && bind(probe, generic, size) == 0 && getsockname(probe, generic, &size) == 0;
+  auto* generic_address = reinterpret_cast<sockaddr*>(&address);
+  const bool found = probe >= 0 && bind(probe, generic_address, size) == 0 &&
+                     getsockname(probe, generic_address, &size) == 0;
   if (probe >= 0) {
     close(probe);
   }
@@ -98,17 +98,17 @@ Status Database::wait_ready(Duration timeout) {
   const auto deadline =
       std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
   while (true) {
-    std::promise<std::string> asked;
-    state_->host->post([&host = *state_->host, &asked] {
-      std::string why;
-      asked.set_value(host.assembly().admin().ready(why) ? "" : why);
+    std::promise<std::string> reason_promise;
+    state_->host->post([&host = *state_->host, &reason_promise] {
+      std::string reason;
+      reason_promise.set_value(host.runtime().admin().ready(reason) ? "" : reason);
     });
-    const std::string why = asked.get_future().get();
-    if (why.empty()) {
+    const std::string reason = reason_promise.get_future().get();
+    if (reason.empty()) {
       return Status::success();
     }
     if (std::chrono::steady_clock::now() >= deadline) {
-      return Status(Code::kTimeout, "not ready: " + why);
+      return Status(Code::kTimeout, "not ready: " + reason);
     }
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
@@ -116,11 +116,11 @@ Status Database::wait_ready(Duration timeout) {
 
 void Database::run_with_locks(UniqueFunction<void(service::lock::Api&)> action) {
   state_->host->post([host = state_->host.get(), action = std::move(action)]() mutable {
-    action(host->assembly().services().of<service::lock::State>());
+    action(host->runtime().services().api_of<service::lock::State>());
   });
 }
 
-uint16_t Database::http_port() const { return state_->host->assembly().http_port(); }
-uint16_t Database::resp_port() const { return state_->host->assembly().resp_port(); }
+uint16_t Database::http_port() const { return state_->host->runtime().http_port(); }
+uint16_t Database::resp_port() const { return state_->host->runtime().resp_port(); }
 
 }  // namespace quorate

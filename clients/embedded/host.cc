@@ -26,8 +26,8 @@ Change::Kind kind_of(kv::Change::Kind kind) {
 class LocalWatch final : public Watch::State {
  public:
   LocalWatch(std::string_view after, os::Loop& loop) : State(after), loop_(loop) {}
-  void leave() override { has_left_ = true; }
-  [[nodiscard]] bool has_left() const { return has_left_; }
+  void cancel() override { is_cancelled_ = true; }
+  [[nodiscard]] bool is_cancelled() const { return is_cancelled_; }
 
   // Changes wait in a bounded queue until the application reads them. `wake` is posted to the
   // node's event loop when that queue has room again. Clear it before the loop is destroyed.
@@ -35,7 +35,7 @@ class LocalWatch final : public Watch::State {
     const std::lock_guard lock(wake_mutex_);
     wake_ = std::move(wake);
   }
-  void on_room() override {
+  void on_space_available() override {
     const std::lock_guard lock(wake_mutex_);
     if (wake_) {
       loop_.post(std::exchange(wake_, nullptr));
@@ -44,7 +44,7 @@ class LocalWatch final : public Watch::State {
 
  private:
   os::Loop& loop_;
-  std::atomic<bool> has_left_ = false;
+  std::atomic<bool> is_cancelled_ = false;
   std::mutex wake_mutex_;
   UniqueFunction<void()> wake_;
 };
@@ -57,19 +57,19 @@ class LocalWatchSink final : public kv::Watches::Sink {
   // earlier status.
   ~LocalWatchSink() override {
     watch_->set_wake(nullptr);
-    if (!watch_->has_left()) {
+    if (!watch_->is_cancelled()) {
       watch_->end_with(Status(Code::kUnavailable, "the node has stopped"));
     }
   }
 
-  [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
+  [[nodiscard]] bool is_disconnected() const override { return watch_->is_cancelled(); }
   // Returns true if the watch's queue can accept more changes. The queue triggers the callback from
-  // notify_on_room() only while its "full" flag is set, and takes_more() may clear that flag. So
-  // this function triggers the callback itself, to avoid a lost wake-up.
+  // notify_on_room() only while its "full" flag is set, and can_accept_more() may clear that flag.
+  // So this function triggers the callback itself, to avoid a lost wake-up.
   [[nodiscard]] bool has_room() const override {
-    const bool has_room = watch_->takes_more();
+    const bool has_room = watch_->can_accept_more();
     if (has_room) {
-      watch_->on_room();
+      watch_->on_space_available();
     }
     return has_room;
   }
@@ -80,7 +80,7 @@ class LocalWatchSink final : public kv::Watches::Sink {
   }
 
   void on_start() override {
-    watch_->move_to(cursor());
+    watch_->advance_cursor(cursor());
     std::exchange(done_, nullptr)(std::make_unique<Watch>(watch_));
   }
   void on_change(GroupId, const kv::Change& each) override {
@@ -99,7 +99,7 @@ class LocalWatchSink final : public kv::Watches::Sink {
     }
     watch_->deliver(std::move(change));
   }
-  void on_page(size_t) override { watch_->move_to(cursor()); }
+  void on_page(size_t) override { watch_->advance_cursor(cursor()); }
   void on_end(const Status& status) override {
     if (done_) {
       std::exchange(done_, nullptr)(status);
@@ -147,23 +147,23 @@ void Host::run(bool http, std::promise<Status> opened) {
   server::NodeRuntime::Options options;
   options.http = http;
   options.shares_loop = true;
-  options.shared_cache = &line_lock_;
-  Result<std::unique_ptr<server::NodeRuntime>> made =
+  options.cache_mutex = &cache_mutex_;
+  Result<std::unique_ptr<server::NodeRuntime>> runtime =
       server::NodeRuntime::open(config_, log_, options);
-  if (!made.ok()) {
-    opened.set_value(made.status());
+  if (!runtime.ok()) {
+    opened.set_value(runtime.status());
     return;
   }
-  LocalWatches watches((*made)->kv(), (*made)->loop());
+  LocalWatches watches((*runtime)->kv(), (*runtime)->loop());
   watches_ = &watches;
-  assembly_ = made->get();
+  runtime_ = runtime->get();
   opened.set_value(Status::success());
-  assembly_->run();
+  runtime_->run();
 }
 
 Host::~Host() {
-  if (assembly_ != nullptr) {
-    post([assembly = assembly_] { assembly->stop(); });
+  if (runtime_ != nullptr) {
+    post([runtime = runtime_] { runtime->stop(); });
   }
   thread_.join();
 }

@@ -62,17 +62,17 @@ class Host {
 
   template <class Action>
   void post(Action action) {
-    assembly_->loop().post(std::move(action));
+    runtime_->loop().post(std::move(action));
   }
   // Runs a read on the calling thread, or does nothing if the node's thread is busy.
   template <class Action>
   void try_run_inline(Action action) {
-    assembly_->loop().try_run_inline(std::move(action));
+    runtime_->loop().try_run_inline(std::move(action));
   }
 
   // Returns the node's components. Any thread may access the port numbers and the event loop.
   // Everything else must be used only through post() or try_run_inline().
-  [[nodiscard]] server::NodeRuntime& assembly() { return *assembly_; }
+  [[nodiscard]] server::NodeRuntime& runtime() { return *runtime_; }
   [[nodiscard]] LocalWatches& watches() { return *watches_; }
 
  private:
@@ -83,8 +83,8 @@ class Host {
   // the lock only for one lookup, so a hit does not wait even while the node's thread is busy.
   class HostCacheMutex final : public coherence::CacheMutex {
    public:
-    void begin() override { mutex_.lock(); }
-    void end() override { mutex_.unlock(); }
+    void lock() override { mutex_.lock(); }
+    void unlock() override { mutex_.unlock(); }
 
    private:
     std::mutex mutex_;
@@ -93,9 +93,8 @@ class Host {
   const server::Config config_;
   const os::Clock clock_;
   const server::Logger log_;
-  HostCacheMutex line_lock_;
-  server::NodeRuntime* assembly_ =
-      nullptr;  // assembly_ and watches_ are owned by run(), on thread_
+  HostCacheMutex cache_mutex_;
+  server::NodeRuntime* runtime_ = nullptr;  // runtime_ and watches_ are owned by run(), on thread_
   LocalWatches* watches_ = nullptr;
   std::thread thread_;
 };
@@ -110,12 +109,12 @@ struct Database::State {
   void run(Done<T> done, Action action) const {
     host->post([host = host.get(), name = keyspace, done = std::move(done),
                 action = std::move(action)]() mutable {
-      kv::Api& api = host->assembly().kv();
+      kv::Api& api = host->runtime().kv();
       if (name.empty()) {
         action(api, kv::KeyspaceId(), std::move(done));
         return;
       }
-      host->assembly().keyspaces().resolve(
+      host->runtime().keyspaces().resolve(
           name, [&api, done = std::move(done), action = std::move(action)](
                     const Status& status, const kv::KeyspaceId& found) mutable {
             if (status.ok()) {
@@ -128,7 +127,7 @@ struct Database::State {
   }
   // The blocking form of run().
   template <class T, class Action>
-  [[nodiscard]] Result<T> ask(Action action) const {
+  [[nodiscard]] Result<T> run_blocking(Action action) const {
     std::promise<Result<T>> promise;
     run<T>([&promise](Result<T> result) { promise.set_value(std::move(result)); },
            std::move(action));

@@ -40,52 +40,52 @@ kv::WriteOptions write_options(const PutOptions& options) { return common_option
 kv::ReadOptions read_options(const GetOptions& options) {
   kv::ReadOptions read;
   read.mode.consistency = static_cast<state::Consistency>(options.level);
-  read.mode.bound = options.bound;
+  read.mode.staleness_bound = options.bound;
   if (options.timeout != Duration()) {
     read.timeout = options.timeout;
   }
   return read;
 }
 
-kv::Expiration lifetime_of(const PutOptions& options) {
+kv::Expiration expiration_of(const PutOptions& options) {
   if (options.keep_ttl) {
-    return kv::Expiration::keep();
+    return kv::Expiration::keep_ttl();
   }
   if (options.ttl == Duration()) {
     return kv::Expiration();
   }
-  return kv::Expiration::lasting(options.ttl);
+  return kv::Expiration::with_ttl(options.ttl);
 }
 
 // Converts a TTL to a kv::Expiration. A TTL of zero or less expires the key at once.
-kv::Expiration lifetime_of(Duration ttl) {
+kv::Expiration expiration_of(Duration ttl) {
   if (ttl <= Duration()) {
     return kv::Expiration::until(Stamp::from_micros(0));
   }
-  return kv::Expiration::lasting(ttl);
+  return kv::Expiration::with_ttl(ttl);
 }
 
 // Returns invalid_argument if more than one condition is set.
 Result<kv::WriteCondition> condition_of(const PutOptions& options) {
   using Kind = kv::WriteCondition::Kind;
   kv::WriteCondition condition;
-  int wanted = 0;
-  const auto want = [&](bool is_wanted, const kv::WriteCondition& each) {
-    if (is_wanted) {
+  int condition_count = 0;
+  const auto add_condition = [&](bool is_set, const kv::WriteCondition& each) {
+    if (is_set) {
       condition = each;
     }
-    if (is_wanted) {
-      ++wanted;
+    if (is_set) {
+      ++condition_count;
     }
   };
-  want(options.if_absent, {Kind::kAbsent});
-  want(options.if_present, {Kind::kPresent});
-  want(options.if_version != 0, {Kind::kVersion, options.if_version});
-  want(options.if_revision != 0, {Kind::kModified, options.if_revision});
+  add_condition(options.if_absent, {Kind::kAbsent});
+  add_condition(options.if_present, {Kind::kPresent});
+  add_condition(options.if_version != 0, {Kind::kVersion, options.if_version});
+  add_condition(options.if_revision != 0, {Kind::kModified, options.if_revision});
   if (options.if_value.has_value()) {
-    want(true, {Kind::kValue, 0, *options.if_value});
+    add_condition(true, {Kind::kValue, 0, *options.if_value});
   }
-  if (wanted > 1) {
+  if (condition_count > 1) {
     return Status(Code::kInvalidArgument, "a write must have at most one condition");
   }
   return condition;
@@ -106,7 +106,7 @@ using Entries = std::vector<std::optional<Entry>>;
 // Returns a callback and a future; calling the callback fulfils the future. This turns an
 // asynchronous call into its blocking or *_future variant.
 template <class T>
-std::pair<Database::Done<T>, std::future<Result<T>>> promised() {
+std::pair<Database::Done<T>, std::future<Result<T>>> make_callback_and_future() {
   auto promise = std::make_shared<std::promise<Result<T>>>();
   std::future<Result<T>> future = promise->get_future();
   return {[promise](Result<T> result) { promise->set_value(std::move(result)); },
@@ -119,7 +119,7 @@ constexpr auto kAny = [](const auto& answer, const state::AnswerOrigin&) {
 constexpr auto kCount = [](const auto& answer, const state::AnswerOrigin&) { return answer.count; };
 
 // Converts the result of a touch: a missing key is `false`, not an error.
-auto told_touched(Database::Done<bool> done) {
+auto adapt_touch_callback(Database::Done<bool> done) {
   return [done = std::move(done)](const Result<kv::TouchResult>& touched,
                                   const state::AnswerOrigin&) mutable {
     const bool is_answer = touched.ok() || touched.status().code() == Code::kNotFound;
@@ -144,34 +144,35 @@ void Database::put_async(std::string key, std::string value, PutOptions options,
   state_->run<WriteResult>(
       std::move(done),
       [key = std::move(key), value = std::move(value), options = std::move(options)](
-          kv::Api& api, kv::KeyspaceId keyspace, Done<WriteResult> tell) {
+          kv::Api& api, kv::KeyspaceId keyspace, Done<WriteResult> callback) {
         const Result<kv::WriteCondition> condition = condition_of(options);
         if (!condition.ok()) {
-          tell(condition.status());
+          callback(condition.status());
           return;
         }
-        api.write(kv::Put{keyspace, key, value, lifetime_of(options), *condition},
+        api.write(kv::Put{keyspace, key, value, expiration_of(options), *condition},
                   write_options(options),
                   adapt_callback<WriteResult>(
-                      std::move(tell), [](const kv::PutResult& it, const state::AnswerOrigin&) {
+                      std::move(callback), [](const kv::PutResult& it, const state::AnswerOrigin&) {
                         return WriteResult{it.version, it.revision.value()};
                       }));
       });
 }
 
 void Database::get_async(std::string key, GetOptions options, Done<Entry> done) {
-  state_->run<Entry>(std::move(done), [key = std::move(key), options](
-                                          kv::Api& api, kv::KeyspaceId keyspace, Done<Entry> tell) {
-    api.get({keyspace, key}, read_options(options),
-            adapt_callback<Entry>(
-                std::move(tell), [](const kv::GetResult& found, const state::AnswerOrigin& origin) {
+  state_->run<Entry>(
+      std::move(done),
+      [key = std::move(key), options](kv::Api& api, kv::KeyspaceId keyspace, Done<Entry> callback) {
+        api.get({keyspace, key}, read_options(options),
+                adapt_callback<Entry>(std::move(callback), [](const kv::GetResult& found,
+                                                              const state::AnswerOrigin& origin) {
                   return entry_of(found.item, origin);
                 }));
-  });
+      });
 }
 
 Result<bool> Database::remove_if(std::string key, PutOptions conditions) {
-  return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
     const Result<kv::WriteCondition> condition = condition_of(conditions);
     if (!condition.ok()) {
       done(condition.status());
@@ -183,34 +184,37 @@ Result<bool> Database::remove_if(std::string key, PutOptions conditions) {
 }
 
 void Database::remove_async(std::string key, WriteOptions options, Done<bool> done) {
-  state_->run<bool>(std::move(done), [key = std::move(key), options = std::move(options)](
-                                         kv::Api& api, kv::KeyspaceId keyspace, Done<bool> tell) {
-    api.write(kv::Delete{keyspace, key}, write_options(options),
-              adapt_callback<bool>(std::move(tell), kAny));
-  });
+  state_->run<bool>(std::move(done),
+                    [key = std::move(key), options = std::move(options)](
+                        kv::Api& api, kv::KeyspaceId keyspace, Done<bool> callback) {
+                      api.write(kv::Delete{keyspace, key}, write_options(options),
+                                adapt_callback<bool>(std::move(callback), kAny));
+                    });
 }
 
 void Database::touch_async(std::string key, Duration ttl, WriteOptions options, Done<bool> done) {
-  state_->run<bool>(std::move(done), [key = std::move(key), ttl, options = std::move(options)](
-                                         kv::Api& api, kv::KeyspaceId keyspace, Done<bool> tell) {
-    api.write(kv::Touch{keyspace, key, lifetime_of(ttl)}, write_options(options),
-              told_touched(std::move(tell)));
-  });
+  state_->run<bool>(std::move(done),
+                    [key = std::move(key), ttl, options = std::move(options)](
+                        kv::Api& api, kv::KeyspaceId keyspace, Done<bool> callback) {
+                      api.write(kv::Touch{keyspace, key, expiration_of(ttl)},
+                                write_options(options), adapt_touch_callback(std::move(callback)));
+                    });
 }
 
 Result<bool> Database::persist(std::string key, WriteOptions options) {
-  return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    api.write(kv::Touch{keyspace, key}, write_options(options), told_touched(std::move(done)));
+  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+    api.write(kv::Touch{keyspace, key}, write_options(options),
+              adapt_touch_callback(std::move(done)));
   });
 }
 
-void Database::increment_async(std::string key, int64_t by, WriteOptions options,
+void Database::increment_async(std::string key, int64_t delta, WriteOptions options,
                                Done<int64_t> done) {
   state_->run<int64_t>(
-      std::move(done), [key = std::move(key), by, options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> tell) {
-        api.write(kv::Increment{keyspace, key, by}, write_options(options),
-                  adapt_callback<int64_t>(std::move(tell),
+      std::move(done), [key = std::move(key), delta, options = std::move(options)](
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> callback) {
+        api.write(kv::Increment{keyspace, key, delta}, write_options(options),
+                  adapt_callback<int64_t>(std::move(callback),
                                           [](const kv::IncrementResult& it,
                                              const state::AnswerOrigin&) { return it.value; }));
       });
@@ -220,12 +224,12 @@ void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions 
                                 Done<RateLimitResult> done) {
   state_->run<RateLimitResult>(
       std::move(done), [name = std::move(name), limit, options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<RateLimitResult> tell) {
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<RateLimitResult> callback) {
         api.write(
             kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
             write_options(options),
             adapt_callback<RateLimitResult>(
-                std::move(tell), [](const kv::RateLimitResult& it, const state::AnswerOrigin&) {
+                std::move(callback), [](const kv::RateLimitResult& it, const state::AnswerOrigin&) {
                   return RateLimitResult{it.allowed, it.tokens_left, it.retry_after};
                 }));
       });
@@ -234,32 +238,32 @@ void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions 
 // ---- many keys ----------------------------------------------------------------------------------
 
 void Database::put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> done) {
-  state_->run<uint64_t>(
-      std::move(done), [pairs = std::move(pairs), options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> tell) {
-        using Kind = kv::WriteCondition::Kind;
-        const Result<kv::WriteCondition> condition = condition_of(options);
-        if (!condition.ok() || (condition->kind != Kind::kNone && !options.if_absent)) {
-          tell(Status(Code::kInvalidArgument, "a batch supports no condition except if_absent"));
-          return;
-        }
-        kv::PutMany command{keyspace, options.if_absent};
-        for (const auto& [key, value] : pairs) {
-          command.items.push_back({key, value, lifetime_of(options)});
-        }
-        api.put_many(command, write_options(options),
-                     adapt_callback<uint64_t>(std::move(tell), kCount));
-      });
+  state_->run<uint64_t>(std::move(done), [pairs = std::move(pairs), options = std::move(options)](
+                                             kv::Api& api, kv::KeyspaceId keyspace,
+                                             Done<uint64_t> callback) {
+    using Kind = kv::WriteCondition::Kind;
+    const Result<kv::WriteCondition> condition = condition_of(options);
+    if (!condition.ok() || (condition->kind != Kind::kNone && !options.if_absent)) {
+      callback(Status(Code::kInvalidArgument, "a batch supports no condition except if_absent"));
+      return;
+    }
+    kv::PutMany command{keyspace, options.if_absent};
+    for (const auto& [key, value] : pairs) {
+      command.items.push_back({key, value, expiration_of(options)});
+    }
+    api.put_many(command, write_options(options),
+                 adapt_callback<uint64_t>(std::move(callback), kCount));
+  });
 }
 
 void Database::get_many_async(Keys keys, GetOptions options, Done<Entries> done) {
   state_->run<Entries>(std::move(done), [keys = std::move(keys), options](kv::Api& api,
                                                                           kv::KeyspaceId keyspace,
-                                                                          Done<Entries> tell) {
+                                                                          Done<Entries> callback) {
     api.get_many(
         {keyspace, views_of(keys)}, read_options(options),
-        adapt_callback<Entries>(std::move(tell), [](const kv::GetManyResult& found,
-                                                    const state::AnswerOrigin& origin) {
+        adapt_callback<Entries>(std::move(callback), [](const kv::GetManyResult& found,
+                                                        const state::AnswerOrigin& origin) {
           Entries entries;
           for (const kv::Item& item : found.items) {
             entries.push_back(item.found() ? std::optional(entry_of(item, origin)) : std::nullopt);
@@ -270,30 +274,32 @@ void Database::get_many_async(Keys keys, GetOptions options, Done<Entries> done)
 }
 
 Result<uint64_t> Database::remove_many(Keys keys, WriteOptions options) {
-  return state_->ask<uint64_t>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
-    api.delete_many({keyspace, views_of(keys)}, write_options(options),
-                    adapt_callback<uint64_t>(std::move(done), kCount));
-  });
+  return state_->run_blocking<uint64_t>(
+      [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
+        api.delete_many({keyspace, views_of(keys)}, write_options(options),
+                        adapt_callback<uint64_t>(std::move(done), kCount));
+      });
 }
 
 Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions options) {
-  return state_->ask<uint64_t>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
-    api.touch_many({keyspace, lifetime_of(ttl), views_of(keys)}, write_options(options),
-                   adapt_callback<uint64_t>(std::move(done), kCount));
-  });
+  return state_->run_blocking<uint64_t>(
+      [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
+        api.touch_many({keyspace, expiration_of(ttl), views_of(keys)}, write_options(options),
+                       adapt_callback<uint64_t>(std::move(done), kCount));
+      });
 }
 
 // ---- futures and blocking calls -----------------------------------------------------------------
 
 std::future<Result<WriteResult>> Database::put_future(std::string key, std::string value,
                                                       PutOptions options) {
-  auto [done, future] = promised<WriteResult>();
+  auto [done, future] = make_callback_and_future<WriteResult>();
   put_async(std::move(key), std::move(value), std::move(options), std::move(done));
   return std::move(future);
 }
 
 std::future<Result<Entry>> Database::get_future(std::string key, GetOptions options) {
-  auto [done, future] = promised<Entry>();
+  auto [done, future] = make_callback_and_future<Entry>();
   get_async(std::move(key), options, std::move(done));
   return std::move(future);
 }
@@ -304,8 +310,8 @@ Result<WriteResult> Database::put(std::string key, std::string value, PutOptions
 
 Result<Entry> Database::get(std::string key, GetOptions options) {
   std::optional<Result<Entry>> entry;
-  const auto copy = [&entry](const Result<kv::GetResult>& found,
-                             const state::AnswerOrigin& origin) {
+  const auto copy_entry = [&entry](const Result<kv::GetResult>& found,
+                                   const state::AnswerOrigin& origin) {
     if (found.ok()) {
       entry.emplace(entry_of(found->item, origin));
     } else {
@@ -313,13 +319,13 @@ Result<Entry> Database::get(std::string key, GetOptions options) {
     }
   };
   state_->host->try_run_inline([&] {
-    server::NodeRuntime& node = state_->host->assembly();
+    server::NodeRuntime& node = state_->host->runtime();
     std::optional<kv::KeyspaceId> id = kv::KeyspaceId();
     if (!state_->keyspace.empty()) {
-      id = node.keyspaces().resolve_here(state_->keyspace);
+      id = node.keyspaces().resolve_locally(state_->keyspace);
     }
     if (id.has_value()) {
-      node.kv().try_get_here({*id, key}, read_options(options), copy);
+      node.kv().try_get_locally({*id, key}, read_options(options), copy_entry);
     }
   });
   if (entry.has_value()) {
@@ -329,44 +335,44 @@ Result<Entry> Database::get(std::string key, GetOptions options) {
 }
 
 Result<bool> Database::remove(std::string key, WriteOptions options) {
-  auto [done, future] = promised<bool>();
+  auto [done, future] = make_callback_and_future<bool>();
   remove_async(std::move(key), std::move(options), std::move(done));
   return future.get();
 }
 
 Result<bool> Database::touch(std::string key, Duration ttl, WriteOptions options) {
-  auto [done, future] = promised<bool>();
+  auto [done, future] = make_callback_and_future<bool>();
   touch_async(std::move(key), ttl, std::move(options), std::move(done));
   return future.get();
 }
 
-Result<int64_t> Database::increment(std::string key, int64_t by, WriteOptions options) {
-  auto [done, future] = promised<int64_t>();
-  increment_async(std::move(key), by, std::move(options), std::move(done));
+Result<int64_t> Database::increment(std::string key, int64_t delta, WriteOptions options) {
+  auto [done, future] = make_callback_and_future<int64_t>();
+  increment_async(std::move(key), delta, std::move(options), std::move(done));
   return future.get();
 }
 
 Result<RateLimitResult> Database::rate_limit(std::string name, RateLimit limit,
                                              WriteOptions options) {
-  auto [done, future] = promised<RateLimitResult>();
+  auto [done, future] = make_callback_and_future<RateLimitResult>();
   rate_limit_async(std::move(name), limit, std::move(options), std::move(done));
   return future.get();
 }
 
 Result<uint64_t> Database::put_many(Pairs pairs, PutOptions options) {
-  auto [done, future] = promised<uint64_t>();
+  auto [done, future] = make_callback_and_future<uint64_t>();
   put_many_async(std::move(pairs), std::move(options), std::move(done));
   return future.get();
 }
 
 Result<Entries> Database::get_many(Keys keys, GetOptions options) {
-  auto [done, future] = promised<Entries>();
+  auto [done, future] = make_callback_and_future<Entries>();
   get_many_async(std::move(keys), options, std::move(done));
   return future.get();
 }
 
 Result<TxnResult> Database::txn(Txn txn, WriteOptions options) {
-  auto [done, future] = promised<TxnResult>();
+  auto [done, future] = make_callback_and_future<TxnResult>();
   txn_async(std::move(txn), std::move(options), std::move(done));
   return future.get();
 }
@@ -389,10 +395,10 @@ kv::Keyspaces::SettingsUpdate settings_update_of(const KeyspaceOptions& options)
 
 // Runs `action(keyspaces, done)` on the node's thread and waits for its result.
 template <class T, class Action>
-Result<T> ask_keyspaces(Host& host, Action action) {
+Result<T> call_keyspaces(Host& host, Action action) {
   std::promise<Result<T>> promise;
   host.post([&] {
-    action(host.assembly().keyspaces(), [&promise](const Status& status, const T& answer) {
+    action(host.runtime().keyspaces(), [&promise](const Status& status, const T& answer) {
       promise.set_value(status.ok() ? Result<T>(answer) : Result<T>(status));
     });
   });
@@ -412,23 +418,23 @@ constexpr auto kChanged = [](const kv::AdminResult& it, const state::AnswerOrigi
 
 // ---- pages --------------------------------------------------------------------------------------
 
-Result<Page> Database::scan(ScanOptions options, GetOptions how) {
+Result<Page> Database::scan(ScanOptions options, GetOptions get_options) {
   if (!options.prefix.empty() && !(options.from.empty() && options.below.empty())) {
     return Status(Code::kInvalidArgument,
                   "a scan must not combine 'prefix' with a range ('from', 'below')");
   }
   const std::string end = kv::prefix_end(options.prefix);
-  std::string behind;
+  std::string key_buffer;
   kv::Range range{options.from, options.below};
   if (!options.prefix.empty()) {
     range = {options.prefix, end};
   }
   if (!options.after.empty()) {
-    range = kv::range_behind(range, options.after, options.backwards, behind);
+    range = kv::remaining_range(range, options.after, options.backwards, key_buffer);
   }
-  return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
+  return state_->run_blocking<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
     api.scan({keyspace, range, options.backwards, !options.keys_only, options.limit},
-             read_options(how),
+             read_options(get_options),
              adapt_callback<Page>(
                  std::move(done), [](const kv::ScanPage& it, const state::AnswerOrigin& origin) {
                    Page page;
@@ -441,11 +447,11 @@ Result<Page> Database::scan(ScanOptions options, GetOptions how) {
   });
 }
 
-Result<Page> Database::find(std::string index, FindOptions options, GetOptions how) {
+Result<Page> Database::find(std::string index, FindOptions options, GetOptions get_options) {
   const Result<kv::IndexScanRange> bounds =
       kv::bounds_of({options.equals, options.from, options.above, options.to, options.below});
   RETURN_IF_ERROR(bounds);
-  return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
+  return state_->run_blocking<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
     api.find({.keyspace = keyspace,
               .index = index,
               .begin = bounds->begin,
@@ -454,7 +460,7 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions h
               .backwards = options.backwards,
               .with_values = !options.keys_only,
               .limit = options.limit},
-             read_options(how),
+             read_options(get_options),
              adapt_callback<Page>(
                  std::move(done), [](const kv::FindResult& it, const state::AnswerOrigin& origin) {
                    Page page;
@@ -470,21 +476,21 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions h
 // ---- indexes ------------------------------------------------------------------------------------
 
 Result<bool> Database::create_index(std::string index, std::string field, bool unique) {
-  return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
     api.create_index({keyspace, index, field, unique}, {},
                      adapt_callback<bool>(std::move(done), kChanged));
   });
 }
 
 Result<bool> Database::drop_index(std::string index) {
-  return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
     api.drop_index({keyspace, index}, {}, adapt_callback<bool>(std::move(done), kChanged));
   });
 }
 
 Result<std::vector<IndexInfo>> Database::indexes() {
   using Infos = std::vector<IndexInfo>;
-  return state_->ask<Infos>([](kv::Api& api, kv::KeyspaceId keyspace, Done<Infos> done) {
+  return state_->run_blocking<Infos>([](kv::Api& api, kv::KeyspaceId keyspace, Done<Infos> done) {
     api.indexes({keyspace}, {},
                 adapt_callback<Infos>(
                     std::move(done), [](const kv::IndexList& list, const state::AnswerOrigin&) {
@@ -502,7 +508,7 @@ Result<std::vector<IndexInfo>> Database::indexes() {
 
 Result<std::unique_ptr<Watch>> Database::watch(std::string prefix, std::string after) {
   using Made = std::unique_ptr<Watch>;
-  return state_->ask<Made>([&](kv::Api&, kv::KeyspaceId keyspace, Done<Made> done) {
+  return state_->run_blocking<Made>([&](kv::Api&, kv::KeyspaceId keyspace, Done<Made> done) {
     state_->host->watches().start(keyspace, prefix, after, std::move(done));
   });
 }
@@ -510,7 +516,7 @@ Result<std::unique_ptr<Watch>> Database::watch(std::string prefix, std::string a
 // ---- keyspaces ----------------------------------------------------------------------------------
 
 Result<std::unique_ptr<Database>> Database::keyspace(std::string name) {
-  const Result<kv::KeyspaceId> found = ask_keyspaces<kv::KeyspaceId>(
+  const Result<kv::KeyspaceId> found = call_keyspaces<kv::KeyspaceId>(
       *state_->host, [&](kv::Keyspaces& it, auto done) { it.resolve(name, std::move(done)); });
   RETURN_IF_ERROR(found);
   return std::unique_ptr<Database>(
@@ -518,19 +524,19 @@ Result<std::unique_ptr<Database>> Database::keyspace(std::string name) {
 }
 
 Result<KeyspaceInfo> Database::create_keyspace(std::string name, KeyspaceOptions options) {
-  return info_of(ask_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
+  return info_of(call_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
     it.create({name, options.partitions, settings_update_of(options)}, std::move(done));
   }));
 }
 
 Result<KeyspaceInfo> Database::change_keyspace(std::string name, KeyspaceOptions options) {
-  return info_of(ask_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
-    it.change(name, settings_update_of(options), std::move(done));
+  return info_of(call_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
+    it.update(name, settings_update_of(options), std::move(done));
   }));
 }
 
 Result<KeyspaceInfo> Database::drop_keyspace(std::string name) {
-  return info_of(ask_keyspaces<kv::Keyspace>(
+  return info_of(call_keyspaces<kv::Keyspace>(
       *state_->host, [&](kv::Keyspaces& it, auto done) { it.drop(name, std::move(done)); }));
 }
 
@@ -538,7 +544,7 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
   std::vector<KeyspaceInfo> all;
   for (bool more = true; more;) {
     const std::string after = all.empty() ? "" : all.back().name;
-    const auto page = ask_keyspaces<kv::Keyspaces::KeyspacePage>(
+    const auto page = call_keyspaces<kv::Keyspaces::KeyspacePage>(
         *state_->host,
         [&](kv::Keyspaces& it, auto done) { it.list(after, kKeyspacesOfPage, std::move(done)); });
     RETURN_IF_ERROR(page);
@@ -560,10 +566,10 @@ using resp::TxnArgumentParser;
 
 namespace {
 
-Result<TxnResult> done_of(const kv::RedisBatchResult& ran) {
+Result<TxnResult> to_txn_result(const kv::RedisBatchResult& result) {
   std::string bytes;
   resp::ReplyWriter reply(bytes, 2);
-  TxnArgumentParser::write(ran, reply);
+  TxnArgumentParser::write(result, reply);
   wire::ReplyParser parser;
   wire::ParsedReply parsed = Reply{};
   std::string_view rest = bytes;
@@ -573,7 +579,7 @@ Result<TxnResult> done_of(const kv::RedisBatchResult& ran) {
   if (!parsed.ok()) {
     return parsed.status();
   }
-  return wire::as_txn_done(std::move(*parsed));
+  return wire::as_txn_result(std::move(*parsed));
 }
 
 // Returns the slot of the first key, or an error if the keys are in different groups.
@@ -598,7 +604,7 @@ Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace,
 void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
   state_->run<TxnResult>(
       std::move(done), [txn = std::move(txn), options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnResult> tell) {
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnResult> callback) {
         wire::CommandBuilder command = {"KV.TXN"};
         command.add(txn);
         TxnArgumentParser words;
@@ -606,23 +612,23 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
         const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
         if (!error.empty() || !slot.ok()) {
           if (error.empty()) {
-            tell(slot.status());
+            callback(slot.status());
           } else {
-            tell(wire::status_of_error(error));
+            callback(wire::status_of_error(error));
           }
           return;
         }
-        kv::RedisBatch run = words.run();
-        run.keyspace = kv::parent_keyspace(keyspace);
-        run.db = kv::db_of(keyspace);
-        run.access = api.access_of(nullptr, keyspace, *slot, false);
-        api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
-                [tell = std::move(tell)](const Result<kv::RedisBatchResult>& ran,
-                                         const state::AnswerOrigin&) mutable {
-                  if (ran.ok()) {
-                    tell(done_of(*ran));
+        kv::RedisBatch batch = words.run();
+        batch.keyspace = kv::parent_keyspace(keyspace);
+        batch.db = kv::db_of(keyspace);
+        batch.access = api.access_of(nullptr, keyspace, *slot, false);
+        api.run(api.group_of_slot(keyspace, *slot), batch, write_options(options),
+                [callback = std::move(callback)](const Result<kv::RedisBatchResult>& result,
+                                                 const state::AnswerOrigin&) mutable {
+                  if (result.ok()) {
+                    callback(to_txn_result(*result));
                   } else {
-                    tell(Result<TxnResult>(ran.status()));
+                    callback(Result<TxnResult>(result.status()));
                   }
                 });
       });

@@ -29,7 +29,7 @@ constexpr std::chrono::milliseconds kPause(50);
 // How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kCancelCheckInterval(500);
 
-std::string new_owner() {
+std::string new_owner_name() {
   std::random_device random;
   return "embedded:" + std::to_string(getpid()) + ":" + std::to_string(random());
 }
@@ -43,17 +43,17 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
 
   // While the group has no leader, the request is retried with the same idempotency key until the
   // wait time is over.
-  Result<uint64_t> acquire(locks::AcquireRequest& claim, const IsOver& is_over) override {
-    const Clock::time_point end = Clock::now() + nanos(claim.wait);
-    bool is_repeated = false;
+  Result<uint64_t> acquire(locks::AcquireRequest& request, const IsOver& is_over) override {
+    const Clock::time_point end = Clock::now() + nanos(request.wait);
+    bool is_retry = false;
     for (;;) {
-      const Result<uint64_t> token = wait_for(claim, is_repeated, is_over);
-      if (locks::is_forgotten(token.status())) {
-        const Result<uint64_t> granted = resume(claim, end, is_over);
+      const Result<uint64_t> token = acquire_and_wait(request, is_retry, is_over);
+      if (locks::is_idempotency_key_expired(token.status())) {
+        const Result<uint64_t> granted = resume_acquire(request, end, is_over);
         if (!granted.ok() || *granted != 0) {
           return granted;
         }
-        is_repeated = false;  // the claim has a new key
+        is_retry = false;  // the claim has a new key
         continue;
       }
       const Code code = token.status().code();
@@ -62,7 +62,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
       if (!is_transient || is_over() || Clock::now() >= end) {
         return token;
       }
-      is_repeated = true;
+      is_retry = true;
       std::this_thread::sleep_for(kPause);
     }
   }
@@ -74,14 +74,15 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
   // short timeout, because they may come from the thread that renews the lease. If that thread were
   // blocked for long, the lease would expire.
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::CallerKind caller, const locks::IdempotencyKey& once,
-                 Take take) {
+  Result<T> call(const V& verb, locks::CallerKind caller,
+                 const locks::IdempotencyKey& idempotency_key, Take take) {
     verb::CallOptions options;
     if (caller == locks::CallerKind::kReleaser) {
       options.timeout = timeout_;
     }
     if constexpr (!lock::Api::kIsQuery<V>) {
-      options.key = key_of(once, once.sent != Clock::time_point());
+      options.key =
+          idempotency_key_of(idempotency_key, idempotency_key.first_sent_at != Clock::time_point());
     }
     std::promise<Result<T>> promise;
     database_.run_with_locks([&](lock::Api& api) {
@@ -101,25 +102,26 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
   // Returns the idempotency key. A retry also carries the time since the first attempt, so that the
   // cluster can reject a retry whose key may have expired. The call's timeout is added to that age,
   // because the command may take that much longer to be applied.
-  static state::IdempotencyKey key_of(const locks::IdempotencyKey& once, bool is_repeated) {
-    const auto key = state::IdempotencyKey::of(once.key);
-    const Duration age = Duration::nanos((Clock::now() - once.sent).count());
-    if (is_repeated) {
-      return state::repeated(key, age + kTimeout);
+  static state::IdempotencyKey idempotency_key_of(const locks::IdempotencyKey& idempotency_key,
+                                                  bool is_retry) {
+    const auto key = state::IdempotencyKey::of(idempotency_key.key);
+    const Duration age = Duration::nanos((Clock::now() - idempotency_key.first_sent_at).count());
+    if (is_retry) {
+      return state::key_for_retry(key, age + kTimeout);
     }
     return key;
   }
 
   // This function may give up and return before its callback runs. The promise is therefore in a
   // shared_ptr, which the callback keeps alive.
-  Result<uint64_t> wait_for(const locks::AcquireRequest& claim, bool is_repeated,
-                            const IsOver& is_over) {
+  Result<uint64_t> acquire_and_wait(const locks::AcquireRequest& request, bool is_retry,
+                                    const IsOver& is_over) {
     const auto promise = std::make_shared<std::promise<Result<uint64_t>>>();
     std::future<Result<uint64_t>> token = promise->get_future();
-    std::promise<uint64_t> begun;
+    std::promise<uint64_t> wait_id_promise;
     database_.run_with_locks([&](lock::Api& api) {
-      const verb::CallOptions options = {.timeout = kTimeout,
-                                         .key = key_of(claim.once, is_repeated)};
+      const verb::CallOptions options = {
+          .timeout = kTimeout, .key = idempotency_key_of(request.idempotency_key, is_retry)};
       const auto done = [promise](const Result<lock::AcquireResult>& acquired,
                                   const state::AnswerOrigin&) {
         if (acquired.ok()) {
@@ -128,13 +130,13 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
           promise->set_value(acquired.status());
         }
       };
-      begun.set_value(
-          with_verb(claim, [&](const auto& verb) { return api.call(verb, options, done); }));
+      wait_id_promise.set_value(with_acquire_command(
+          request, [&](const auto& verb) { return api.call(verb, options, done); }));
     });
-    const uint64_t wait = begun.get_future().get();
+    const uint64_t wait_id = wait_id_promise.get_future().get();
     while (token.wait_for(kCancelCheckInterval) != std::future_status::ready) {
       if (is_over()) {
-        database_.run_with_locks([wait](lock::Api& api) { api.give_up(wait); });
+        database_.run_with_locks([wait_id](lock::Api& api) { api.give_up(wait_id); });
         return Status(Code::kUnknownOutcome, "no node responded in time");
       }
     }
@@ -149,12 +151,13 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
 
 Result<std::unique_ptr<LockSession>> LockSession::open(Database& database,
                                                        LockSessionOptions options) {
-  const bool is_named = !options.owner.empty();
-  if (!is_named) {
-    options.owner = new_owner();
+  const bool has_explicit_owner = !options.owner.empty();
+  if (!has_explicit_owner) {
+    options.owner = new_owner_name();
   }
   auto backend = std::make_unique<EmbeddedLockBackend>(database, options);
-  return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
+  return State::open(
+      std::make_unique<State>(std::move(backend), std::move(options), has_explicit_owner));
 }
 
 Barrier::Barrier(Database& database, std::string name, uint32_t parties)

@@ -107,7 +107,7 @@ class RecordedRegister {
     const bool is_stored = store(std::to_string(value)).ok();
     record({.kind = sim::OpKind::kWrite,
             .argument = value,
-            .unknown = !is_stored,
+            .outcome_unknown = !is_stored,
             .start = start,
             .end = clock_.now()});
     return is_stored;

@@ -59,7 +59,7 @@ struct DevOptions {
   std::string directory = "data/dev";
   bool fresh = false;
   bool verbose = false;
-  Words passed;
+  Words server_arguments;
 };
 
 constexpr int kNodes = 3;
@@ -78,11 +78,11 @@ struct NodeProcess {
 
   int number = 0;
   pid_t pid = 0;
-  int output = -1;      // read end of its log pipe
-  std::string partial;  // an incomplete log line
+  int output_fd = -1;        // read end of its log pipe
+  std::string partial_line;  // an incomplete log line
   bool ready = false;
-  bool was_ready = false;  // was ready at least once, so its configuration is valid
-  bool ended = false;      // exited normally (stopped or removed), and is not restarted
+  bool was_ready = false;   // was ready at least once, so its configuration is valid
+  bool has_exited = false;  // exited normally (stopped or removed), and is not restarted
   std::optional<SteadyTime> restart_at;
 };
 
@@ -120,7 +120,7 @@ Result<DevOptions> parse(const Words& words) {
     } else if (word == "--verbose") {
       options.verbose = true;
     } else if (word == "--") {
-      options.passed.assign(words.begin() + static_cast<long>(i) + 1, words.end());
+      options.server_arguments.assign(words.begin() + static_cast<long>(i) + 1, words.end());
       break;
     } else {
       return Status(Code::kInvalidArgument, "no such flag: " + word + "\n" + std::string(kDevHelp));
@@ -129,26 +129,26 @@ Result<DevOptions> parse(const Words& words) {
   return options;
 }
 
-std::string count_of_nodes(int nodes) {
+std::string format_node_count(int nodes) {
   return std::to_string(nodes) + (nodes == 1 ? " node" : " nodes");
 }
 
 // Determines the number of nodes. An existing cluster must keep its original number: additional
 // nodes would not be members, and fewer may have no majority. The number is read from the file
 // "nodes". Counting directories would not work, because the user may delete one to test recovery.
-Status settle_nodes(DevOptions& options) {
-  int kept = 0;
+Status resolve_node_count(DevOptions& options) {
+  int stored_count = 0;
   if (!options.fresh) {
-    std::ifstream(options.directory + "/nodes") >> kept;
+    std::ifstream(options.directory + "/nodes") >> stored_count;
   }
-  if (kept != 0 && options.nodes != 0 && options.nodes != kept) {
+  if (stored_count != 0 && options.nodes != 0 && options.nodes != stored_count) {
     return Status(Code::kInvalidArgument, options.directory + " has a cluster of " +
-                                              count_of_nodes(kept) +
+                                              format_node_count(stored_count) +
                                               ": omit --nodes to keep using it, or delete it with "
                                               "--fresh, or choose another --dir");
   }
   if (options.nodes == 0) {
-    options.nodes = kept != 0 ? kept : kNodes;
+    options.nodes = stored_count != 0 ? stored_count : kNodes;
   }
   return Status::success();
 }
@@ -160,21 +160,21 @@ std::string directory_of(const DevOptions& options, int node) {
 // Deletes the node directories of earlier runs. Fails if a node is still running, which is detected
 // by the lock file in its directory. The lock files stay locked during the deletion, so that no
 // node can start meanwhile.
-Status forget_nodes(const DevOptions& options) {
+Status delete_node_directories(const DevOptions& options) {
   std::vector<int> locks;
-  Status free;
-  for (int n = 1; n <= kNodesMax && free.ok(); ++n) {
+  Status lock_status;
+  for (int n = 1; n <= kNodesMax && lock_status.ok(); ++n) {
     const std::string name = directory_of(options, n) + "/lock";
     const int lock = ::open(name.c_str(), O_RDWR | O_CLOEXEC);
     if (lock >= 0) {
       locks.push_back(lock);
       if (::flock(lock, LOCK_EX | LOCK_NB) != 0) {
-        free = Status(Code::kUnavailable, "a cluster is running in " + options.directory +
-                                              ": stop it first, or choose another --dir");
+        lock_status = Status(Code::kUnavailable, "a cluster is running in " + options.directory +
+                                                     ": stop it first, or choose another --dir");
       }
     }
   }
-  for (int n = 1; n <= kNodesMax && free.ok(); ++n) {
+  for (int n = 1; n <= kNodesMax && lock_status.ok(); ++n) {
     std::error_code error;
     if (std::filesystem::exists(directory_of(options, n) + "/lock", error)) {
       std::filesystem::remove_all(directory_of(options, n), error);
@@ -183,12 +183,12 @@ Status forget_nodes(const DevOptions& options) {
   for (const int lock : locks) {
     ::close(lock);
   }
-  return free;
+  return lock_status;
 }
 
 Status make_directories(const DevOptions& options) {
   if (options.fresh) {
-    RETURN_IF_ERROR(forget_nodes(options));
+    RETURN_IF_ERROR(delete_node_directories(options));
   }
   for (int n = 1; n <= options.nodes; ++n) {
     std::error_code error;
@@ -221,7 +221,7 @@ Words arguments_of(int number, const DevOptions& options) {
                  "--resp-listen",   at(kRespPort, number),
                  "--raft-listen",   at(kRaftPort, number),
                  "--cluster-nodes", nodes};
-  words.insert(words.end(), options.passed.begin(), options.passed.end());
+  words.insert(words.end(), options.server_arguments.begin(), options.server_arguments.end());
   return words;
 }
 
@@ -244,7 +244,7 @@ class DevCluster {
     while (std::any_of(children_.begin(), children_.end(), [](const NodeProcess& child) {
       return child.pid != 0 || child.restart_at.has_value();
     })) {
-      pump();
+      poll_output();
       reap();
       if (interrupts > signals_sent_) {
         stop_all();
@@ -256,9 +256,9 @@ class DevCluster {
 
  private:
   void start(NodeProcess& child) {
-    std::array<int, 2> ends{};
-    if (pipe2(ends.data(), O_CLOEXEC) != 0) {
-      say("cannot make a pipe: " + std::string(std::strerror(errno)));
+    std::array<int, 2> pipe_fds{};
+    if (pipe2(pipe_fds.data(), O_CLOEXEC) != 0) {
+      print_message("cannot make a pipe: " + std::string(std::strerror(errno)));
       failed_ = true;
       return;
     }
@@ -267,47 +267,47 @@ class DevCluster {
     const Words words = arguments_of(child.number, options_);
     child.pid = fork();
     if (child.pid == 0) {
-      become_server(words, ends[1]);
+      exec_server(words, pipe_fds[1]);
     }
     if (child.pid < 0) {
-      say("cannot start a node: " + std::string(std::strerror(errno)));
+      print_message("cannot start a node: " + std::string(std::strerror(errno)));
       child.pid = 0;  // kill(-1) would signal every process of the user
       failed_ = true;
     }
-    ::close(ends[1]);
-    child.output = ends[0];
-    fcntl(child.output, F_SETFL, O_NONBLOCK);
+    ::close(pipe_fds[1]);
+    child.output_fd = pipe_fds[0];
+    fcntl(child.output_fd, F_SETFL, O_NONBLOCK);
   }
 
-  [[noreturn]] static void become_server(const Words& words, int output) {
+  [[noreturn]] static void exec_server(const Words& words, int output_fd) {
     // Each node gets its own process group, so that Ctrl-C reaches only this program, which then
     // stops the nodes. If this program dies, they receive the stop signal from the kernel.
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, kStopSignal);
-    dup2(output, STDOUT_FILENO);
-    dup2(output, STDERR_FILENO);
-    std::vector<char*> pointers;
+    dup2(output_fd, STDOUT_FILENO);
+    dup2(output_fd, STDERR_FILENO);
+    std::vector<char*> argv;
     for (const std::string& word : words) {
-      pointers.push_back(const_cast<char*>(word.c_str()));
+      argv.push_back(const_cast<char*>(word.c_str()));
     }
-    pointers.push_back(nullptr);
-    execv("/proc/self/exe", pointers.data());
+    argv.push_back(nullptr);
+    execv("/proc/self/exe", argv.data());
     _exit(127);
   }
 
   // Waits briefly for log output of the nodes and prints it. The timeout is short, so that the
   // caller notices signals and exited nodes promptly.
-  void pump() {
-    std::vector<pollfd> waiting;
+  void poll_output() {
+    std::vector<pollfd> poll_fds;
     for (const NodeProcess& child : children_) {
-      if (child.output >= 0) {
-        waiting.push_back({child.output, POLLIN, 0});
+      if (child.output_fd >= 0) {
+        poll_fds.push_back({child.output_fd, POLLIN, 0});
       }
     }
     // A node's pipe closes just before its process exits, so nothing wakes poll() for the exit
     // itself. Use a shorter timeout while the nodes are stopping.
     const bool stopping = signals_sent_ > 0;
-    poll(waiting.data(), waiting.size(), stopping ? 5 : 100);
+    poll(poll_fds.data(), poll_fds.size(), stopping ? 5 : 100);
     for (NodeProcess& child : children_) {
       read_lines(child);
     }
@@ -315,41 +315,41 @@ class DevCluster {
 
   void read_lines(NodeProcess& child) {
     std::array<char, 16384> bytes;
-    while (child.output >= 0) {
-      const ssize_t n = ::read(child.output, bytes.data(), bytes.size());
+    while (child.output_fd >= 0) {
+      const ssize_t n = ::read(child.output_fd, bytes.data(), bytes.size());
       if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
       }
       if (n <= 0) {
-        ::close(child.output);
-        child.output = -1;
+        ::close(child.output_fd);
+        child.output_fd = -1;
         return;
       }
-      child.partial.append(bytes.data(), static_cast<size_t>(n));
-      for (size_t end; (end = child.partial.find('\n')) != std::string::npos;) {
-        show(child, std::string_view(child.partial).substr(0, end));
-        child.partial.erase(0, end + 1);
+      child.partial_line.append(bytes.data(), static_cast<size_t>(n));
+      for (size_t end; (end = child.partial_line.find('\n')) != std::string::npos;) {
+        print_log_line(child, std::string_view(child.partial_line).substr(0, end));
+        child.partial_line.erase(0, end + 1);
       }
     }
   }
 
   // Prints a log line with the node's name and a shortened time, and watches for "ready". Example:
   // "2026-01-31T12:00:00.123456Z info  ready node=1" -> "node1 | 12:00:00.123 info  ready node=1"
-  void show(NodeProcess& child, std::string_view line) {
+  void print_log_line(NodeProcess& child, std::string_view line) {
     static constexpr std::string_view kColours[] = {"\033[36m", "\033[32m", "\033[33m",
                                                     "\033[35m", "\033[34m", "\033[96m",
                                                     "\033[92m", "\033[93m", "\033[95m"};
-    const bool stamped = line.size() > 28 && line[10] == 'T' && line[26] == 'Z';
-    std::string text(options_.verbose || !stamped ? line : line.substr(28));
-    if (stamped && !options_.verbose) {
+    const bool has_timestamp = line.size() > 28 && line[10] == 'T' && line[26] == 'Z';
+    std::string text(options_.verbose || !has_timestamp ? line : line.substr(28));
+    if (has_timestamp && !options_.verbose) {
       text.insert(0, std::string(line.substr(11, 12)) + " ");
     }
     const std::string name = "node" + std::to_string(child.number);
     if (colours_) {
-      const bool loud =
+      const bool is_warning_or_error =
           text.find(" warn ") != std::string::npos || text.find(" error ") != std::string::npos;
       std::cout << kColours[child.number - 1] << name << " |\033[0m "
-                << (loud ? "\033[1m" + text + "\033[0m" : text) << "\n";
+                << (is_warning_or_error ? "\033[1m" + text + "\033[0m" : text) << "\n";
     } else {
       std::cout << name << " | " << text << "\n";
     }
@@ -357,7 +357,7 @@ class DevCluster {
     port_taken_ |= line.find(std::strerror(EADDRINUSE)) != std::string_view::npos;
     if (line.find(" info  ready ") != std::string_view::npos) {
       child.ready = child.was_ready = true;
-      welcome();
+      print_banner();
     }
   }
 
@@ -369,7 +369,7 @@ class DevCluster {
       if (child != children_.end()) {
         child->pid = 0;
         read_lines(*child);
-        on_end(*child, status);
+        on_child_exit(*child, status);
       }
     }
     for (NodeProcess& child : children_) {
@@ -379,7 +379,7 @@ class DevCluster {
     }
   }
 
-  void on_end(NodeProcess& child, int status) {
+  void on_child_exit(NodeProcess& child, int status) {
     const std::string name = "node " + std::to_string(child.number);
     if (signals_sent_ > 0) {
       return;
@@ -387,20 +387,22 @@ class DevCluster {
     const bool failed = WIFEXITED(status) && WEXITSTATUS(status) == kExitFailed;
     // A node that fails before it was ever ready is probably misconfigured and is not restarted.
     if (WIFSIGNALED(status) || (failed && child.was_ready)) {
-      say(name +
+      print_message(
+          name +
           (failed ? " failed" : " was killed by signal " + std::to_string(WTERMSIG(status))) +
           "; restarting it in two seconds");
       child.restart_at = std::chrono::steady_clock::now() + std::chrono::seconds(2);
       return;
     }
     if (WEXITSTATUS(status) == kExitStopped) {
-      child.ended = true;
-      say(name + " has exited; the other nodes keep running");
+      child.has_exited = true;
+      print_message(name + " has exited; the other nodes keep running");
       return;
     }
-    say(name + " ended with code " + std::to_string(WEXITSTATUS(status)) + "; stopping the rest");
+    print_message(name + " ended with code " + std::to_string(WEXITSTATUS(status)) +
+                  "; stopping the rest");
     if (port_taken_) {
-      say("if another cluster uses these ports, add --port-offset 10 --dir OTHER");
+      print_message("if another cluster uses these ports, add --port-offset 10 --dir OTHER");
     }
     failed_ = true;
     interrupts = interrupts + 1;
@@ -415,38 +417,39 @@ class DevCluster {
       }
     }
     if (signals_sent_ > 1 && !failed_) {
-      say("killing the nodes");
+      print_message("killing the nodes");
     } else {
-      say("stopping; press ctrl-C again to kill the nodes");
+      print_message("stopping; press ctrl-C again to kill the nodes");
     }
   }
 
-  void say(const std::string& text) {
+  void print_message(const std::string& text) {
     std::cout << (colours_ ? "\033[1mdev: " + text + "\033[0m\n" : "dev: " + text + "\n");
     std::cout.flush();
   }
 
-  void welcome() {
-    const bool all = std::all_of(children_.begin(), children_.end(), [](const NodeProcess& child) {
-      return child.ready || child.ended;
-    });
-    if (!all || welcomed_) {
+  void print_banner() {
+    const bool all_ready =
+        std::all_of(children_.begin(), children_.end(),
+                    [](const NodeProcess& child) { return child.ready || child.has_exited; });
+    if (!all_ready || banner_printed_) {
       return;
     }
-    welcomed_ = true;
-    say("ready: " + count_of_nodes(options_.nodes) + ". " +
-        (config_.access_control ? "Access requires a user or token of the cluster"
-                                : "Any local user can access the cluster") +
-        "; no other machine can reach it.");
-    const std::string where = port(kHttpPort, 1);
-    const std::string url = (config_.tls() ? "https://127.0.0.1:" : "http://127.0.0.1:") + where;
+    banner_printed_ = true;
+    print_message("ready: " + format_node_count(options_.nodes) + ". " +
+                  (config_.access_control ? "Access requires a user or token of the cluster"
+                                          : "Any local user can access the cluster") +
+                  "; no other machine can reach it.");
+    const std::string http_port = port(kHttpPort, 1);
+    const std::string url =
+        (config_.tls() ? "https://127.0.0.1:" : "http://127.0.0.1:") + http_port;
     std::cout << "\n  console     " << url << "\n  HTTP        " << url << "/docs"
               << ports(kHttpPort) << "\n  Redis       redis-cli -p " << port(kRespPort, 1)
-              << of_redis() << ports(kRespPort) << "\n  status      quorate cluster status"
-              << of_quorate() << "\n  write       quorate kv put greeting hello" << of_quorate()
-              << "\n  read        quorate kv get greeting" << of_quorate()
-              << "\n  by hand     curl " << of_curl() << "-X PUT -d hello " << url
-              << "/v1/kv/greeting"
+              << redis_cli_flags() << ports(kRespPort) << "\n  status      quorate cluster status"
+              << quorate_cli_flags() << "\n  write       quorate kv put greeting hello"
+              << quorate_cli_flags() << "\n  read        quorate kv get greeting"
+              << quorate_cli_flags() << "\n  by hand     curl " << curl_flags()
+              << "-X PUT -d hello " << url << "/v1/kv/greeting"
               << "\n  data        " << options_.directory << "\n  stop        ctrl-C\n\n";
     std::cout.flush();
   }
@@ -464,8 +467,8 @@ class DevCluster {
     return "  (nodes 1-" + last + ": ports " + port(base, 1) + "-" + port(base, options_.nodes) +
            ")";
   }
-  [[nodiscard]] bool shows_certificate() const { return config_.tls_clients == "required"; }
-  [[nodiscard]] std::string of_quorate() const {
+  [[nodiscard]] bool needs_client_certificate() const { return config_.tls_clients == "required"; }
+  [[nodiscard]] std::string quorate_cli_flags() const {
     std::string flags;
     if (options_.port_offset != 0) {
       flags = " --node 127.0.0.1:" + port(kHttpPort, 1);
@@ -473,18 +476,18 @@ class DevCluster {
     if (config_.tls()) {
       flags += " --tls-authority " + config_.tls_authority;
     }
-    if (shows_certificate()) {
+    if (needs_client_certificate()) {
       flags += " --tls-certificate FILE --tls-key FILE";
     }
     return flags + (config_.access_control ? " --token @FILE" : "");
   }
-  [[nodiscard]] std::string of_redis() const {
+  [[nodiscard]] std::string redis_cli_flags() const {
     return (config_.tls() ? " --tls --cacert " + config_.tls_authority : std::string()) +
-           (shows_certificate() ? " --cert FILE --key FILE" : "");
+           (needs_client_certificate() ? " --cert FILE --key FILE" : "");
   }
-  [[nodiscard]] std::string of_curl() const {
+  [[nodiscard]] std::string curl_flags() const {
     return (config_.tls() ? "--cacert " + config_.tls_authority + " " : std::string()) +
-           (shows_certificate() ? "--cert FILE --key FILE " : "") +
+           (needs_client_certificate() ? "--cert FILE --key FILE " : "") +
            (config_.access_control ? "-H 'Authorization: Bearer TOKEN' " : "");
   }
 
@@ -493,7 +496,7 @@ class DevCluster {
   std::vector<NodeProcess> children_;
   int signals_sent_ = 0;
   bool colours_ = false;
-  bool welcomed_ = false;
+  bool banner_printed_ = false;
   bool failed_ = false;
   bool port_taken_ = false;
 };
@@ -506,22 +509,22 @@ int dev_main(const Words& words) {
     return 0;
   }
   Result<DevOptions> options = parse(words);
-  const Status settled = options.ok() ? settle_nodes(*options) : options.status();
-  if (!settled.ok()) {
-    std::cerr << "quorate: " << settled.message() << "\n";
+  const Status resolved = options.ok() ? resolve_node_count(*options) : options.status();
+  if (!resolved.ok()) {
+    std::cerr << "quorate: " << resolved.message() << "\n";
     return 2;
   }
-  Words words_of_first = arguments_of(1, *options);
-  words_of_first.erase(words_of_first.begin(), words_of_first.begin() + 2);
-  const Result<ConfigSources> sources = read_sources(std::move(words_of_first));
+  Words first_node_arguments = arguments_of(1, *options);
+  first_node_arguments.erase(first_node_arguments.begin(), first_node_arguments.begin() + 2);
+  const Result<ConfigSources> sources = read_config_sources(std::move(first_node_arguments));
   const Result<Config> config =
       sources.ok() ? load_config(*sources) : Result<Config>(sources.status());
   if (!config.ok()) {
     std::cerr << "quorate: " << config.status().message() << "\n";
     return 2;
   }
-  if (const Status made = make_directories(*options); !made.ok()) {
-    std::cerr << "quorate: " << made.message() << "\n";
+  if (const Status created = make_directories(*options); !created.ok()) {
+    std::cerr << "quorate: " << created.message() << "\n";
     return 1;
   }
   struct sigaction action {};

@@ -72,22 +72,22 @@ TEST(arguments, a_duration_has_a_unit_or_defaults_to_seconds) {
       {"0", 0},         {"250ms", 250},      {"30s", 30'000},     {"30", 30'000},
       {"10m", 600'000}, {"24h", 86'400'000}, {"7d", 604'800'000}, {"36500d", 3'153'600'000'000}};
   for (const auto& [text, millis] : rows) {
-    const Result<Duration> span = parse_span(text, "--keep");
+    const Result<Duration> span = parse_duration_flag(text, "--keep");
     ASSERT_TRUE(span.ok()) << text;
     EXPECT_EQ(span->millis(), millis) << text;
   }
   for (const char* const text : {"", "s", "7 d", "-1s", "1y", "1.5s", "36501d", "99999999999d"}) {
-    EXPECT_EQ(parse_span(text, "--keep").status().code(), Code::kInvalidArgument) << text;
+    EXPECT_EQ(parse_duration_flag(text, "--keep").status().code(), Code::kInvalidArgument) << text;
   }
 }
 
 TEST(arguments, a_duration_outside_its_limits_is_refused) {
   const DurationLimits limits = {.min = Duration::millis(1), .max = Duration::seconds(86'400)};
-  EXPECT_TRUE(parse_span("1ms", "--lease", limits).ok());
-  EXPECT_TRUE(parse_span("24h", "--lease", limits).ok());
-  EXPECT_EQ(parse_span("0s", "--lease", limits).status().message(),
+  EXPECT_TRUE(parse_duration_flag("1ms", "--lease", limits).ok());
+  EXPECT_TRUE(parse_duration_flag("24h", "--lease", limits).ok());
+  EXPECT_EQ(parse_duration_flag("0s", "--lease", limits).status().message(),
             "--lease must be a duration such as 1500ms, 30s or 10m");
-  EXPECT_EQ(parse_span("86401", "--lease", limits).status().message(),
+  EXPECT_EQ(parse_duration_flag("86401", "--lease", limits).status().message(),
             "--lease must be at most 1d");
 }
 
@@ -283,10 +283,10 @@ TEST(commands, every_command_in_the_overview_has_a_help_page) {
 }
 
 TEST(commands, each_status_code_maps_to_an_exit_code) {
-  EXPECT_EQ(exit_of(Code::kOk), ExitCode::kDone);
-  EXPECT_EQ(exit_of(Code::kNotFound), ExitCode::kRefused);
-  EXPECT_EQ(exit_of(Code::kUnavailable), ExitCode::kUnavailable);
-  EXPECT_EQ(exit_of(Code::kUnknownOutcome), ExitCode::kUnknown);
+  EXPECT_EQ(exit_code_of(Code::kOk), ExitCode::kDone);
+  EXPECT_EQ(exit_code_of(Code::kNotFound), ExitCode::kRefused);
+  EXPECT_EQ(exit_code_of(Code::kUnavailable), ExitCode::kUnavailable);
+  EXPECT_EQ(exit_code_of(Code::kUnknownOutcome), ExitCode::kUnknown);
 }
 
 }  // namespace

@@ -30,7 +30,7 @@ constexpr int kPollTimeoutMillis = 50;  // interval of the check for signals whi
 constexpr int kBySignalBase = 128;
 constexpr int kNoSuchProgram = 127;
 
-std::vector<char*> pointers_to(const std::vector<std::string>& words) {
+std::vector<char*> make_argv(const std::vector<std::string>& words) {
   std::vector<char*> pointers;
   pointers.reserve(words.size() + 1);
   for (const std::string& word : words) {
@@ -45,9 +45,9 @@ std::vector<char*> pointers_to(const std::vector<std::string>& words) {
 // BlockedSignals).
 bool read_all(int source, std::string& text, std::chrono::steady_clock::time_point end) {
   std::array<char, 4096> bytes;
-  while (std::chrono::steady_clock::now() < end && !BlockedSignals::came()) {
-    pollfd waiting = {source, POLLIN, 0};
-    if (poll(&waiting, 1, kPollTimeoutMillis) <= 0) {
+  while (std::chrono::steady_clock::now() < end && !BlockedSignals::is_pending()) {
+    pollfd poll_fd = {source, POLLIN, 0};
+    if (poll(&poll_fd, 1, kPollTimeoutMillis) <= 0) {
       continue;
     }
     const ssize_t count = read(source, bytes.data(), bytes.size());
@@ -62,17 +62,17 @@ bool read_all(int source, std::string& text, std::chrono::steady_clock::time_poi
 }  // namespace
 
 BlockedSignals::BlockedSignals() {
-  sigset_t held;
-  sigemptyset(&held);
+  sigset_t blocked;
+  sigemptyset(&blocked);
   for (const int number : kInterrupts) {
-    sigaddset(&held, number);
+    sigaddset(&blocked, number);
   }
-  sigprocmask(SIG_BLOCK, &held, &usual_);
+  sigprocmask(SIG_BLOCK, &blocked, &original_mask_);
 }
 
-BlockedSignals::~BlockedSignals() { sigprocmask(SIG_SETMASK, &usual_, nullptr); }
+BlockedSignals::~BlockedSignals() { sigprocmask(SIG_SETMASK, &original_mask_, nullptr); }
 
-bool BlockedSignals::came() {
+bool BlockedSignals::is_pending() {
   sigset_t pending;
   sigpending(&pending);
   for (const int number : kInterrupts) {
@@ -99,8 +99,8 @@ TemporaryFolder::~TemporaryFolder() {
 }
 
 pid_t start_program(const ProcessSpec& program) {
-  const std::vector<char*> words = pointers_to(program.words);
-  const std::vector<char*> environment = pointers_to(program.environment);
+  const std::vector<char*> words = make_argv(program.words);
+  const std::vector<char*> environment = make_argv(program.environment);
   const pid_t parent = getpid();
   const pid_t child = fork();
   if (child != 0) {
@@ -113,8 +113,8 @@ pid_t start_program(const ProcessSpec& program) {
     _exit(kNoSuchProgram);
   }
   dup2(input, STDIN_FILENO);
-  dup2(program.output, STDOUT_FILENO);
-  dup2(program.output, STDERR_FILENO);
+  dup2(program.output_fd, STDOUT_FILENO);
+  dup2(program.output_fd, STDERR_FILENO);
   sigset_t none;
   sigemptyset(&none);
   sigprocmask(SIG_SETMASK, &none, nullptr);
@@ -122,31 +122,31 @@ pid_t start_program(const ProcessSpec& program) {
   _exit(kNoSuchProgram);
 }
 
-ProcessOutput run_line(const std::string& line, const std::string& folder,
-                       const Environment& environment, Duration timeout) {
-  std::array<int, 2> ends{};
-  if (pipe2(ends.data(), O_CLOEXEC) != 0) {
+ProcessOutput run_shell_command(const std::string& line, const std::string& folder,
+                                const Environment& environment, Duration timeout) {
+  std::array<int, 2> pipe_fds{};
+  if (pipe2(pipe_fds.data(), O_CLOEXEC) != 0) {
     return {.code = kNoSuchProgram, .text = "cannot create a pipe\n"};
   }
   const pid_t shell = start_program({.words = {"/bin/sh", "-c", line},
                                      .environment = environment,
                                      .folder = folder,
-                                     .output = ends[1]});
-  close(ends[1]);
+                                     .output_fd = pipe_fds[1]});
+  close(pipe_fds[1]);
   ProcessOutput output;
   const auto end = std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
-  const bool ended = shell > 0 && read_all(ends[0], output.text, end);
-  close(ends[0]);
+  const bool finished = shell > 0 && read_all(pipe_fds[0], output.text, end);
+  close(pipe_fds[0]);
   if (shell <= 0) {
     return {.code = kNoSuchProgram, .text = "cannot start a process\n"};
   }
-  if (!ended) {
+  if (!finished) {
     kill(-shell, SIGKILL);
   }
   int status = 0;
   while (waitpid(shell, &status, 0) < 0 && errno == EINTR) {
   }
-  if (!ended) {
+  if (!finished) {
     output.code = kTimedOut;
   } else if (WIFEXITED(status)) {
     output.code = WEXITSTATUS(status);
@@ -170,23 +170,24 @@ constexpr std::chrono::milliseconds kReportPause(100);
 
 std::string address(int port) { return "127.0.0.1:" + std::to_string(port); }
 
-bool is_free(int port) {
+bool is_port_free(int port) {
   const int probe = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-  const int yes = 1;
-  setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof(yes));
-  sockaddr_in where{};
-  where.sin_family = AF_INET;
-  where.sin_port = htons(static_cast<uint16_t>(port));
-  where.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-  const bool free = bind(probe, reinterpret_cast<const sockaddr*>(&where), sizeof(where)) == 0;
+  const int enable = 1;
+  setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &enable, sizeof(enable));
+  sockaddr_in address{};
+  address.sin_family = AF_INET;
+  address.sin_port = htons(static_cast<uint16_t>(port));
+  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  const bool is_bound =
+      bind(probe, reinterpret_cast<const sockaddr*>(&address), sizeof(address)) == 0;
   close(probe);
-  return free;
+  return is_bound;
 }
 
-bool are_free(int offset) {
+bool are_ports_free(int offset) {
   for (int node = 1; node <= LocalCluster::kNodes; ++node) {
     for (const int base : {kHttp, kRedis, kPeers}) {
-      if (!is_free(base + offset + node)) {
+      if (!is_port_free(base + offset + node)) {
         return false;
       }
     }
@@ -194,7 +195,7 @@ bool are_free(int offset) {
   return true;
 }
 
-std::string end_of(const std::string& path) {
+std::string read_file_tail(const std::string& path) {
   std::ifstream file(path);
   std::stringstream text;
   text << file.rdbuf();
@@ -223,13 +224,13 @@ std::vector<std::string> LocalCluster::addresses() const {
 
 int LocalCluster::redis_port(int node) const { return kRedis + offset_ + node; }
 
-std::string LocalCluster::log_of(int node) const {
+std::string LocalCluster::log_path(int node) const {
   return folder_ + "/node" + std::to_string(node) + ".log";
 }
 
 Status LocalCluster::start(std::optional<int> port_offset) {
   offset_ = port_offset.value_or(0);
-  while (!are_free(offset_)) {
+  while (!are_ports_free(offset_)) {
     if (port_offset.has_value()) {
       return Status(Code::kUnavailable, "a port is in use; choose another --port-offset");
     }
@@ -261,9 +262,9 @@ Status LocalCluster::restart_node(int node) {
   return await_node(node);
 }
 
-void LocalCluster::await_reports() const {
+void LocalCluster::await_all_ready() const {
   client::HttpClient http({.nodes = {addresses().front()}});
-  for (int tries = 0; tries < kReportTries && !BlockedSignals::came(); ++tries) {
+  for (int attempts = 0; attempts < kReportTries && !BlockedSignals::is_pending(); ++attempts) {
     const Result<client::HttpResponse> status = http.call({.target = "/cluster/status"});
     if (!status.ok() || status->body.find(R"("ready":false)") == std::string::npos) {
       return;
@@ -281,9 +282,9 @@ Status LocalCluster::start_node(int node) {
     nodes += std::to_string(n) + "=" + address(kPeers + offset_ + n) +
              ",http=" + address(kHttp + offset_ + n);
   }
-  const int log = open(log_of(node).c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+  const int log = open(log_path(node).c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
   if (log < 0) {
-    return Status(Code::kUnavailable, "cannot write " + log_of(node));
+    return Status(Code::kUnavailable, "cannot write " + log_path(node));
   }
   const std::string digit = std::to_string(node);
   processes_[index_of(node)] = start_program(
@@ -293,7 +294,7 @@ Status LocalCluster::start_node(int node) {
                  "--cluster-nodes", nodes},
        .environment = environment_,
        .folder = folder_,
-       .output = log});
+       .output_fd = log});
   close(log);
   if (processes_[index_of(node)] <= 0) {
     return Status(Code::kUnavailable, "cannot start the process of a node");
@@ -303,18 +304,18 @@ Status LocalCluster::start_node(int node) {
 
 Status LocalCluster::await_node(int node) const {
   client::HttpClient http({.nodes = {addresses()[index_of(node)]}, .timeout = kStartMax});
-  const auto is_over = [this, node] {  // the node has exited, or the user has interrupted
+  const auto should_stop = [this, node] {  // the node has exited, or the user has interrupted
     siginfo_t info{};
-    return BlockedSignals::came() || (waitid(P_PID, static_cast<id_t>(process(node)), &info,
-                                             WEXITED | WNOHANG | WNOWAIT) == 0 &&
-                                      info.si_pid != 0);
+    return BlockedSignals::is_pending() || (waitid(P_PID, static_cast<id_t>(process(node)), &info,
+                                                   WEXITED | WNOHANG | WNOWAIT) == 0 &&
+                                            info.si_pid != 0);
   };
-  const Result<client::HttpResponse> answer =
-      http.call({.target = "/readyz", .idempotent = true, .is_over = is_over});
-  if (!answer.ok()) {
-    return answer.status().saying("node " + std::to_string(node) +
-                                  " failed to start: " + answer.status().message() +
-                                  "\nThe end of its log:\n" + end_of(log_of(node)));
+  const Result<client::HttpResponse> response =
+      http.call({.target = "/readyz", .idempotent = true, .is_cancelled = should_stop});
+  if (!response.ok()) {
+    return response.status().with_message(
+        "node " + std::to_string(node) + " failed to start: " + response.status().message() +
+        "\nThe end of its log:\n" + read_file_tail(log_path(node)));
   }
   return Status::success();
 }

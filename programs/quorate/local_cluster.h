@@ -31,10 +31,10 @@ class BlockedSignals {
   BlockedSignals& operator=(const BlockedSignals&) = delete;
 
   // Returns true if SIGINT, SIGTERM or SIGHUP has arrived and is still blocked.
-  [[nodiscard]] static bool came();
+  [[nodiscard]] static bool is_pending();
 
  private:
-  sigset_t usual_;
+  sigset_t original_mask_;
 };
 
 // A unique temporary directory, which the destructor removes.
@@ -58,7 +58,7 @@ struct ProcessSpec {
   std::vector<std::string> words;  // argv; the first word is the path of the executable
   Environment environment;
   std::string folder;  // working directory
-  int output = -1;     // descriptor for stdout and stderr; stdin is empty
+  int output_fd = -1;  // descriptor for stdout and stderr; stdin is empty
 };
 
 // Starts `program` and returns its PID, or -1 on failure. The child gets a separate process group,
@@ -73,8 +73,8 @@ inline constexpr int kTimedOut = 124;
 
 // Runs a command line with /bin/sh and returns its output. The command is killed after `timeout`,
 // or when a signal that BlockedSignals blocks arrives.
-[[nodiscard]] ProcessOutput run_line(const std::string& line, const std::string& folder,
-                                     const Environment& environment, Duration timeout);
+[[nodiscard]] ProcessOutput run_shell_command(const std::string& line, const std::string& folder,
+                                              const Environment& environment, Duration timeout);
 
 class LocalCluster {
  public:
@@ -100,11 +100,11 @@ class LocalCluster {
   // Starts a killed node and waits until it is ready.
   [[nodiscard]] Status restart_node(int node);
   // Waits up to a few seconds until node 1 reports all nodes as ready.
-  void await_reports() const;
+  void await_all_ready() const;
 
  private:
   static size_t index_of(int node) { return static_cast<size_t>(node - 1); }
-  [[nodiscard]] std::string log_of(int node) const;
+  [[nodiscard]] std::string log_path(int node) const;
   [[nodiscard]] Status start_node(int node);
   [[nodiscard]] Status await_node(int node) const;
 

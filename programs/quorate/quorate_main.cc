@@ -36,7 +36,7 @@ using quorate::server::Words;
 using quorate::cli::CompletionItem;
 
 // A top-level command, such as "kv" or "backup". The help text, shell completion and dispatch all
-// use the one list that topics() returns.
+// use the one list that top_level_commands() returns.
 struct TopLevelCommand {
   std::string_view name;
   std::string_view summary;
@@ -79,12 +79,13 @@ std::vector<CompletionItem> test_flag_items() {
   return flags;
 }
 
-const std::vector<TopLevelCommand>& topics();
+const std::vector<TopLevelCommand>& top_level_commands();
 
 int run_completion(const Words& words) {
   std::vector<quorate::cli::CompletionCommand> known;
-  for (const TopLevelCommand& topic : topics()) {
-    known.push_back({topic.name, topic.summary, topic.commands, topic.words, topic.flags});
+  for (const TopLevelCommand& command : top_level_commands()) {
+    known.push_back(
+        {command.name, command.summary, command.commands, command.words, command.flags});
   }
   quorate::cli::ConsoleIo io = quorate::cli::standard_io();
   return static_cast<int>(quorate::cli::completion_main(known, words, io));
@@ -99,7 +100,7 @@ quorate::cli::ExitCode run_bench(const Words& words, quorate::cli::ConsoleIo& io
     std::cout << quorate::cli::bench_help();
     return quorate::cli::ExitCode::kDone;
   }
-  return quorate::cli::hand_over_to(
+  return quorate::cli::exec_program(
       {"quorate-bench", "the bench program", "./dev build bench", "quorate"}, words, io);
 }
 
@@ -108,7 +109,7 @@ int run_version(const Words&) {
   return 0;
 }
 
-std::vector<TopLevelCommand> demo_topics() {
+std::vector<TopLevelCommand> demo_commands() {
   return {{"tour",
            "see what Quorate does, in two minutes on this machine",
            run_client<quorate::cli::tour_main>,
@@ -130,7 +131,7 @@ std::vector<TopLevelCommand> demo_topics() {
 
 // Returns the commands for the services. The services in the list below have hand-written commands.
 // For every other service, the subcommands are generated from its declared operations (verbs).
-std::vector<TopLevelCommand> service_topics() {
+std::vector<TopLevelCommand> service_commands() {
   namespace cli = quorate::cli;
   std::vector<TopLevelCommand> all = {
       {"kv", "read and write keys", run_client<cli::kv_main>, cli::kv_commands()},
@@ -155,29 +156,30 @@ std::vector<TopLevelCommand> service_topics() {
        cli::completion_flags(cli::exec_flags())}};
   for (const quorate::verb::ServiceInfo& service : quorate::server::all_services()) {
     const auto found =
-        std::find_if(all.begin(), all.end(), [&service](const TopLevelCommand& topic) {
-          return topic.name == service.name.one || topic.name == service.name.many;
+        std::find_if(all.begin(), all.end(), [&service](const TopLevelCommand& command) {
+          return command.name == service.name.singular || command.name == service.name.plural;
         });
     if (found != all.end()) {
       found->summary = service.name.about;
       continue;
     }
     static std::deque<std::vector<cli::Command>> commands;  // each TopLevelCommand points into this
-    const std::vector<cli::Command>& own = commands.emplace_back(cli::verb_commands(service, {}));
-    all.push_back({service.name.one, service.name.about,
-                   [&service, &own](const Words& words) {
+    const std::vector<cli::Command>& subcommands =
+        commands.emplace_back(cli::verb_commands(service, {}));
+    all.push_back({service.name.singular, service.name.about,
+                   [&service, &subcommands](const Words& words) {
                      cli::ConsoleIo io = cli::standard_io();
-                     return static_cast<int>(
-                         cli::run_command(service.name.one, service.name.text, own, words, io));
+                     return static_cast<int>(cli::run_command(
+                         service.name.singular, service.name.text, subcommands, words, io));
                    },
-                   own});
+                   subcommands});
   }
   all.push_back({"keyspace", "manage named sets of keys", run_client<cli::keyspace_main>,
                  cli::keyspace_commands()});
   return all;
 }
 
-std::vector<TopLevelCommand> node_topics() {
+std::vector<TopLevelCommand> node_commands() {
   return {{"init",
            "generate the certificates and configuration of a new cluster",
            quorate::server::init_main,
@@ -220,7 +222,7 @@ std::vector<TopLevelCommand> node_topics() {
             {"--dir", "where the nodes keep their data"}}}};
 }
 
-std::vector<TopLevelCommand> cluster_topics() {
+std::vector<TopLevelCommand> admin_commands() {
   namespace cli = quorate::cli;
   return {
       {"cluster", "show, add and remove nodes", run_client<cli::cluster_main>,
@@ -243,7 +245,7 @@ std::vector<TopLevelCommand> cluster_topics() {
        cli::token_commands()}};
 }
 
-std::vector<TopLevelCommand> other_topics() {
+std::vector<TopLevelCommand> other_commands() {
   return {{"test",
            "run the tests of a project in parallel, here or on task workers",
            quorate::cli::test_main,
@@ -260,19 +262,19 @@ std::vector<TopLevelCommand> other_topics() {
 
 // Returns the top-level commands in the order in which the help lists them. A section's heading is
 // stored in its first command.
-const std::vector<TopLevelCommand>& topics() {
+const std::vector<TopLevelCommand>& top_level_commands() {
   static const std::vector<TopLevelCommand> kTopics = [] {
     const std::pair<std::string_view, std::vector<TopLevelCommand> (*)()> kParts[] = {
-        {"Try it:", demo_topics},
-        {"Use a cluster:", service_topics},
-        {"Operate a cluster:", cluster_topics},
-        {"Run a node:", node_topics},
-        {"Without a cluster:", other_topics}};
+        {"Try it:", demo_commands},
+        {"Use a cluster:", service_commands},
+        {"Operate a cluster:", admin_commands},
+        {"Run a node:", node_commands},
+        {"Without a cluster:", other_commands}};
     std::vector<TopLevelCommand> all;
     for (const auto& [heading, make] : kParts) {
-      std::vector<TopLevelCommand> some = make();
-      some.front().heading = heading;
-      std::move(some.begin(), some.end(), std::back_inserter(all));
+      std::vector<TopLevelCommand> section = make();
+      section.front().heading = heading;
+      std::move(section.begin(), section.end(), std::back_inserter(all));
     }
     return all;
   }();
@@ -283,34 +285,35 @@ std::string help() {
   std::string text =
       "Quorate: keys, locks, queues, a cache, tasks and streams for many machines.\n\n"
       "Usage: quorate COMMAND [ARGUMENTS]\n";
-  for (const TopLevelCommand& topic : topics()) {
-    text.append(topic.heading.empty() ? "" : "\n").append(topic.heading);
-    text.append(topic.heading.empty() ? "  " : "\n  ").append(topic.name);
-    text.append(12 - std::min<size_t>(topic.name.size(), 11), ' ').append(topic.summary) += '\n';
+  for (const TopLevelCommand& command : top_level_commands()) {
+    text.append(command.heading.empty() ? "" : "\n").append(command.heading);
+    text.append(command.heading.empty() ? "  " : "\n  ").append(command.name);
+    text.append(12 - std::min<size_t>(command.name.size(), 11), ' ').append(command.summary) +=
+        '\n';
   }
   return text +
          "  help        print this text; 'quorate help COMMAND' explains a command\n\n"
          "Start with: quorate tour\n";
 }
 
-int unknown(const std::string& name) {
+int unknown_command(const std::string& name) {
   std::vector<std::string_view> known;
-  for (const TopLevelCommand& topic : topics()) {
-    known.push_back(topic.name);
+  for (const TopLevelCommand& command : top_level_commands()) {
+    known.push_back(command.name);
   }
-  std::string meant(quorate::closest(name, known));
+  std::string suggestion(quorate::closest_match(name, known));
   for (const std::string_view group : {"queue", "lock", "cluster", "kv"}) {
-    const auto topic =
-        std::find_if(topics().begin(), topics().end(),
+    const auto command =
+        std::find_if(top_level_commands().begin(), top_level_commands().end(),
                      [group](const TopLevelCommand& each) { return each.name == group; });
-    const quorate::cli::Command* const found = quorate::cli::find_command(name, topic->commands);
+    const quorate::cli::Command* const found = quorate::cli::find_command(name, command->commands);
     if (found != nullptr) {
-      meant = std::string(group) + " " + std::string(found->name);
+      suggestion = std::string(group) + " " + std::string(found->name);
     }
   }
   std::cerr << "quorate: no such command: " << name;
-  if (!meant.empty()) {
-    std::cerr << "; did you mean " << meant << "?";
+  if (!suggestion.empty()) {
+    std::cerr << "; did you mean " << suggestion << "?";
   }
   std::cerr << "\nSee: quorate help\n";
   return 2;
@@ -318,7 +321,7 @@ int unknown(const std::string& name) {
 
 // Flags that all commands share may come first, as in "quorate --node a:8001 kv get x". This moves
 // them after the command and subcommand ("kv get"), where the command's parser expects them.
-Words with_flags_behind(Words words) {
+Words move_flags_after_command(Words words) {
   Words flags;
   while (!words.empty() && words[0].starts_with("--")) {
     const std::string name = words[0].substr(0, words[0].find('='));
@@ -328,8 +331,8 @@ Words with_flags_behind(Words words) {
     if (flag == known.end() || name == "--help") {
       break;
     }
-    const bool has_word = !flag->value.empty() && name.size() == words[0].size();
-    const auto end = words.begin() + (has_word && words.size() > 1 ? 2 : 1);
+    const bool has_separate_value = !flag->value.empty() && name.size() == words[0].size();
+    const auto end = words.begin() + (has_separate_value && words.size() > 1 ? 2 : 1);
     flags.insert(flags.end(), words.begin(), end);
     words.erase(words.begin(), end);
   }
@@ -341,22 +344,22 @@ Words with_flags_behind(Words words) {
 }  // namespace
 
 int main(int count, char** arguments) {
-  Words words = with_flags_behind(Words(arguments + 1, arguments + count));
-  const bool helps = !words.empty() && asks_for_help(words[0]);
-  if (words.empty() || (helps && (words.size() == 1 || words[1] == "--help"))) {
+  Words words = move_flags_after_command(Words(arguments + 1, arguments + count));
+  const bool wants_help = !words.empty() && asks_for_help(words[0]);
+  if (words.empty() || (wants_help && (words.size() == 1 || words[1] == "--help"))) {
     (words.empty() ? std::cerr : std::cout) << help();
     return words.empty() ? 2 : 0;
   }
-  if (helps) {  // "help kv put" becomes "kv help put"
+  if (wants_help) {  // "help kv put" becomes "kv help put"
     words.erase(words.begin());
     words.insert(words.begin() + 1, "help");
   }
-  const bool asks_version = words[0] == "--version" || words[0] == "-v" || words[0] == "-V";
-  const std::string name = asks_version ? "version" : words[0];
-  for (const TopLevelCommand& topic : topics()) {
-    if (topic.name == name) {
-      return topic.run({words.begin() + 1, words.end()});
+  const bool wants_version = words[0] == "--version" || words[0] == "-v" || words[0] == "-V";
+  const std::string name = wants_version ? "version" : words[0];
+  for (const TopLevelCommand& command : top_level_commands()) {
+    if (command.name == name) {
+      return command.run({words.begin() + 1, words.end()});
     }
   }
-  return unknown(name);
+  return unknown_command(name);
 }

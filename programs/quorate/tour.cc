@@ -32,15 +32,15 @@ namespace quorate::cli {
 // One step of the tour: a shell command, with its explanation and its expected result.
 
 struct TourStep {
-  std::string_view text;     // explanation, in lines of at most 76 characters
-  std::string_view command;  // run by /bin/sh, after LAST_NODE and *_PORT are replaced
-  std::string_view output;   // text that the output must contain
-  int code = 0;              // expected exit code
+  std::string_view text;             // explanation, in lines of at most 76 characters
+  std::string_view command;          // run by /bin/sh, after LAST_NODE and *_PORT are replaced
+  std::string_view expected_output;  // text that the output must contain
+  int code = 0;                      // expected exit code
 };
 
 struct TourChapter {
   std::string_view title;
-  std::string_view needs;  // a shell command; the chapter is skipped if it fails
+  std::string_view precondition;  // a shell command; the chapter is skipped if it fails
   std::span<const TourStep> steps;
 };
 
@@ -58,24 +58,24 @@ constexpr TourStep kRedisSteps[] = {
     {.text = "Every node speaks Redis, with all types and scripts. A job framework pushes\n"
              "a job like this. Once acknowledged, the job survives the loss of a machine.",
      .command = "redis-cli -p FIRST_PORT lpush tour/jobs 'resize photo 17'",
-     .output = "1"},
+     .expected_output = "1"},
     {.text = "A worker that is connected to another node receives the job.",
      .command = "redis-cli -p LAST_PORT brpop tour/jobs 5",
-     .output = "resize photo 17"},
+     .expected_output = "resize photo 17"},
 };
 
 constexpr TourStep kKeys[] = {
     {.text = "Write a key. The response comes when the value is on the disks of a\n"
              "majority of the nodes.",
      .command = "quorate kv put tour/greeting hello",
-     .output = "ok"},
+     .expected_output = "ok"},
     {.text = "Read it from another node. A read never returns a stale value.",
      .command = "quorate kv get tour/greeting --node LAST_NODE",
-     .output = "hello"},
+     .expected_output = "hello"},
     {.text = "Write only if the key does not exist. It does, so nothing changes, and the\n"
              "exit code is 1.",
      .command = "quorate kv put tour/greeting goodbye --if-absent",
-     .output = "already_exists",
+     .expected_output = "already_exists",
      .code = 1},
 };
 
@@ -83,41 +83,41 @@ constexpr TourStep kLocks[] = {
     {.text = "A command under a lock runs on one machine at a time. Each holder gets a\n"
              "fencing token, which is larger than all earlier tokens.",
      .command = "quorate lock tour/deploy -- sh -c 'echo $QUORATE_LOCK_TOKEN' | tee first-token",
-     .output = ""},
+     .expected_output = ""},
     {.text = "The next holder writes a key, and passes its token with the write.",
      .command = "quorate lock tour/deploy -- sh -c \\\n"
                 "  'quorate kv put tour/live v2 --fence tour/deploy=$QUORATE_LOCK_TOKEN'",
-     .output = "ok"},
+     .expected_output = "ok"},
     {.text = "Suppose that the first holder was not dead but paused. It wakes up and writes\n"
              "too late. Its old token is rejected, so it cannot overwrite the new value.",
      .command = "quorate kv put tour/live v1 --fence tour/deploy=$(cat first-token)",
-     .output = "fenced off",
+     .expected_output = "fenced off",
      .code = 1},
 };
 
 constexpr TourStep kQueues[] = {
     {.text = "Send a message. The first message creates the queue.",
      .command = "quorate queue produce tour-mail 'welcome alice'",
-     .output = "sent"},
+     .expected_output = "sent"},
     {.text = "Receive it. You have two seconds to acknowledge it with its receipt.",
      .command = "quorate queue consume tour-mail --lease 2s",
-     .output = "welcome alice"},
+     .expected_output = "welcome alice"},
     {.text = "Suppose that this consumer crashes before it acknowledges. After the two\n"
              "seconds, the message is redelivered to the next consumer.",
      .command = "quorate queue consume tour-mail --wait 20s --ack",
-     .output = "welcome alice"},
+     .expected_output = "welcome alice"},
 };
 
 constexpr TourStep kCache[] = {
     {.text = "Each node serves cache reads from its own memory.",
      .command = "quorate cache put default tour/colour blue &&\n"
                 "    quorate cache get default tour/colour --node LAST_NODE",
-     .output = "blue"},
+     .expected_output = "blue"},
     {.text = "No node ever returns a stale value: a write waits until all cached copies\n"
              "are invalidated. That also holds for writes that bypass the cache.",
      .command = "quorate kv put tour/colour green &&\n"
                 "    quorate cache get default tour/colour --node LAST_NODE",
-     .output = "green"},
+     .expected_output = "green"},
 };
 
 constexpr TourStep kTasks[] = {
@@ -125,7 +125,7 @@ constexpr TourStep kTasks[] = {
              "builds and jobs use all of them. If a worker dies, its commands run elsewhere.",
      .command = "quorate worker --pool tour --dir worker 2>/dev/null &\n"
                 "    quorate exec --pool tour -- echo 'this ran on a worker'; kill $!; wait",
-     .output = "this ran on a worker"},
+     .expected_output = "this ran on a worker"},
 };
 
 constexpr TourStep kStreams[] = {
@@ -139,27 +139,27 @@ constexpr TourStep kStreams[] = {
                 "FROM tumble(sales, sold_at, INTERVAL 5 SECOND) GROUP BY ALL;\n"
                 "END\n"
                 "quorate stream run sold.sql",
-     .output = "\"sold\":250"},
+     .expected_output = "\"sold\":250"},
 };
 
 // The chapters work on any cluster. They only use keys and queues whose names start with "tour".
 constexpr TourChapter kChapters[] = {
     {.title = "Redis",
-     .needs = "test FIRST_PORT != 0 && command -v redis-cli",
+     .precondition = "test FIRST_PORT != 0 && command -v redis-cli",
      .steps = kRedisSteps},
-    {.title = "Keys and values", .needs = "", .steps = kKeys},
-    {.title = "Locks", .needs = "", .steps = kLocks},
-    {.title = "Queues", .needs = "", .steps = kQueues},
-    {.title = "A cache", .needs = "", .steps = kCache},
-    {.title = "Tasks", .needs = "", .steps = kTasks},
-    {.title = "Streams", .needs = "quorate stream run --help", .steps = kStreams},
+    {.title = "Keys and values", .precondition = "", .steps = kKeys},
+    {.title = "Locks", .precondition = "", .steps = kLocks},
+    {.title = "Queues", .precondition = "", .steps = kQueues},
+    {.title = "A cache", .precondition = "", .steps = kCache},
+    {.title = "Tasks", .precondition = "", .steps = kTasks},
+    {.title = "Streams", .precondition = "quorate stream run --help", .steps = kStreams},
 };
 
 // The result of incrementing a counter while the leader of its group is killed.
 struct FailoverResult {
-  int killed = 0;             // number of the killed node
+  int killed_node = 0;        // number of the killed node
   uint64_t acknowledged = 0;  // increments acknowledged before and after the kill
-  Duration longest;           // latency of the slowest increment
+  Duration max_latency;       // latency of the slowest increment
 };
 
 namespace json = boost::json;
@@ -168,11 +168,11 @@ using SteadyClock = std::chrono::steady_clock;
 constexpr std::chrono::milliseconds kBefore(1'000);  // time to keep incrementing before the kill
 constexpr std::chrono::milliseconds kAfter(1'500);   // time to keep incrementing after the kill
 
-// Returns the leader of the group that served `answer`, or 0 if it is unknown.
-int leader_for(client::HttpClient& http, const client::HttpResponse& answer) {
-  const std::string group(answer.header("Quorate-Group").value_or(""));
+// Returns the leader of the group that served `response`, or 0 if it is unknown.
+int leader_for(client::HttpClient& http, const client::HttpResponse& response) {
+  const std::string group(response.header("Quorate-Group").value_or(""));
   const json::object status =
-      object_of(http.call({.target = "/cluster/status", .idempotent = true}));
+      response_object(http.call({.target = "/cluster/status", .idempotent = true}));
   for (const json::value& each : get_list(status, "groups")) {
     if (each.is_object() && std::to_string(get_number(each.get_object(), "id")) == group) {
       return static_cast<int>(get_number(each.get_object(), "leader"));
@@ -184,28 +184,28 @@ int leader_for(client::HttpClient& http, const client::HttpResponse& answer) {
 // Increments `key` in a loop, and after kBefore kills the leader of the key's group. Each increment
 // has an idempotency key, so that a retry is applied only once. Returns an error if any increment
 // fails.
-Result<FailoverResult> count_through_failover(LocalCluster& cluster, const std::string& key) {
+Result<FailoverResult> increment_through_failover(LocalCluster& cluster, const std::string& key) {
   client::HttpClient http({.nodes = cluster.addresses()});
   const std::string target = "/v1/kv/" + percent_encode(key) + "/increment";
   FailoverResult failover;
   const auto begin = SteadyClock::now();
   auto end = begin + kBefore;
-  while ((failover.killed == 0 || SteadyClock::now() < end) && !BlockedSignals::came()) {
-    const auto sent = SteadyClock::now();
-    const Result<client::HttpResponse> answer =
+  while ((failover.killed_node == 0 || SteadyClock::now() < end) && !BlockedSignals::is_pending()) {
+    const auto sent_at = SteadyClock::now();
+    const Result<client::HttpResponse> response =
         http.call({.method = "POST",
                    .target = target,
                    .headers = {{"Idempotency-Key", client::new_idempotency_key()}},
                    .idempotent = true});
-    RETURN_IF_ERROR(answer);
-    const auto took = SteadyClock::now() - sent;
-    failover.longest = std::max(
-        failover.longest,
-        Duration::nanos(std::chrono::duration_cast<std::chrono::nanoseconds>(took).count()));
+    RETURN_IF_ERROR(response);
+    const auto elapsed = SteadyClock::now() - sent_at;
+    failover.max_latency = std::max(
+        failover.max_latency,
+        Duration::nanos(std::chrono::duration_cast<std::chrono::nanoseconds>(elapsed).count()));
     ++failover.acknowledged;
-    if (failover.killed == 0 && SteadyClock::now() >= end) {
-      failover.killed = std::clamp(leader_for(http, *answer), 1, LocalCluster::kNodes);
-      cluster.kill_node(failover.killed);
+    if (failover.killed_node == 0 && SteadyClock::now() >= end) {
+      failover.killed_node = std::clamp(leader_for(http, *response), 1, LocalCluster::kNodes);
+      cluster.kill_node(failover.killed_node);
       end = SteadyClock::now() + kAfter;
     }
   }
@@ -217,13 +217,14 @@ constexpr int kKeyMillis = 200;  // interval of the check for signals while wait
 
 // Returns the environment for the commands of the tour. If the tour runs its own cluster, the
 // caller's QUORATE_* variables are dropped, because they describe another cluster.
-Environment make_environment(const std::string& folder, const std::string& nodes, bool is_own) {
+Environment make_environment(const std::string& folder, const std::string& nodes,
+                             bool owns_cluster) {
   Environment environment;
   for (char** each = environ; *each != nullptr; ++each) {
     const std::string_view entry(*each);
     const bool is_setting = entry.starts_with("QUORATE_");
     if (!entry.starts_with("PATH=") && !entry.starts_with("QUORATE_NODES=") &&
-        !(is_setting && is_own)) {
+        !(is_setting && owns_cluster)) {
       environment.emplace_back(entry);
     }
   }
@@ -245,7 +246,7 @@ std::string join(const std::vector<std::string>& words) {
 }
 
 // Indents continuation lines so that they line up with the first line.
-std::string with_margin(std::string_view command) {
+std::string indent_continuations(std::string_view command) {
   std::string out;
   for (const char c : command) {
     if (c == '\n') {
@@ -269,20 +270,21 @@ std::string indented(std::string_view text) {
 
 class Tour {
  public:
-  Tour(CommandContext& session, std::string folder, std::optional<int> port_offset)
-      : session_(session),
+  Tour(CommandContext& context, std::string folder, std::optional<int> port_offset)
+      : context_(context),
         folder_(std::move(folder)),
-        pauses_(!session.arguments().has("--quick") && session.io().out_is_terminal &&
-                isatty(STDIN_FILENO) == 1),
-        is_own_(!session.arguments().has("--node")),
+        is_interactive_(!context.arguments().has("--quick") && context.io().out_is_terminal &&
+                        isatty(STDIN_FILENO) == 1),
+        owns_cluster_(!context.arguments().has("--node")),
         port_offset_(port_offset) {}
 
   // Runs the tour. If a command does not behave as expected, prints why and returns false.
   bool run() {
-    session_.print(pauses_ ? "Each step shows a command. Enter runs it; q ends the tour.\n" : "");
-    const bool ok = open() && run_chapters() && (!is_own_ || kill_a_node());
-    const bool is_complete = ok && !has_left_;
-    if (is_complete || !is_own_) {
+    context_.print(is_interactive_ ? "Each step shows a command. Enter runs it; q ends the tour.\n"
+                                   : "");
+    const bool ok = open() && run_chapters() && (!owns_cluster_ || kill_a_node());
+    const bool is_complete = ok && !has_quit_;
+    if (is_complete || !owns_cluster_) {
       close();
     }
     return ok;
@@ -293,53 +295,58 @@ class Tour {
     std::error_code error;
     const auto self = std::filesystem::read_symlink("/proc/self/exe", error);
     std::filesystem::create_symlink(self, folder_ + "/quorate", error);
-    title("A cluster");
-    if (is_own_) {
+    print_title("A cluster");
+    if (owns_cluster_) {
       cluster_.emplace(folder_, make_environment(folder_, "", true));
       const auto begin = std::chrono::steady_clock::now();
       if (const Status started = cluster_->start(port_offset_); !started.ok()) {
-        return BlockedSignals::came() || fail(started.message() + "\n");
+        return BlockedSignals::is_pending() || fail(started.message() + "\n");
       }
-      const auto took = std::chrono::steady_clock::now() - begin;
+      const auto elapsed = std::chrono::steady_clock::now() - begin;
       nodes_ = cluster_->addresses();
-      say("Three nodes are running on this machine. They were ready after " +
-          shown_span(static_cast<uint64_t>(
-              std::chrono::duration_cast<std::chrono::milliseconds>(took).count())) +
-          (show_page() ? ".\nYour browser shows them live at http://" + nodes_[0]
-                       : ".\nTo watch them, open http://" + nodes_[0] + " in a browser") +
-          ".");
-      cluster_->await_reports();
+      print_paragraph("Three nodes are running on this machine. They were ready after " +
+                      format_duration(static_cast<uint64_t>(
+                          std::chrono::duration_cast<std::chrono::milliseconds>(elapsed).count())) +
+                      (open_web_console()
+                           ? ".\nYour browser shows them live at http://" + nodes_[0]
+                           : ".\nTo watch them, open http://" + nodes_[0] + " in a browser") +
+                      ".");
+      cluster_->await_all_ready();
     } else {
-      nodes_ = session_.client_options().nodes;
-      say("This tour uses the cluster at " + join(nodes_) + ".");
+      nodes_ = context_.client_options().nodes;
+      print_paragraph("This tour uses the cluster at " + join(nodes_) + ".");
     }
-    environment_ = make_environment(folder_, join(nodes_), is_own_);
-    return step({.text = "", .command = "quorate cluster status", .output = "have a leader"});
+    environment_ = make_environment(folder_, join(nodes_), owns_cluster_);
+    return run_step(
+        {.text = "", .command = "quorate cluster status", .expected_output = "have a leader"});
   }
 
   // Opens the web console in a browser. Returns false if there is no display or no browser.
-  [[nodiscard]] bool show_page() const {
-    const bool has_screen =
+  [[nodiscard]] bool open_web_console() const {
+    const bool has_display =
         std::getenv("DISPLAY") != nullptr || std::getenv("WAYLAND_DISPLAY") != nullptr;
     // Run xdg-open in the background and in its own session, because it may not return until the
     // browser exits.
     const std::string line =
         "command -v xdg-open && { setsid xdg-open http://" + nodes_[0] + " >/dev/null 2>&1 & }";
-    return pauses_ && has_screen &&
-           run_line(line, folder_, make_environment(folder_, "", true), kCommandMax).code == 0;
+    return is_interactive_ && has_display &&
+           run_shell_command(line, folder_, make_environment(folder_, "", true), kCommandMax)
+                   .code == 0;
   }
 
   bool run_chapters() {
     for (const TourChapter& chapter : kChapters) {
-      if (is_over()) {
+      if (should_stop()) {
         return true;
       }
-      if (run_line(filled(chapter.needs), folder_, environment_, kCommandMax).code != 0) {
+      if (run_shell_command(expand_placeholders(chapter.precondition), folder_, environment_,
+                            kCommandMax)
+              .code != 0) {
         continue;
       }
-      title(chapter.title);
+      print_title(chapter.title);
       for (const TourStep& each : chapter.steps) {
-        if (!step(each)) {
+        if (!run_step(each)) {
           return false;
         }
       }
@@ -348,56 +355,57 @@ class Tour {
   }
 
   bool kill_a_node() {
-    if (is_over()) {
+    if (should_stop()) {
       return true;
     }
-    title("A node dies");
-    say("The tour now increments a key in a loop. After a second it kills the leader\n"
+    print_title("A node dies");
+    print_paragraph(
+        "The tour now increments a key in a loop. After a second it kills the leader\n"
         "of the key's group with `kill -9`.");
     if (!wait_for_enter()) {
       return true;
     }
     const Result<FailoverResult> failover =
-        count_through_failover(*cluster_, std::string(kTourCounter));
+        increment_through_failover(*cluster_, std::string(kTourCounter));
     if (!failover.ok()) {
       return fail("An increment failed: " + failover.status().to_string() + "\n");
     }
     const std::string count = std::to_string(failover->acknowledged);
-    session_.print("\n" + indented("killed node " + std::to_string(failover->killed) + "; " +
+    context_.print("\n" + indented("killed node " + std::to_string(failover->killed_node) + "; " +
                                    count + " increments acknowledged; the slowest took " +
-                                   std::to_string(failover->longest.millis()) + " ms"));
-    return step({.text = "The counter must show that each increment was applied exactly once.",
-                 .command = "quorate kv get tour/counter",
-                 .output = count}) &&
-           restart(failover->killed);
+                                   std::to_string(failover->max_latency.millis()) + " ms"));
+    return run_step({.text = "The counter must show that each increment was applied exactly once.",
+                     .command = "quorate kv get tour/counter",
+                     .expected_output = count}) &&
+           restart(failover->killed_node);
   }
 
   bool restart(int node) {
-    if (is_over()) {
+    if (should_stop()) {
       return true;
     }
     const Status restarted = cluster_->restart_node(node);
     if (!restarted.ok()) {
-      return BlockedSignals::came() || fail(restarted.message() + "\n");
+      return BlockedSignals::is_pending() || fail(restarted.message() + "\n");
     }
-    cluster_->await_reports();
-    return step({.text = "The killed node was restarted, and has caught up.",
-                 .command = "quorate cluster status",
-                 .output = "have a leader"});
+    cluster_->await_all_ready();
+    return run_step({.text = "The killed node was restarted, and has caught up.",
+                     .command = "quorate cluster status",
+                     .expected_output = "have a leader"});
   }
 
   void close() {
-    if (!is_own_) {
+    if (!owns_cluster_) {
       const ProcessOutput output =
-          run_line(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
+          run_shell_command(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
       if (output.code == 0) {
-        session_.print("\nThe tour has removed its keys and its queue.\n");
+        context_.print("\nThe tour has removed its keys and its queue.\n");
       } else {
-        session_.print("\nThe tour could not remove all of its data:\n" + indented(output.text));
+        context_.print("\nThe tour could not remove all of its data:\n" + indented(output.text));
       }
       return;
     }
-    session_.print(
+    context_.print(
         "\nThat was the tour. Its nodes and their data are removed now.\n\n"
         "  quorate dev            a local cluster that keeps its data\n"
         "  quorate help           all commands\n"
@@ -408,7 +416,7 @@ class Tour {
 
   // Replaces LAST_NODE, FIRST_PORT and LAST_PORT in a command. The Redis ports are known only if
   // the tour started the cluster itself; otherwise they become 0.
-  [[nodiscard]] std::string filled(std::string_view text) const {
+  [[nodiscard]] std::string expand_placeholders(std::string_view text) const {
     std::string line(text);
     const auto fill = [&line](std::string_view name, const std::string& value) {
       for (size_t at = 0; (at = line.find(name, at)) != std::string::npos; at += value.size()) {
@@ -416,84 +424,86 @@ class Tour {
       }
     };
     fill(kLastNode, nodes_.back());
-    fill(kFirstPort, std::to_string(is_own_ ? cluster_->redis_port(1) : 0));
-    fill(kLastPort, std::to_string(is_own_ ? cluster_->redis_port(LocalCluster::kNodes) : 0));
+    fill(kFirstPort, std::to_string(owns_cluster_ ? cluster_->redis_port(1) : 0));
+    fill(kLastPort, std::to_string(owns_cluster_ ? cluster_->redis_port(LocalCluster::kNodes) : 0));
     return line;
   }
 
-  bool step(const TourStep& step) {
-    if (is_over()) {
+  bool run_step(const TourStep& step) {
+    if (should_stop()) {
       return true;
     }
-    const std::string command = filled(step.command);
-    say(step.text);
-    session_.print("\n  " + bold("$ " + with_margin(command)) + "\n");
+    const std::string command = expand_placeholders(step.command);
+    print_paragraph(step.text);
+    context_.print("\n  " + bold("$ " + indent_continuations(command)) + "\n");
     if (!wait_for_enter()) {
       return true;
     }
-    const ProcessOutput output = run_line(command, folder_, environment_, kCommandMax);
-    session_.print(indented(output.text));
-    if (BlockedSignals::came()) {
+    const ProcessOutput output = run_shell_command(command, folder_, environment_, kCommandMax);
+    context_.print(indented(output.text));
+    if (BlockedSignals::is_pending()) {
       return true;
     }
-    if (output.code == step.code && output.text.find(step.output) != std::string::npos) {
+    if (output.code == step.code && output.text.find(step.expected_output) != std::string::npos) {
       return true;
     }
     return fail("This should have ended with exit code " + std::to_string(step.code) +
-                (step.output.empty() ? "" : " and shown '" + std::string(step.output) + "'") +
+                (step.expected_output.empty()
+                     ? ""
+                     : " and shown '" + std::string(step.expected_output) + "'") +
                 "; the exit code was " + std::to_string(output.code) + ".\n");
   }
 
   bool fail(const std::string& text) {
-    session_.io().error("quorate: the tour has failed. " + text);
+    context_.io().error("quorate: the tour has failed. " + text);
     return false;
   }
 
   // Returns false if the user quits or a signal arrives.
   bool wait_for_enter() {
-    if (!pauses_) {
+    if (!is_interactive_) {
       return true;
     }
     std::string line;
-    for (char byte = 0; byte != '\n' && !is_over();) {
-      pollfd waiting = {STDIN_FILENO, POLLIN, 0};
-      if (poll(&waiting, 1, kKeyMillis) > 0) {
-        has_left_ |= read(STDIN_FILENO, &byte, 1) <= 0;
+    for (char byte = 0; byte != '\n' && !should_stop();) {
+      pollfd poll_fd = {STDIN_FILENO, POLLIN, 0};
+      if (poll(&poll_fd, 1, kKeyMillis) > 0) {
+        has_quit_ |= read(STDIN_FILENO, &byte, 1) <= 0;
         line += byte;
       }
     }
-    has_left_ |= line.starts_with("q");
-    session_.print(is_over() ? "" : "\033[1A\033[2K");  // erases the empty line left by Enter
-    return !is_over();
+    has_quit_ |= line.starts_with("q");
+    context_.print(should_stop() ? "" : "\033[1A\033[2K");  // erases the empty line left by Enter
+    return !should_stop();
   }
 
-  [[nodiscard]] bool is_over() const { return has_left_ || BlockedSignals::came(); }
+  [[nodiscard]] bool should_stop() const { return has_quit_ || BlockedSignals::is_pending(); }
 
   // ---- output -----------------------------------------------------------------------------------
 
-  void title(std::string_view text) {
-    session_.print("\n" + bold(std::to_string(++chapter_) + ". " + std::string(text)) + "\n");
+  void print_title(std::string_view text) {
+    context_.print("\n" + bold(std::to_string(++chapter_) + ". " + std::string(text)) + "\n");
   }
-  void say(std::string_view text) {
-    session_.print(text.empty() ? "" : "\n" + std::string(text) + "\n");
+  void print_paragraph(std::string_view text) {
+    context_.print(text.empty() ? "" : "\n" + std::string(text) + "\n");
   }
   [[nodiscard]] std::string bold(const std::string& text) const {
-    if (session_.io().out_is_terminal) {
+    if (context_.io().out_is_terminal) {
       return "\033[1m" + text + "\033[0m";
     }
     return text;
   }
 
-  CommandContext& session_;
+  CommandContext& context_;
   const std::string folder_;
-  const bool pauses_;
-  const bool is_own_;
+  const bool is_interactive_;
+  const bool owns_cluster_;
   const std::optional<int> port_offset_;
   std::optional<LocalCluster> cluster_;
   std::vector<std::string> nodes_;
   Environment environment_;
   int chapter_ = 0;
-  bool has_left_ = false;
+  bool has_quit_ = false;
 };
 
 Result<std::optional<int>> read_port_offset(const Arguments& arguments) {
@@ -506,24 +516,24 @@ Result<std::optional<int>> read_port_offset(const Arguments& arguments) {
     return Status(Code::kInvalidArgument, "--port-offset cannot be combined with --node");
   }
   int offset = 0;
-  if (!read_whole(*text, offset) || offset < 0 || offset > kPortOffsetMax) {
+  if (!parse_whole_number(*text, offset) || offset < 0 || offset > kPortOffsetMax) {
     return Status(Code::kInvalidArgument,
                   "--port-offset needs a number from 0 to " + std::to_string(kPortOffsetMax));
   }
   return std::optional(offset);
 }
 
-ExitCode tour(CommandContext& session) {
-  const Result<std::optional<int>> port_offset = read_port_offset(session.arguments());
+ExitCode tour(CommandContext& context) {
+  const Result<std::optional<int>> port_offset = read_port_offset(context.arguments());
   if (!port_offset.ok()) {
-    return session.fail(port_offset.status());
+    return context.fail(port_offset.status());
   }
-  const BlockedSignals held;  // delays Ctrl-C until the nodes and their data are removed
+  const BlockedSignals blocked_signals;  // delays Ctrl-C until the nodes and their data are removed
   const TemporaryFolder folder;
   if (folder.path().empty()) {
-    return session.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
+    return context.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
   }
-  if (Tour(session, folder.path(), *port_offset).run()) {
+  if (Tour(context, folder.path(), *port_offset).run()) {
     return ExitCode::kDone;
   }
   return ExitCode::kRefused;

@@ -28,7 +28,7 @@ constexpr int kNotStarted = 127;
 constexpr size_t kReadBytes = 64 * 1024;
 constexpr std::string_view kUsualPath = "/bin:/usr/bin";  // execvp()'s default for an unset PATH
 
-std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
+std::vector<char*> to_c_strings(const std::vector<std::string>& texts) {
   std::vector<char*> pointers;
   pointers.reserve(texts.size() + 1);
   for (const std::string& text : texts) {
@@ -38,31 +38,31 @@ std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
   return pointers;
 }
 
-Status error_of(std::string_view what) {
+Status errno_status(std::string_view what) {
   return Status(Code::kUnavailable, std::string(what) + ": " + std::strerror(errno));
 }
 
-// end_marked() scans /proc until it finds no process to kill, because a process may fork during a
-// scan. This is the maximum number of scans.
+// kill_all_with_marker() scans /proc until it finds no process to kill, because a process may fork
+// during a scan. This is the maximum number of scans.
 constexpr int kScansMax = 20;
 
-// Returns true if the process has the entry `mark` in its environment. The entries of
+// Returns true if the process has the entry `marker` in its environment. The entries of
 // /proc/PID/environ are NUL-terminated; a NUL is prepended so that only whole entries match.
-bool has_mark(const std::string& process, const std::string& mark) {
+bool has_env_marker(const std::string& process, const std::string& marker) {
   std::ifstream file("/proc/" + process + "/environ", std::ios::binary);
   const std::string text = std::string(1, '\0') + std::string(std::istreambuf_iterator<char>(file),
                                                               std::istreambuf_iterator<char>());
-  return text.find(std::string(1, '\0') + mark + std::string(1, '\0')) != std::string::npos;
+  return text.find(std::string(1, '\0') + marker + std::string(1, '\0')) != std::string::npos;
 }
 
-int kill_marked(const std::string& mark) {
+int kill_marked_once(const std::string& marker) {
   int killed = 0;
-  const std::unique_ptr<DIR, int (*)(DIR*)> all(opendir("/proc"), closedir);
-  for (const dirent* entry = all ? readdir(all.get()) : nullptr; entry != nullptr;
-       entry = readdir(all.get())) {
+  const std::unique_ptr<DIR, int (*)(DIR*)> proc_dir(opendir("/proc"), closedir);
+  for (const dirent* entry = proc_dir ? readdir(proc_dir.get()) : nullptr; entry != nullptr;
+       entry = readdir(proc_dir.get())) {
     pid_t process = 0;
-    if (read_whole(std::string_view(entry->d_name), process) && process != getpid() &&
-        has_mark(entry->d_name, mark)) {
+    if (parse_whole_number(std::string_view(entry->d_name), process) && process != getpid() &&
+        has_env_marker(entry->d_name, marker)) {
       if (kill(process, SIGKILL) == 0) {
         ++killed;
       }
@@ -78,12 +78,12 @@ struct ExecContext {
   std::vector<char*> words;
   std::vector<char*> environment;
   const char* folder;
-  const sigset_t* signals;
-  const std::vector<int>* descriptors;
+  const sigset_t* signal_mask;
+  const std::vector<int>* inherited_fds;
   int input;
   int output;
   int error_output;
-  int errors;
+  int exec_error_fd;
   pid_t parent;
 
   [[noreturn]] void run() const {
@@ -93,7 +93,7 @@ struct ExecContext {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (getppid() == parent && dup2(input, STDIN_FILENO) >= 0 && dup2(output, STDOUT_FILENO) >= 0 &&
         dup2(error_output, STDERR_FILENO) >= 0 && (folder == nullptr || chdir(folder) == 0)) {
-      for (const int each : *descriptors) {
+      for (const int each : *inherited_fds) {
         fcntl(each, F_SETFD, 0);
       }
       // A signal that is ignored stays ignored across exec, and a shell starts background jobs with
@@ -101,11 +101,11 @@ struct ExecContext {
       for (const int number : {SIGPIPE, SIGINT, SIGTERM, SIGHUP}) {
         std::signal(number, SIG_DFL);
       }
-      sigprocmask(SIG_SETMASK, signals, nullptr);
+      sigprocmask(SIG_SETMASK, signal_mask, nullptr);
       execvpe(program, words.data(), environment.data());
     }
     const int error = errno;
-    (void)!write(errors, &error, sizeof(error));
+    (void)!write(exec_error_fd, &error, sizeof(error));
     _exit(kNotStarted);
   }
 };
@@ -119,11 +119,11 @@ std::string find_program(const ChildOptions& options) {
     return name;
   }
   const auto path = options.environment.find("PATH");
-  std::string_view left = path == options.environment.end() ? kUsualPath : path->second;
-  while (!left.empty()) {
-    const size_t end = std::min(left.find(':'), left.size());
-    const fs::path found = fs::path(options.folder) / left.substr(0, end) / name;
-    left.remove_prefix(std::min(end + 1, left.size()));
+  std::string_view remaining = path == options.environment.end() ? kUsualPath : path->second;
+  while (!remaining.empty()) {
+    const size_t end = std::min(remaining.find(':'), remaining.size());
+    const fs::path found = fs::path(options.folder) / remaining.substr(0, end) / name;
+    remaining.remove_prefix(std::min(end + 1, remaining.size()));
     std::error_code error;
     if (access(found.c_str(), X_OK) == 0 && fs::is_regular_file(found, error)) {
       return fs::absolute(found, error);
@@ -134,23 +134,23 @@ std::string find_program(const ChildOptions& options) {
 
 // Returns a descriptor for the child's standard input. It is an in-memory file instead of a pipe,
 // so the parent can write all bytes up front without blocking.
-Result<Descriptor> open_input(std::string_view bytes) {
+Result<Descriptor> make_stdin_file(std::string_view bytes) {
   Descriptor input(bytes.empty() ? open("/dev/null", O_RDONLY | O_CLOEXEC)
                                  : memfd_create("input", MFD_CLOEXEC));
   const bool has_all = bytes.empty() || write(input.get(), bytes.data(), bytes.size()) ==
                                             static_cast<ssize_t>(bytes.size());
   if (!input.is_open() || !has_all || (!bytes.empty() && lseek(input.get(), 0, SEEK_SET) != 0)) {
-    return error_of("cannot pass the standard input");
+    return errno_status("cannot pass the standard input");
   }
   return input;
 }
 
 // Uses vfork(), because fork() copies the page tables, which can take longer than a short test.
 // This is a separate function so that parent and child share no live local variables.
-[[gnu::noinline]] pid_t start_process(const ExecContext& launch) {
+[[gnu::noinline]] pid_t start_process(const ExecContext& exec_context) {
   const pid_t process = vfork();
   if (process == 0) {
-    launch.run();
+    exec_context.run();
   }
   return process;
 }
@@ -164,11 +164,11 @@ void Descriptor::close() {
 }
 
 Result<Pipe> make_pipe() {
-  std::array<int, 2> ends = {};
-  if (pipe2(ends.data(), O_CLOEXEC) != 0) {
-    return error_of("cannot make a pipe");
+  std::array<int, 2> fds = {};
+  if (pipe2(fds.data(), O_CLOEXEC) != 0) {
+    return errno_status("cannot make a pipe");
   }
-  return Pipe{Descriptor(ends[0]), Descriptor(ends[1])};
+  return Pipe{Descriptor(fds[0]), Descriptor(fds[1])};
 }
 
 Environment inherited_environment() {
@@ -183,8 +183,8 @@ Environment inherited_environment() {
   return environment;
 }
 
-void end_marked(const std::string& mark) {
-  for (int scans = 0; scans < kScansMax && kill_marked(mark) > 0; ++scans) {
+void kill_all_with_marker(const std::string& marker) {
+  for (int scans = 0; scans < kScansMax && kill_marked_once(marker) > 0; ++scans) {
     usleep(1'000);
   }
 }
@@ -195,15 +195,15 @@ Result<Child> Child::start(const ChildOptions& options) {
   }
   Result<Pipe> output = make_pipe();
   RETURN_IF_ERROR(output);
-  Result<Pipe> errors = make_pipe();
-  RETURN_IF_ERROR(errors);
-  Pipe separate;
-  if (options.errors == StderrMode::kSeparate) {
-    Result<Pipe> made = make_pipe();
-    RETURN_IF_ERROR(made);
-    separate = std::move(*made);
+  Result<Pipe> exec_error_pipe = make_pipe();
+  RETURN_IF_ERROR(exec_error_pipe);
+  Pipe stderr_pipe;
+  if (options.stderr_mode == StderrMode::kSeparate) {
+    Result<Pipe> new_pipe = make_pipe();
+    RETURN_IF_ERROR(new_pipe);
+    stderr_pipe = std::move(*new_pipe);
   }
-  const Result<Descriptor> input = open_input(options.input);
+  const Result<Descriptor> input = make_stdin_file(options.input);
   RETURN_IF_ERROR(input);
   const std::string program = find_program(options);
   std::vector<std::string> lines;
@@ -213,40 +213,40 @@ Result<Child> Child::start(const ChildOptions& options) {
   }
   // Mark the child with an environment variable, which its descendants inherit, so that all can be
   // found and killed. The name is unique, so a nested `quorate test` does not overwrite the mark.
-  static std::atomic<uint64_t> started = 0;
+  static std::atomic<uint64_t> start_count = 0;
   Child child;
-  child.mark_ =
-      "QUORATE_CHILD_" + std::to_string(getpid()) + "_" + std::to_string(++started) + "=1";
-  lines.push_back(child.mark_);
+  child.env_marker_ =
+      "QUORATE_CHILD_" + std::to_string(getpid()) + "_" + std::to_string(++start_count) + "=1";
+  lines.push_back(child.env_marker_);
   int standard_error = STDERR_FILENO;
-  if (options.errors == StderrMode::kWithOutput) {
+  if (options.stderr_mode == StderrMode::kWithOutput) {
     standard_error = output->write.get();
-  } else if (options.errors == StderrMode::kSeparate) {
-    standard_error = separate.write.get();
+  } else if (options.stderr_mode == StderrMode::kSeparate) {
+    standard_error = stderr_pipe.write.get();
   }
-  const ExecContext launch = {program.c_str(),
-                              pointers_to(options.words),
-                              pointers_to(lines),
-                              options.folder.empty() ? nullptr : options.folder.c_str(),
-                              &options.signals,
-                              &options.descriptors,
-                              input->get(),
-                              output->write.get(),
-                              standard_error,
-                              errors->write.get(),
-                              getpid()};
-  child.group_.id = start_process(launch);
+  const ExecContext exec_context = {program.c_str(),
+                                    to_c_strings(options.words),
+                                    to_c_strings(lines),
+                                    options.folder.empty() ? nullptr : options.folder.c_str(),
+                                    &options.signal_mask,
+                                    &options.inherited_fds,
+                                    input->get(),
+                                    output->write.get(),
+                                    standard_error,
+                                    exec_error_pipe->write.get(),
+                                    getpid()};
+  child.group_.id = start_process(exec_context);
   if (child.group_.id < 0) {
     child.group_.id = 0;
-    return error_of("cannot start a process");
+    return errno_status("cannot start a process");
   }
   // The child calls setpgid() too. Calling it in both processes guarantees that the group exists
   // before the parent signals it.
   setpgid(child.group_.id, child.group_.id);
   child.output_ = std::move(output->read);
-  child.error_output_ = std::move(separate.read);
-  child.errors_ = std::move(errors->read);
-  for (const Descriptor* each : {&child.output_, &child.error_output_, &child.errors_}) {
+  child.error_output_ = std::move(stderr_pipe.read);
+  child.exec_error_pipe_ = std::move(exec_error_pipe->read);
+  for (const Descriptor* each : {&child.output_, &child.error_output_, &child.exec_error_pipe_}) {
     fcntl(each->get(), F_SETFL, O_NONBLOCK);
   }
   return child;
@@ -271,7 +271,7 @@ std::optional<std::string_view> Child::read(int descriptor) {
 void Child::signal(int number) const {
   kill(-group_.id, number);
   if (number == SIGKILL) {
-    end_marked(mark_);
+    kill_all_with_marker(env_marker_);
   }
 }
 
@@ -283,24 +283,24 @@ std::optional<ProcessExit> Child::wait_for_exit(int options) const {
       info.si_pid == 0) {
     return std::nullopt;
   }
-  ProcessExit ending;
-  (info.si_code == CLD_EXITED ? ending.exit_code : ending.signal) = info.si_status;
-  return ending;
+  ProcessExit process_exit;
+  (info.si_code == CLD_EXITED ? process_exit.exit_code : process_exit.signal) = info.si_status;
+  return process_exit;
 }
 
-std::optional<ProcessExit> Child::ending() const { return wait_for_exit(WNOHANG); }
+std::optional<ProcessExit> Child::poll_exit() const { return wait_for_exit(WNOHANG); }
 
 ProcessExit Child::wait() const {
-  std::optional<ProcessExit> ending = wait_for_exit(0);
-  while (!ending) {  // interrupted by a signal
-    ending = wait_for_exit(0);
+  std::optional<ProcessExit> process_exit = wait_for_exit(0);
+  while (!process_exit) {  // interrupted by a signal
+    process_exit = wait_for_exit(0);
   }
-  return *ending;
+  return *process_exit;
 }
 
 std::string Child::start_error() {
   int error = 0;
-  const bool failed = ::read(errors_.get(), &error, sizeof(error)) == sizeof(error);
+  const bool failed = ::read(exec_error_pipe_.get(), &error, sizeof(error)) == sizeof(error);
   if (!failed) {
     return "";
   }
@@ -314,46 +314,46 @@ constexpr std::array kRequestsToEnd = {SIGINT, SIGTERM, SIGHUP};
 }  // namespace
 
 SignalDescriptors::SignalDescriptors() {
-  sigset_t requests;
-  sigemptyset(&requests);
+  sigset_t termination_signals;
+  sigemptyset(&termination_signals);
   for (const int number : kRequestsToEnd) {
-    sigaddset(&requests, number);
+    sigaddset(&termination_signals, number);
   }
-  sigset_t ends;
-  sigemptyset(&ends);
-  sigaddset(&ends, SIGCHLD);
+  sigset_t child_signals;
+  sigemptyset(&child_signals);
+  sigaddset(&child_signals, SIGCHLD);
   // SIGPIPE is blocked too, so that writing to the pipe of a dead test does not kill this process.
-  sigaddset(&ends, SIGPIPE);
+  sigaddset(&child_signals, SIGPIPE);
   sigset_t all;
-  sigorset(&all, &requests, &ends);
-  sigprocmask(SIG_BLOCK, &all, &before_);
-  requests_ = Descriptor(signalfd(-1, &requests, SFD_CLOEXEC | SFD_NONBLOCK));
-  ends_ = Descriptor(signalfd(-1, &ends, SFD_CLOEXEC | SFD_NONBLOCK));
+  sigorset(&all, &termination_signals, &child_signals);
+  sigprocmask(SIG_BLOCK, &all, &previous_mask_);
+  termination_fd_ = Descriptor(signalfd(-1, &termination_signals, SFD_CLOEXEC | SFD_NONBLOCK));
+  child_exit_fd_ = Descriptor(signalfd(-1, &child_signals, SFD_CLOEXEC | SFD_NONBLOCK));
 }
 
 SignalDescriptors::~SignalDescriptors() {
   // Consume pending signals first; they would kill the process once they are unblocked.
   (void)drain();
-  forget_ends();
-  sigprocmask(SIG_SETMASK, &before_, nullptr);
+  clear_child_exits();
+  sigprocmask(SIG_SETMASK, &previous_mask_, nullptr);
 }
 
 std::vector<int> SignalDescriptors::drain() const {
-  std::vector<int> numbers;
+  std::vector<int> signal_numbers;
   signalfd_siginfo info = {};
-  while (read(requests_.get(), &info, sizeof(info)) == sizeof(info)) {
-    numbers.push_back(static_cast<int>(info.ssi_signo));
+  while (read(termination_fd_.get(), &info, sizeof(info)) == sizeof(info)) {
+    signal_numbers.push_back(static_cast<int>(info.ssi_signo));
   }
-  return numbers;
+  return signal_numbers;
 }
 
-void SignalDescriptors::forget_ends() const {
+void SignalDescriptors::clear_child_exits() const {
   signalfd_siginfo info = {};
-  while (read(ends_.get(), &info, sizeof(info)) == sizeof(info)) {
+  while (read(child_exit_fd_.get(), &info, sizeof(info)) == sizeof(info)) {
   }
 }
 
-bool SignalDescriptors::has_any() {
+bool SignalDescriptors::has_pending_termination() {
   sigset_t pending;
   sigemptyset(&pending);
   sigpending(&pending);

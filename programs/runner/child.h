@@ -59,18 +59,18 @@ struct ChildOptions {
   std::vector<std::string> words;
   std::string folder;  // working directory; empty: the current one
   Environment environment;
-  std::string input;                  // contents of its standard input
-  sigset_t signals = {};              // its initial signal mask
-  std::vector<int> descriptors = {};  // inherited under the same numbers
-  StderrMode errors = StderrMode::kWithOutput;
+  std::string input;                    // contents of its standard input
+  sigset_t signal_mask = {};            // its initial signal mask
+  std::vector<int> inherited_fds = {};  // inherited under the same numbers
+  StderrMode stderr_mode = StderrMode::kWithOutput;
 };
 
 // Returns the environment of this process.
 [[nodiscard]] Environment inherited_environment();
 
-// Kills all processes of this user that have `mark` ("NAME=value") in their environment. Children
+// Kills all processes of this user that have `marker` ("NAME=value") in their environment. Children
 // inherit the variable, so this also finds descendants that have left their process group.
-void end_marked(const std::string& mark);
+void kill_all_with_marker(const std::string& marker);
 
 class Child {
  public:
@@ -96,7 +96,7 @@ class Child {
   // daemons.
   void signal(int number) const;
   // Returns the exit status of the process, or nullopt while it is running.
-  [[nodiscard]] std::optional<ProcessExit> ending() const;
+  [[nodiscard]] std::optional<ProcessExit> poll_exit() const;
   // Waits for the process to exit.
   [[nodiscard]] ProcessExit wait() const;
   // Returns why the program could not be executed, or "".
@@ -119,17 +119,17 @@ class Child {
   };
   ProcessGroup group_;
   // A unique "NAME=value" in the child's environment. Descendants inherit it, which lets
-  // end_marked() find them.
-  std::string mark_;
+  // kill_all_with_marker() find them.
+  std::string env_marker_;
   Descriptor output_;
   Descriptor error_output_;
-  Descriptor errors_;  // a pipe into which the child writes errno if exec fails
+  Descriptor exec_error_pipe_;  // a pipe into which the child writes errno if exec fails
 };
 
 // Delivers SIGCHLD and the termination signals (SIGINT, SIGTERM, SIGHUP) through descriptors.
 //
 // The signals are blocked during the lifetime of this object. Child processes must be started with
-// the previous mask, before().
+// the previous mask, previous_mask().
 class SignalDescriptors {
  public:
   SignalDescriptors();
@@ -138,22 +138,22 @@ class SignalDescriptors {
   SignalDescriptors& operator=(const SignalDescriptors&) = delete;
 
   // A descriptor that is readable while a termination signal is pending.
-  [[nodiscard]] int requests() const { return requests_.get(); }
-  // A descriptor that is readable if a child has exited since the last forget_ends().
-  [[nodiscard]] int ends() const { return ends_.get(); }
+  [[nodiscard]] int termination_fd() const { return termination_fd_.get(); }
+  // A descriptor that is readable if a child has exited since the last clear_child_exits().
+  [[nodiscard]] int child_exit_fd() const { return child_exit_fd_.get(); }
   // Discards the pending SIGCHLD notifications. Call it before checking which children have exited.
   // In the opposite order, an exit between the two steps would be missed.
-  void forget_ends() const;
-  [[nodiscard]] const sigset_t& before() const { return before_; }
+  void clear_child_exits() const;
+  [[nodiscard]] const sigset_t& previous_mask() const { return previous_mask_; }
   // Consumes and returns the pending termination signals. Does not block.
   [[nodiscard]] std::vector<int> drain() const;
   // Returns true if a termination signal is pending. Thread-safe.
-  [[nodiscard]] static bool has_any();
+  [[nodiscard]] static bool has_pending_termination();
 
  private:
-  sigset_t before_ = {};
-  Descriptor requests_;
-  Descriptor ends_;
+  sigset_t previous_mask_ = {};
+  Descriptor termination_fd_;
+  Descriptor child_exit_fd_;
 };
 
 }  // namespace quorate::runner

@@ -23,7 +23,7 @@ Duration seconds_of(const json::value& value) {
   return from_seconds(value.to_number<double>());
 }
 
-int whole_of(const json::value& value) {
+int int_of(const json::value& value) {
   if (!value.is_number()) {
     return 0;
   }
@@ -32,7 +32,7 @@ int whole_of(const json::value& value) {
 
 bool is_true(const json::value& value) { return value.is_bool() && value.get_bool(); }
 
-std::vector<RequirementGroup> groups_of(const json::value& value) {
+std::vector<RequirementGroup> parse_resource_groups(const json::value& value) {
   std::vector<RequirementGroup> groups;
   for (const json::value& group : value.is_array() ? value.get_array() : json::array()) {
     groups.emplace_back();
@@ -44,14 +44,14 @@ std::vector<RequirementGroup> groups_of(const json::value& value) {
          all != nullptr && all->is_array() ? all->get_array() : json::array()) {
       const json::object& requirement = each.as_object();
       groups.back().push_back({std::string(requirement.at(".type").as_string()),
-                               static_cast<uint32_t>(whole_of(requirement.at("slots")))});
+                               static_cast<uint32_t>(int_of(requirement.at("slots")))});
     }
   }
   return groups;
 }
 
-// The names of the tests and fixtures that a test depends on. link_tests() converts them to test
-// IDs once all tests have been read.
+// The names of the tests and fixtures that a test depends on. resolve_dependencies() converts them
+// to test IDs once all tests have been read.
 struct TestDependencies {
   std::vector<std::string> depends;
   std::vector<std::string> setup;  // this and the next two lists hold fixture names
@@ -60,23 +60,23 @@ struct TestDependencies {
 };
 
 void read_property(std::string_view name, const json::value& value, TestSpec& test,
-                   TestDependencies& links) {
+                   TestDependencies& dependencies) {
   LaunchSpec& command = test.command;
   const std::pair<std::string_view, std::vector<std::string>*> lists[] = {
-      {"DEPENDS", &links.depends},
-      {"FIXTURES_SETUP", &links.setup},
-      {"FIXTURES_REQUIRED", &links.required},
-      {"FIXTURES_CLEANUP", &links.cleanup},
+      {"DEPENDS", &dependencies.depends},
+      {"FIXTURES_SETUP", &dependencies.setup},
+      {"FIXTURES_REQUIRED", &dependencies.required},
+      {"FIXTURES_CLEANUP", &dependencies.cleanup},
       {"RESOURCE_LOCK", &test.locks},
       {"ENVIRONMENT", &command.environment},
-      {"ENVIRONMENT_MODIFICATION", &command.modifications},
+      {"ENVIRONMENT_MODIFICATION", &command.environment_modifications},
       {"REQUIRED_FILES", &command.required_files},
-      {"PASS_REGULAR_EXPRESSION", &command.rules.pass},
-      {"FAIL_REGULAR_EXPRESSION", &command.rules.fail},
-      {"SKIP_REGULAR_EXPRESSION", &command.rules.skip}};
-  for (const auto& [known, list] : lists) {
-    if (known == name) {
-      *list = texts_of(value);
+      {"PASS_REGULAR_EXPRESSION", &command.rules.pass_patterns},
+      {"FAIL_REGULAR_EXPRESSION", &command.rules.fail_patterns},
+      {"SKIP_REGULAR_EXPRESSION", &command.rules.skip_patterns}};
+  for (const auto& [known_name, list] : lists) {
+    if (known_name == name) {
+      *list = strings_of(value);
       return;
     }
   }
@@ -86,80 +86,82 @@ void read_property(std::string_view name, const json::value& value, TestSpec& te
     // A TIMEOUT of zero means no limit, even if the project has a default limit.
     command.time_limit = seconds_of(value);
   } else if (name == "COST") {
-    test.expected = seconds_of(value);
+    test.expected_duration = seconds_of(value);
   } else if (name == "WILL_FAIL") {
     command.rules.will_fail = is_true(value);
   } else if (name == "SKIP_RETURN_CODE") {
-    command.rules.skip_code = whole_of(value);
+    command.rules.skip_code = int_of(value);
   } else if (name == "RUN_SERIAL") {
     test.is_serial = is_true(value);
   } else if (name == "PROCESSORS") {
-    test.slots = static_cast<uint32_t>(std::max(1, whole_of(value)));
+    test.slots = static_cast<uint32_t>(std::max(1, int_of(value)));
   } else if (name == "RESOURCE_GROUPS") {
-    test.groups = groups_of(value);
+    test.resource_groups = parse_resource_groups(value);
   } else if (name == "DISABLED" && is_true(value)) {
     test.is_disabled = true;
-    test.refusal = "disabled";
+    test.unrunnable_reason = "disabled";
   } else if (name == "TIMEOUT_AFTER_MATCH" && value.is_object()) {
-    command.rules.limit_starts = texts_of(value.get_object().at("regex"));
-    command.rules.limit_after_start = seconds_of(value.get_object().at("timeout"));
+    command.rules.timeout_restart_patterns = strings_of(value.get_object().at("regex"));
+    command.rules.timeout_after_match = seconds_of(value.get_object().at("timeout"));
   }
 }
 
 void read_test(const json::object& object, Duration time_limit, TestSpec& test,
-               TestDependencies& links) {
+               TestDependencies& dependencies) {
   test.name = object.at("name").as_string();
   test.command.time_limit = time_limit;
   test.command.environment = {};
   if (const json::value* words = object.if_contains("command")) {
-    test.command.words = texts_of(*words);
+    test.command.words = strings_of(*words);
   }
   if (const json::value* properties = object.if_contains("properties")) {
     for (const json::value& each : properties->as_array()) {
       const json::object& property = each.as_object();
-      read_property(property.at("name").as_string(), property.at("value"), test, links);
+      read_property(property.at("name").as_string(), property.at("value"), test, dependencies);
     }
   }
-  if (test.command.words.empty() && test.refusal.empty()) {
-    test.refusal = "not built: its program does not exist";
+  if (test.command.words.empty() && test.unrunnable_reason.empty()) {
+    test.unrunnable_reason = "not built: its program does not exist";
   }
   test.command.environment.push_back("CTEST_INTERACTIVE_DEBUG_MODE=1");
 }
 
-// Converts the names in `links` to test IDs. TestSpec::needs receives the setup tests of required
-// fixtures, which must pass first. TestSpec::after receives the tests from CTest's DEPENDS
-// property, which only have to finish first.
-void link_tests(const std::vector<TestDependencies>& links, std::vector<TestSpec>& tests) {
-  std::map<std::string, TestId> numbers;
+// Converts the names in `dependencies` to test IDs. TestSpec::prerequisites receives the setup
+// tests of required fixtures, which must pass first. TestSpec::run_after receives the tests from
+// CTest's DEPENDS property, which only have to finish first.
+void resolve_dependencies(const std::vector<TestDependencies>& dependencies,
+                          std::vector<TestSpec>& tests) {
+  std::map<std::string, TestId> ids_by_name;
   std::map<std::string, std::vector<TestId>> setups;
   for (TestId id = 0; id < tests.size(); ++id) {
-    numbers[tests[id].name] = id;
-    for (const std::string& fixture : links[id].setup) {
+    ids_by_name[tests[id].name] = id;
+    for (const std::string& fixture : dependencies[id].setup) {
       setups[fixture].push_back(id);
     }
   }
   for (TestId id = 0; id < tests.size(); ++id) {
     std::set<TestId> needs;
-    for (const std::string& fixture : links[id].required) {
+    for (const std::string& fixture : dependencies[id].required) {
       needs.insert(setups[fixture].begin(), setups[fixture].end());
     }
-    tests[id].needs.assign(needs.begin(), needs.end());
-    for (const std::string& fixture : links[id].cleanup) {
-      tests[id].cleans_up.insert(tests[id].cleans_up.end(), setups[fixture].begin(),
-                                 setups[fixture].end());
+    tests[id].prerequisites.assign(needs.begin(), needs.end());
+    for (const std::string& fixture : dependencies[id].cleanup) {
+      tests[id].cleaned_up_setups.insert(tests[id].cleaned_up_setups.end(), setups[fixture].begin(),
+                                         setups[fixture].end());
     }
-    for (const std::string& name : links[id].depends) {
-      const auto found = numbers.find(name);
-      if (found != numbers.end() && !needs.contains(found->second)) {
-        tests[id].after.push_back(found->second);
+    for (const std::string& name : dependencies[id].depends) {
+      const auto found = ids_by_name.find(name);
+      if (found != ids_by_name.end() && !needs.contains(found->second)) {
+        tests[id].run_after.push_back(found->second);
       }
     }
   }
 }
 
-void warn_of_patterns(const TestSpec& test, std::vector<std::string>& warnings) {
+void warn_about_invalid_patterns(const TestSpec& test, std::vector<std::string>& warnings) {
   const VerdictRules& rules = test.command.rules;
-  for (const auto* list : {&rules.pass, &rules.fail, &rules.skip, &rules.limit_starts}) {
+  for (const auto* list : {&rules.pass_patterns, &rules.fail_patterns, &rules.skip_patterns,
+                           &rules.timeout_restart_patterns}) {
     for (const std::string& text : *list) {
       const Result<StreamingRegex> pattern = StreamingRegex::compile(text);
       if (!pattern.ok()) {
@@ -185,23 +187,25 @@ bool is_gtest_case(const TestSpec& test) {
   const LaunchSpec& command = test.command;
   const VerdictRules& rules = command.rules;
   const bool has_plain_rules =
-      !rules.will_fail && rules.skip_code < 0 && rules.pass.empty() && rules.fail.empty() &&
-      rules.limit_starts.empty() &&
-      (rules.skip.empty() || rules.skip == std::vector<std::string>{std::string(kSkipped)});
+      !rules.will_fail && rules.skip_code < 0 && rules.pass_patterns.empty() &&
+      rules.fail_patterns.empty() && rules.timeout_restart_patterns.empty() &&
+      (rules.skip_patterns.empty() ||
+       rules.skip_patterns == std::vector<std::string>{std::string(kSkipped)});
   return command.words.size() >= 3 && command.words[1].starts_with(kFilter) &&
          command.words[1].find_first_of("*?:-", kFilter.size()) == std::string::npos &&
          command.words[2] == kDisabledToo && has_plain_rules && test.locks.empty() &&
-         test.groups.empty() && !test.is_serial && test.slots == 1 && test.after.empty() &&
-         test.needs.empty() && command.required_files.empty() && test.refusal.empty();
+         test.resource_groups.empty() && !test.is_serial && test.slots == 1 &&
+         test.run_after.empty() && test.prerequisites.empty() && command.required_files.empty() &&
+         test.unrunnable_reason.empty();
 }
 
 // Finds GoogleTest cases whose commands differ only in --gtest_filter, and gives them the same
 // TestSpec::family. Tests of one family can run in one process, which saves its startup time.
-void group_cases(DiscoveredTests& found) {
+void assign_gtest_families(DiscoveredTests& found) {
   std::set<TestId> needed;
   for (const TestSpec& test : found.tests) {
-    needed.insert(test.after.begin(), test.after.end());
-    needed.insert(test.needs.begin(), test.needs.end());
+    needed.insert(test.run_after.begin(), test.run_after.end());
+    needed.insert(test.prerequisites.begin(), test.prerequisites.end());
   }
   std::vector<std::pair<LaunchSpec, std::string>> families;
   for (TestId id = 0; id < found.tests.size(); ++id) {
@@ -226,7 +230,7 @@ void group_cases(DiscoveredTests& found) {
 
 // Returns the value of a line such as "TimeOut: 1500" from `text`, the contents of the build tree's
 // DartConfiguration.tcl. ctest's JSON listing does not contain these settings.
-std::string setting(const std::string& text, const std::string& name) {
+std::string find_setting(const std::string& text, const std::string& name) {
   const size_t at = ("\n" + text).find("\n" + name + ": ");
   if (at == std::string::npos) {
     return "";
@@ -252,24 +256,25 @@ void read_costs(const std::string& text, std::vector<TestSpec>& tests) {
   }
   for (TestSpec& test : tests) {
     const auto found = costs.find(test.name);
-    if (found != costs.end() && test.expected == Duration()) {
-      test.expected = found->second;
+    if (found != costs.end() && test.expected_duration == Duration()) {
+      test.expected_duration = found->second;
     }
   }
 }
 
 }  // namespace
 
-Result<DiscoveredTests> read_ctest(std::string_view text, Duration time_limit) {
+Result<DiscoveredTests> parse_ctest_listing(std::string_view text, Duration time_limit) {
   DiscoveredTests found;
   try {
-    const json::value whole = json::parse({text.data(), text.size()});
-    std::vector<TestDependencies> links;
-    for (const json::value& each : whole.as_object().at("tests").as_array()) {
-      read_test(each.as_object(), time_limit, found.tests.emplace_back(), links.emplace_back());
-      warn_of_patterns(found.tests.back(), found.warnings);
+    const json::value document = json::parse({text.data(), text.size()});
+    std::vector<TestDependencies> dependencies;
+    for (const json::value& each : document.as_object().at("tests").as_array()) {
+      read_test(each.as_object(), time_limit, found.tests.emplace_back(),
+                dependencies.emplace_back());
+      warn_about_invalid_patterns(found.tests.back(), found.warnings);
     }
-    link_tests(links, found.tests);
+    resolve_dependencies(dependencies, found.tests);
   } catch (const std::exception& error) {
     return Status(
         Code::kInvalidArgument,
@@ -280,14 +285,14 @@ Result<DiscoveredTests> read_ctest(std::string_view text, Duration time_limit) {
 
 Status read_resources(std::string_view text, ResourcePool& resources) {
   try {
-    resources.set_known();
-    const json::value whole = json::parse({text.data(), text.size()});
-    for (const json::value& machine : whole.as_object().at("local").as_array()) {
+    resources.mark_configured();
+    const json::value document = json::parse({text.data(), text.size()});
+    for (const json::value& machine : document.as_object().at("local").as_array()) {
       for (const auto& [type, ids] : machine.as_object()) {
         for (const json::value& each : ids.as_array()) {
           const json::value* slots = each.as_object().if_contains("slots");
           resources.add(std::string(type), std::string(each.as_object().at("id").as_string()),
-                        slots == nullptr ? 1 : static_cast<uint32_t>(whole_of(*slots)));
+                        slots == nullptr ? 1 : static_cast<uint32_t>(int_of(*slots)));
         }
       }
     }
@@ -297,40 +302,40 @@ Status read_resources(std::string_view text, ResourcePool& resources) {
   return Status::success();
 }
 
-Result<DiscoveredTests> find_ctest(const CtestOptions& options) {
+Result<DiscoveredTests> discover_ctest_tests(const CtestOptions& options) {
   LaunchSpec list;
   list.words = {"ctest", "--test-dir", options.folder, "--show-only=json-v1"};
   list.words.insert(list.words.end(), options.arguments.begin(), options.arguments.end());
-  const Result<CapturedOutput> captured = capture(list);
+  const Result<CapturedOutput> captured = run_and_capture(list);
   RETURN_IF_ERROR(captured);
-  if (captured->ending.exit_code != 0 || captured->ending.signal != 0) {
+  if (captured->process_exit.exit_code != 0 || captured->process_exit.signal != 0) {
     return Status(Code::kInvalidArgument,
-                  "ctest cannot list the tests: " + describe(captured->ending));
+                  "ctest cannot list the tests: " + describe(captured->process_exit));
   }
-  const Result<std::string> settings = read_text(options.folder + "/DartConfiguration.tcl");
+  const Result<std::string> settings = read_text_file(options.folder + "/DartConfiguration.tcl");
   Duration time_limit = options.time_limit;
   if (time_limit == Duration() && settings.ok()) {
-    time_limit = from_seconds(std::strtod(setting(*settings, "TimeOut").c_str(), nullptr));
+    time_limit = from_seconds(std::strtod(find_setting(*settings, "TimeOut").c_str(), nullptr));
   }
   // ctest prints "Internal ctest changing into directory" before the JSON.
   const size_t begin = captured->output.find("{");
-  Result<DiscoveredTests> found = read_ctest(
+  Result<DiscoveredTests> found = parse_ctest_listing(
       std::string_view(captured->output).substr(std::min(begin, captured->output.size())),
       time_limit);
   RETURN_IF_ERROR(found);
   if (!options.resource_file.empty()) {
-    const Result<std::string> text = read_text(options.resource_file);
+    const Result<std::string> text = read_text_file(options.resource_file);
     RETURN_IF_ERROR(text);
-    const Status read = read_resources(*text, found->resources);
-    if (!read.ok()) {
-      return read.saying(options.resource_file + ": " + read.message());
+    const Status status = read_resources(*text, found->resources);
+    if (!status.ok()) {
+      return status.with_message(options.resource_file + ": " + status.message());
     }
   }
   const Result<std::string> costs =
-      read_text(options.folder + "/Testing/Temporary/CTestCostData.txt");
+      read_text_file(options.folder + "/Testing/Temporary/CTestCostData.txt");
   read_costs(costs.ok() ? *costs : "", found->tests);
-  if (!options.alone) {
-    group_cases(*found);
+  if (!options.isolates_tests) {
+    assign_gtest_families(*found);
   }
   return found;
 }

@@ -16,15 +16,16 @@ struct CtestOptions {
   std::string resource_file;           // CTest resource specification file; may be empty
   // The timeout for tests without their own. If zero, the project's default timeout applies.
   Duration time_limit;
-  bool alone = false;  // run every test in its own process
+  bool isolates_tests = false;  // run every test in its own process
 };
 
 // Runs ctest to list the tests with their costs, time limits and resources.
-[[nodiscard]] Result<DiscoveredTests> find_ctest(const CtestOptions& options);
+[[nodiscard]] Result<DiscoveredTests> discover_ctest_tests(const CtestOptions& options);
 
 // These two functions parse ctest's JSON listing and a CTest resource specification file. They
 // start no process.
-[[nodiscard]] Result<DiscoveredTests> read_ctest(std::string_view text, Duration time_limit);
+[[nodiscard]] Result<DiscoveredTests> parse_ctest_listing(std::string_view text,
+                                                          Duration time_limit);
 [[nodiscard]] Status read_resources(std::string_view text, ResourcePool& resources);
 
 }  // namespace quorate::runner

@@ -13,24 +13,24 @@
 
 namespace quorate::runner {
 
-Result<CapturedOutput> capture(const LaunchSpec& command) {
+Result<CapturedOutput> run_and_capture(const LaunchSpec& command) {
   ChildOptions options;
   options.words = command.words;
   options.environment = environment_of(command, inherited_environment());
-  options.errors = StderrMode::kInherited;
+  options.stderr_mode = StderrMode::kInherited;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);
   CapturedOutput captured;
   while (child->output() >= 0) {
-    pollfd wait = {child->output(), POLLIN, 0};
-    (void)poll(&wait, 1, -1);
+    pollfd poll_fd = {child->output(), POLLIN, 0};
+    (void)poll(&poll_fd, 1, -1);
     const auto bytes = Child::read(child->output());
     if (bytes && bytes->empty()) {
       child->close_output();
     }
     captured.output += bytes.value_or("");
   }
-  captured.ending = child->wait();
+  captured.process_exit = child->wait();
   const std::string error = child->start_error();
   if (!error.empty()) {
     return Status(Code::kUnavailable, "cannot run " + command.words.front() + ": " + error);
@@ -38,7 +38,7 @@ Result<CapturedOutput> capture(const LaunchSpec& command) {
   return captured;
 }
 
-Result<std::string> read_text(const std::string& path) {
+Result<std::string> read_text_file(const std::string& path) {
   std::ifstream file(path, std::ios::binary);
   if (!file) {
     return Status(Code::kNotFound, "cannot read " + path + ": " + std::strerror(errno));
@@ -46,8 +46,8 @@ Result<std::string> read_text(const std::string& path) {
   return std::string(std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>());
 }
 
-std::string text_or_nothing(const std::string& path) {
-  Result<std::string> text = read_text(path);
+std::string read_file_or_empty(const std::string& path) {
+  Result<std::string> text = read_text_file(path);
   if (!text.ok()) {
     return "";
   }

@@ -22,13 +22,13 @@ struct DiscoveredTests {
 
 struct CapturedOutput {
   std::string output;
-  ProcessExit ending;
+  ProcessExit process_exit;
 };
 // Runs a program to completion and returns its stdout. Its stderr is passed through.
-[[nodiscard]] Result<CapturedOutput> capture(const LaunchSpec& command);
+[[nodiscard]] Result<CapturedOutput> run_and_capture(const LaunchSpec& command);
 
-[[nodiscard]] Result<std::string> read_text(const std::string& path);
+[[nodiscard]] Result<std::string> read_text_file(const std::string& path);
 // Returns the contents of the file, or "" if it cannot be read.
-[[nodiscard]] std::string text_or_nothing(const std::string& path);
+[[nodiscard]] std::string read_file_or_empty(const std::string& path);
 
 }  // namespace quorate::runner

@@ -37,7 +37,7 @@ std::string said_by(std::string_view text, size_t piece) {
                    std::to_string(report.duration.millis()) + " '" + report.output + "'; ";
       });
   for (size_t at = 0; at < text.size(); at += piece) {
-    lines.add(text.substr(at, piece));
+    lines.feed(text.substr(at, piece));
   }
   return printed + lines.rest();
 }
@@ -93,15 +93,15 @@ AttemptReport run(const TestProcessSpec& process) {
   ProcessPoolOptions options;
   options.environment = inherited_environment();
   options.signals = &signals;
-  ProcessPool machine(options, [&](const ProcessEvent& event) {
+  ProcessPool pool(options, [&](const ProcessEvent& event) {
     if (event.type == ProcessEvent::Type::kResult) {
       report = event.report;
     }
     ended = ended || event.type == ProcessEvent::Type::kEnded;
   });
-  machine.start(process);
+  pool.start(process);
   while (!ended) {
-    machine.turn(Instant::never());
+    pool.run_once(Instant::never());
   }
   return report;
 }
@@ -128,14 +128,14 @@ TEST(process_execution, a_delay_in_the_runner_does_not_shorten_the_duration_of_a
   sleeper.id = sleeper.slot = 2;
   std::optional<Duration> duration;
   ProcessPool pool(options, [&](const ProcessEvent& event) {
-    if (event.type == ProcessEvent::Type::kResult && event.process == sleeper.id) {
+    if (event.type == ProcessEvent::Type::kResult && event.process_id == sleeper.id) {
       duration = event.report.duration;
     }
   });
   pool.start(shell("echo output"));
   pool.start(sleeper);
   while (!duration) {
-    pool.turn(Instant::never());
+    pool.run_once(Instant::never());
   }
   EXPECT_GE(duration->millis(), 100);
 }
@@ -169,19 +169,19 @@ TEST(process_execution, detects_a_process_that_exits_while_signals_are_being_han
   options.environment = inherited_environment();
   options.signals = &signals;
   bool ended = false;
-  ProcessPool machine(options, [&](const ProcessEvent& event) {
+  ProcessPool pool(options, [&](const ProcessEvent& event) {
     ended |= event.type == ProcessEvent::Type::kEnded;
   });
   const std::string end = ::testing::TempDir() + "may-end-" + std::to_string(getpid());
-  machine.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
-  machine.turn(Instant::never());  // the process closes its output but keeps running
+  pool.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
+  pool.run_once(Instant::never());  // the process closes its output but keeps running
   ASSERT_FALSE(ended);
   std::ofstream(end).close();
   siginfo_t info = {};
   ASSERT_EQ(waitid(P_ALL, 0, &info, WEXITED | WNOWAIT), 0);
   EXPECT_TRUE(signals.drain().empty());
   const Instant before = ProcessPool::now();
-  machine.turn(before + Duration::seconds(30));
+  pool.run_once(before + Duration::seconds(30));
   EXPECT_TRUE(ended);
   EXPECT_LT(ProcessPool::now() - before, Duration::seconds(20));
   std::filesystem::remove(end);
@@ -227,17 +227,17 @@ TEST(process_execution, a_pytest_process_may_exit_by_itself_after_a_test_times_o
   options.environment = inherited_environment();
   options.signals = &signals;
   std::vector<ProcessEvent> events;
-  ProcessPool machine(options, [&](const ProcessEvent& event) { events.push_back(event); });
+  ProcessPool pool(options, [&](const ProcessEvent& event) { events.push_back(event); });
   TestProcessSpec process = shell(std::string(kLatePytest), Duration::millis(100));
   process.kind = ProcessKind::kPytest;
-  machine.start(process);
-  while (!machine.is_idle()) {
-    machine.turn(Instant::never());
+  pool.start(process);
+  while (!pool.is_idle()) {
+    pool.run_once(Instant::never());
   }
   ASSERT_GE(events.size(), 2U);
   EXPECT_EQ(events[events.size() - 2].type, ProcessEvent::Type::kComplete);
   EXPECT_EQ(events.back().type, ProcessEvent::Type::kEnded);
-  EXPECT_EQ(events.back().process, 0U);
+  EXPECT_EQ(events.back().process_id, 0U);
   EXPECT_EQ(events.back().report.message, "") << "the limit of a file that is gone";
 }
 

@@ -30,25 +30,25 @@ Result<std::unique_ptr<ProcessMonitor>> ExternalToolMonitor::start(ChildOptions 
                       process.command.adapter);
   }
   for (std::string& word : child.words) {
-    if (process.command.reports == kReportFile && word.ends_with(kReportFile)) {
+    if (process.command.report_glob == kReportFile && word.ends_with(kReportFile)) {
       word.replace(word.size() - kReportFile.size(), kReportFile.size(), report_path);
     }
   }
   // Remove a stale report, which a killed worker may have left at the same path.
   (void)std::remove(report_path.c_str());
   Files old_reports = find_reports(process, report_path);
-  child.errors = adapter->reads_errors ? StderrMode::kWithOutput : StderrMode::kSeparate;
+  child.stderr_mode = adapter->reads_stderr ? StderrMode::kWithOutput : StderrMode::kSeparate;
   Result<Child> started = Child::start(child);
   RETURN_IF_ERROR(started);
   std::unique_ptr<ExternalToolMonitor> monitor(
       new ExternalToolMonitor(std::move(*started), std::move(on_event), process, now));
-  monitor->is_tool_ = adapter->plan != nullptr;
+  monitor->is_adapter_command_ = adapter->plan != nullptr;
   monitor->report_path_ = report_path;
   monitor->old_reports_ = std::move(old_reports);
   monitor->reader_ =
       adapter->make_reader({process.file, process.folder, child.words, child.environment,
                             [self = monitor.get()](std::string name, AttemptReport report) {
-                              self->take_result(std::move(name), std::move(report));
+                              self->handle_result(std::move(name), std::move(report));
                             }});
   return std::unique_ptr<ProcessMonitor>(std::move(monitor));
 }
@@ -57,9 +57,9 @@ ExternalToolMonitor::ExternalToolMonitor(Child child, OnEvent on_event, TestProc
                                          Instant now)
     : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(std::move(process)),
-      began_(now),
+      started_at_(now),
       now_(now) {
-  limit_ = limit_from(now, process_.command.time_limit);
+  deadline_ = deadline_after(now, process_.command.time_limit);
   emit({ProcessEvent::Type::kBegun, process_.id, now});
 }
 
@@ -68,49 +68,49 @@ ExternalToolMonitor::~ExternalToolMonitor() { (void)std::remove(report_path_.c_s
 ExternalToolMonitor::Files ExternalToolMonitor::find_reports(const TestProcessSpec& process,
                                                              const std::string& report_path) {
   namespace fs = std::filesystem;
-  const std::string& pattern = process.command.reports;
+  const std::string& pattern = process.command.report_glob;
   std::vector<std::string> paths;
   if (pattern == kReportFile) {
     paths = std::vector{report_path};
   } else if (pattern.empty()) {
     paths = std::vector<std::string>();
   } else {
-    paths = expand_glob(process.own_folder, pattern);
+    paths = expand_glob(process.host_folder, pattern);
   }
   Files files;
   for (const std::string& each : paths) {
     const fs::path path =
-        pattern == kReportFile ? fs::path(each) : fs::path(process.own_folder) / each;
-    struct statx facts = {};
-    if (statx(AT_FDCWD, path.c_str(), 0, STATX_INO | STATX_BTIME | STATX_CTIME, &facts) == 0) {
-      const Result<std::string> text = read_text(path);
-      files[path.string()] = {
-          {static_cast<int64_t>(facts.stx_ino), facts.stx_btime.tv_sec, facts.stx_btime.tv_nsec},
-          {facts.stx_ctime.tv_sec, facts.stx_ctime.tv_nsec},
-          text.ok() ? std::hash<std::string>()(*text) : 0};
+        pattern == kReportFile ? fs::path(each) : fs::path(process.host_folder) / each;
+    struct statx file_stat = {};
+    if (statx(AT_FDCWD, path.c_str(), 0, STATX_INO | STATX_BTIME | STATX_CTIME, &file_stat) == 0) {
+      const Result<std::string> text = read_text_file(path);
+      files[path.string()] = {{static_cast<int64_t>(file_stat.stx_ino), file_stat.stx_btime.tv_sec,
+                               file_stat.stx_btime.tv_nsec},
+                              {file_stat.stx_ctime.tv_sec, file_stat.stx_ctime.tv_nsec},
+                              text.ok() ? std::hash<std::string>()(*text) : 0};
     }
   }
   return files;
 }
 
-void ExternalToolMonitor::take_output(std::string_view bytes, Instant now) {
+void ExternalToolMonitor::handle_output(std::string_view bytes, Instant now) {
   now_ = now;
   while (!bytes.empty()) {
     const size_t end = std::min(bytes.find('\n'), bytes.size());
     line_ += bytes.substr(0, std::min(end, kSuiteLineBytesMax - line_.size()));
     if (end < bytes.size()) {
-      take_line();
+      handle_line();
     }
     bytes.remove_prefix(std::min(end + 1, bytes.size()));
   }
 }
 
-void ExternalToolMonitor::take_errors(std::string_view bytes, Instant /*now*/) {
+void ExternalToolMonitor::handle_stderr(std::string_view bytes, Instant /*now*/) {
   output_.add(bytes);
 }
 
-void ExternalToolMonitor::take_line() {
-  if (!reader_->take_line(line_, now_)) {
+void ExternalToolMonitor::handle_line() {
+  if (!reader_->parse_line(line_, now_)) {
     output_.add(line_ + "\n");
   }
   line_.clear();
@@ -118,23 +118,23 @@ void ExternalToolMonitor::take_line() {
 
 // Emits the result of one test. If the suite reports a name more than once, later results get the
 // suffix " #2", " #3" and so on; otherwise they would be mistaken for retries of the first test.
-void ExternalToolMonitor::take_result(std::string name, AttemptReport report) {
-  for (const std::string given = name; counts_.contains(name);) {
-    name = given + " #" + std::to_string(++counts_[given]);
+void ExternalToolMonitor::handle_result(std::string name, AttemptReport report) {
+  for (const std::string base_name = name; results_per_name_.contains(name);) {
+    name = base_name + " #" + std::to_string(++results_per_name_[base_name]);
   }
-  counts_[name] = 1;
+  results_per_name_[name] = 1;
   emit({ProcessEvent::Type::kResult, process_.id, now_, std::move(name), {}, std::move(report)});
 }
 
 // Parses the report files that this command wrote. Stale reports of earlier runs are ignored.
 Status ExternalToolMonitor::read_reports() {
-  bool has_any = process_.command.reports.empty();
-  for (const auto& [path, stamp] : find_reports(process_, report_path_)) {
+  bool has_any = process_.command.report_glob.empty();
+  for (const auto& [path, fingerprint] : find_reports(process_, report_path_)) {
     const std::string report = "the report " + std::filesystem::path(path).filename().string();
     const auto old = old_reports_.find(path);
-    if (old != old_reports_.end() && old->second.identity == stamp.identity &&
-        old->second.contents == stamp.contents) {
-      if (old->second.changed == stamp.changed) {
+    if (old != old_reports_.end() && old->second.identity == fingerprint.identity &&
+        old->second.content_hash == fingerprint.content_hash) {
+      if (old->second.ctime == fingerprint.ctime) {
         continue;
       }
       return Status(Code::kNotFound,
@@ -143,10 +143,10 @@ Status ExternalToolMonitor::read_reports() {
                         "always writes the same report, make it delete the file first");
     }
     has_any = true;
-    const Result<std::string> text = read_text(path);
-    const Status status = text.ok() ? reader_->take_report(*text) : text.status();
+    const Result<std::string> text = read_text_file(path);
+    const Status status = text.ok() ? reader_->parse_report(*text) : text.status();
     if (!status.ok()) {
-      return status.saying(report + " is not valid: " + status.message());
+      return status.with_message(report + " is not valid: " + status.message());
     }
   }
   if (!has_any) {
@@ -155,37 +155,39 @@ Status ExternalToolMonitor::read_reports() {
   return Status();
 }
 
-void ExternalToolMonitor::end(ProcessExit ending, Instant now) {
+void ExternalToolMonitor::end(ProcessExit process_exit, Instant now) {
   now_ = now;
   if (!line_.empty()) {
-    take_line();
+    handle_line();
   }
   Status status = read_reports();
   if (status.ok()) {
     status = reader_->finish(now);
   }
-  ending.timed_out = timed_out_;
-  ProcessEvent ended = {ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, ending};
-  AttemptReport& report = ended.report;
-  judge(process_.command.rules, ending, report);
-  report.duration = now - began_;
-  report.code = code_of(ending);
+  process_exit.timed_out = timed_out_;
+  ProcessEvent exit_event = {
+      ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, process_exit};
+  AttemptReport& report = exit_event.report;
+  apply_verdict_rules(process_.command.rules, process_exit, report);
+  report.duration = now - started_at_;
+  report.code = shell_exit_code(process_exit);
   report.output = output_.text();
   const std::string error = child_.start_error();
-  ended.ending.could_not_start = !error.empty();
+  exit_event.process_exit.could_not_start = !error.empty();
   if (!error.empty()) {
     report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
   } else if (timed_out_) {
     report.message = time_limit_message(process_.command.time_limit);
   } else if (!status.ok() && (report.outcome == Outcome::kPassed ||
-                              (report.outcome == Outcome::kFailed && !counts_.empty()))) {
+                              (report.outcome == Outcome::kFailed && !results_per_name_.empty()))) {
     AttemptReport missing = report;
     missing.outcome = Outcome::kFailed;
     missing.message = status.message();
-    take_result(process_.file, std::move(missing));
+    handle_result(process_.file, std::move(missing));
   }
-  ended.blames_machine = is_tool_ && counts_.empty() && report.code == kNotFoundCode;
-  emit(std::move(ended));
+  exit_event.is_machine_error =
+      is_adapter_command_ && results_per_name_.empty() && report.code == kNotFoundCode;
+  emit(std::move(exit_event));
 }
 
 }  // namespace quorate::runner

@@ -25,7 +25,7 @@ class ExternalToolMonitor : public ProcessMonitor {
                                                                      OnEvent on_event, Instant now);
   ~ExternalToolMonitor() override;
 
-  void end(ProcessExit ending, Instant now) override;
+  void end(ProcessExit process_exit, Instant now) override;
 
  private:
   // A fingerprint of a report file, taken before and after the command to detect whether the
@@ -33,8 +33,8 @@ class ExternalToolMonitor : public ProcessMonitor {
   // old one. Timestamps alone are not enough, because `touch` changes them.
   struct FileFingerprint {
     std::array<int64_t, 3> identity = {};  // inode number and birth time
-    std::array<int64_t, 2> changed = {};   // ctime, which programs cannot set
-    size_t contents = 0;                   // a hash
+    std::array<int64_t, 2> ctime = {};     // ctime, which programs cannot set
+    size_t content_hash = 0;               // a hash
   };
   using Files = std::map<std::string, FileFingerprint>;  // by path
 
@@ -42,23 +42,23 @@ class ExternalToolMonitor : public ProcessMonitor {
 
   [[nodiscard]] static Files find_reports(const TestProcessSpec& process,
                                           const std::string& report_path);
-  void take_output(std::string_view bytes, Instant now) override;
-  void take_errors(std::string_view bytes, Instant now) override;
-  void take_line();
-  void take_result(std::string name, AttemptReport report);
+  void handle_output(std::string_view bytes, Instant now) override;
+  void handle_stderr(std::string_view bytes, Instant now) override;
+  void handle_line();
+  void handle_result(std::string name, AttemptReport report);
   [[nodiscard]] Status read_reports();
 
   const TestProcessSpec process_;
-  const Instant began_;
+  const Instant started_at_;
   Instant now_;
-  bool is_tool_ = false;  // an adapter built the command, not the user
+  bool is_adapter_command_ = false;  // an adapter built the command, not the user
   std::string report_path_;
   Files old_reports_;
   std::unique_ptr<ReportReader> reader_;
   std::string line_;
   // The command's output, except for the machine-readable lines that reader_ has consumed.
   TruncatedOutput output_;
-  std::map<std::string, uint32_t> counts_;  // number of results per name
+  std::map<std::string, uint32_t> results_per_name_;  // number of results per name
 };
 
 }  // namespace quorate::runner

@@ -13,16 +13,16 @@ namespace {
 
 // Replaces unpaired UTF-16 surrogate escapes such as "\ud800" with U+FFFD. JavaScript tools may
 // write them, but the JSON parser rejects them.
-std::string without_lone_surrogates(std::string text) {
+std::string replace_lone_surrogates(std::string text) {
   constexpr size_t kEscapeBytes = 6;
-  const auto is_half = [&text](size_t at, std::string_view digits) {
+  const auto is_surrogate_at = [&text](size_t at, std::string_view digits) {
     return at + kEscapeBytes <= text.size() && text.compare(at, 3, "\\ud") == 0 &&
            digits.find(text[at + 3]) != std::string_view::npos;
   };
   for (size_t at = text.find('\\'); at != std::string::npos; at = text.find('\\', at + 2)) {
-    if (is_half(at, "89ab") && is_half(at + kEscapeBytes, "cdef")) {
+    if (is_surrogate_at(at, "89ab") && is_surrogate_at(at + kEscapeBytes, "cdef")) {
       at += kEscapeBytes;
-    } else if (is_half(at, "89abcdef")) {
+    } else if (is_surrogate_at(at, "89abcdef")) {
       text.replace(at, kEscapeBytes, "\\ufffd");
     }
   }
@@ -31,13 +31,13 @@ std::string without_lone_surrogates(std::string text) {
 
 }  // namespace
 
-json::object object_from(std::string_view text) {
+json::object parse_object_or_empty(std::string_view text) {
   json::parse_options options;
   options.allow_invalid_utf8 = true;
   // Jest reports include the values that tests compared, which may be deeply nested.
   options.max_depth = 1'000;
   boost::system::error_code error;
-  json::value value = json::parse(without_lone_surrogates(std::string(text)), error, {}, options);
+  json::value value = json::parse(replace_lone_surrogates(std::string(text)), error, {}, options);
   if (!error && value.is_object()) {
     return std::move(value.get_object());
   }
@@ -69,7 +69,7 @@ double number_of(const json::object& object, std::string_view name) {
   return value->to_number<double>();
 }
 
-bool truth_of(const json::object& object, std::string_view name) {
+bool bool_of(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains(name);
   return value != nullptr && value->is_bool() && value->get_bool();
 }
@@ -83,7 +83,7 @@ const json::array& array_of(const json::object& object, std::string_view name) {
   return kEmpty;
 }
 
-std::vector<std::string> texts_of(const json::value& value) {
+std::vector<std::string> strings_of(const json::value& value) {
   std::vector<std::string> texts;
   if (value.is_string()) {
     texts.emplace_back(value.get_string());

@@ -22,30 +22,30 @@ constexpr std::string_view kCtest = R"({"kind": "ctestInfo", "tests": [
   {"name": "not_built"}]})";
 
 TEST(ctest, ctest_properties_are_parsed_into_dependencies_resources_and_timeouts) {
-  const Result<DiscoveredTests> found = read_ctest(kCtest, Duration::seconds(9));
+  const Result<DiscoveredTests> found = parse_ctest_listing(kCtest, Duration::seconds(9));
   ASSERT_TRUE(found.ok()) << found.status().message();
   ASSERT_EQ(found->tests.size(), 4U);
   const runner::TestSpec& cleanup = found->tests[0];
-  EXPECT_EQ(cleanup.after, (std::vector<TestId>{1, 2}));
-  EXPECT_TRUE(cleanup.needs.empty());
-  EXPECT_EQ(cleanup.cleans_up, (std::vector<TestId>{1}));
+  EXPECT_EQ(cleanup.run_after, (std::vector<TestId>{1, 2}));
+  EXPECT_TRUE(cleanup.prerequisites.empty());
+  EXPECT_EQ(cleanup.cleaned_up_setups, (std::vector<TestId>{1}));
   EXPECT_EQ(cleanup.command.time_limit, Duration::seconds(9));
   EXPECT_EQ(found->tests[1].command.time_limit, Duration());
   const runner::TestSpec& user = found->tests[2];
-  EXPECT_EQ(user.needs, (std::vector<TestId>{1}));
-  EXPECT_TRUE(user.after.empty());
+  EXPECT_EQ(user.prerequisites, (std::vector<TestId>{1}));
+  EXPECT_TRUE(user.run_after.empty());
   EXPECT_EQ(user.slots, 3U);
   EXPECT_EQ(user.locks, (std::vector<std::string>{"l"}));
-  EXPECT_EQ(user.groups.at(0).at(0).slots, 2U);
+  EXPECT_EQ(user.resource_groups.at(0).at(0).slots, 2U);
   EXPECT_EQ(user.command.time_limit, Duration::millis(2'500));
-  EXPECT_EQ(found->tests[3].refusal, "not built: its program does not exist");
+  EXPECT_EQ(found->tests[3].unrunnable_reason, "not built: its program does not exist");
   ASSERT_EQ(found->warnings.size(), 1U);
   EXPECT_NE(found->warnings[0].find("'(x' is invalid"), std::string::npos);
 }
 
 TEST(ctest, a_malformed_test_listing_is_an_error) {
   for (const char* text : {"", "{}", "{\"tests\": [1]}", "{\"tests\": [{}]}"}) {
-    EXPECT_FALSE(read_ctest(text, {}).ok()) << text;
+    EXPECT_FALSE(parse_ctest_listing(text, {}).ok()) << text;
   }
 }
 
@@ -58,7 +58,7 @@ TEST(test_list, a_parse_error_names_the_invalid_line_and_field) {
       {"{\"command\": \"x\", \"env\": {\"A\": 1}}", "line 1: env.A must be a string"},
       {"{\"command\": \"x\", \"needs\": {\"slots\": 0}}", "line 1: 'needs' accepts 'slots'"}};
   for (const auto& [text, error] : rows) {
-    const std::string message = read_list(text, {}).status().message();
+    const std::string message = parse_test_list(text, {}).status().message();
     EXPECT_TRUE(message.starts_with(error)) << text << ": " << message;
   }
 }
@@ -67,7 +67,7 @@ TEST(gtest, the_test_listing_has_names_and_source_locations) {
   const auto cases = read_gtest_list(R"({"testsuites": [{"name": "s", "testsuite": [
       {"name": "a", "file": "x.cc", "line": 7}, {"name": "b/0"}]}]})");
   ASSERT_TRUE(cases.ok());
-  EXPECT_EQ(cases->at(0).name + " " + cases->at(0).place, "s.a x.cc:7");
+  EXPECT_EQ(cases->at(0).name + " " + cases->at(0).location, "s.a x.cc:7");
   EXPECT_EQ(cases->at(1).name, "s.b/0");
   EXPECT_FALSE(read_gtest_list("Usage: true").ok());
 }

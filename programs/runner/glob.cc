@@ -14,7 +14,7 @@ namespace {
 // below it might. The values are in ascending order, so that std::max() picks the best result.
 enum class GlobMatch : uint8_t { kNo, kMaybeBelow, kYes };
 
-std::vector<std::string> names_in(std::string_view path) {
+std::vector<std::string> split_path(std::string_view path) {
   std::vector<std::string> names;
   for (const std::filesystem::path& name : std::filesystem::path(path)) {
     if (!name.empty() && name != ".") {
@@ -39,33 +39,33 @@ GlobMatch match(std::span<const std::string> pattern, std::span<const std::strin
 
 }  // namespace
 
-bool is_inner_glob(std::string_view pattern) {
-  const std::vector<std::string> names = names_in(pattern);
+bool is_confined_glob(std::string_view pattern) {
+  const std::vector<std::string> names = split_path(pattern);
   return !names.empty() && names.front() != "/" &&
          std::find(names.begin(), names.end(), "..") == names.end();
 }
 
 bool matches_glob(std::string_view pattern, std::string_view path) {
-  return match(names_in(pattern), names_in(path)) == GlobMatch::kYes;
+  return match(split_path(pattern), split_path(path)) == GlobMatch::kYes;
 }
 
 std::vector<std::string> expand_glob(const std::string& folder, std::string_view pattern) {
   namespace fs = std::filesystem;
-  const std::vector<std::string> wanted = names_in(pattern);
+  const std::vector<std::string> pattern_components = split_path(pattern);
   std::vector<std::string> files;
-  for (std::vector<fs::path> open = {""}; !open.empty();) {
-    const fs::path inner = open.back();
-    open.pop_back();
+  for (std::vector<fs::path> pending_dirs = {""}; !pending_dirs.empty();) {
+    const fs::path relative_dir = pending_dirs.back();
+    pending_dirs.pop_back();
     std::error_code error;
-    fs::directory_iterator at(fs::path(folder.empty() ? "." : folder) / inner, error);
+    fs::directory_iterator at(fs::path(folder.empty() ? "." : folder) / relative_dir, error);
     for (; !error && at != fs::directory_iterator(); at.increment(error)) {
-      const fs::path path = inner / at->path().filename();
-      const GlobMatch found = match(wanted, names_in(path.string()));
-      std::error_code gone;
+      const fs::path path = relative_dir / at->path().filename();
+      const GlobMatch found = match(pattern_components, split_path(path.string()));
+      std::error_code ignored_error;
       const fs::file_type type =
-          found == GlobMatch::kNo ? fs::file_type::none : at->symlink_status(gone).type();
+          found == GlobMatch::kNo ? fs::file_type::none : at->symlink_status(ignored_error).type();
       if (type == fs::file_type::directory) {
-        open.push_back(path);
+        pending_dirs.push_back(path);
       } else if (type == fs::file_type::regular && found == GlobMatch::kYes) {
         files.push_back(path.string());
       }

@@ -12,7 +12,7 @@
 namespace quorate::runner {
 
 // Returns true if the pattern is relative and cannot escape from its directory.
-[[nodiscard]] bool is_inner_glob(std::string_view pattern);
+[[nodiscard]] bool is_confined_glob(std::string_view pattern);
 // Returns true if `path` matches `pattern`. Both must be relative to the same directory.
 [[nodiscard]] bool matches_glob(std::string_view pattern, std::string_view path);
 // Returns the matching regular files, sorted and relative to `folder`. Does not follow symlinks.

@@ -27,11 +27,11 @@ constexpr std::array<std::pair<std::string_view, Outcome>, 3> kResults = {{
 constexpr size_t kLineBytesMax = 64 * 1024;
 
 // Parses the "(12 ms)" at the end of a line.
-Duration duration_in(std::string_view line) {
-  const size_t open = line.rfind(" (");
+Duration parse_duration_suffix(std::string_view line) {
+  const size_t paren_pos = line.rfind(" (");
   int64_t millis = 0;
-  if (open != std::string_view::npos) {
-    (void)std::from_chars(line.data() + open + 2, line.data() + line.size(), millis);
+  if (paren_pos != std::string_view::npos) {
+    (void)std::from_chars(line.data() + paren_pos + 2, line.data() + line.size(), millis);
   }
   return Duration::millis(millis);
 }
@@ -44,13 +44,13 @@ GtestOutputParser::GtestOutputParser(const std::vector<std::string>& names, OnSt
       on_start_(std::move(on_start)),
       on_result_(std::move(on_result)) {}
 
-void GtestOutputParser::add(std::string_view bytes) {
+void GtestOutputParser::feed(std::string_view bytes) {
   while (!bytes.empty()) {
     const size_t end = bytes.find('\n');
     line_ += bytes.substr(0, end);
     bytes.remove_prefix(end == std::string_view::npos ? bytes.size() : end + 1);
     if (end != std::string_view::npos) {
-      take_line(line_);
+      parse_line(line_);
       line_.clear();
     } else if (line_.size() > kLineBytesMax) {
       text_.add(line_);
@@ -59,7 +59,7 @@ void GtestOutputParser::add(std::string_view bytes) {
   }
 }
 
-std::string GtestOutputParser::name_after(std::string_view line, size_t at) const {
+std::string GtestOutputParser::test_name_at(std::string_view line, size_t at) const {
   const std::string_view rest = line.substr(at);
   const std::string_view name = rest.substr(0, rest.find_first_of(" ,\r"));
   if (!names_.contains(name)) {
@@ -68,30 +68,30 @@ std::string GtestOutputParser::name_after(std::string_view line, size_t at) cons
   return std::string(name);
 }
 
-void GtestOutputParser::take_line(std::string_view line) {
-  const size_t run = line.find(kRun);
+void GtestOutputParser::parse_line(std::string_view line) {
+  const size_t run_marker_pos = line.find(kRun);
   std::string started;
-  if (run != std::string_view::npos) {
-    started = name_after(line, run + kRun.size());
+  if (run_marker_pos != std::string_view::npos) {
+    started = test_name_at(line, run_marker_pos + kRun.size());
   }
   if (!started.empty()) {
-    current_ = started;
+    current_test_ = started;
     text_.clear();
-    on_start_(current_);
+    on_start_(current_test_);
     return;
   }
-  for (const auto& [mark, outcome] : kResults) {
-    const size_t at = current_.empty() ? std::string_view::npos : line.find(mark);
-    if (at == std::string_view::npos || name_after(line, at + mark.size()) != current_) {
+  for (const auto& [marker, outcome] : kResults) {
+    const size_t at = current_test_.empty() ? std::string_view::npos : line.find(marker);
+    if (at == std::string_view::npos || test_name_at(line, at + marker.size()) != current_test_) {
       continue;
     }
     text_.add(line.substr(0, at));
     AttemptReport report;
     report.outcome = outcome;
-    report.duration = duration_in(line);
+    report.duration = parse_duration_suffix(line);
     report.output = text_.text();
     text_.clear();
-    on_result_(std::exchange(current_, {}), std::move(report));
+    on_result_(std::exchange(current_test_, {}), std::move(report));
     return;
   }
   text_.add(line);
@@ -123,11 +123,11 @@ AttemptReport report_of(const json::object& test) {
 std::map<std::string, AttemptReport> read_gtest_report(std::string_view text) {
   std::map<std::string, AttemptReport> reports;
   boost::system::error_code error;
-  const json::value whole = json::parse({text.data(), text.size()}, error);
-  if (error || !whole.is_object()) {
+  const json::value document = json::parse({text.data(), text.size()}, error);
+  if (error || !document.is_object()) {
     return reports;
   }
-  for (const json::value& each : array_of(whole.get_object(), "testsuites")) {
+  for (const json::value& each : array_of(document.get_object(), "testsuites")) {
     const json::object suite = each.is_object() ? each.get_object() : json::object();
     for (const json::value& test : array_of(suite, "testsuite")) {
       if (test.is_object() && text_of(test.get_object(), "status") == "RUN") {
@@ -151,8 +151,8 @@ std::string flags_path(const std::string& report_path) { return report_path + ".
 
 }  // namespace
 
-std::vector<std::string> GtestMonitor::words_of(const TestProcessSpec& process,
-                                                const std::string& report_path) {
+std::vector<std::string> GtestMonitor::command_line_for(const TestProcessSpec& process,
+                                                        const std::string& report_path) {
   std::vector<std::string> words = process.command.words;
   std::string filter = "--gtest_filter=";
   for (const std::string& name : process.names) {
@@ -173,17 +173,17 @@ GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const TestProcessSpec&
     : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(process),
       report_path_(std::move(report_path)),
-      lines_(
+      parser_(
           process.names,
           [this](const std::string& name) {
-            limit_ = limit_from(now_, process_.command.time_limit);
+            deadline_ = deadline_after(now_, process_.command.time_limit);
             emit({ProcessEvent::Type::kStarted, process_.id, now_, name});
           },
           [this](const std::string& name, AttemptReport report) {
             reports_[name] = std::move(report);
           }),
       now_(now) {
-  limit_ = limit_from(now, process_.command.time_limit);
+  deadline_ = deadline_after(now, process_.command.time_limit);
   emit({ProcessEvent::Type::kBegun, process_.id, now});
 }
 
@@ -192,15 +192,15 @@ GtestMonitor::~GtestMonitor() {
   (void)std::remove(flags_path(report_path_).c_str());
 }
 
-void GtestMonitor::take_output(std::string_view bytes, Instant now) {
+void GtestMonitor::handle_output(std::string_view bytes, Instant now) {
   now_ = now;
-  lines_.add(bytes);
+  parser_.feed(bytes);
 }
 
-void GtestMonitor::end(ProcessExit ending, Instant now) {
+void GtestMonitor::end(ProcessExit process_exit, Instant now) {
   // The JSON report is authoritative for outcomes. The progress lines supply each test's output and
   // the reason for a skip.
-  for (auto& [name, report] : read_gtest_report(text_or_nothing(report_path_))) {
+  for (auto& [name, report] : read_gtest_report(read_file_or_empty(report_path_))) {
     const auto line = reports_.find(name);
     if (line == reports_.end()) {
       reports_.emplace(name, std::move(report));
@@ -216,17 +216,19 @@ void GtestMonitor::end(ProcessExit ending, Instant now) {
       emit({ProcessEvent::Type::kResult, process_.id, now, name, {}, found->second});
     }
   }
-  ending.timed_out = timed_out_;
-  ProcessEvent ended = {ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, ending};
+  process_exit.timed_out = timed_out_;
+  ProcessEvent exit_event = {
+      ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, process_exit};
   const std::string error = child_.start_error();
-  ended.ending.could_not_start = !error.empty();
-  ended.report.output = lines_.rest();
+  exit_event.process_exit.could_not_start = !error.empty();
+  exit_event.report.output = parser_.rest();
   if (!error.empty()) {
-    ended.report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
+    exit_event.report.message =
+        std::string(kCannotRun) + process_.command.words.front() + ": " + error;
   } else if (timed_out_) {
-    ended.report.message = time_limit_message(process_.command.time_limit);
+    exit_event.report.message = time_limit_message(process_.command.time_limit);
   }
-  emit(std::move(ended));
+  emit(std::move(exit_event));
 }
 
 }  // namespace quorate::runner

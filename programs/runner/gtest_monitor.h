@@ -29,21 +29,21 @@ class GtestOutputParser {
   using OnResult = std::function<void(const std::string& name, AttemptReport report)>;
 
   GtestOutputParser(const std::vector<std::string>& names, OnStart on_start, OnResult on_result);
-  void add(std::string_view bytes);
+  void feed(std::string_view bytes);
   // Returns the output since the last test started or ended.
   [[nodiscard]] std::string rest() const { return text_.text() + line_; }
 
  private:
-  void take_line(std::string_view line);
+  void parse_line(std::string_view line);
   // Returns the test name at position `at`, or "" if it is not a requested test.
-  [[nodiscard]] std::string name_after(std::string_view line, size_t at) const;
+  [[nodiscard]] std::string test_name_at(std::string_view line, size_t at) const;
 
   const std::set<std::string, std::less<>> names_;
   const OnStart on_start_;
   const OnResult on_result_;
   std::string line_;
   TruncatedOutput text_;
-  std::string current_;
+  std::string current_test_;
 };
 
 // Parses the JSON report that a GoogleTest program writes on exit. Unlike the progress lines, it is
@@ -55,21 +55,21 @@ class GtestMonitor : public ProcessMonitor {
  public:
   // Returns the command line that runs the tests of `process` and writes the report to
   // `report_path`.
-  [[nodiscard]] static std::vector<std::string> words_of(const TestProcessSpec& process,
-                                                         const std::string& report_path);
+  [[nodiscard]] static std::vector<std::string> command_line_for(const TestProcessSpec& process,
+                                                                 const std::string& report_path);
 
   GtestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process,
                std::string report_path, Instant now);
   ~GtestMonitor() override;
 
-  void end(ProcessExit ending, Instant now) override;
+  void end(ProcessExit process_exit, Instant now) override;
 
  private:
-  void take_output(std::string_view bytes, Instant now) override;
+  void handle_output(std::string_view bytes, Instant now) override;
 
   const TestProcessSpec process_;
   const std::string report_path_;
-  GtestOutputParser lines_;
+  GtestOutputParser parser_;
   std::map<std::string, AttemptReport> reports_;
   Instant now_;
 };

@@ -12,7 +12,7 @@ constexpr int kPiecesMax = 16;
 
 // Compiles CTest's regular expressions. An invalid one is skipped and so never matches, as in
 // CTest. The user was already warned about it when the tests were listed.
-std::vector<RegexScanner> scanners_of(const std::vector<std::string>& texts) {
+std::vector<RegexScanner> compile_scanners(const std::vector<std::string>& texts) {
   std::vector<RegexScanner> scanners;
   for (const std::string& text : texts) {
     Result<StreamingRegex> pattern = StreamingRegex::compile(text);
@@ -58,17 +58,17 @@ bool ProcessMonitor::read_output(StdStreamKind stream, Instant now) {
       on_output_(stream, *bytes);
     }
     if (stream == StdStreamKind::kOutput) {
-      take_output(*bytes, now);
+      handle_output(*bytes, now);
     } else {
-      take_errors(*bytes, now);
+      handle_stderr(*bytes, now);
     }
   }
   return false;
 }
 
-void ProcessMonitor::pass_limit(Instant /*now*/) {
+void ProcessMonitor::handle_timeout(Instant /*now*/) {
   timed_out_ = true;
-  limit_ = Instant::never();
+  deadline_ = Instant::never();
   child_.signal(SIGKILL);
 }
 
@@ -76,58 +76,58 @@ SingleTestMonitor::SingleTestMonitor(Child child, OnEvent on_event, const TestPr
                                      Instant now)
     : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(process),
-      began_(now),
-      limit_length_(process.command.time_limit),
-      pass_(scanners_of(process.command.rules.pass)),
-      fail_(scanners_of(process.command.rules.fail)),
-      skip_(scanners_of(process.command.rules.skip)),
-      limit_starts_(scanners_of(process.command.rules.limit_starts)) {
-  limit_ = limit_from(now, limit_length_);
+      started_at_(now),
+      time_limit_(process.command.time_limit),
+      pass_scanners_(compile_scanners(process.command.rules.pass_patterns)),
+      fail_scanners_(compile_scanners(process.command.rules.fail_patterns)),
+      skip_scanners_(compile_scanners(process.command.rules.skip_patterns)),
+      timeout_restart_scanners_(compile_scanners(process.command.rules.timeout_restart_patterns)) {
+  deadline_ = deadline_after(now, time_limit_);
   emit({ProcessEvent::Type::kBegun, process.id, now});
   emit({ProcessEvent::Type::kStarted, process.id, now, process.names.front()});
 }
 
-void SingleTestMonitor::take_output(std::string_view bytes, Instant now) {
+void SingleTestMonitor::handle_output(std::string_view bytes, Instant now) {
   output_.add(bytes);
-  feed(pass_, bytes);
-  feed(fail_, bytes);
-  feed(skip_, bytes);
-  feed(limit_starts_, bytes);
+  feed(pass_scanners_, bytes);
+  feed(fail_scanners_, bytes);
+  feed(skip_scanners_, bytes);
+  feed(timeout_restart_scanners_, bytes);
   // CTest's TIMEOUT_AFTER_MATCH: when the output first matches, a new time limit replaces the old.
-  if (std::any_of(limit_starts_.begin(), limit_starts_.end(),
+  if (std::any_of(timeout_restart_scanners_.begin(), timeout_restart_scanners_.end(),
                   [](const RegexScanner& each) { return each.found(); })) {
-    limit_starts_.clear();
-    limit_length_ = process_.command.rules.limit_after_start;
-    limit_ = limit_from(now, limit_length_);
+    timeout_restart_scanners_.clear();
+    time_limit_ = process_.command.rules.timeout_after_match;
+    deadline_ = deadline_after(now, time_limit_);
   }
 }
 
-void SingleTestMonitor::end(ProcessExit ending, Instant now) {
+void SingleTestMonitor::end(ProcessExit process_exit, Instant now) {
   const std::string error = child_.start_error();
-  ending.timed_out = timed_out_;
-  ending.could_not_start = !error.empty();
-  ending.found_pass = any_found(pass_);
-  ending.found_fail = any_found(fail_);
-  ending.found_skip = any_found(skip_);
+  process_exit.timed_out = timed_out_;
+  process_exit.could_not_start = !error.empty();
+  process_exit.matched_pass_pattern = any_found(pass_scanners_);
+  process_exit.matched_fail_pattern = any_found(fail_scanners_);
+  process_exit.matched_skip_pattern = any_found(skip_scanners_);
   ProcessEvent result = {ProcessEvent::Type::kResult, process_.id, now, process_.names.front()};
   AttemptReport& report = result.report;
-  report.duration = now - began_;
-  report.code = code_of(ending);
+  report.duration = now - started_at_;
+  report.code = shell_exit_code(process_exit);
   report.output = output_.text();
   if (!error.empty()) {
     report.outcome = Outcome::kFailed;
     report.message = std::string(kCannotRun) + process_.command.words.front() + ": " + error;
   } else {
-    judge(process_.command.rules, ending, report);
+    apply_verdict_rules(process_.command.rules, process_exit, report);
     if (timed_out_) {
-      report.message = time_limit_message(limit_length_);
+      report.message = time_limit_message(time_limit_);
     }
   }
-  if (left_behind_ && report.message.empty()) {
+  if (output_held_open_ && report.message.empty()) {
     report.message = "the test left a process behind that kept its output pipe open";
   }
   emit(std::move(result));
-  emit({ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, ending});
+  emit({ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, process_exit});
 }
 
 std::string time_limit_message(Duration limit) {

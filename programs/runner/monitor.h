@@ -34,26 +34,26 @@ class ProcessMonitor {
   bool read(Instant now);
   // Returns the descriptor of a pipe on which the process sends protocol messages, as pytest does,
   // or -1 if there is none. The ProcessPool polls it along with the output pipes.
-  [[nodiscard]] virtual int messages() const { return -1; }
+  [[nodiscard]] virtual int message_fd() const { return -1; }
 
-  // Returns when the current time limit expires. The ProcessPool then calls pass_limit(), which by
-  // default kills the process.
-  [[nodiscard]] virtual Instant limit() const { return limit_; }
-  virtual void pass_limit(Instant now);
+  // Returns when the current time limit expires. The ProcessPool then calls handle_timeout(), which
+  // by default kills the process.
+  [[nodiscard]] virtual Instant deadline() const { return deadline_; }
+  virtual void handle_timeout(Instant now);
   // Called when the process has exited and all its output has been read.
-  virtual void end(ProcessExit ending, Instant now) = 0;
+  virtual void end(ProcessExit process_exit, Instant now) = 0;
 
-  void set_left_behind() { left_behind_ = true; }
+  void mark_output_held_open() { output_held_open_ = true; }
 
  protected:
-  virtual void take_output(std::string_view bytes, Instant now) = 0;
+  virtual void handle_output(std::string_view bytes, Instant now) = 0;
   // Receives stderr if it is a separate stream.
-  virtual void take_errors(std::string_view bytes, Instant now) { take_output(bytes, now); }
-  // Reads from messages(). Returns false at EOF.
+  virtual void handle_stderr(std::string_view bytes, Instant now) { handle_output(bytes, now); }
+  // Reads from message_fd(). Returns false at EOF.
   virtual bool read_messages(Instant /*now*/) { return false; }
 
   void emit(ProcessEvent event) const { on_event_(std::move(event)); }
-  [[nodiscard]] static Instant limit_from(Instant now, Duration limit) {
+  [[nodiscard]] static Instant deadline_after(Instant now, Duration limit) {
     if (limit == Duration()) {
       return Instant::never();
     }
@@ -61,9 +61,9 @@ class ProcessMonitor {
   }
 
   Child child_;
-  Instant limit_ = Instant::never();
+  Instant deadline_ = Instant::never();
   bool timed_out_ = false;
-  bool left_behind_ = false;  // a descendant kept the output open after the exit
+  bool output_held_open_ = false;  // a descendant kept the output open after the exit
 
  private:
   bool read_output(StdStreamKind stream, Instant now);
@@ -78,19 +78,19 @@ class SingleTestMonitor : public ProcessMonitor {
  public:
   SingleTestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process, Instant now);
 
-  void end(ProcessExit ending, Instant now) override;
+  void end(ProcessExit process_exit, Instant now) override;
 
  private:
-  void take_output(std::string_view bytes, Instant now) override;
+  void handle_output(std::string_view bytes, Instant now) override;
 
   const TestProcessSpec process_;
-  const Instant began_;
-  Duration limit_length_;
+  const Instant started_at_;
+  Duration time_limit_;
   TruncatedOutput output_;
-  std::vector<RegexScanner> pass_;
-  std::vector<RegexScanner> fail_;
-  std::vector<RegexScanner> skip_;
-  std::vector<RegexScanner> limit_starts_;
+  std::vector<RegexScanner> pass_scanners_;
+  std::vector<RegexScanner> fail_scanners_;
+  std::vector<RegexScanner> skip_scanners_;
+  std::vector<RegexScanner> timeout_restart_scanners_;
 };
 
 // Returns a message such as "it did not end within 5 s".

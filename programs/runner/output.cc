@@ -13,9 +13,9 @@ constexpr size_t kTailBytes = 48 * 1024;
 
 void TruncatedOutput::add(std::string_view bytes) {
   total_ += bytes.size();
-  const size_t room = std::min(kHeadBytes - head_.size(), bytes.size());
-  head_.append(bytes.substr(0, room));
-  bytes.remove_prefix(room);
+  const size_t head_space = std::min(kHeadBytes - head_.size(), bytes.size());
+  head_.append(bytes.substr(0, head_space));
+  bytes.remove_prefix(head_space);
   bytes.remove_prefix(bytes.size() - std::min(bytes.size(), kTailBytes));
   tail_.append(bytes);
   if (tail_.size() > 2 * kTailBytes) {
@@ -25,10 +25,10 @@ void TruncatedOutput::add(std::string_view bytes) {
 
 std::string TruncatedOutput::text() const {
   const size_t tail = std::min(tail_.size(), kTailBytes);
-  const uint64_t left_out = total_ - head_.size() - tail;
+  const uint64_t omitted_bytes = total_ - head_.size() - tail;
   std::string text = head_;
-  if (left_out > 0) {
-    text += "\n[... " + std::to_string(left_out) + " bytes left out ...]\n";
+  if (omitted_bytes > 0) {
+    text += "\n[... " + std::to_string(omitted_bytes) + " bytes left out ...]\n";
   }
   return text.append(tail_, tail_.size() - tail);
 }

@@ -22,7 +22,7 @@ constexpr Duration kReadAfterEnd = Duration::seconds(1);
 constexpr int kNotStartedCode = 127;  // as in shells
 
 // Returns why the command cannot run here, or "" if it can.
-std::string find_obstacle(const LaunchSpec& command) {
+std::string unrunnable_reason(const LaunchSpec& command) {
   namespace fs = std::filesystem;
   std::error_code error;
   if (!command.folder.empty() && !fs::is_directory(command.folder, error)) {
@@ -47,34 +47,34 @@ Instant ProcessPool::now() {
   return Instant::from_nanos(time.tv_sec * 1'000'000'000 + time.tv_nsec);
 }
 
-void ProcessPool::fail(uint32_t process, const std::string& why) const {
-  ProcessEvent ended = {ProcessEvent::Type::kEnded, process, now()};
-  ended.report.outcome = Outcome::kFailed;
-  ended.report.message = why;
-  ended.report.code = kNotStartedCode;
-  ended.ending.exit_code = kNotStartedCode;
-  on_event_(std::move(ended));
+void ProcessPool::report_start_failure(uint32_t process, const std::string& reason) const {
+  ProcessEvent exit_event = {ProcessEvent::Type::kEnded, process, now()};
+  exit_event.report.outcome = Outcome::kFailed;
+  exit_event.report.message = reason;
+  exit_event.report.code = kNotStartedCode;
+  exit_event.process_exit.exit_code = kNotStartedCode;
+  on_event_(std::move(exit_event));
 }
 
 void ProcessPool::start(const TestProcessSpec& process) {
   if (process.kind == ProcessKind::kPytest) {
     if (!slots_.contains(process.slot)) {
-      open_pytest(process.slot, process.command);
+      start_pytest(process.slot, process.command);
     }
     const auto slot = slots_.find(process.slot);
     if (slot != slots_.end()) {
-      slot->second.pytest->give(process);
+      slot->second.pytest->enqueue_file(process);
     } else {
-      fail(process.id, "pytest cannot be started");
+      report_start_failure(process.id, "pytest cannot be started");
     }
     return;
   }
-  const std::string obstacle = find_obstacle(process.command);
+  const std::string reason = unrunnable_reason(process.command);
   Result<std::unique_ptr<ProcessMonitor>> monitor =
-      obstacle.empty() ? start_monitored(process)
-                       : Result<std::unique_ptr<ProcessMonitor>>(Status(Code::kNotFound, obstacle));
+      reason.empty() ? start_monitored(process)
+                     : Result<std::unique_ptr<ProcessMonitor>>(Status(Code::kNotFound, reason));
   if (!monitor.ok()) {
-    fail(process.id, monitor.status().message());
+    report_start_failure(process.id, monitor.status().message());
     return;
   }
   if (options_.on_output) {
@@ -85,7 +85,7 @@ void ProcessPool::start(const TestProcessSpec& process) {
   }
   ProcessSlot& slot = slots_[process.slot];
   slot.monitor = std::move(*monitor);
-  slot.process = process.id;
+  slot.process_id = process.id;
   slot.keeps_descendants = process.keeps_descendants;
 }
 
@@ -95,7 +95,7 @@ ChildOptions ProcessPool::child_options(const LaunchSpec& command) const {
   options.folder = command.folder;
   options.input = command.input;
   options.environment = environment_of(command, options_.environment);
-  options.signals = options_.signals->before();
+  options.signal_mask = options_.signals->previous_mask();
   return options;
 }
 
@@ -104,35 +104,37 @@ Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(
   ChildOptions options = child_options(process.command);
   const std::string report_path = options_.folder + "/" + std::to_string(process.id) + ".json";
   // Read the clock first, because the child may run for a while before its parent is scheduled.
-  const Instant began = now();
+  const Instant started_at = now();
   if (process.kind == ProcessKind::kSuite) {
     if (process.command.adapter == kPytestAdapter.name) {
-      observe_pytest(options.environment, options_.folder, report_path);
+      enable_report_plugin(options.environment, options_.folder, report_path);
     }
-    return ExternalToolMonitor::start(std::move(options), process, report_path, on_event_, began);
+    return ExternalToolMonitor::start(std::move(options), process, report_path, on_event_,
+                                      started_at);
   }
   if (process.kind == ProcessKind::kGtest) {
-    options.words = GtestMonitor::words_of(process, report_path);
+    options.words = GtestMonitor::command_line_for(process, report_path);
   }
-  options.errors = process.separates_errors ? StderrMode::kSeparate : StderrMode::kWithOutput;
+  options.stderr_mode = process.separates_stderr ? StderrMode::kSeparate : StderrMode::kWithOutput;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);
   std::unique_ptr<ProcessMonitor> monitor;
   if (process.kind == ProcessKind::kGtest) {
-    monitor =
-        std::make_unique<GtestMonitor>(std::move(*child), on_event_, process, report_path, began);
+    monitor = std::make_unique<GtestMonitor>(std::move(*child), on_event_, process, report_path,
+                                             started_at);
   } else {
-    monitor = std::make_unique<SingleTestMonitor>(std::move(*child), on_event_, process, began);
+    monitor =
+        std::make_unique<SingleTestMonitor>(std::move(*child), on_event_, process, started_at);
   }
   return monitor;
 }
 
-void ProcessPool::open_pytest(uint32_t slot, const LaunchSpec& command, PytestOptions options) {
+void ProcessPool::start_pytest(uint32_t slot, const LaunchSpec& command, PytestOptions options) {
   options.slot = slot;
   Result<std::unique_ptr<PytestMonitor>> monitor =
       PytestMonitor::start(child_options(command), options, on_event_);
   if (!monitor.ok()) {
-    fail(0, monitor.status().message());
+    report_start_failure(0, monitor.status().message());
     return;
   }
   if (options_.on_output) {
@@ -140,23 +142,23 @@ void ProcessPool::open_pytest(uint32_t slot, const LaunchSpec& command, PytestOp
       options_.on_output(0, stream, bytes);
     });
   }
-  ProcessSlot& opened = slots_[slot];
-  opened.pytest = monitor->get();
-  opened.monitor = std::move(*monitor);
+  ProcessSlot& new_slot = slots_[slot];
+  new_slot.pytest = monitor->get();
+  new_slot.monitor = std::move(*monitor);
 }
 
-void ProcessPool::end_fixtures(TeardownScope which) const {
+void ProcessPool::tear_down_fixtures(TeardownScope scope) const {
   for (const auto& [id, slot] : slots_) {
     if (slot.pytest != nullptr) {
-      slot.pytest->end_fixtures(which);
+      slot.pytest->tear_down_fixtures(scope);
     }
   }
 }
 
 // Creates the stop file, which tells the pytest processes not to start any more tests.
-void ProcessPool::stop() const { std::ofstream(stop_path(options_.folder)); }
+void ProcessPool::skip_remaining_tests() const { std::ofstream(stop_file_path(options_.folder)); }
 
-void ProcessPool::quit() const {
+void ProcessPool::quit_pytest() const {
   for (const auto& [id, slot] : slots_) {
     if (slot.pytest != nullptr) {
       slot.pytest->quit();
@@ -164,19 +166,19 @@ void ProcessPool::quit() const {
   }
 }
 
-void ProcessPool::quit(uint32_t slot) const {
+void ProcessPool::quit_pytest(uint32_t slot) const {
   const auto found = slots_.find(slot);
   if (found != slots_.end() && found->second.pytest != nullptr) {
     found->second.pytest->quit();
   }
 }
 
-void ProcessPool::turn(Instant until) {
+void ProcessPool::run_once(Instant until) {
   for (const auto& [id, slot] : slots_) {
-    until = std::min(until, slot.ending ? slot.reads_until : slot.monitor->limit());
+    until = std::min(until, slot.process_exit ? slot.read_deadline : slot.monitor->deadline());
   }
   wait(until);
-  for (auto& [process, monitor] : kept_) {
+  for (auto& [process, monitor] : retained_processes_) {
     // This process has exited, but its background children, such as a fixture's server, live on.
     // Keep reading their output, or they would block on a full pipe.
     (void)monitor->read(now());
@@ -188,12 +190,12 @@ void ProcessPool::turn(Instant until) {
       continue;
     }
     // Read the clock again, because the process may have exited since the last reading.
-    slot.monitor->end(*slot.ending, now());
-    if (options_.ends_daemons && slot.pytest != nullptr) {
+    slot.monitor->end(*slot.process_exit, now());
+    if (options_.kills_daemons && slot.pytest != nullptr) {
       slot.monitor->child().signal(SIGKILL);
     }
     if (slot.keeps_descendants) {
-      kept_[slot.process] = std::move(slot.monitor);
+      retained_processes_[slot.process_id] = std::move(slot.monitor);
     }
     at = slots_.erase(at);
   }
@@ -201,46 +203,46 @@ void ProcessPool::turn(Instant until) {
 
 void ProcessPool::wait(Instant until) const {
   // poll() ignores negative descriptors.
-  std::vector<pollfd> waits = {{options_.signals->requests(), POLLIN, 0},
-                               {options_.signals->ends(), POLLIN, 0},
-                               {options_.wake, POLLIN, 0}};
-  const auto add = [&waits](ProcessMonitor& monitor) {
+  std::vector<pollfd> poll_fds = {{options_.signals->termination_fd(), POLLIN, 0},
+                                  {options_.signals->child_exit_fd(), POLLIN, 0},
+                                  {options_.wake_fd, POLLIN, 0}};
+  const auto add = [&poll_fds](ProcessMonitor& monitor) {
     for (const int each : {monitor.child().output(StdStreamKind::kOutput),
-                           monitor.child().output(StdStreamKind::kErrors), monitor.messages()}) {
+                           monitor.child().output(StdStreamKind::kErrors), monitor.message_fd()}) {
       if (each >= 0) {
-        waits.push_back({each, POLLIN, 0});
+        poll_fds.push_back({each, POLLIN, 0});
       }
     }
   };
   for (const auto& [id, slot] : slots_) {
     add(*slot.monitor);
   }
-  for (const auto& [id, monitor] : kept_) {
+  for (const auto& [id, monitor] : retained_processes_) {
     add(*monitor);
   }
   const int64_t nanos = std::max<int64_t>(0, until.nanos() - now().nanos());
   const timespec timeout = {nanos / 1'000'000'000, nanos % 1'000'000'000};
-  (void)ppoll(waits.data(), waits.size(), &timeout, nullptr);
-  options_.signals->forget_ends();
+  (void)ppoll(poll_fds.data(), poll_fds.size(), &timeout, nullptr);
+  options_.signals->clear_child_exits();
 }
 
 bool ProcessPool::supervise(ProcessSlot& slot, Instant now) const {
-  if (!slot.ending) {
+  if (!slot.process_exit) {
     // Check for the exit before reading, so that the read sees everything that the process wrote.
-    slot.ending = slot.monitor->child().ending();
-    if (slot.ending) {
-      slot.reads_until = now + kReadAfterEnd;
+    slot.process_exit = slot.monitor->child().poll_exit();
+    if (slot.process_exit) {
+      slot.read_deadline = now + kReadAfterEnd;
     }
   }
   const bool may_have_more = slot.monitor->read(now);
-  if (!slot.ending && now >= slot.monitor->limit()) {
-    slot.monitor->pass_limit(now);
+  if (!slot.process_exit && now >= slot.monitor->deadline()) {
+    slot.monitor->handle_timeout(now);
   }
-  if (may_have_more && slot.ending && now >= slot.reads_until) {
-    slot.monitor->set_left_behind();
+  if (may_have_more && slot.process_exit && now >= slot.read_deadline) {
+    slot.monitor->mark_output_held_open();
     return true;
   }
-  return slot.ending && !may_have_more;
+  return slot.process_exit && !may_have_more;
 }
 
 void ProcessPool::signal(int number) const {

@@ -3,7 +3,7 @@
 // numbered slot, which the caller chooses.
 //
 // Each process gets its own process group. When the process exits, the whole group is killed.
-// ProcessPool is a single-threaded event loop: turn() runs one iteration.
+// ProcessPool is a single-threaded event loop: run_once() runs one iteration.
 #pragma once
 
 #include <cstdint>
@@ -26,8 +26,8 @@ struct ProcessPoolOptions {
   const SignalDescriptors* signals = nullptr;
   // Options for pytest processes. The field `slot` is ignored, because ProcessPool sets it.
   PytestOptions pytest = {};
-  bool ends_daemons = false;  // kill the daemons that a pytest process leaves behind
-  int wake = -1;              // turn() also returns when this descriptor is readable
+  bool kills_daemons = false;  // kill the daemons that a pytest process leaves behind
+  int wake_fd = -1;            // run_once() also returns when this descriptor is readable
   // Optional. Receives all output of the processes. For pytest, `process` is zero.
   std::function<void(uint32_t process, StdStreamKind stream, std::string_view bytes)> on_output =
       {};
@@ -43,29 +43,29 @@ class ProcessPool {
   void start(const TestProcessSpec& process);
   // Starts a pytest process without a file to run. The process reports the test files that it
   // finds.
-  void open_pytest(uint32_t slot, const LaunchSpec& command) {
-    open_pytest(slot, command, options_.pytest);
+  void start_pytest(uint32_t slot, const LaunchSpec& command) {
+    start_pytest(slot, command, options_.pytest);
   }
   // Starts a pytest process like the overload above, but with its own options.
-  void open_pytest(uint32_t slot, const LaunchSpec& command, PytestOptions options);
+  void start_pytest(uint32_t slot, const LaunchSpec& command, PytestOptions options);
   // Makes idle pytest processes tear down their fixtures. A process is idle while it waits for its
   // next test file. Call this when there is currently no file left to give them.
-  void end_fixtures(TeardownScope which = TeardownScope::kAll) const;
+  void tear_down_fixtures(TeardownScope scope = TeardownScope::kAll) const;
   // Makes pytest processes skip the tests that have not started yet.
-  void stop() const;
+  void skip_remaining_tests() const;
   // Tells the pytest processes that no more files will come, so that they exit.
-  void quit() const;
+  void quit_pytest() const;
   // Tells only the pytest process in `slot` to exit. Does nothing if the slot has none.
-  void quit(uint32_t slot) const;
+  void quit_pytest(uint32_t slot) const;
   [[nodiscard]] bool is_idle() const { return slots_.empty(); }
   [[nodiscard]] bool has_process(uint32_t slot) const { return slots_.contains(slot); }
   // Waits until there is output, an exit, a signal or an expired time limit, but not beyond
   // `until`. Then delivers the resulting events.
-  void turn(Instant until);
+  void run_once(Instant until);
   // Kills the background processes that `process` has left behind. This is needed only with
   // TestProcessSpec::keeps_descendants; without that flag, they are killed as soon as `process`
   // exits.
-  void release(uint32_t process) { kept_.erase(process); }
+  void kill_descendants(uint32_t process) { retained_processes_.erase(process); }
   // Sends a signal to the processes of all slots.
   void signal(int number) const;
   // Sends a signal to all processes in a slot.
@@ -78,16 +78,16 @@ class ProcessPool {
   struct ProcessSlot {
     std::unique_ptr<ProcessMonitor> monitor;
     PytestMonitor* pytest = nullptr;  // the same object as `monitor` if it is pytest; else null
-    uint32_t process = 0;
+    uint32_t process_id = 0;
     bool keeps_descendants = false;
-    std::optional<ProcessExit> ending;
-    Instant reads_until = Instant::never();  // deadline for reading after the exit
+    std::optional<ProcessExit> process_exit;
+    Instant read_deadline = Instant::never();  // deadline for reading after the exit
   };
 
   [[nodiscard]] ChildOptions child_options(const LaunchSpec& command) const;
   [[nodiscard]] Result<std::unique_ptr<ProcessMonitor>> start_monitored(
       const TestProcessSpec& process) const;
-  void fail(uint32_t process, const std::string& why) const;
+  void report_start_failure(uint32_t process, const std::string& reason) const;
   void wait(Instant until) const;
   // Reads the output of the slot's process and enforces its time limit. Returns true once the
   // process has exited and its output has been read.
@@ -97,8 +97,8 @@ class ProcessPool {
   const OnEvent on_event_;
   std::map<uint32_t, ProcessSlot> slots_;  // by TestProcessSpec::slot
   // Finished processes whose background children, such as a fixture's server, must stay alive until
-  // release(). The key is TestProcessSpec::id.
-  std::map<uint32_t, std::unique_ptr<ProcessMonitor>> kept_;
+  // kill_descendants(). The key is TestProcessSpec::id.
+  std::map<uint32_t, std::unique_ptr<ProcessMonitor>> retained_processes_;
 };
 
 }  // namespace quorate::runner

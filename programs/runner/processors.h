@@ -9,6 +9,6 @@ namespace quorate::runner {
 
 [[nodiscard]] std::string host_name();
 // Returns the number of usable CPUs, given the CPU affinity and the cgroup quota; at least 1.
-[[nodiscard]] uint32_t processors();
+[[nodiscard]] uint32_t usable_cpu_count();
 
 }  // namespace quorate::runner

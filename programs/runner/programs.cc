@@ -23,16 +23,16 @@ bool is_disabled_case(std::string_view name) {
 
 // ---- list ---------------------------------------------------------------------------------------
 
-Status wrong_line(size_t number, const std::string& text) {
+Status line_error(size_t number, const std::string& text) {
   return Status(Code::kInvalidArgument, "line " + std::to_string(number) + ": " + text);
 }
 
-std::vector<std::string> shell(const std::string& text) { return {"sh", "-c", text}; }
+std::vector<std::string> shell_command(const std::string& text) { return {"sh", "-c", text}; }
 
 // Parses a test's "needs" field, such as {"slots": 2, "lock": "port 80"} or {"lock": ["a", "b"]}.
 Status read_needs(const json::value& value, size_t line, TestSpec& test) {
   if (!value.is_object()) {
-    return wrong_line(line, "needs must be an object");
+    return line_error(line, "needs must be an object");
   }
   for (const auto& [name, need] : value.get_object()) {
     if (name == "slots" && need.is_int64() && need.get_int64() > 0) {
@@ -44,7 +44,7 @@ Status read_needs(const json::value& value, size_t line, TestSpec& test) {
         test.locks.push_back(each.is_string() ? std::string(each.get_string()) : "");
       }
     } else {
-      return wrong_line(
+      return line_error(
           line, "'needs' accepts 'slots' (a positive number) and 'lock' (names); invalid field: " +
                     std::string(name));
     }
@@ -54,14 +54,14 @@ Status read_needs(const json::value& value, size_t line, TestSpec& test) {
 
 Status read_command(const json::value& value, size_t line, TestSpec& test) {
   if (value.is_string()) {
-    test.command.words = shell(std::string(value.get_string()));
+    test.command.words = shell_command(std::string(value.get_string()));
     return Status::success();
   }
   for (const json::value& each : value.is_array() ? value.get_array() : json::array()) {
     test.command.words.push_back(each.is_string() ? std::string(each.get_string()) : "");
   }
   if (test.command.words.empty()) {
-    return wrong_line(line, "command must be a shell command or an array of arguments");
+    return line_error(line, "command must be a shell command or an array of arguments");
   }
   return Status();
 }
@@ -81,22 +81,23 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
     test.command.time_limit = from_seconds(value.to_number<double>());
     return Status::success();
   }
-  const bool is_junit = name == "junit" && value.is_string() && is_inner_glob(value.get_string());
+  const bool is_junit =
+      name == "junit" && value.is_string() && is_confined_glob(value.get_string());
   if ((is_junit || (name == "tap" && value == true)) && test.command.adapter.empty()) {
     test.command.adapter = name;
-    test.command.reports = is_junit ? value.get_string() : "";
+    test.command.report_glob = is_junit ? value.get_string() : "";
     return Status::success();
   }
   if (name == "env" && value.is_object()) {
     for (const auto& [key, text] : value.get_object()) {
       if (!text.is_string()) {
-        return wrong_line(line, "env." + std::string(key) + " must be a string");
+        return line_error(line, "env." + std::string(key) + " must be a string");
       }
       test.command.environment.push_back(std::string(key) + "=" + std::string(text.get_string()));
     }
     return Status::success();
   }
-  return wrong_line(line, std::string(name) +
+  return line_error(line, std::string(name) +
                               " is unknown or has an invalid value; the fields are name, command, "
                               "cwd, env, timeout (seconds), needs, and either junit (a glob for "
                               "report files below cwd) or tap (must be true)");
@@ -106,13 +107,13 @@ Status read_object(std::string_view text, size_t line, TestSpec& test) {
   boost::system::error_code error;
   const json::value value = json::parse({text.data(), text.size()}, error);
   if (error || !value.is_object()) {
-    return wrong_line(line, "this is not a JSON object: " + error.message());
+    return line_error(line, "this is not a JSON object: " + error.message());
   }
   for (const auto& [name, each] : value.get_object()) {
     RETURN_IF_ERROR(read_field(name, each, line, test));
   }
   if (test.command.words.empty()) {
-    return wrong_line(line, "command is missing");
+    return line_error(line, "command is missing");
   }
   return Status::success();
 }
@@ -122,8 +123,8 @@ Status read_object(std::string_view text, size_t line, TestSpec& test) {
 Result<std::vector<ListedCase>> read_gtest_list(std::string_view text) {
   std::vector<ListedCase> cases;
   try {
-    const json::value whole = json::parse({text.data(), text.size()});
-    for (const json::value& suite : whole.as_object().at("testsuites").as_array()) {
+    const json::value document = json::parse({text.data(), text.size()});
+    for (const json::value& suite : document.as_object().at("testsuites").as_array()) {
       const std::string suite_name = text_of(suite.as_object(), "name");
       for (const json::value& each : suite.as_object().at("testsuite").as_array()) {
         const json::object& test = each.as_object();
@@ -140,7 +141,7 @@ Result<std::vector<ListedCase>> read_gtest_list(std::string_view text) {
   return cases;
 }
 
-Result<DiscoveredTests> find_gtest(const TestProgramOptions& options) {
+Result<DiscoveredTests> discover_gtest_tests(const TestProgramOptions& options) {
   DiscoveredTests found;
   for (const std::string& path : options.programs) {
     std::error_code error;
@@ -150,19 +151,20 @@ Result<DiscoveredTests> find_gtest(const TestProgramOptions& options) {
     program.words.insert(program.words.end(), options.arguments.begin(), options.arguments.end());
     // Unset GoogleTest's sharding variables. The runner chooses the tests of each process, and
     // GoogleTest would skip some of them if it sharded that selection again.
-    program.modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};
+    program.environment_modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};
     const std::string list = options.folder + "/list.json";
-    LaunchSpec lister = program;
-    lister.words.insert(lister.words.end(), {"--gtest_list_tests", "--gtest_output=json:" + list});
-    const Result<CapturedOutput> captured = capture(lister);
+    LaunchSpec list_command = program;
+    list_command.words.insert(list_command.words.end(),
+                              {"--gtest_list_tests", "--gtest_output=json:" + list});
+    const Result<CapturedOutput> captured = run_and_capture(list_command);
     RETURN_IF_ERROR(captured);
-    const Result<std::string> text = read_text(list);
+    const Result<std::string> text = read_text_file(list);
     const Result<std::vector<ListedCase>> cases =
         text.ok() ? read_gtest_list(*text) : Result<std::vector<ListedCase>>(text.status());
     std::filesystem::remove(list, error);
     if (!cases.ok()) {
       return Status(Code::kInvalidArgument, path + " does not list its tests as GoogleTest does (" +
-                                                describe(captured->ending) + ")");
+                                                describe(captured->process_exit) + ")");
     }
     // Drop the user's --gtest_filter, which has already been applied to the listing. Each process
     // later gets a filter that names exactly its tests.
@@ -178,8 +180,8 @@ Result<DiscoveredTests> find_gtest(const TestProgramOptions& options) {
       test.name = prefix + each.name;
       test.case_name = each.name;
       test.is_disabled = is_disabled_case(each.name);
-      test.refusal = test.is_disabled ? "disabled" : "";
-      test.family = path + (options.alone ? " " + std::to_string(at) : "");
+      test.unrunnable_reason = test.is_disabled ? "disabled" : "";
+      test.family = path + (options.isolates_tests ? " " + std::to_string(at) : "");
       found.programs.emplace(test.family, program);
       found.tests.push_back(std::move(test));
     }
@@ -187,7 +189,7 @@ Result<DiscoveredTests> find_gtest(const TestProgramOptions& options) {
   return found;
 }
 
-Result<DiscoveredTests> read_list(std::string_view text, Duration time_limit) {
+Result<DiscoveredTests> parse_test_list(std::string_view text, Duration time_limit) {
   DiscoveredTests found;
   for (size_t number = 1; !text.empty(); ++number) {
     const size_t end = text.find('\n');
@@ -203,7 +205,7 @@ Result<DiscoveredTests> read_list(std::string_view text, Duration time_limit) {
     if (line[begin] == '{') {
       RETURN_IF_ERROR(read_object(line, number, test));
     } else {
-      test.command.words = shell(line);
+      test.command.words = shell_command(line);
     }
     if (test.name.empty()) {
       test.name = line.substr(begin);

@@ -44,7 +44,7 @@ AttemptReport report_from(const json::object& message) {
   report.message = text_of(message, "message");
   report.detail = text_of(message, "detail");
   report.output = text_of(message, "output");
-  report.place = text_of(message, "place");
+  report.location = text_of(message, "place");
   report.group = text_of(message, "group");
   return report;
 }
@@ -62,16 +62,16 @@ void prepend(Environment& environment, const std::string& name, const std::strin
 }
 
 // Returns the JSON settings for our pytest plugin, which reads them from the environment variable
-// QUORATE_PYTEST. `reading` and `writing` are the plugin's ends of the message pipes.
-json::object settings_of(const PytestOptions& options, int reading, int writing) {
-  return {{"read", reading},
-          {"write", writing},
+// QUORATE_PYTEST. `read_fd` and `write_fd` are the plugin's ends of the message pipes.
+json::object settings_of(const PytestOptions& options, int read_fd, int write_fd) {
+  return {{"read", read_fd},
+          {"write", write_fd},
           {"worker", "gw" + std::to_string(options.slot)},
           {"workers", options.workers},
-          {"run", options.run},
-          {"seed", std::hash<std::string>()(options.run) % UINT32_MAX},
-          {"whole", options.whole},
-          {"stop", stop_path(options.folder)},
+          {"run", options.run_id},
+          {"seed", std::hash<std::string>()(options.run_id) % UINT32_MAX},
+          {"whole", options.imports_all_files},
+          {"stop", stop_file_path(options.folder)},
           {"failures_max", options.failures_max}};
 }
 
@@ -80,9 +80,9 @@ class PytestReportReader final : public ReportReader {
  public:
   using ReportReader::ReportReader;
 
-  Status take_report(const std::string& text) override {
-    for (const std::string& line : lines_of(text)) {
-      const json::object message = object_from(line);
+  Status parse_report(const std::string& text) override {
+    for (const std::string& line : split_lines(text)) {
+      const json::object message = parse_object_or_empty(line);
       const std::string type = text_of(message, "type");
       const std::string name = text_of(message, "name");
       if (type == "started") {
@@ -101,7 +101,7 @@ class PytestReportReader final : public ReportReader {
       return Status::success();
     }
     for (const std::string& name : running_) {
-      AttemptReport report = failure("pytest ended while this test was running");
+      AttemptReport report = failure_report("pytest ended while this test was running");
       report.outcome = Outcome::kCrashed;
       options_.on_result(name, std::move(report));
     }
@@ -115,27 +115,27 @@ class PytestReportReader final : public ReportReader {
 
 }  // namespace
 
-const ToolAdapter kPytestAdapter = {
-    .name = "pytest",
-    .make_reader = reader_of<PytestReportReader>,
-    .test_paths = {"/conftest.py/", "_test.py/", "/tests/", "/_version.py/", ".egg-info/"}};
+const ToolAdapter kPytestAdapter = {.name = "pytest",
+                                    .make_reader = make_reader_for<PytestReportReader>,
+                                    .test_path_fragments = {"/conftest.py/", "_test.py/", "/tests/",
+                                                            "/_version.py/", ".egg-info/"}};
 
-std::string stop_path(const std::string& folder) { return folder + "/stop"; }
+std::string stop_file_path(const std::string& folder) { return folder + "/stop"; }
 
-std::optional<SingleProcessFallback> find_plain_run(const std::string& folder) {
-  const json::object note = object_from(text_or_nothing(folder + "/plain"));
-  if (note.empty()) {
+std::optional<SingleProcessFallback> find_single_process_fallback(const std::string& folder) {
+  const json::object fallback_json = parse_object_or_empty(read_file_or_empty(folder + "/plain"));
+  if (fallback_json.empty()) {
     return std::nullopt;
   }
-  return SingleProcessFallback{text_of(note, "reason"), text_of(note, "root"),
-                               "QUORATE_PYTEST_START=" + text_of(note, "start")};
+  return SingleProcessFallback{text_of(fallback_json, "reason"), text_of(fallback_json, "root"),
+                               "QUORATE_PYTEST_START=" + text_of(fallback_json, "start")};
 }
 
 // Makes pytest load our plugin, which writes the results to `report_path`. Only the main pytest
 // process should load it. So this uses environment variables, which the plugin then restores. A
 // command-line option would be passed on to the worker processes of pytest-xdist.
-void observe_pytest(Environment& environment, const std::string& folder,
-                    const std::string& report_path) {
+void enable_report_plugin(Environment& environment, const std::string& folder,
+                          const std::string& report_path) {
   json::object settings;
   settings["report"] = report_path;
   prepend(environment, "PYTHONPATH", folder, ':', settings);
@@ -151,24 +151,24 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
   Result<Pipe> from_worker = make_pipe();
   RETURN_IF_ERROR(from_worker);
   Environment& environment = child.environment;
-  const int reading = to_worker->read.get();
-  const int writing = from_worker->write.get();
-  json::object settings = settings_of(options, reading, writing);
+  const int read_fd = to_worker->read.get();
+  const int write_fd = from_worker->write.get();
+  json::object settings = settings_of(options, read_fd, write_fd);
   prepend(environment, "PYTHONPATH", options.folder, ':', settings);
   environment["QUORATE_PYTEST"] = json::serialize(settings);
   // Set the variables that pytest-xdist would set. Plugins and tests rely on them, for example to
   // create a separate database for each process.
   environment["PYTEST_XDIST_WORKER"] = "gw" + std::to_string(options.slot);
   environment["PYTEST_XDIST_WORKER_COUNT"] = std::to_string(options.workers);
-  environment["PYTEST_XDIST_TESTRUNUID"] = options.run;
-  child.descriptors = {reading, writing};
+  environment["PYTEST_XDIST_TESTRUNUID"] = options.run_id;
+  child.inherited_fds = {read_fd, write_fd};
   Result<Child> started = Child::start(child);
   RETURN_IF_ERROR(started);
   fcntl(from_worker->read.get(), F_SETFL, O_NONBLOCK);
   std::unique_ptr<PytestMonitor> monitor(new PytestMonitor(std::move(*started), std::move(on_event),
                                                            std::move(to_worker->write),
                                                            std::move(from_worker->read)));
-  monitor->run_ = options.run;
+  monitor->run_id_ = options.run_id;
   return monitor;
 }
 
@@ -190,7 +190,7 @@ void PytestMonitor::send(const json::object& message) const {
   }
 }
 
-void PytestMonitor::give(const TestProcessSpec& process) {
+void PytestMonitor::enqueue_file(const TestProcessSpec& process) {
   files_.push_back(process);
   send_next();
 }
@@ -198,31 +198,31 @@ void PytestMonitor::give(const TestProcessSpec& process) {
 // Sends the next test file to the pytest process, if the process is waiting for work. files_ has at
 // most two entries, the running file and then the unsent file, so the file to send is the last.
 void PytestMonitor::send_next() {
-  if (!is_waiting_ || files_.size() == (has_begun_ ? 1 : 0)) {
+  if (!is_waiting_ || files_.size() == (is_file_running_ ? 1 : 0)) {
     return;
   }
   is_waiting_ = false;
-  asks_for_next_ = false;
+  awaits_next_file_ = false;
   json::array names;
   for (const std::string& name : files_.back().names) {
     names.emplace_back(name);
   }
-  send({{"type", files_.back().only_lists ? "list" : "run"},
+  send({{"type", files_.back().collect_only ? "list" : "run"},
         {"file", files_.back().file},
         {"names", std::move(names)},
-        {"without", files_.back().without_names}});
+        {"without", files_.back().excludes_names}});
 }
 
-void PytestMonitor::end_fixtures(TeardownScope which) {
-  if (asks_for_next_) {
-    asks_for_next_ = false;  // the process tears down its fixtures and keeps waiting
-    send({{"type", which == TeardownScope::kAll ? "idle" : "hold"}});
+void PytestMonitor::tear_down_fixtures(TeardownScope scope) {
+  if (awaits_next_file_) {
+    awaits_next_file_ = false;  // the process tears down its fixtures and keeps waiting
+    send({{"type", scope == TeardownScope::kAll ? "idle" : "hold"}});
   }
 }
 
 void PytestMonitor::quit() { to_worker_.close(); }
 
-void PytestMonitor::take_output(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
+void PytestMonitor::handle_output(std::string_view bytes, Instant /*now*/) { output_.add(bytes); }
 
 bool PytestMonitor::read_messages(Instant now) {
   while (from_worker_.is_open()) {
@@ -240,7 +240,7 @@ bool PytestMonitor::read_messages(Instant now) {
       boost::system::error_code error;
       const json::value message = json::parse(line_.substr(begin, end - begin), error);
       if (!error && message.is_object()) {
-        take_message(message.get_object(), now);
+        handle_message(message.get_object(), now);
       }
       begin = end + 1;
     }
@@ -249,7 +249,7 @@ bool PytestMonitor::read_messages(Instant now) {
   return false;
 }
 
-void PytestMonitor::take_message(const json::object& message, Instant now) {
+void PytestMonitor::handle_message(const json::object& message, Instant now) {
   const std::string type = text_of(message, "type");
   const uint32_t process = files_.empty() ? 0 : files_.front().id;
   Duration limit;
@@ -257,38 +257,38 @@ void PytestMonitor::take_message(const json::object& message, Instant now) {
     limit = files_.front().command.time_limit;
   }
   if (type == "files") {
-    emit({ProcessEvent::Type::kFiles, 0, now, {}, texts_of(array_of(message, "files"))});
+    emit({ProcessEvent::Type::kFiles, 0, now, {}, strings_of(array_of(message, "files"))});
     for (const json::value& each : array_of(message, "lost")) {
       const json::object& report = each.as_object();
       emit({ProcessEvent::Type::kResult, 0, now, text_of(report, "name"), {}, report_from(report)});
     }
   } else if (type == "log") {
     ProcessEvent log = {ProcessEvent::Type::kLog, 0, now, text_of(message, "log")};
-    log.report.group = run_;
+    log.report.group = run_id_;
     emit(std::move(log));
   } else if (type == "ready") {
     was_ready_ = true;
     is_waiting_ = true;
-    asks_for_next_ = has_begun_;
-    if (has_begun_) {
+    awaits_next_file_ = is_file_running_;
+    if (is_file_running_) {
       emit({ProcessEvent::Type::kReady, process, now});
     }
     send_next();
   } else if (type == "begun") {
-    has_begun_ = true;
-    limit_ = limit_from(now, limit);
+    is_file_running_ = true;
+    deadline_ = deadline_after(now, limit);
     emit({ProcessEvent::Type::kBegun, process, now});
   } else if (type == "found") {
     ProcessEvent found = {
-        ProcessEvent::Type::kFound, process, now, {}, texts_of(array_of(message, "names"))};
-    found.groups = texts_of(array_of(message, "groups"));
+        ProcessEvent::Type::kFound, process, now, {}, strings_of(array_of(message, "names"))};
+    found.groups = strings_of(array_of(message, "groups"));
     emit(std::move(found));
   } else if (type == "started") {
     output_.clear();
-    limit_ = limit_from(now, limit);
+    deadline_ = deadline_after(now, limit);
     emit({ProcessEvent::Type::kStarted, process, now, text_of(message, "name")});
   } else if (type == "result") {
-    limit_ = Instant::never();
+    deadline_ = Instant::never();
     emit({ProcessEvent::Type::kResult,
           process,
           now,
@@ -296,45 +296,45 @@ void PytestMonitor::take_message(const json::object& message, Instant now) {
           {},
           report_from(message)});
   } else if (type == "ended") {
-    limit_ = Instant::never();
-    has_begun_ = false;
+    deadline_ = Instant::never();
+    is_file_running_ = false;
     files_.pop_front();
     emit({ProcessEvent::Type::kComplete, process, now});
   }
 }
 
-void PytestMonitor::pass_limit(Instant now) {
+void PytestMonitor::handle_timeout(Instant now) {
   timed_out_ = true;
   child_.signal(was_aborted_ ? SIGKILL : SIGABRT);
-  limit_ = was_aborted_ ? Instant::never() : now + kForStacks;
+  deadline_ = was_aborted_ ? Instant::never() : now + kForStacks;
   was_aborted_ = true;
 }
 
-void PytestMonitor::end(ProcessExit ending, Instant now) {
-  ending.timed_out = timed_out_;
-  ProcessEvent ended = {ProcessEvent::Type::kEnded, 0, now, {}, {}, {}, ending};
-  ended.report.output = output_.text();
+void PytestMonitor::end(ProcessExit process_exit, Instant now) {
+  process_exit.timed_out = timed_out_;
+  ProcessEvent exit_event = {ProcessEvent::Type::kEnded, 0, now, {}, {}, {}, process_exit};
+  exit_event.report.output = output_.text();
   const std::string error = child_.start_error();
-  ended.ending.could_not_start = !error.empty();
+  exit_event.process_exit.could_not_start = !error.empty();
   if (!error.empty()) {
-    ended.report.message = std::string(kCannotRun) + "pytest: " + error;
+    exit_event.report.message = std::string(kCannotRun) + "pytest: " + error;
   } else if (timed_out_ && !files_.empty()) {
-    ended.report.message = time_limit_message(files_.front().command.time_limit);
+    exit_event.report.message = time_limit_message(files_.front().command.time_limit);
   }
   // A file that the pytest process never started is reported as kReturned, so that it runs again
   // instead of failing. The exception is a process that died during startup: a new process would
   // die in the same way, so the first file fails.
-  const bool is_to_blame = has_begun_ || !was_ready_;
-  ended.blames_machine = !was_ready_;
+  const bool is_blamed = is_file_running_ || !was_ready_;
+  exit_event.is_machine_error = !was_ready_;
   for (size_t at = 0; at < files_.size(); ++at) {
-    ended.process = files_[at].id;
-    ended.type =
-        at == 0 && is_to_blame ? ProcessEvent::Type::kEnded : ProcessEvent::Type::kReturned;
-    emit(ended);
+    exit_event.process_id = files_[at].id;
+    exit_event.type =
+        at == 0 && is_blamed ? ProcessEvent::Type::kEnded : ProcessEvent::Type::kReturned;
+    emit(exit_event);
   }
   if (files_.empty()) {
-    ended.report.group = run_;
-    emit(std::move(ended));
+    exit_event.report.group = run_id_;
+    emit(std::move(exit_event));
   }
 }
 

@@ -22,10 +22,10 @@ namespace quorate::runner {
 struct PytestOptions {
   uint32_t slot = 0;
   uint32_t workers = 1;
-  bool whole = false;       // import all test files before running any test
-  size_t failures_max = 0;  // the process stops after this many failures; zero: no limit
-  std::string run;          // unique ID of the run, shared by its workers
-  std::string folder;       // the directory that contains the plugin
+  bool imports_all_files = false;  // import all test files before running any test
+  size_t failures_max = 0;         // the process stops after this many failures; zero: no limit
+  std::string run_id;              // unique ID of the run, shared by its workers
+  std::string folder;              // the directory that contains the plugin
 };
 
 // Selects the fixtures that a pytest process tears down while it waits for its next test file.
@@ -36,23 +36,24 @@ enum class TeardownScope : uint8_t {
 
 // Returns the path of the file that ProcessPool::stop() creates. While it exists, pytest processes
 // start no more tests.
-[[nodiscard]] std::string stop_path(const std::string& folder);
+[[nodiscard]] std::string stop_file_path(const std::string& folder);
 
 // Says that all tests must run in a single, ordinary pytest process instead of in
 // parallel. Our pytest plugin writes this information to a file.
 struct SingleProcessFallback {
-  std::string reason;    // why parallel execution is unsafe; empty if the user disabled it
-  std::string root;      // the directory of the project's pytest configuration, or ""
-  std::string variable;  // "NAME=value": lets a worker compare its pytest with the client's
+  std::string reason;        // why parallel execution is unsafe; empty if the user disabled it
+  std::string root;          // the directory of the project's pytest configuration, or ""
+  std::string env_variable;  // "NAME=value": lets a worker compare its pytest with the client's
 };
 // Returns the SingleProcessFallback that our pytest plugin has saved in `folder`, or nullopt if
 // there is none.
-[[nodiscard]] std::optional<SingleProcessFallback> find_plain_run(const std::string& folder);
+[[nodiscard]] std::optional<SingleProcessFallback> find_single_process_fallback(
+    const std::string& folder);
 
 // Changes `environment` so that an ordinary pytest process loads our plugin from `folder`. The
 // plugin then only records the results, in the file `report_path`.
-void observe_pytest(Environment& environment, const std::string& folder,
-                    const std::string& report_path);
+void enable_report_plugin(Environment& environment, const std::string& folder,
+                          const std::string& report_path);
 
 class PytestMonitor : public ProcessMonitor {
  public:
@@ -62,22 +63,22 @@ class PytestMonitor : public ProcessMonitor {
                                                                     OnEvent on_event);
 
   // Queues a test file, which is sent to the worker as soon as the worker is ready.
-  void give(const TestProcessSpec& process);
+  void enqueue_file(const TestProcessSpec& process);
   // If the worker is waiting for a file, tells it to tear down its fixtures.
-  void end_fixtures(TeardownScope which);
+  void tear_down_fixtures(TeardownScope scope);
   // Tells the worker to exit once it is idle.
   void quit();
 
-  [[nodiscard]] int messages() const override { return from_worker_.get(); }
-  void pass_limit(Instant now) override;
-  void end(ProcessExit ending, Instant now) override;
+  [[nodiscard]] int message_fd() const override { return from_worker_.get(); }
+  void handle_timeout(Instant now) override;
+  void end(ProcessExit process_exit, Instant now) override;
 
  private:
   PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker, Descriptor from_worker);
 
-  void take_output(std::string_view bytes, Instant now) override;
+  void handle_output(std::string_view bytes, Instant now) override;
   bool read_messages(Instant now) override;
-  void take_message(const boost::json::object& message, Instant now);
+  void handle_message(const boost::json::object& message, Instant now);
   void send(const boost::json::object& message) const;
   void send_next();
 
@@ -85,18 +86,19 @@ class PytestMonitor : public ProcessMonitor {
   Descriptor from_worker_;
   // The ID of the test run. It is put into AttemptReport::group of the events that belong to no
   // test file, such as the process's log, so that the receiver can tell which run they belong to.
-  std::string run_;
-  std::string line_;                   // an incomplete message
-  std::deque<TestProcessSpec> files_;  // queued by give(); the first is running if has_begun_
-  std::string name_;                   // name of the running test
+  std::string run_id_;
+  std::string line_;  // an incomplete message
+  std::deque<TestProcessSpec>
+      files_;         // queued by enqueue_file(); the first is running if is_file_running_
+  std::string name_;  // name of the running test
   // The output that has bypassed pytest's capturing since the last test started.
   TruncatedOutput output_;
-  bool has_begun_ = false;
+  bool is_file_running_ = false;
   bool was_ready_ = false;  // the worker has sent "ready" at least once
   bool is_waiting_ = false;
   // Consecutive test files can share fixtures, so the process asks for its next file before it
   // tears down those of the current file. True while the process waits at that point.
-  bool asks_for_next_ = false;
+  bool awaits_next_file_ = false;
   bool was_aborted_ = false;
 };
 

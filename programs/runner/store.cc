@@ -31,7 +31,7 @@ constexpr uint32_t kHistoryFormat = 1;
 constexpr int64_t kOldWeight = 3;
 
 // Returns a directory name for the project that is readable, and unique for each path.
-std::string name_of_project(const std::string& project) {
+std::string project_folder_name(const std::string& project) {
   // The hash is FNV-1a. Unlike std::hash, it is the same in every build.
   uint64_t hash = 14'695'981'039'346'656'037U;
   for (const char c : project) {
@@ -49,9 +49,9 @@ std::string file_of_run(const std::string& id) {
   return "run-" + std::string(id.size() < 6 ? 6 - id.size() : 0, '0') + id;
 }
 
-std::vector<json::object> objects_of(const std::string& text) {
+std::vector<json::object> parse_json_lines(const std::string& text) {
   std::vector<json::object> objects;
-  for (const std::string& line : lines_of(text)) {
+  for (const std::string& line : split_lines(text)) {
     boost::system::error_code error;
     json::value value = json::parse(line, error);
     if (!error && value.is_object()) {
@@ -61,14 +61,14 @@ std::vector<json::object> objects_of(const std::string& text) {
   return objects;
 }
 
-void take_in(const TestResultRecord& record, TestHistory& history) {
+void update_history(const TestResultRecord& record, TestHistory& history) {
   // A test that did not run has no duration, and must not lower the mean.
-  const Duration took = record.report().duration;
-  if (took > Duration()) {
-    if (history.mean == Duration()) {
-      history.mean = took;
+  const Duration elapsed = record.report().duration;
+  if (elapsed > Duration()) {
+    if (history.mean_duration == Duration()) {
+      history.mean_duration = elapsed;
     } else {
-      history.mean = (history.mean * kOldWeight + took) / (kOldWeight + 1);
+      history.mean_duration = (history.mean_duration * kOldWeight + elapsed) / (kOldWeight + 1);
     }
   }
   history.group = record.report().group;
@@ -88,7 +88,7 @@ bool PastResult::has_failed() const {
          outcome == name_of(Outcome::kTimedOut) || outcome == name_of(Outcome::kLost);
 }
 
-std::string HistoryStore::user_cache() {
+std::string HistoryStore::user_cache_folder() {
   const char* const cache = std::getenv("XDG_CACHE_HOME");
   if (cache != nullptr && *cache == '/') {
     return cache;
@@ -98,14 +98,15 @@ std::string HistoryStore::user_cache() {
 }
 
 HistoryStore::HistoryStore(const std::string& cache, const std::string& project)
-    : folder_((fs::path(cache) / "quorate" / "tests" / name_of_project(project)).string()) {
+    : folder_((fs::path(cache) / "quorate" / "tests" / project_folder_name(project)).string()) {
   load();
 }
 
 void HistoryStore::load() {
-  for (const json::object& line : objects_of(text_or_nothing(fs::path(folder_) / "times.jsonl"))) {
+  for (const json::object& line :
+       parse_json_lines(read_file_or_empty(fs::path(folder_) / "times.jsonl"))) {
     TestHistory& history = suites_[text_of(line, "suite")][text_of(line, "test")];
-    history.mean = from_seconds(number_of(line, "seconds"));
+    history.mean_duration = from_seconds(number_of(line, "seconds"));
     history.runs = static_cast<uint32_t>(number_of(line, "runs"));
     history.failures = static_cast<uint32_t>(number_of(line, "failures"));
     history.flaky = static_cast<uint32_t>(number_of(line, "flaky"));
@@ -137,20 +138,22 @@ std::vector<std::string> HistoryStore::suites() const {
   return names;
 }
 
-Status HistoryStore::learn(const std::string& suite, const std::vector<TestResultRecord>& records) {
+Status HistoryStore::record_results(const std::string& suite,
+                                    const std::vector<TestResultRecord>& records) {
   auto& tests = suites_[suite];
   for (const TestResultRecord& record : records) {
     if (record.is_done) {
-      take_in(record, tests[record.name]);
+      update_history(record, tests[record.name]);
     }
   }
   std::string text;
   for (const auto& [name, histories] : suites_) {
     for (const auto& [test, history] : histories) {
       // Write the seconds with six decimals, because most unit tests take less than a millisecond.
-      const std::string micros = std::to_string(1'000'000 + history.mean.micros() % 1'000'000);
+      const std::string micros =
+          std::to_string(1'000'000 + history.mean_duration.micros() % 1'000'000);
       text += "{\"suite\":" + json_string(name) + ",\"test\":" + json_string(test) +
-              ",\"seconds\":" + std::to_string(history.mean.micros() / 1'000'000) + "." +
+              ",\"seconds\":" + std::to_string(history.mean_duration.micros() / 1'000'000) + "." +
               micros.substr(1) + ",\"runs\":" + std::to_string(history.runs) +
               ",\"failures\":" + std::to_string(history.failures) +
               ",\"flaky\":" + std::to_string(history.flaky) +
@@ -164,14 +167,15 @@ Status HistoryStore::write(const std::string& name, std::string_view text) const
   std::error_code error;
   fs::create_directories(folder_, error);
   const fs::path path = fs::path(folder_) / name;
-  const fs::path part = path.string() + ".part";
+  const fs::path temp_path = path.string() + ".part";
   // Create the file with mode 0600 first, because it may contain the secret key of a run.
-  const Descriptor created(open(part.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR));
-  std::ofstream file(part, std::ios::binary | std::ios::trunc);
+  const Descriptor created(
+      open(temp_path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR));
+  std::ofstream file(temp_path, std::ios::binary | std::ios::trunc);
   file.write(text.data(), static_cast<std::streamsize>(text.size()));
   file.close();
   if (file) {
-    fs::rename(part, path, error);
+    fs::rename(temp_path, path, error);
   }
   if (!file || error) {
     return Status(Code::kUnavailable, "cannot write " + path.string());
@@ -179,14 +183,14 @@ Status HistoryStore::write(const std::string& name, std::string_view text) const
   return Status();
 }
 
-std::vector<uint32_t> HistoryStore::runs() const {
+std::vector<uint32_t> HistoryStore::run_numbers() const {
   std::vector<uint32_t> numbers;
   std::error_code error;
   for (const auto& entry : fs::directory_iterator(folder_, error)) {
     const std::string stem = entry.path().stem().string();
     uint32_t number = 0;
     if (entry.path().extension() == ".json" && stem.starts_with("run-") &&
-        read_whole(std::string_view(stem).substr(4), number)) {
+        parse_whole_number(std::string_view(stem).substr(4), number)) {
       numbers.push_back(number);
     }
   }
@@ -194,8 +198,8 @@ std::vector<uint32_t> HistoryStore::runs() const {
   return numbers;
 }
 
-std::string HistoryStore::next_run() const {
-  const std::vector<uint32_t> all = runs();
+std::string HistoryStore::next_run_id() const {
+  const std::vector<uint32_t> all = run_numbers();
   return std::to_string(all.empty() ? 1 : all.back() + 1);
 }
 
@@ -208,19 +212,19 @@ Status HistoryStore::add_run(const PastRun& run, const std::string& lines) {
   for (const std::string& word : run.words) {
     words.emplace_back(word);
   }
-  const json::object facts = {{"format", kHistoryFormat},
-                              {"words", std::move(words)},
-                              {"date", run.date},
-                              {"summary", run.summary},
-                              {"cluster_run", run.cluster_run},
-                              {"pool", run.pool},
-                              {"key", run.key},
-                              {"nodes", run.nodes}};
+  const json::object metadata = {{"format", kHistoryFormat},
+                                 {"words", std::move(words)},
+                                 {"date", run.date},
+                                 {"summary", run.summary},
+                                 {"cluster_run", run.cluster_run},
+                                 {"pool", run.pool},
+                                 {"key", run.key},
+                                 {"nodes", run.nodes}};
   // Write the results (.jsonl) before the summary (.json). runs() finds a run by its .json file, so
   // a reader never sees a run whose results are still missing.
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".jsonl", lines));
-  RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(facts) + "\n"));
-  std::vector<uint32_t> all = runs();
+  RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(metadata) + "\n"));
+  std::vector<uint32_t> all = run_numbers();
   std::error_code error;
   for (size_t at = 0; at + kRunsKept < all.size(); ++at) {
     const std::string name = file_of_run(std::to_string(all[at]));
@@ -230,32 +234,32 @@ Status HistoryStore::add_run(const PastRun& run, const std::string& lines) {
   return Status::success();
 }
 
-Result<PastRun> HistoryStore::run(const std::string& id) const {
-  const std::vector<uint32_t> all = runs();
+Result<PastRun> HistoryStore::load_run(const std::string& id) const {
+  const std::vector<uint32_t> all = run_numbers();
   if (all.empty()) {
     return Status(Code::kNotFound, "no tests have been run in this folder");
   }
   PastRun run;
   run.id = id.empty() ? std::to_string(all.back()) : id;
-  const std::vector<json::object> facts =
-      objects_of(text_or_nothing(fs::path(folder_) / (file_of_run(run.id) + ".json")));
-  if (facts.empty()) {
+  const std::vector<json::object> metadata =
+      parse_json_lines(read_file_or_empty(fs::path(folder_) / (file_of_run(run.id) + ".json")));
+  if (metadata.empty()) {
     return Status(Code::kNotFound,
                   "there is no run " + run.id + "; the last one is " + std::to_string(all.back()));
   }
-  if (number_of(facts[0], "format") > kHistoryFormat) {
+  if (number_of(metadata[0], "format") > kHistoryFormat) {
     return Status(Code::kPreconditionFailed,
                   "run " + run.id + " was written by a later release: upgrade Quorate to read it");
   }
-  run.date = text_of(facts[0], "date");
-  run.summary = text_of(facts[0], "summary");
-  run.cluster_run = text_of(facts[0], "cluster_run");
-  run.pool = text_of(facts[0], "pool");
-  run.key = text_of(facts[0], "key");
-  run.nodes = text_of(facts[0], "nodes");
-  run.words = texts_of(array_of(facts[0], "words"));
-  for (const json::object& line : objects_of(text_or_nothing(path_of_results(run.id)))) {
-    run.results.push_back({text_of(line, "test"), text_of(line, "outcome"), truth_of(line, "flaky"),
+  run.date = text_of(metadata[0], "date");
+  run.summary = text_of(metadata[0], "summary");
+  run.cluster_run = text_of(metadata[0], "cluster_run");
+  run.pool = text_of(metadata[0], "pool");
+  run.key = text_of(metadata[0], "key");
+  run.nodes = text_of(metadata[0], "nodes");
+  run.words = strings_of(array_of(metadata[0], "words"));
+  for (const json::object& line : parse_json_lines(read_file_or_empty(path_of_results(run.id)))) {
+    run.results.push_back({text_of(line, "test"), text_of(line, "outcome"), bool_of(line, "flaky"),
                            from_seconds(number_of(line, "seconds")), text_of(line, "place"),
                            text_of(line, "message"), text_of(line, "detail"),
                            text_of(line, "output"), text_of(line, "attempt")});

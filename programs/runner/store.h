@@ -26,7 +26,7 @@ namespace quorate::runner {
 
 // The statistics of one test over many runs.
 struct TestHistory {
-  Duration mean;  // exponential moving average
+  Duration mean_duration;  // exponential moving average
   uint32_t runs = 0;
   uint32_t failures = 0;
   uint32_t flaky = 0;
@@ -38,11 +38,11 @@ struct PastResult {
   std::string outcome;  // a result of name_of(), or "not run"
   bool is_flaky = false;
   Duration duration;
-  std::string place;
+  std::string location;
   std::string message;
   std::string detail;
   std::string output;
-  std::string attempt = {};  // the cluster's attempt ID; empty for a local run
+  std::string attempt_id = {};  // the cluster's attempt ID; empty for a local run
 
   [[nodiscard]] bool has_failed() const;
   [[nodiscard]] bool has_run() const { return outcome != "not run"; }
@@ -65,7 +65,7 @@ class HistoryStore {
   // `project` is the absolute path of the project. `cache` is the user's cache directory.
   HistoryStore(const std::string& cache, const std::string& project);
   // $XDG_CACHE_HOME, or ~/.cache.
-  [[nodiscard]] static std::string user_cache();
+  [[nodiscard]] static std::string user_cache_folder();
 
   // Returns the history of a test, or null if it has none. `suite` names the tool and, for ctest,
   // the build tree, because different trees may have tests with the same name.
@@ -75,20 +75,20 @@ class HistoryStore {
   [[nodiscard]] std::vector<std::string> suites() const;
 
   // Adds the results of a run to the history, and writes the history to disk.
-  [[nodiscard]] Status learn(const std::string& suite,
-                             const std::vector<TestResultRecord>& records);
+  [[nodiscard]] Status record_results(const std::string& suite,
+                                      const std::vector<TestResultRecord>& records);
   // Stores a run and removes the oldest ones. `lines` are its results as JSON lines.
   [[nodiscard]] Status add_run(const PastRun& run, const std::string& lines);
   // Returns the ID for the next run.
-  [[nodiscard]] std::string next_run() const;
+  [[nodiscard]] std::string next_run_id() const;
 
   // Returns the run with this ID, or the latest run if `id` is empty.
-  [[nodiscard]] Result<PastRun> run(const std::string& id) const;
+  [[nodiscard]] Result<PastRun> load_run(const std::string& id) const;
   [[nodiscard]] std::string path_of_results(const std::string& id) const;
 
  private:
   void load();
-  [[nodiscard]] std::vector<uint32_t> runs() const;  // sorted
+  [[nodiscard]] std::vector<uint32_t> run_numbers() const;  // sorted
   [[nodiscard]] Status write(const std::string& name, std::string_view text) const;
 
   std::string folder_;

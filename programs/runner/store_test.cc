@@ -27,13 +27,15 @@ TEST(store, persists_test_durations_and_past_runs) {
   const std::string name = "a \"b\"\n::c";
   {
     HistoryStore store(cache, "/some/project");
-    EXPECT_FALSE(store.run("").ok());
-    EXPECT_TRUE(store.learn("s", {recorded(name, 400, {Outcome::kPassed})}).ok());
-    EXPECT_TRUE(store.learn("s", {recorded(name, 800, {Outcome::kFailed, Outcome::kPassed})}).ok());
+    EXPECT_FALSE(store.load_run("").ok());
+    EXPECT_TRUE(store.record_results("s", {recorded(name, 400, {Outcome::kPassed})}).ok());
+    EXPECT_TRUE(
+        store.record_results("s", {recorded(name, 800, {Outcome::kFailed, Outcome::kPassed})})
+            .ok());
     for (int run = 1; run <= 25; ++run) {
-      EXPECT_EQ(store.next_run(), std::to_string(run));
+      EXPECT_EQ(store.next_run_id(), std::to_string(run));
       EXPECT_TRUE(store
-                      .add_run({store.next_run(), {"list", "x y"}, "today", "1 failed", {}},
+                      .add_run({store.next_run_id(), {"list", "x y"}, "today", "1 failed", {}},
                                "{\"test\":\"t\",\"outcome\":\"failed\",\"seconds\":1.5}\n"
                                "{\"test\":\"u\",\"outcome\":\"not run\"}\n")
                       .ok());
@@ -42,20 +44,20 @@ TEST(store, persists_test_durations_and_past_runs) {
   const HistoryStore store(cache, "/some/project");
   const TestHistory* history = store.find("s", name);
   ASSERT_NE(history, nullptr);
-  EXPECT_EQ(history->mean, Duration::millis(500));
+  EXPECT_EQ(history->mean_duration, Duration::millis(500));
   EXPECT_EQ(history->runs, 2U);
   EXPECT_EQ(history->flaky, 1U);
   EXPECT_EQ(store.find("other", name), nullptr);
   EXPECT_EQ(HistoryStore(cache, "/other/project").find("s", name), nullptr);
-  const Result<PastRun> run = store.run("");
+  const Result<PastRun> run = store.load_run("");
   ASSERT_TRUE(run.ok());
   EXPECT_EQ(run->id, "25");
   EXPECT_EQ(run->words, (std::vector<std::string>{"list", "x y"}));
   ASSERT_EQ(run->results.size(), 2U);
   EXPECT_TRUE(run->results[0].has_failed());
   EXPECT_FALSE(run->results[1].has_run());
-  EXPECT_TRUE(store.run("6").ok());
-  EXPECT_FALSE(store.run("5").ok());  // only the last runs are kept
+  EXPECT_TRUE(store.load_run("6").ok());
+  EXPECT_FALSE(store.load_run("5").ok());  // only the last runs are kept
   std::filesystem::remove_all(cache);
 }
 

@@ -25,11 +25,11 @@ class clocks : public ::testing::Test {
     }
     run(Duration::seconds(2));
   }
-  void end(NodeId id) { all.end(id, Cluster::CrashKind::kKill); }
+  void end(NodeId id) { all.kill_process(id, Cluster::CrashKind::kKill); }
   void put(NodeId at, const std::string& key, Duration ttl) {
     bool done = false;
     all.frontend<KvFrontend>(at)->api().write(
-        kv::Put{.key = key, .value = "v", .lifetime = kv::Expiration::lasting(ttl)}, {},
+        kv::Put{.key = key, .value = "v", .lifetime = kv::Expiration::with_ttl(ttl)}, {},
         [&done](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
           EXPECT_TRUE(written.ok()) << written.status().to_string();
           done = true;
@@ -51,7 +51,7 @@ class clocks : public ::testing::Test {
     while (all.leader_of(kOnly) != id) {
       const NodeId leader = all.leader_of(kOnly);
       if (!leader.none()) {
-        (void)all.node(leader)->group(kOnly)->transfer(id);
+        (void)all.node(leader)->group(kOnly)->transfer_leadership(id);
       }
       run(Duration::millis(500));
     }
@@ -100,7 +100,7 @@ class StaleDiskCopyTest : public ::testing::Test {
     registers.start();
   }
   void run(Duration span) { world.run_until(world.now() + span); }
-  void end(uint32_t id) { all.end(NodeId(id), Cluster::CrashKind::kKill); }
+  void end(uint32_t id) { all.kill_process(NodeId(id), Cluster::CrashKind::kKill); }
   void start(uint32_t id) { ASSERT_TRUE(all.start(NodeId(id))); }
   DiskImage::Copy copy_of(uint32_t id) {
     end(id);
@@ -111,7 +111,7 @@ class StaleDiskCopyTest : public ::testing::Test {
   void let_lead(NodeId id) {
     while (all.leader_of(kOnly) != id) {
       if (const NodeId leader = all.leader_of(kOnly); !leader.none()) {
-        (void)all.node(leader)->group(kOnly)->transfer(id);
+        (void)all.node(leader)->group(kOnly)->transfer_leadership(id);
       }
       run(Duration::millis(300));
     }
@@ -152,7 +152,7 @@ TEST_P(StaleCopyLossTest, a_node_with_writes_that_the_majority_lost_detects_it_a
   run(Duration::seconds(2));
   end(1);
   end(2);
-  all.disk(NodeId(1)).put_back(copy);
+  all.disk(NodeId(1)).restore(copy);
   start(1);
   start(3);
   run(Duration::millis(700));
@@ -183,7 +183,7 @@ TEST_P(QuietStaleCopyTest, a_diverged_replica_wakes_its_idle_leader_and_is_repla
   run(Duration::seconds(1));
   end(1);
   end(2);
-  all.disk(NodeId(1)).put_back(copy);
+  all.disk(NodeId(1)).restore(copy);
   start(1);
   start(3);
   run(Duration::seconds(3));
@@ -202,7 +202,7 @@ TEST_F(StaleDiskCopyTest, restoring_an_old_disk_copy_on_one_of_three_nodes_loses
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(2));
   end(1);
-  all.disk(NodeId(1)).put_back(copy);
+  all.disk(NodeId(1)).restore(copy);
   start(1);
   run(Duration::seconds(2));
   expect_equal_states();

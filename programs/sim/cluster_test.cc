@@ -26,7 +26,7 @@ class cluster : public ::testing::Test {
     }
     registers.start();
   }
-  ~cluster() override { all.end_all(); }
+  ~cluster() override { all.kill_all(); }
   void run(Duration span) { world.run_until(world.now() + span); }
 
   SimulationPlan plan = parse_plan("test",
@@ -42,12 +42,12 @@ class cluster : public ::testing::Test {
 
 TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly) {
   run(Duration::seconds(2));
-  all.end(late, Cluster::CrashKind::kKill);
+  all.kill_process(late, Cluster::CrashKind::kKill);
   run(Duration::seconds(4));  // long enough for the other nodes to compact their logs
   ASSERT_TRUE(all.start(late));
   DiskParameters failing = plan.disk;
   failing.read_fails_ppm = 300'000;
-  all.disk(late).set_model(failing);
+  all.disk(late).set_parameters(failing);
   for (int i = 0; i < 20'000 && all.node(late)->failure().ok(); ++i) {
     run(Duration::millis(1));
   }
@@ -58,8 +58,8 @@ TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly
       all.node(late)->read_here(GroupId(1), kRegisters, {state::Consistency::kEventual, {}});
   EXPECT_EQ(read.machine, nullptr) << "half a machine answers nothing";
 
-  all.disk(late).set_model(plan.disk);
-  all.end(late, Cluster::CrashKind::kKill);
+  all.disk(late).set_parameters(plan.disk);
+  all.kill_process(late, Cluster::CrashKind::kKill);
   run(Duration::seconds(4));  // the snapshot that it received is outdated by then
   ASSERT_TRUE(all.start(late));
   run(Duration::seconds(3));
@@ -74,13 +74,13 @@ TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly
 TEST_F(cluster, a_node_that_loses_power_while_it_recovers_starts_again) {
   run(Duration::seconds(2));
   for (uint64_t operations = 1; operations <= 60; ++operations) {
-    all.end(late, Cluster::CrashKind::kKill);
-    all.disk(late).arm_freeze(operations);
+    all.kill_process(late, Cluster::CrashKind::kKill);
+    all.disk(late).schedule_power_cut(operations);
     (void)all.start(late);
     run(Duration::millis(600));
-    all.disk(late).arm_freeze(0);
-    if (!all.running(late)) {
-      all.end(late, Cluster::CrashKind::kKill);
+    all.disk(late).schedule_power_cut(0);
+    if (!all.is_running(late)) {
+      all.kill_process(late, Cluster::CrashKind::kKill);
       ASSERT_TRUE(all.start(late)) << "after " << operations;
     }
     ASSERT_EQ(all.first_violation(), "") << "after " << operations;
@@ -101,7 +101,7 @@ TEST(nemesis, no_disk_loss_is_injected_after_fault_injection_has_stopped) {
       ASSERT_TRUE(all.start(id));
     }
     world.run_until(world.now() + Duration::seconds(5));
-    ASSERT_EQ(all.unsettled(), "");
+    ASSERT_EQ(all.find_placement_problem(), "");
     nemesis.start();
     world.run_until(world.now() + Duration::millis(250));
     ASSERT_GT(nemesis.injected(), 0u);
@@ -110,7 +110,7 @@ TEST(nemesis, no_disk_loss_is_injected_after_fault_injection_has_stopped) {
     const bool lost_before = lost();
     world.run_until(world.now() + Duration::seconds(2));
     EXPECT_EQ(lost(), lost_before) << "seed " << seed;
-    all.end_all();
+    all.kill_all();
   }
 }
 
@@ -124,10 +124,10 @@ TEST(idle_groups, even_idle_groups_get_a_new_leader_when_the_disk_of_their_leade
   }
   still.run_until(still.now() + Duration::seconds(4));
   const NodeId failed = idle.leader_of(GroupId(1));
-  ASSERT_TRUE(idle.node(failed)->group(GroupId(1))->raft().quiet());
+  ASSERT_TRUE(idle.node(failed)->group(GroupId(1))->raft().is_quiet());
   DiskParameters failing = quiet.disk;
   failing.write_fails_ppm = 1'000'000;
-  idle.disk(failed).set_model(failing);
+  idle.disk(failed).set_parameters(failing);
   const std::string nothing = state::encode(state::ExpireSessions{});
   idle.node(failed)->propose(
       {.group = GroupId(2), .service = state::ServiceId::kNode, .session = {}, .body = nothing},
@@ -148,8 +148,8 @@ TEST(idle_groups, a_killed_leader_of_a_quiet_group_is_replaced_within_one_electi
     }
     still.run_until(still.now() + Duration::seconds(4));
     const NodeId killed = idle.leader_of(GroupId(1));
-    ASSERT_TRUE(idle.node(killed)->group(GroupId(1))->raft().quiet());
-    idle.end(killed, Cluster::CrashKind::kKill);
+    ASSERT_TRUE(idle.node(killed)->group(GroupId(1))->raft().is_quiet());
+    idle.kill_process(killed, Cluster::CrashKind::kKill);
     still.run_until(still.now() + Duration::millis(350));
     EXPECT_FALSE(idle.leader_of(GroupId(1)).none()) << seed;
   }
@@ -164,16 +164,16 @@ TEST(idle_groups, groups_quiesce_despite_a_dead_node_even_after_another_node_res
     ASSERT_TRUE(idle.start(id));
   }
   still.run_until(still.now() + Duration::seconds(4));
-  idle.end(NodeId(3), Cluster::CrashKind::kKill);
+  idle.kill_process(NodeId(3), Cluster::CrashKind::kKill);
   still.run_until(still.now() + Duration::seconds(4));
-  idle.end(NodeId(1), Cluster::CrashKind::kKill);
+  idle.kill_process(NodeId(1), Cluster::CrashKind::kKill);
   still.run_until(still.now() + Duration::seconds(1));
   ASSERT_TRUE(idle.start(NodeId(1)));
   still.run_until(still.now() + Duration::seconds(10));
   for (uint32_t number = 0; number <= 4; ++number) {
     const NodeId leader = idle.leader_of(GroupId(number));
     ASSERT_FALSE(leader.none()) << number;
-    EXPECT_TRUE(idle.node(leader)->group(GroupId(number))->raft().quiet()) << number;
+    EXPECT_TRUE(idle.node(leader)->group(GroupId(number))->raft().is_quiet()) << number;
   }
 }
 
@@ -185,7 +185,7 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
   const NodeId slow = leader->id() == late ? NodeId(1) : late;
   DiskParameters stuck = plan.disk;
   stuck.sync_min = stuck.sync_max = Duration::seconds(60);
-  all.disk(slow).set_model(stuck);
+  all.disk(slow).set_parameters(stuck);
   const uint64_t before = leader->counters().snapshots_taken;
   const std::string nothing = state::encode(state::ExpireSessions{});
   for (int i = 0; i < 1'000 && leader->counters().snapshots_taken == before; ++i) {
@@ -200,7 +200,7 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
 
 TEST_F(cluster, a_former_leader_drops_the_snapshot_that_it_kept_for_a_transfer) {
   run(Duration::seconds(2));
-  all.end(late, Cluster::CrashKind::kKill);
+  all.kill_process(late, Cluster::CrashKind::kKill);
   run(Duration::seconds(4));
   ASSERT_TRUE(all.start(late));
   const NodeId sender = all.leader_of(GroupId(1));
@@ -209,11 +209,11 @@ TEST_F(cluster, a_former_leader_drops_the_snapshot_that_it_kept_for_a_transfer) 
   while (all.node(sender)->counters().snapshots_sent == before) {
     run(Duration::micros(100));
   }
-  ASSERT_TRUE(group.transfer(NodeId(3 - sender.value())).ok());
+  ASSERT_TRUE(group.transfer_leadership(NodeId(3 - sender.value())).ok());
   run(Duration::seconds(4));
-  ASSERT_FALSE(group.leads());
+  ASSERT_FALSE(group.is_leader());
   const Result<std::vector<std::string>> names =
-      Disk(all.disk(sender), all.life(sender)).list("snapshots");
+      Disk(all.disk(sender), all.incarnation(sender)).list("snapshots");
   const auto whole = std::count_if(names->begin(), names->end(), [](const std::string& name) {
     return name.starts_with("snapshot-1-") && name.find('.') == std::string::npos;
   });
@@ -247,10 +247,10 @@ class DisplacedProposalTest : public ::testing::Test {
         {.timeout = Duration::seconds(20)},
         [this, value](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
           heard[value] = written.ok() ? std::to_string(written->version)
-                                      : std::string(row_of(written.status().code()).name);
+                                      : std::string(info_of(written.status().code()).name);
         });
   }
-  [[nodiscard]] uint64_t displaced() { return all.node(old_leader)->counters().displaced; }
+  [[nodiscard]] uint64_t displaced() { return all.node(old_leader)->counters().commands_displaced; }
 
   static constexpr GroupId kGroup{1};
   SimulationPlan plan = parse_plan("test", "nodes 3\ngroups 1\nstore_clients 1\n").value();
@@ -267,7 +267,7 @@ TEST_F(DisplacedProposalTest, a_read_late_in_a_loop_iteration_checks_the_leader_
   // This node is configured to behave as if it had many groups, so a turn also handles the requests
   // that arise during that turn.
   const NodeId crowded(1);
-  (void)all.node(old_leader)->group(kGroup)->transfer(crowded);
+  (void)all.node(old_leader)->group(kGroup)->transfer_leadership(crowded);
   run(Duration::millis(300));
   old_leader = all.leader_of(kGroup);
   ASSERT_EQ(old_leader, crowded);
@@ -305,7 +305,7 @@ TEST_F(DisplacedProposalTest, commands_of_overwritten_entries_are_proposed_again
   run(Duration::millis(5));
   put(old_leader, "b");
   run(Duration::millis(450));  // the old leader has stepped down, and a new one is elected
-  ASSERT_FALSE(all.node(old_leader)->group(kGroup)->leads());
+  ASSERT_FALSE(all.node(old_leader)->group(kGroup)->is_leader());
   put(old_leader, "c");
   const NodeId leader = all.leader_of(kGroup);
   ASSERT_NE(leader, old_leader);
@@ -351,7 +351,7 @@ class SkewedNewLeaderTest : public ::testing::Test {
   void run(Duration span) { world.run_until(world.now() + span); }
   void acquire(NodeId at, const std::string& owner, const std::string& name, Duration wait) {
     all.frontend<LockFrontend>(at)->api().call(
-        service::lock::Acquire{.who = {kDomain, owner},
+        service::lock::Acquire{.owner = {kDomain, owner},
                                .items = {{.name = name}},
                                .wait = wait,
                                .lease = Duration::seconds(10)},
@@ -389,7 +389,7 @@ TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_t
   ASSERT_TRUE(all.start(only));
   world.run_until(world.now() + Duration::seconds(1));
   all.frontend<LockFrontend>(only)->api().call(
-      service::lock::Acquire{.who = {kDomain, "owner"},
+      service::lock::Acquire{.owner = {kDomain, "owner"},
                              .items = {{.name = "a"}},
                              .wait = Duration(),
                              .lease = Duration::seconds(5)},
@@ -417,7 +417,7 @@ TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_t
 }
 
 TEST_F(SkewedNewLeaderTest, a_new_leader_with_a_fast_clock_does_not_expire_leases_it_has_not_seen) {
-  all.end(successor, Cluster::CrashKind::kKill);
+  all.kill_process(successor, Cluster::CrashKind::kKill);
   all.clock(successor).jump(Duration::seconds(3'600));
   ASSERT_TRUE(all.start(successor));
   run(Duration::seconds(1));
@@ -430,7 +430,7 @@ TEST_F(SkewedNewLeaderTest, a_new_leader_with_a_fast_clock_does_not_expire_lease
   while (granted != "first second ") {
     run(Duration::micros(50));
   }
-  all.end(old_leader, Cluster::CrashKind::kKill);
+  all.kill_process(old_leader, Cluster::CrashKind::kKill);
   all.network().heal_all();
   run(Duration::seconds(2));
   ASSERT_EQ(all.leader_of(kGroup), successor);

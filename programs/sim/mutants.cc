@@ -223,14 +223,14 @@ constexpr MutantSpec kTable[] = {
 struct MutantResult {
   bool is_caught = false;
   uint64_t seeds = 0;
-  std::string how;
+  std::string failure;
 };
 
 // Runs seeds with the mutant (a deliberate bug) enabled until a seed fails, and then reruns that
 // seed without the mutant. If the seed still fails, the mutant was not the cause: there is a real
 // bug in the plan or in the code.
-MutantResult hunt(const std::vector<SimulationPlan>& plans, const SimulationPlan& plan,
-                  const MutantSpec& row, size_t jobs) {
+MutantResult try_to_catch_mutant(const std::vector<SimulationPlan>& plans,
+                                 const SimulationPlan& plan, const MutantSpec& row, size_t jobs) {
   RunnerOptions options;
   options.plan = row.plan;
   options.mutant = row.name;
@@ -238,54 +238,55 @@ MutantResult hunt(const std::vector<SimulationPlan>& plans, const SimulationPlan
   options.stop_at_failure = true;
   options.quiet = true;
   MutantResult verdict;
-  while (verdict.seeds < row.bound) {
+  while (verdict.seeds < row.seeds_max) {
     options.first = verdict.seeds + 1;
-    options.seeds = row.bound - verdict.seeds;
-    const Totals totals = run_many(plans, options);
+    options.seeds = row.seeds_max - verdict.seeds;
+    const Totals totals = run_seeds(plans, options);
     if (totals.failures == 0) {
-      verdict.seeds = row.bound;
+      verdict.seeds = row.seeds_max;
       break;
     }
     verdict.seeds = totals.first_failure_seed;
-    const SimulationReport control = run_isolated(plan, totals.first_failure_seed, {});
-    if (control.failure.empty()) {
+    const SimulationReport control_report = run_isolated(plan, totals.first_failure_seed, {});
+    if (control_report.failure.empty()) {
       verdict.is_caught = true;
-      verdict.how = totals.first_failure.substr(0, totals.first_failure.find('\n'));
+      verdict.failure = totals.first_failure.substr(0, totals.first_failure.find('\n'));
       break;
     }
     std::printf("ALSO FAILS WITHOUT MUTANT %s: seed %llu plan %s: %s\n",
-                std::string(row.name).c_str(), static_cast<unsigned long long>(control.seed),
-                plan.name.c_str(), control.failure.c_str());
+                std::string(row.name).c_str(), static_cast<unsigned long long>(control_report.seed),
+                plan.name.c_str(), control_report.failure.c_str());
   }
   return verdict;
 }
 
 }  // namespace
 
-size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view only, size_t jobs) {
-  size_t hunted = 0;
+size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view only_mutant,
+                   size_t jobs) {
+  size_t tested = 0;
   size_t survivors = 0;
   std::printf("%-34s %-14s %6s %6s  %s\n", "mutant", "plan", "seeds", "bound", "caught as");
   for (const MutantSpec& row : kTable) {
-    if (!only.empty() && only != row.name) {
+    if (!only_mutant.empty() && only_mutant != row.name) {
       continue;
     }
-    const auto plan = std::find_if(plans.begin(), plans.end(), [&row](const SimulationPlan& one) {
-      return one.name == row.plan;
-    });
+    const auto plan = std::find_if(
+        plans.begin(), plans.end(),
+        [&row](const SimulationPlan& candidate) { return candidate.name == row.plan; });
     ASSERT(plan != plans.end(), "the mutant table names an unknown plan");
-    const MutantResult verdict = hunt(plans, *plan, row, jobs);
-    ++hunted;
+    const MutantResult verdict = try_to_catch_mutant(plans, *plan, row, jobs);
+    ++tested;
     if (!verdict.is_caught) {
       ++survivors;
     }
     std::printf("%-34s %-14s %6llu %6llu  %s\n", std::string(row.name).c_str(),
                 std::string(row.plan).c_str(), static_cast<unsigned long long>(verdict.seeds),
-                static_cast<unsigned long long>(row.bound),
-                verdict.is_caught ? verdict.how.substr(0, 120).c_str() : "SURVIVED");
+                static_cast<unsigned long long>(row.seeds_max),
+                verdict.is_caught ? verdict.failure.substr(0, 120).c_str() : "SURVIVED");
     std::fflush(stdout);
   }
-  std::printf("%zu mutants, %zu survived\n", hunted, survivors);
+  std::printf("%zu mutants, %zu survived\n", tested, survivors);
   return survivors;
 }
 

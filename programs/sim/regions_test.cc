@@ -17,7 +17,7 @@ struct FarApart {
     registers.start();
     run(5);
   }
-  ~FarApart() { all.end_all(); }
+  ~FarApart() { all.kill_all(); }
   void run(int64_t seconds) { world.run_until(world.now() + Duration::seconds(seconds)); }
   const node::Group& leader() { return *all.node(all.leader_of(GroupId(1)))->group(GroupId(1)); }
 
@@ -44,7 +44,7 @@ TEST(regions, a_snapshot_arrives_while_the_log_grows) {
   FarApart far(
       "distances 2ms 150ms 150ms\nkeys 400\nvalue_bytes 1000\nthink 100ms\n"
       "reads_percent 0\nsnapshot_log_bytes 16384\nchunk_bytes 1024\ncached_bytes 4096\n");
-  far.all.end(NodeId(3), Cluster::CrashKind::kKill);
+  far.all.kill_process(NodeId(3), Cluster::CrashKind::kKill);
   far.run(20);
   ASSERT_TRUE(far.all.start(NodeId(3)));
   far.run(8);

@@ -38,73 +38,73 @@ class Simulation {
         world_(mix64(seed ^ hash64_of(plan.name))),
         tracing_(world_, options),
         cluster_(world_, plan_, simulated_services()),
-        observer_(cluster_),
+        safety_checker_(cluster_),
         nemesis_(cluster_),
-        registers_(cluster_),
-        locks_(cluster_),
-        queues_(cluster_),
-        jobs_(cluster_),
-        fleet_(cluster_),
-        documents_(cluster_),
-        store_(cluster_),
+        register_workload_(cluster_),
+        lock_workload_(cluster_),
+        queue_workload_(cluster_),
+        stream_workload_(cluster_),
+        task_workload_(cluster_),
+        index_workload_(cluster_),
+        kv_workload_(cluster_),
         unlogged_(cluster_),
-        written_back_(cluster_),
-        commands_(cluster_),
-        pops_(cluster_),
-        messages_(cluster_),
-        administrator_(cluster_) {
-    world_.set_after_event([this](IncarnationId life) { after_event(life); });
+        write_back_workload_(cluster_),
+        redis_workload_(cluster_),
+        blocking_pop_workload_(cluster_),
+        pubsub_workload_(cluster_),
+        queue_admin_workload_(cluster_) {
+    world_.set_after_event([this](IncarnationId incarnation) { after_event(incarnation); });
   }
   ~Simulation() {
     world_.set_after_event(nullptr);
-    cluster_.end_all();
+    cluster_.kill_all();
   }
 
   // Runs the three phases: client load with injected faults, recovery without load or faults, and
   // the final reads. The recorded histories are checked only if all three succeed. Returns the
   // first failure, or "".
-  [[nodiscard]] std::string run() {
+  [[nodiscard]] std::string run_simulation() {
     for (const NodeId id : cluster_.ids()) {
-      world_.after(world_.between(Duration(), Duration::millis(200)),
-                   [this, id] { cluster_.start(id); });
+      world_.schedule_after(world_.random_between(Duration(), Duration::millis(200)),
+                            [this, id] { cluster_.start(id); });
     }
-    for (const ActiveWorkload& load : loads_) {
-      load.workload.start();
+    for (const ActiveWorkload& active : workloads_) {
+      active.workload.start();
     }
     nemesis_.start();
     world_.run_until(Instant() + plan_.duration);
-    if (broken().empty()) {
-      for (const ActiveWorkload& load : loads_) {
-        load.workload.stop();
+    if (first_failure().empty()) {
+      for (const ActiveWorkload& active : workloads_) {
+        active.workload.stop();
       }
       nemesis_.stop();
       cluster_.upgrade();
       heal();
     }
-    if (broken().empty()) {
-      last_reads();
+    if (first_failure().empty()) {
+      run_final_reads();
     }
     cluster_.collect_all_counters();
-    if (!broken().empty()) {
-      return broken();
+    if (!first_failure().empty()) {
+      return first_failure();
     }
-    const std::string explanation = store_.check() + commands_.check();
+    const std::string explanation = kv_workload_.check() + redis_workload_.check();
     if (explanation.empty()) {
-      return registers_.check();
+      return register_workload_.check();
     }
     return explanation;
   }
 
-  void fill(SimulationReport& report) const {
+  void fill_report(SimulationReport& report) const {
     report.hash = world_.hash();
     report.events = world_.events();
-    report.operations = registers_.operations() + store_.operations();
-    report.answered = registers_.answered() + store_.answered();
-    report.unknown = registers_.unknown();
-    report.undecided = registers_.undecided();
+    report.operations = register_workload_.operations() + kv_workload_.operations();
+    report.answered = register_workload_.answered() + kv_workload_.answered();
+    report.unknown_outcomes = register_workload_.unknown_outcomes();
+    report.undecided_histories = register_workload_.undecided_histories();
     report.faults = nemesis_.injected();
-    report.committed = observer_.committed();
-    report.simulated = world_.now() - Instant();
+    report.committed = safety_checker_.committed_entries();
+    report.simulated_time = world_.now() - Instant();
     report.counts = {world_.counts().begin(), world_.counts().end()};
   }
 
@@ -113,7 +113,8 @@ class Simulation {
  private:
   struct ActiveWorkload {
     Workload& workload;
-    std::string_view when_left;  // describes the failure if the workload does not become idle
+    std::string_view
+        not_idle_message;  // describes the failure if the workload does not become idle
   };
   // A helper that configures tracing in the middle of Simulation's member initialization, so that
   // the constructors of later members can already write to the trace.
@@ -131,73 +132,74 @@ class Simulation {
     return hash;
   }
 
-  void after_event(IncarnationId life) {
-    const NodeId id = cluster_.node_of(life);
+  void after_event(IncarnationId incarnation) {
+    const NodeId id = cluster_.node_of(incarnation);
     if (!id.none()) {
       // Skip a node that had a simulated crash during this event. Its code keeps running until the
       // event ends, but its state after the crash is meaningless.
-      if (cluster_.speaks(id)) {
-        observer_.observe(id);
-        for (const ActiveWorkload& load : loads_) {
-          load.workload.after_event(id);
+      if (cluster_.is_alive(id)) {
+        safety_checker_.observe(id);
+        for (const ActiveWorkload& active : workloads_) {
+          active.workload.after_event(id);
         }
       }
-      cluster_.after_event(life);
+      cluster_.after_event(incarnation);
     }
   }
 
   void heal() {
-    const Instant limit = world_.now() + plan_.heal;
-    std::string why = "?";
-    while (world_.now() < limit && broken().empty() && !why.empty()) {
+    const Instant limit = world_.now() + plan_.heal_timeout;
+    std::string difference = "?";
+    while (world_.now() < limit && first_failure().empty() && !difference.empty()) {
       world_.run_until(world_.now() + kHealStep);
-      why = observer_.differences();
+      difference = safety_checker_.find_divergence();
     }
-    if (!why.empty() && broken().empty()) {
-      failure_ = "not healed " + show(plan_.heal) + " after the last fault: " + why;
+    if (!difference.empty() && first_failure().empty()) {
+      failure_ = "not healed " + format_sim_time(plan_.heal_timeout) +
+                 " after the last fault: " + difference;
     }
   }
 
-  void last_reads() {
-    registers_.finish();
+  void run_final_reads() {
+    register_workload_.start_final_reads();
     const Instant limit = world_.now() + kLastReadsMax;
-    while (world_.now() < limit && broken().empty() && !idle()) {
+    while (world_.now() < limit && first_failure().empty() && !idle()) {
       world_.run_until(world_.now() + kHealStep);
     }
-    for (const ActiveWorkload& load : loads_) {
-      if (!load.workload.idle() && broken().empty()) {
-        failure_ =
-            "a healed cluster " + std::string(load.when_left) + ": " + load.workload.unfinished();
+    for (const ActiveWorkload& active : workloads_) {
+      if (!active.workload.idle() && first_failure().empty()) {
+        failure_ = "a healed cluster " + std::string(active.not_idle_message) + ": " +
+                   active.workload.describe_unfinished();
       }
     }
     // It is enough that the replicas are equal at one instant. A group's background work may keep
     // appending entries, so they need not stay equal.
     const Instant last = world_.now() + Duration::seconds(2);
-    std::string why = observer_.differences();
-    while (world_.now() < last && broken().empty() && !why.empty()) {
+    std::string difference = safety_checker_.find_divergence();
+    while (world_.now() < last && first_failure().empty() && !difference.empty()) {
       world_.run_until(world_.now() + kHealStep);
-      why = observer_.differences();
+      difference = safety_checker_.find_divergence();
     }
-    if (!why.empty() && broken().empty()) {
-      failure_ = "after the last reads: " + why;
+    if (!difference.empty() && first_failure().empty()) {
+      failure_ = "after the last reads: " + difference;
     }
   }
 
   [[nodiscard]] bool idle() {
-    return std::all_of(std::begin(loads_), std::end(loads_),
-                       [](const ActiveWorkload& load) { return load.workload.idle(); });
+    return std::all_of(std::begin(workloads_), std::end(workloads_),
+                       [](const ActiveWorkload& active) { return active.workload.idle(); });
   }
 
-  [[nodiscard]] const std::string& broken() const {
+  [[nodiscard]] const std::string& first_failure() const {
     if (!failure_.empty()) {
       return failure_;
     }
-    if (!observer_.violation().empty()) {
-      return observer_.violation();
+    if (!safety_checker_.violation().empty()) {
+      return safety_checker_.violation();
     }
-    for (const ActiveWorkload& load : loads_) {
-      if (!load.workload.first_violation().empty()) {
-        return load.workload.first_violation();
+    for (const ActiveWorkload& active : workloads_) {
+      if (!active.workload.first_violation().empty()) {
+        return active.workload.first_violation();
       }
     }
     return cluster_.first_violation();
@@ -207,40 +209,42 @@ class Simulation {
   World world_;
   TracingInitializer tracing_;
   Cluster cluster_;
-  SafetyChecker observer_;
+  SafetyChecker safety_checker_;
   Nemesis nemesis_;
-  RegisterWorkload registers_;
-  LockWorkload locks_;
-  QueueWorkload queues_;
-  StreamWorkload jobs_;
-  TaskWorkload fleet_;
-  IndexWorkload documents_;
-  KvWorkload store_;
+  RegisterWorkload register_workload_;
+  LockWorkload lock_workload_;
+  QueueWorkload queue_workload_;
+  StreamWorkload stream_workload_;
+  TaskWorkload task_workload_;
+  IndexWorkload index_workload_;
+  KvWorkload kv_workload_;
   UnloggedCacheWorkload unlogged_;
-  WriteBackWorkload written_back_;
-  RedisWorkload commands_;
-  BlockingPopWorkload pops_;
-  PubSubWorkload messages_;
-  QueueAdminWorkload administrator_;
-  const ActiveWorkload loads_[13] = {{registers_, "does not answer"},
-                                     {locks_, "does not release its locks"},
-                                     {queues_, "does not empty its queues"},
-                                     {jobs_, "does not finish its jobs"},
-                                     {fleet_, "does not finish its task runs"},
-                                     {documents_, "does not serve its index reads and watches"},
-                                     {store_, "does not respond to its key-value clients"},
-                                     {unlogged_, "leaves cached values unwritten"},
-                                     {written_back_, "leaves cached values unsaved"},
-                                     {commands_, "does not respond to its Redis clients"},
-                                     {pops_, "does not deliver every pushed job to a blocking pop"},
-                                     {messages_, "does not notify its Redis clients"},
-                                     {administrator_, "does not respond to the administrator"}};
+  WriteBackWorkload write_back_workload_;
+  RedisWorkload redis_workload_;
+  BlockingPopWorkload blocking_pop_workload_;
+  PubSubWorkload pubsub_workload_;
+  QueueAdminWorkload queue_admin_workload_;
+  const ActiveWorkload workloads_[13] = {
+      {register_workload_, "does not answer"},
+      {lock_workload_, "does not release its locks"},
+      {queue_workload_, "does not empty its queues"},
+      {stream_workload_, "does not finish its jobs"},
+      {task_workload_, "does not finish its task runs"},
+      {index_workload_, "does not serve its index reads and watches"},
+      {kv_workload_, "does not respond to its key-value clients"},
+      {unlogged_, "leaves cached values unwritten"},
+      {write_back_workload_, "leaves cached values unsaved"},
+      {redis_workload_, "does not respond to its Redis clients"},
+      {blocking_pop_workload_, "does not deliver every pushed job to a blocking pop"},
+      {pubsub_workload_, "does not notify its Redis clients"},
+      {queue_admin_workload_, "does not respond to the administrator"}};
   std::string failure_;
 };
 
 }  // namespace
 
-SimulationReport run(const SimulationPlan& plan, uint64_t seed, const RunOptions& options) {
+SimulationReport run_simulation(const SimulationPlan& plan, uint64_t seed,
+                                const RunOptions& options) {
   SimulationReport report;
   report.plan = plan.name;
   report.seed = seed;
@@ -248,8 +252,8 @@ SimulationReport run(const SimulationPlan& plan, uint64_t seed, const RunOptions
   {
     Simulation simulation(plan, seed, options);
     leak_token = simulation.leak_token();
-    report.failure = simulation.run();
-    simulation.fill(report);
+    report.failure = simulation.run_simulation();
+    simulation.fill_report(report);
   }
   if (report.failure.empty() && !leak_token.expired()) {
     report.failure = "the nodes never freed " + std::to_string(leak_token.use_count()) +
@@ -263,11 +267,11 @@ SimulationReport run(const SimulationPlan& plan, uint64_t seed, const RunOptions
 std::string encode(const SimulationReport& report) {
   std::ostringstream out;
   out << report.plan << ' ' << report.seed << ' ' << report.hash << ' ' << report.events << ' '
-      << report.operations << ' ' << report.answered << ' ' << report.unknown << ' '
-      << report.undecided << ' ' << report.faults << ' ' << report.committed << ' '
-      << report.simulated.nanos() << ' ' << report.counts.size();
-  for (const auto& [path, times] : report.counts) {
-    out << ' ' << path << ' ' << times;
+      << report.operations << ' ' << report.answered << ' ' << report.unknown_outcomes << ' '
+      << report.undecided_histories << ' ' << report.faults << ' ' << report.committed << ' '
+      << report.simulated_time.nanos() << ' ' << report.counts.size();
+  for (const auto& [path, occurrences] : report.counts) {
+    out << ' ' << path << ' ' << occurrences;
   }
   out << ' ' << report.failure.size() << ' ' << report.failure;
   return out.str();
@@ -278,14 +282,14 @@ bool decode(const std::string& line, SimulationReport& report) {
   int64_t nanos = 0;
   size_t counts = 0;
   in >> report.plan >> report.seed >> report.hash >> report.events >> report.operations >>
-      report.answered >> report.unknown >> report.undecided >> report.faults >> report.committed >>
-      nanos >> counts;
-  report.simulated = Duration::nanos(nanos);
+      report.answered >> report.unknown_outcomes >> report.undecided_histories >> report.faults >>
+      report.committed >> nanos >> counts;
+  report.simulated_time = Duration::nanos(nanos);
   for (size_t i = 0; i < counts && in; ++i) {
     std::string path;
-    uint64_t times = 0;
-    in >> path >> times;
-    report.counts[path] = times;
+    uint64_t occurrences = 0;
+    in >> path >> occurrences;
+    report.counts[path] = occurrences;
   }
   size_t size = 0;
   in >> size;

@@ -26,11 +26,11 @@ struct SimulationReport {
   uint64_t events = 0;
   uint64_t operations = 0;
   uint64_t answered = 0;
-  uint64_t unknown = 0;
-  uint64_t undecided = 0;
+  uint64_t unknown_outcomes = 0;
+  uint64_t undecided_histories = 0;
   uint64_t faults = 0;
   uint64_t committed = 0;
-  Duration simulated;
+  Duration simulated_time;
   std::map<std::string, uint64_t> counts;
 };
 
@@ -38,8 +38,8 @@ struct RunOptions {
   bool print_timeline = false;
 };
 
-[[nodiscard]] SimulationReport run(const SimulationPlan& plan, uint64_t seed,
-                                   const RunOptions& options = {});
+[[nodiscard]] SimulationReport run_simulation(const SimulationPlan& plan, uint64_t seed,
+                                              const RunOptions& options = {});
 
 // Serializes a report, so that the child process that ran the simulation can send it to its parent
 // through a pipe.

@@ -31,9 +31,9 @@ SimulationPlan plan_of(const std::string& name) {
 class EveryPlan : public ::testing::TestWithParam<std::string> {};
 
 TEST_P(EveryPlan, each_simulation_scenario_passes_the_linearizability_check) {
-  const SimulationReport report = run(plan_of(GetParam()), 1);
+  const SimulationReport report = run_simulation(plan_of(GetParam()), 1);
   EXPECT_EQ(report.failure, "");
-  EXPECT_EQ(report.undecided, 0u);
+  EXPECT_EQ(report.undecided_histories, 0u);
   EXPECT_GT(report.answered, 0u);
 }
 
@@ -53,7 +53,8 @@ struct Once {
 class RegressionSeedTest : public ::testing::TestWithParam<Once> {};
 
 TEST_P(RegressionSeedTest, a_seed_that_once_failed_now_passes) {
-  EXPECT_EQ(run(plan_of(GetParam().plan), GetParam().seed).failure, "") << GetParam().what;
+  EXPECT_EQ(run_simulation(plan_of(GetParam().plan), GetParam().seed).failure, "")
+      << GetParam().what;
 }
 
 INSTANTIATE_TEST_SUITE_P(
@@ -71,7 +72,7 @@ class DeterminismTest : public ::testing::TestWithParam<std::string> {};
 
 TEST_P(DeterminismTest, the_same_seed_gives_the_same_run) {
   const SimulationPlan plan = plan_of(GetParam());
-  EXPECT_EQ(run(plan, 2).hash, run(plan, 2).hash);
+  EXPECT_EQ(run_simulation(plan, 2).hash, run_simulation(plan, 2).hash);
 }
 
 INSTANTIATE_TEST_SUITE_P(run, DeterminismTest, ::testing::Values("placement", "crashes", "redis"),

@@ -43,26 +43,26 @@ class SimulationProcess {
  public:
   SimulationProcess(const SimulationPlan& plan, uint64_t seed, const RunnerOptions& options)
       : plan_(plan), seed_(seed) {
-    int ends[2];
-    ASSERT(::pipe(ends) == 0);
+    int pipe_fds[2];
+    ASSERT(::pipe(pipe_fds) == 0);
     std::fflush(nullptr);
     child_ = ::fork();
     ASSERT(child_ >= 0);
     if (child_ == 0) {
-      ::close(ends[0]);
+      ::close(pipe_fds[0]);
       // The child's error output, such as a failed assertion, becomes part of the report.
-      ::dup2(ends[1], STDERR_FILENO);
+      ::dup2(pipe_fds[1], STDERR_FILENO);
       // Limit CPU time rather than wall time, so that a simulation that is merely slow on a busy
       // machine is not mistaken for an endless loop.
-      const rlimit limit{options.seconds_max, options.seconds_max + 1};
+      const rlimit limit{options.cpu_seconds_max, options.cpu_seconds_max + 1};
       ASSERT(::setrlimit(RLIMIT_CPU, &limit) == 0);
       set_mutant(options.mutant);
-      const SimulationReport report = run(plan, seed);
-      write_all(ends[1], std::string(1, '\0') + encode(report));
+      const SimulationReport report = run_simulation(plan, seed);
+      write_all(pipe_fds[1], std::string(1, '\0') + encode(report));
       ::_exit(0);
     }
-    ::close(ends[1]);
-    fd_ = ends[0];
+    ::close(pipe_fds[1]);
+    fd_ = pipe_fds[0];
   }
   SimulationProcess(const SimulationProcess&) = delete;
   SimulationProcess& operator=(const SimulationProcess&) = delete;
@@ -83,18 +83,18 @@ class SimulationProcess {
     int status = 0;
     ::waitpid(child_, &status, 0);
     SimulationReport report;
-    const size_t mark = text_.find('\0');
-    if (mark != std::string::npos && decode(text_.substr(mark + 1), report)) {
+    const size_t separator = text_.find('\0');
+    if (separator != std::string::npos && decode(text_.substr(separator + 1), report)) {
       return report;
     }
     report = SimulationReport{};
     report.plan = plan_.name;
     report.seed = seed_;
-    const bool endless = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
-    if (endless) {
+    const bool hit_cpu_limit = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
+    if (hit_cpu_limit) {
       report.failure = "exceeded its CPU time limit";
     } else {
-      report.failure = "died: " + text_.substr(0, mark);
+      report.failure = "died: " + text_.substr(0, separator);
     }
     return report;
   }
@@ -113,18 +113,18 @@ class TotalsAccumulator {
     ++totals.seeds;
     totals.events += report.events;
     totals.operations += report.operations;
-    totals.unknown += report.unknown;
-    totals.undecided += report.undecided;
+    totals.unknown_outcomes += report.unknown_outcomes;
+    totals.undecided_histories += report.undecided_histories;
     totals.faults += report.faults;
-    totals.simulated_hours += static_cast<double>(report.simulated.millis()) / 3.6e6;
+    totals.simulated_hours += static_cast<double>(report.simulated_time.millis()) / 3.6e6;
     ++seeds_[report.plan];
-    for (const auto& [path, times] : report.counts) {
-      counts_[report.plan][path] += times;
+    for (const auto& [path, occurrences] : report.counts) {
+      counts_[report.plan][path] += occurrences;
     }
-    if (report.undecided != 0 && !options.quiet) {
+    if (report.undecided_histories != 0 && !options.quiet) {
       std::printf(
           "undecided: the linearizability check gave up on %llu registers, seed %llu plan %s\n",
-          static_cast<unsigned long long>(report.undecided),
+          static_cast<unsigned long long>(report.undecided_histories),
           static_cast<unsigned long long>(report.seed), report.plan.c_str());
     }
     if (report.failure.empty()) {
@@ -145,7 +145,7 @@ class TotalsAccumulator {
   }
   // Returns the rare events that the plan requires (SimulationPlan::must_reach) but that have never
   // occurred. The result is empty until the plan has run SimulationPlan::reach_seeds seeds.
-  std::vector<std::string> unreached(const SimulationPlan& plan) {
+  std::vector<std::string> unreached_counters(const SimulationPlan& plan) {
     std::vector<std::string> paths;
     for (const std::string& path : plan.must_reach) {
       if (seeds_[plan.name] >= plan.reach_seeds && counts_[plan.name][path] == 0) {
@@ -165,13 +165,13 @@ class TotalsAccumulator {
 // Waits until one worker is done; the others continue.
 SimulationReport wait_for_one(std::vector<std::unique_ptr<SimulationProcess>>& workers) {
   while (true) {
-    std::vector<pollfd> polls;
+    std::vector<pollfd> poll_fds;
     for (const auto& worker : workers) {
-      polls.push_back({worker->fd(), POLLIN, 0});
+      poll_fds.push_back({worker->fd(), POLLIN, 0});
     }
-    ::poll(polls.data(), polls.size(), -1);
+    ::poll(poll_fds.data(), poll_fds.size(), -1);
     for (size_t i = 0; i < workers.size(); ++i) {
-      if (polls[i].revents != 0 && !workers[i]->read_output()) {
+      if (poll_fds[i].revents != 0 && !workers[i]->read_output()) {
         SimulationReport report = workers[i]->finish();
         workers.erase(workers.begin() + static_cast<std::ptrdiff_t>(i));
         return report;
@@ -183,21 +183,21 @@ SimulationReport wait_for_one(std::vector<std::unique_ptr<SimulationProcess>>& w
 // The pool of running child processes, at most RunnerOptions::jobs at a time.
 class SimulationPool {
  public:
-  SimulationPool(const RunnerOptions& options, TotalsAccumulator& sums)
-      : options_(options), sums_(sums) {}
+  SimulationPool(const RunnerOptions& options, TotalsAccumulator& accumulator)
+      : options_(options), totals_(accumulator) {}
 
   // Starts a simulation in a child process. If the pool is full, first waits for a child to exit.
   void begin(const SimulationPlan& plan, uint64_t seed) {
     while (workers_.size() >= options_.jobs) {
-      end_one();
+      reap_one();
     }
-    if (!is_over()) {
+    if (!should_stop()) {
       workers_.push_back(std::make_unique<SimulationProcess>(plan, seed, options_));
     }
   }
   void finish() {
-    while (!workers_.empty() && !is_over()) {
-      end_one();
+    while (!workers_.empty() && !should_stop()) {
+      reap_one();
     }
     for (const auto& worker : workers_) {
       worker->kill();
@@ -207,15 +207,15 @@ class SimulationPool {
     }
     workers_.clear();
   }
-  [[nodiscard]] bool is_over() const {
-    return options_.stop_at_failure && sums_.totals.failures > 0;
+  [[nodiscard]] bool should_stop() const {
+    return options_.stop_at_failure && totals_.totals.failures > 0;
   }
 
  private:
-  void end_one() { sums_.add(wait_for_one(workers_), options_); }
+  void reap_one() { totals_.add(wait_for_one(workers_), options_); }
 
   const RunnerOptions& options_;
-  TotalsAccumulator& sums_;
+  TotalsAccumulator& totals_;
   std::vector<std::unique_ptr<SimulationProcess>> workers_;
 };
 
@@ -230,12 +230,12 @@ SimulationReport run_isolated(const SimulationPlan& plan, uint64_t seed,
 
 bool passed(const Totals& totals) {
   const uint64_t undecided_max = (totals.seeds + kSeedsPerUndecided - 1) / kSeedsPerUndecided;
-  return totals.seeds > 0 && totals.failures == 0 && totals.unreached.empty() &&
-         totals.undecided <= undecided_max;
+  return totals.seeds > 0 && totals.failures == 0 && totals.unreached_counters.empty() &&
+         totals.undecided_histories <= undecided_max;
 }
 
-Totals run_many(const std::vector<SimulationPlan>& plans, const RunnerOptions& options) {
-  const WallClock::time_point began = WallClock::now();
+Totals run_seeds(const std::vector<SimulationPlan>& plans, const RunnerOptions& options) {
+  const WallClock::time_point started_at = WallClock::now();
   std::vector<const SimulationPlan*> chosen;
   for (const SimulationPlan& plan : plans) {
     if (options.plan.empty() || options.plan == plan.name) {
@@ -245,22 +245,23 @@ Totals run_many(const std::vector<SimulationPlan>& plans, const RunnerOptions& o
   if (chosen.empty()) {
     return {};
   }
-  TotalsAccumulator sums;
-  SimulationPool pool(options, sums);
+  TotalsAccumulator accumulator;
+  SimulationPool pool(options, accumulator);
   const bool is_gate = options.seeds == 0;
-  uint64_t each = 0;
+  uint64_t seeds_per_plan = 0;
   for (const SimulationPlan* const plan : chosen) {
-    each = std::max(each, plan->reach_seeds);
+    seeds_per_plan = std::max(seeds_per_plan, plan->reach_seeds);
   }
-  const uint64_t end = options.first + (is_gate ? each * chosen.size() : options.seeds);
+  const uint64_t end = options.first + (is_gate ? seeds_per_plan * chosen.size() : options.seeds);
   uint64_t next = options.first;
-  for (; next < end && !pool.is_over(); ++next) {
+  for (; next < end && !pool.should_stop(); ++next) {
     pool.begin(*chosen[next % chosen.size()], next);
   }
   pool.finish();
   for (uint64_t round = 0; is_gate && round < kMoreRounds; ++round) {
     for (const SimulationPlan* const plan : chosen) {
-      for (uint64_t i = 0; i < plan->reach_seeds && !sums.unreached(*plan).empty(); ++i) {
+      for (uint64_t i = 0; i < plan->reach_seeds && !accumulator.unreached_counters(*plan).empty();
+           ++i) {
         // Run one seed at a time. Otherwise the seeds that are used would depend on which process
         // finishes first, and would not be reproducible.
         pool.begin(*plan, next++);
@@ -269,12 +270,12 @@ Totals run_many(const std::vector<SimulationPlan>& plans, const RunnerOptions& o
     }
   }
   for (const SimulationPlan* const plan : chosen) {
-    for (const std::string& path : sums.unreached(*plan)) {
-      sums.totals.unreached.push_back(plan->name + ": " + path);
+    for (const std::string& path : accumulator.unreached_counters(*plan)) {
+      accumulator.totals.unreached_counters.push_back(plan->name + ": " + path);
     }
   }
-  sums.totals.wall_seconds = seconds_since(began);
-  return sums.totals;
+  accumulator.totals.wall_seconds = seconds_since(started_at);
+  return accumulator.totals;
 }
 
 }  // namespace quorate::sim

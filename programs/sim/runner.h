@@ -31,7 +31,7 @@ struct RunnerOptions {
   bool quiet = false;  // print nothing
   // The CPU time limit for one simulation, after which it is considered hung. The longest
   // simulations take 20 seconds on a slow machine.
-  uint64_t seconds_max = 60;
+  uint64_t cpu_seconds_max = 60;
 };
 
 struct Totals {
@@ -39,12 +39,13 @@ struct Totals {
   uint64_t failures = 0;
   uint64_t events = 0;
   uint64_t operations = 0;
-  uint64_t unknown = 0;
-  uint64_t undecided = 0;
+  uint64_t unknown_outcomes = 0;
+  uint64_t undecided_histories = 0;
   uint64_t faults = 0;
   double simulated_hours = 0;
   double wall_seconds = 0;
-  std::vector<std::string> unreached;  // must_reach counters that stayed zero, as "plan: counter"
+  std::vector<std::string>
+      unreached_counters;  // must_reach counters that stayed zero, as "plan: counter"
   std::string first_failure;
   uint64_t first_failure_seed = 0;
 };
@@ -55,8 +56,8 @@ inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 [[nodiscard]] bool passed(const Totals& totals);
 
-[[nodiscard]] Totals run_many(const std::vector<SimulationPlan>& plans,
-                              const RunnerOptions& options);
+[[nodiscard]] Totals run_seeds(const std::vector<SimulationPlan>& plans,
+                               const RunnerOptions& options);
 
 // Runs one seed in a child process and returns its report. If the child dies, the report gives the
 // cause.
@@ -68,13 +69,14 @@ inline constexpr uint64_t kSeedsPerUndecided = 100;
 struct MutantSpec {
   std::string_view name;  // as in MUTANT(name)
   std::string_view plan;  // the plan that must catch it
-  uint64_t bound;         // seeds of that plan within which it must be caught
-  std::string_view mistake;
+  uint64_t seeds_max;     // seeds of that plan within which it must be caught
+  std::string_view description;
 };
 
-// Tests all mutants, or only the one named `only`, prints the results, and returns the number that
-// went undetected. A failing seed counts as a detection only if it passes without the mutant.
-[[nodiscard]] size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view only,
-                                 size_t jobs);
+// Tests all mutants, or only the one named `only_mutant`, prints the results, and returns the
+// number that went undetected. A failing seed counts as a detection only if it passes without the
+// mutant.
+[[nodiscard]] size_t run_mutants(const std::vector<SimulationPlan>& plans,
+                                 std::string_view only_mutant, size_t jobs);
 
 }  // namespace quorate::sim

@@ -29,25 +29,25 @@ std::vector<SimulationPlan> short_plans() {
 }
 
 TEST(runner, coverage_goals_that_a_plan_does_not_reach_are_reported) {
-  const Totals totals = run_many(short_plans(), quiet_options());
+  const Totals totals = run_seeds(short_plans(), quiet_options());
   EXPECT_EQ(totals.failures, 0u) << totals.first_failure;
-  EXPECT_EQ(totals.unreached, std::vector<std::string>{"three: never_counted"});
+  EXPECT_EQ(totals.unreached_counters, std::vector<std::string>{"three: never_counted"});
 }
 
 TEST(runner, a_small_seed_count_is_respected_and_does_not_enforce_coverage_goals) {
   RunnerOptions options = quiet_options();
   options.seeds = 4;
-  const Totals totals = run_many(short_plans(), options);
+  const Totals totals = run_seeds(short_plans(), options);
   EXPECT_EQ(totals.seeds, 4u);
-  EXPECT_TRUE(totals.unreached.empty());
+  EXPECT_TRUE(totals.unreached_counters.empty());
 }
 
 TEST(runner, a_run_fails_if_too_many_histories_cannot_be_checked) {
   Totals totals;
   totals.seeds = 300;
-  totals.undecided = 3;
+  totals.undecided_histories = 3;
   EXPECT_TRUE(passed(totals));
-  totals.undecided = 4;
+  totals.undecided_histories = 4;
   EXPECT_FALSE(passed(totals));
 }
 

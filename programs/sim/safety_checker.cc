@@ -9,79 +9,79 @@
 namespace quorate::sim {
 namespace {
 
-std::string who(NodeId id, GroupId group) {
+std::string replica_label(NodeId id, GroupId group) {
   return "node " + std::to_string(id.value()) + " group " + std::to_string(group.value()) + ": ";
 }
 
-bool promises(const Buffer& bytes) {
+bool is_vote_or_ack(const Buffer& bytes) {
   const auto kind = bytes.empty() ? uint8_t{0} : static_cast<uint8_t>(bytes.view().front());
   return kind == raft::VoteAnswer::kKind || kind == raft::AppendAnswer::kKind;
 }
 
 }  // namespace
 
-std::string RaftPromises::note(NodeId from, NodeId to, std::string_view frame) {
+std::string RaftPromises::record(NodeId from, NodeId to, std::string_view frame) {
   rpc::FrameReader reader(Buffer::copy(frame));
   rpc::FrameItem item;
   while (reader.next(item)) {
-    if (item.kind != rpc::ItemKind::kRaft || !promises(item.bytes)) {
+    if (item.kind != rpc::ItemKind::kRaft || !is_vote_or_ack(item.bytes)) {
       continue;
     }
     Result<raft::Message> message = raft::decode_message(item.bytes);
     if (message.ok()) {
       message->to = to;
-      const std::string broken = note(from, item.group, *message);
-      if (!broken.empty()) {
-        return broken;
+      const std::string broken_promise = record(from, item.group, *message);
+      if (!broken_promise.empty()) {
+        return broken_promise;
       }
     }
   }
   return "";
 }
 
-std::string RaftPromises::note(NodeId from, GroupId group, const raft::Message& message) {
+std::string RaftPromises::record(NodeId from, GroupId group, const raft::Message& message) {
   const auto* const vote = message.as<raft::VoteAnswer>();
   const auto* const answer = message.as<raft::AppendAnswer>();
   if ((vote == nullptr || vote->refused) && (answer == nullptr || answer->refused)) {
     return "";
   }
-  VoteAndAck& made = made_[{from, group}];
+  VoteAndAck& promise = promises_[{from, group}];
   if (vote != nullptr) {
-    if (message.term == made.voted_in && message.to != made.candidate) {
-      return who(from, group) + "votes for node " + std::to_string(message.to.value()) +
+    if (message.term == promise.vote_term && message.to != promise.candidate) {
+      return replica_label(from, group) + "votes for node " + std::to_string(message.to.value()) +
              " in term " + std::to_string(message.term.value()) + ", but already voted for node " +
-             std::to_string(made.candidate.value());
+             std::to_string(promise.candidate.value());
     }
-    if (message.term > made.voted_in) {
-      made.voted_in = message.term;
-      made.candidate = message.to;
+    if (message.term > promise.vote_term) {
+      promise.vote_term = message.term;
+      promise.candidate = message.to;
     }
     return "";
   }
-  if (message.term > made.acked_in) {
-    made.acked_in = message.term;
-    made.acked = answer->matched;
-  } else if (message.term == made.acked_in) {
-    made.acked = std::max(made.acked, answer->matched);
+  if (message.term > promise.ack_term) {
+    promise.ack_term = message.term;
+    promise.acked_index = answer->matched;
+  } else if (message.term == promise.ack_term) {
+    promise.acked_index = std::max(promise.acked_index, answer->matched);
   }
   return "";
 }
 
 std::string RaftPromises::check(NodeId id, GroupId group, const raft::Node& raft) const {
-  const auto found = made_.find({id, group});
-  if (found == made_.end()) {
+  const auto found = promises_.find({id, group});
+  if (found == promises_.end()) {
     return "";
   }
-  const VoteAndAck& made = found->second;
-  const bool voted = raft.term() == made.voted_in && raft.vote() == made.candidate;
-  if (raft.term() < made.voted_in || (raft.term() == made.voted_in && !voted)) {
-    return who(id, group) + "was restarted and has forgotten its vote in term " +
-           std::to_string(made.voted_in.value());
+  const VoteAndAck& promise = found->second;
+  const bool voted = raft.term() == promise.vote_term && raft.vote() == promise.candidate;
+  if (raft.term() < promise.vote_term || (raft.term() == promise.vote_term && !voted)) {
+    return replica_label(id, group) + "was restarted and has forgotten its vote in term " +
+           std::to_string(promise.vote_term.value());
   }
-  if (raft.term() == made.acked_in && raft.last_index() < made.acked) {
-    return who(id, group) + "was restarted and has entries only up to " +
+  if (raft.term() == promise.ack_term && raft.last_index() < promise.acked_index) {
+    return replica_label(id, group) + "was restarted and has entries only up to " +
            std::to_string(raft.last_index().value()) + ", but had acknowledged " +
-           std::to_string(made.acked.value());
+           std::to_string(promise.acked_index.value());
   }
   return "";
 }
@@ -99,7 +99,7 @@ std::string text(Term term) { return std::to_string(term.value()); }
 
 uint64_t hash_of(const raft::Entry& entry) {
   const uint64_t head = mix64(entry.index.value() ^ mix64(entry.term.value())) ^
-                        static_cast<uint64_t>(entry.at.micros()) ^
+                        static_cast<uint64_t>(entry.timestamp.micros()) ^
                         static_cast<uint64_t>(entry.kind);
   return hash64(entry.payload.view(), head) | 1;
 }
@@ -118,12 +118,12 @@ const char* name_of(raft::Role role) {
 
 SafetyChecker::SafetyChecker(Cluster& cluster) : cluster_(cluster), world_(cluster.world()) {
   cluster_.network().set_tap([this](NodeId from, NodeId to, std::string_view frame) {
-    std::string broken;
-    if (cluster_.speaks(from)) {
-      broken = promises_.note(from, to, frame);
+    std::string broken_promise;
+    if (cluster_.is_alive(from)) {
+      broken_promise = promises_.record(from, to, frame);
     }
-    if (!broken.empty()) {
-      violation(from, broken);
+    if (!broken_promise.empty()) {
+      violation(from, broken_promise);
     }
   });
 }
@@ -133,11 +133,11 @@ void SafetyChecker::observe(NodeId id) {
   if (node == nullptr || !violation_.empty()) {
     return;
   }
-  const IncarnationId life = cluster_.life(id);
-  if (seen_.size() <= id.value()) {
-    seen_.resize(id.value() + 1);
+  const IncarnationId incarnation = cluster_.incarnation(id);
+  if (observed_replicas_.size() <= id.value()) {
+    observed_replicas_.resize(id.value() + 1);
   }
-  std::vector<ObservedReplica>& replicas = seen_[id.value()];
+  std::vector<ObservedReplica>& replicas = observed_replicas_[id.value()];
   replicas.resize(cluster_.plan().groups + 1);
   for (uint32_t g = 0; g <= cluster_.plan().groups; ++g) {
     const node::Group* const group = node->group(GroupId(g));
@@ -145,87 +145,89 @@ void SafetyChecker::observe(NodeId id) {
       promises_.forget(id, GroupId(g));
       continue;
     }
-    ObservedReplica& seen = replicas[g];
-    const uint64_t birth = cluster_.birth(id, GroupId(g));
-    if (seen.life != life || seen.birth != birth) {
-      seen = ObservedReplica{};
-      seen.life = life;
-      seen.birth = birth;
-      meet(id, *group);
+    ObservedReplica& observed = replicas[g];
+    const uint64_t replica_incarnation = cluster_.replica_incarnation(id, GroupId(g));
+    if (observed.incarnation != incarnation ||
+        observed.replica_incarnation != replica_incarnation) {
+      observed = ObservedReplica{};
+      observed.incarnation = incarnation;
+      observed.replica_incarnation = replica_incarnation;
+      check_new_replica(id, *group);
     }
-    if (seen.changes != group->raft().changes() || seen.applied != group->applied()) {
-      seen.changes = group->raft().changes();
+    if (observed.change_count != group->raft().change_count() ||
+        observed.applied != group->applied()) {
+      observed.change_count = group->raft().change_count();
       group->raft().check_invariants();
-      observe(id, *group, seen);
+      observe(id, *group, observed);
     }
   }
 }
 
 // Checks that a restarted or newly created replica still remembers the vote that it cast, and still
 // has the entries that it acknowledged.
-void SafetyChecker::meet(NodeId id, const node::Group& group) {
-  if (group.raft().suspect()) {
+void SafetyChecker::check_new_replica(NodeId id, const node::Group& group) {
+  if (group.raft().is_suspect()) {
     promises_.forget(id, group.id());  // the replica knows that its disk was lost
   }
-  const std::string forgotten = promises_.check(id, group.id(), group.raft());
-  if (!forgotten.empty() && !cluster_.damaged(id)) {
-    violation(id, forgotten);
+  const std::string broken_promise = promises_.check(id, group.id(), group.raft());
+  if (!broken_promise.empty() && !cluster_.is_damaged(id)) {
+    violation(id, broken_promise);
   }
 }
 
-void SafetyChecker::observe(NodeId id, const node::Group& group, ObservedReplica& seen) {
+void SafetyChecker::observe(NodeId id, const node::Group& group, ObservedReplica& observed) {
   const raft::Node& raft = group.raft();
-  if (raft.term() < seen.term) {
-    report(id, group, "the term went back from " + text(seen.term));
+  if (raft.term() < observed.term) {
+    report_violation(id, group, "the term went back from " + text(observed.term));
   }
-  if (raft.role() != seen.role || raft.term() != seen.term) {
-    check_role(id, group, seen);
+  if (raft.role() != observed.role || raft.term() != observed.term) {
+    check_role(id, group, observed);
   }
-  if (raft.has_holes() != seen.holes) {
-    world_.count(seen.holes ? "hole_repaired" : "hole_found");
-    seen.holes = raft.has_holes();
+  if (raft.has_holes() != observed.has_holes) {
+    world_.count(observed.has_holes ? "hole_repaired" : "hole_found");
+    observed.has_holes = raft.has_holes();
   }
-  if (raft.quiet() != seen.quiet) {
-    world_.count(seen.quiet ? "group_woken" : "group_quiet");
-    seen.quiet = raft.quiet();
+  if (raft.is_quiet() != observed.is_quiescent) {
+    world_.count(observed.is_quiescent ? "group_woken" : "group_quiet");
+    observed.is_quiescent = raft.is_quiet();
   }
   const Term last_term = raft.term_at(raft.last_index());
-  if (raft.last_index() != seen.last || last_term != seen.last_term) {
-    seen.last = raft.last_index();
-    seen.last_term = last_term;
-    check_config(id, group, seen);
+  if (raft.last_index() != observed.last || last_term != observed.last_term) {
+    observed.last = raft.last_index();
+    observed.last_term = last_term;
+    check_config(id, group, observed);
   }
-  if (raft.commit() != seen.commit) {
-    check_commit(id, group, seen);
+  if (raft.commit() != observed.commit) {
+    check_commit(id, group, observed);
   }
-  if (group.applied() != seen.applied) {
-    check_digest(id, group, seen);
+  if (group.applied() != observed.applied) {
+    check_digest(id, group, observed);
   }
 }
 
-void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedReplica& seen) {
+void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedReplica& observed) {
   const raft::Node& raft = group.raft();
   if (world_.tracing()) {
     world_.trace(id, "group " + std::to_string(group.id().value()) + " " + name_of(raft.role()) +
                          " in term " + text(raft.term()) + ", last " + text(raft.last_index()) +
                          ", commit " + text(raft.commit()));
   }
-  const bool began = raft.role() == raft::Role::kLeader &&
-                     (seen.role != raft::Role::kLeader || seen.term != raft.term());
-  seen.role = raft.role();
-  seen.term = raft.term();
-  if (!began) {
+  const bool became_leader = raft.role() == raft::Role::kLeader &&
+                             (observed.role != raft::Role::kLeader || observed.term != raft.term());
+  observed.role = raft.role();
+  observed.term = raft.term();
+  if (!became_leader) {
     return;
   }
   GroupObservations& history = histories_[group.id()];
   if (!history.leaders.empty()) {
     world_.count("leader_change");
   }
-  const auto [it, fresh] = history.leaders.emplace(raft.term(), id);
-  if (!fresh && it->second != id) {
-    report(id, group,
-           "leads in term " + text(raft.term()) + ", and so did node " +
-               std::to_string(it->second.value()));
+  const auto [it, inserted] = history.leaders.emplace(raft.term(), id);
+  if (!inserted && it->second != id) {
+    report_violation(id, group,
+                     "leads in term " + text(raft.term()) + ", and so did node " +
+                         std::to_string(it->second.value()));
   }
   check_leader(id, group, history);
   check_leases(id, group);
@@ -236,15 +238,15 @@ void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedRepl
 void SafetyChecker::check_leases(NodeId id, const node::Group& group) {
   for (const NodeId other : cluster_.ids()) {
     const node::Group* peer = nullptr;
-    if (other != id && cluster_.speaks(other)) {
+    if (other != id && cluster_.is_alive(other)) {
       peer = cluster_.node(other)->group(group.id());
     }
     if (peer != nullptr && peer->raft().term() < group.raft().term() &&
-        peer->raft().lease_read(cluster_.clock(other).local()).has_value()) {
-      report(id, group,
-             "leads in term " + text(group.raft().term()) + " while the lease of node " +
-                 std::to_string(other.value()) + " in term " + text(peer->raft().term()) +
-                 " is still valid");
+        peer->raft().lease_read_index(cluster_.clock(other).local()).has_value()) {
+      report_violation(id, group,
+                       "leads in term " + text(group.raft().term()) + " while the lease of node " +
+                           std::to_string(other.value()) + " in term " + text(peer->raft().term()) +
+                           " is still valid");
     }
   }
 }
@@ -253,13 +255,13 @@ void SafetyChecker::check_leader(NodeId id, const node::Group& group,
                                  const GroupObservations& history) {
   const raft::Node& raft = group.raft();
   uint64_t newest = history.entries.empty() ? 0 : history.entries.size() - 1;
-  while (newest > 0 && history.entries[newest].committed_in >= raft.term()) {
+  while (newest > 0 && history.entries[newest].commit_term >= raft.term()) {
     --newest;
   }
   if (raft.last_index().value() < newest) {
-    report(id, group,
-           "was elected with a log that ends at index " + text(raft.last_index()) + ", but index " +
-               std::to_string(newest) + " is committed");
+    report_violation(id, group,
+                     "was elected with a log that ends at index " + text(raft.last_index()) +
+                         ", but index " + std::to_string(newest) + " is committed");
     return;
   }
   const uint64_t first =
@@ -268,82 +270,83 @@ void SafetyChecker::check_leader(NodeId id, const node::Group& group,
   for (uint64_t i = first; i <= newest; ++i) {
     const Term committed = history.entries[i].term;
     if (!committed.none() && raft.term_at(Index(i)) != committed) {
-      report(id, group,
-             "was elected with entry " + std::to_string(i) + " of term " +
-                 text(raft.term_at(Index(i))) + ", but that of term " + text(committed) +
-                 " is committed");
+      report_violation(id, group,
+                       "was elected with entry " + std::to_string(i) + " of term " +
+                           text(raft.term_at(Index(i))) + ", but that of term " + text(committed) +
+                           " is committed");
       return;
     }
   }
 }
 
-void SafetyChecker::check_commit(NodeId id, const node::Group& group, ObservedReplica& seen) {
+void SafetyChecker::check_commit(NodeId id, const node::Group& group, ObservedReplica& observed) {
   const raft::Node& raft = group.raft();
-  if (raft.commit() < seen.commit) {
-    report(id, group, "the commit index went back from " + text(seen.commit));
+  if (raft.commit() < observed.commit) {
+    report_violation(id, group, "the commit index went back from " + text(observed.commit));
   }
   std::vector<CommittedEntry>& entries = histories_[group.id()].entries;
   const uint64_t last = raft.commit().value();
   if (entries.size() <= last) {
     entries.resize(last + 1);
   }
-  const uint64_t first = std::max(seen.commit.next().value(), raft.first_index().value());
+  const uint64_t first = std::max(observed.commit.next().value(), raft.first_index().value());
   for (uint64_t i = std::max<uint64_t>(first, 1); i <= last; ++i) {
-    CommittedEntry& known = entries[i];
+    CommittedEntry& committed_entry = entries[i];
     const Term term = raft.term_at(Index(i));
     const raft::Entry* const entry = raft.entry_at(Index(i));
     const uint64_t hash = entry == nullptr ? 0 : hash_of(*entry);
-    if (!known.term.none() && known.term != term) {
-      report(id, group,
-             "committed entry " + std::to_string(i) + " of term " + text(term) + ", but node " +
-                 std::to_string(known.first_seen_at.value()) + " committed that of term " +
-                 text(known.term));
+    if (!committed_entry.term.none() && committed_entry.term != term) {
+      report_violation(id, group,
+                       "committed entry " + std::to_string(i) + " of term " + text(term) +
+                           ", but node " + std::to_string(committed_entry.first_seen_at.value()) +
+                           " committed that of term " + text(committed_entry.term));
       return;
     }
-    if (known.hash != 0 && hash != 0 && known.hash != hash) {
-      report(id, group,
-             "entry " + std::to_string(i) + " differs from that of node " +
-                 std::to_string(known.first_seen_at.value()) + " although their terms are equal");
+    if (committed_entry.hash != 0 && hash != 0 && committed_entry.hash != hash) {
+      report_violation(id, group,
+                       "entry " + std::to_string(i) + " differs from that of node " +
+                           std::to_string(committed_entry.first_seen_at.value()) +
+                           " although their terms are equal");
       return;
     }
-    if (known.term.none()) {
-      known.term = term;
-      known.committed_in = raft.term();
-      known.first_seen_at = id;
+    if (committed_entry.term.none()) {
+      committed_entry.term = term;
+      committed_entry.commit_term = raft.term();
+      committed_entry.first_seen_at = id;
     }
-    if (known.hash == 0) {
-      known.hash = hash;
+    if (committed_entry.hash == 0) {
+      committed_entry.hash = hash;
     }
   }
-  seen.commit = raft.commit();
+  observed.commit = raft.commit();
 }
 
 // Checks that the replica uses the newest membership configuration in its log, even an uncommitted
 // one. Raft requires this so that any two majorities overlap. The rule is checked directly, because
 // breaking it has visible effects only after a rare sequence of restarts and elections.
-void SafetyChecker::check_config(NodeId id, const node::Group& group, ObservedReplica& seen) {
+void SafetyChecker::check_config(NodeId id, const node::Group& group, ObservedReplica& observed) {
   const raft::Node& raft = group.raft();
-  for (Index i = seen.last; i > seen.commit; i = Index(i.value() - 1)) {
+  for (Index i = observed.last; i > observed.commit; i = Index(i.value() - 1)) {
     const raft::Entry* const entry = raft.entry_at(i);
     if (entry == nullptr || entry->kind != raft::EntryKind::kConfig) {
       continue;
     }
     if (raft.config_index() < i) {
-      report(id, group,
-             "uses the configuration of entry " + text(raft.config_index()) +
-                 ", but its log has a newer one at " + text(i));
+      report_violation(id, group,
+                       "uses the configuration of entry " + text(raft.config_index()) +
+                           ", but its log has a newer one at " + text(i));
     }
     return;
   }
 }
 
-void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedReplica& seen) {
-  if (seen.applied > group.applied()) {
-    report(id, group, "the applied index went back from " + text(seen.applied));
+void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedReplica& observed) {
+  if (observed.applied > group.applied()) {
+    report_violation(id, group, "the applied index went back from " + text(observed.applied));
   }
-  seen.applied = group.applied();
+  observed.applied = group.applied();
   if (group.state().is_halted() && !cluster_.has_run_newer(id)) {
-    report(id, group, "is halted, although this node never ran a newer release");
+    report_violation(id, group, "is halted, although this node never ran a newer release");
   }
   if (group.state().is_halted()) {
     return;  // a halted replica may lack a snapshot that a newer release wrote
@@ -353,9 +356,9 @@ void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedRe
   }
   const auto compare = [&](std::map<Index, uint64_t>& values, uint64_t value, const char* what) {
     if (values.emplace(group.applied(), value).first->second != value) {
-      report(id, group,
-             std::string("has ") + what + " that differs from a peer's at applied index " +
-                 text(group.applied()));
+      report_violation(id, group,
+                       std::string("has ") + what +
+                           " that differs from a peer's at applied index " + text(group.applied()));
     }
     if (values.size() > kDigestsMax) {
       values.erase(values.begin());
@@ -368,7 +371,7 @@ void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedRe
   }
 }
 
-std::string SafetyChecker::replicas_of(GroupId id) const {
+std::string SafetyChecker::describe_replicas(GroupId id) const {
   std::string all;
   for (const NodeId peer : cluster_.ids()) {
     const node::Node* const node = cluster_.node(peer);
@@ -380,12 +383,12 @@ std::string SafetyChecker::replicas_of(GroupId id) const {
   return all;
 }
 
-std::string SafetyChecker::differences() {
+std::string SafetyChecker::find_divergence() {
   for (uint32_t g = 0; g <= cluster_.plan().groups; ++g) {
     const GroupId id(g);
     const NodeId leader = cluster_.leader_of(id);
     if (leader.none()) {
-      return "group " + std::to_string(g) + " has no leader" + replicas_of(id);
+      return "group " + std::to_string(g) + " has no leader" + describe_replicas(id);
     }
     const node::Group& first = *cluster_.node(leader)->group(id);
     const raft::Config& config = first.raft().config();
@@ -399,7 +402,7 @@ std::string SafetyChecker::differences() {
       const bool member = std::count(config.voters.begin(), config.voters.end(), peer) +
                               std::count(config.learners.begin(), config.learners.end(), peer) >
                           0;
-      if (!member || cluster_.refused(peer)) {
+      if (!member || cluster_.refused_to_start(peer)) {
         continue;
       }
       node::Node* const node = cluster_.node(peer);
@@ -412,7 +415,7 @@ std::string SafetyChecker::differences() {
       if (group->applied() != first.raft().last_index() || group->raft().has_holes()) {
         return who + " applied " + text(group->applied()) + " of " +
                text(first.raft().last_index()) +
-               (group->raft().has_holes() ? ", with lost entries" : "") + replicas_of(id);
+               (group->raft().has_holes() ? ", with lost entries" : "") + describe_replicas(id);
       }
       if (group->machine().digest() != first.machine().digest()) {
         return who + " has a state digest that differs from its leader's";
@@ -422,10 +425,10 @@ std::string SafetyChecker::differences() {
   if (cluster_.plan().placement == 0) {
     return "";
   }
-  return cluster_.unsettled();
+  return cluster_.find_placement_problem();
 }
 
-uint64_t SafetyChecker::committed() const {
+uint64_t SafetyChecker::committed_entries() const {
   uint64_t sum = 0;
   for (const auto& [group, history] : histories_) {
     if (!history.entries.empty()) {
@@ -435,7 +438,7 @@ uint64_t SafetyChecker::committed() const {
   return sum;
 }
 
-void SafetyChecker::report(NodeId id, const node::Group& group, const std::string& what) {
+void SafetyChecker::report_violation(NodeId id, const node::Group& group, const std::string& what) {
   violation(id, "node " + std::to_string(id.value()) + " group " +
                     std::to_string(group.id().value()) + ": " + what);
 }

@@ -46,7 +46,7 @@ class RaftPromises {
  public:
   // Records the votes and acknowledgements in a frame sent by `from`. Returns an error text if they
   // contradict an earlier promise, and otherwise "".
-  [[nodiscard]] std::string note(NodeId from, NodeId to, std::string_view frame);
+  [[nodiscard]] std::string record(NodeId from, NodeId to, std::string_view frame);
   // Checks that a restarted replica still has the votes and entries that it promised to its peers.
   // Returns an error text, or "" if nothing is missing.
   [[nodiscard]] std::string check(NodeId id, GroupId group, const raft::Node& raft) const;
@@ -54,19 +54,19 @@ class RaftPromises {
   // disk. Such a replica may safely forget them: it does not vote until it has caught up to the
   // last term in which it may have voted. After that, it votes only for candidates whose logs have
   // reached that term too.
-  void forget(NodeId id, GroupId group) { made_.erase({id, group}); }
+  void forget(NodeId id, GroupId group) { promises_.erase({id, group}); }
 
  private:
   struct VoteAndAck {
-    Term voted_in;
+    Term vote_term;
     NodeId candidate;
-    Term acked_in;
-    Index acked;
+    Term ack_term;
+    Index acked_index;
   };
 
-  [[nodiscard]] std::string note(NodeId from, GroupId group, const raft::Message& message);
+  [[nodiscard]] std::string record(NodeId from, GroupId group, const raft::Message& message);
 
-  std::map<std::pair<NodeId, GroupId>, VoteAndAck> made_;
+  std::map<std::pair<NodeId, GroupId>, VoteAndAck> promises_;
 };
 
 class SafetyChecker {
@@ -77,14 +77,14 @@ class SafetyChecker {
   void observe(NodeId id);
   // Checks that the cluster has converged: each group has a leader, and all its members have
   // applied the same entries and have equal digests. Returns "" or the first difference.
-  [[nodiscard]] std::string differences();
+  [[nodiscard]] std::string find_divergence();
   [[nodiscard]] const std::string& violation() const { return violation_; }
-  [[nodiscard]] uint64_t committed() const;
+  [[nodiscard]] uint64_t committed_entries() const;
 
  private:
   struct CommittedEntry {
     Term term;
-    Term committed_in;  // the term in which the entry was first seen committed
+    Term commit_term;   // the term in which the entry was first seen committed
     uint64_t hash = 0;  // hash of the entry; zero until it is seen in a replica's memory
     NodeId first_seen_at;
   };
@@ -95,38 +95,39 @@ class SafetyChecker {
     std::map<Index, uint64_t> digests;
     std::map<Index, uint64_t> steps;  // see GroupMachine::steps_of()
   };
-  // The state of a replica when it was last observed. `life` identifies the process that ran it.
+  // The state of a replica when it was last observed. `incarnation` identifies the process that ran
+  // it.
   struct ObservedReplica {
-    IncarnationId life;
-    uint64_t birth = 0;
-    uint64_t changes = std::numeric_limits<uint64_t>::max();
+    IncarnationId incarnation;
+    uint64_t replica_incarnation = 0;
+    uint64_t change_count = std::numeric_limits<uint64_t>::max();
     raft::Role role = raft::Role::kFollower;
     Term term;
     Index commit;
     Index applied;
     Index last;
     Term last_term;
-    bool holes = false;
-    bool quiet = false;
+    bool has_holes = false;
+    bool is_quiescent = false;
   };
 
-  void meet(NodeId id, const node::Group& group);
-  void observe(NodeId id, const node::Group& group, ObservedReplica& seen);
-  void check_role(NodeId id, const node::Group& group, ObservedReplica& seen);
-  void check_commit(NodeId id, const node::Group& group, ObservedReplica& seen);
-  void check_config(NodeId id, const node::Group& group, ObservedReplica& seen);
-  void check_digest(NodeId id, const node::Group& group, ObservedReplica& seen);
+  void check_new_replica(NodeId id, const node::Group& group);
+  void observe(NodeId id, const node::Group& group, ObservedReplica& observed);
+  void check_role(NodeId id, const node::Group& group, ObservedReplica& observed);
+  void check_commit(NodeId id, const node::Group& group, ObservedReplica& observed);
+  void check_config(NodeId id, const node::Group& group, ObservedReplica& observed);
+  void check_digest(NodeId id, const node::Group& group, ObservedReplica& observed);
   void check_leader(NodeId id, const node::Group& group, const GroupObservations& history);
   void check_leases(NodeId id, const node::Group& group);
   void violation(NodeId id, const std::string& what);
-  void report(NodeId id, const node::Group& group, const std::string& what);
+  void report_violation(NodeId id, const node::Group& group, const std::string& what);
   // The state of each running replica of a group, as text.
-  [[nodiscard]] std::string replicas_of(GroupId id) const;
+  [[nodiscard]] std::string describe_replicas(GroupId id) const;
 
   Cluster& cluster_;
   World& world_;
   std::map<GroupId, GroupObservations> histories_;
-  std::vector<std::vector<ObservedReplica>> seen_;  // by node, by group
+  std::vector<std::vector<ObservedReplica>> observed_replicas_;  // by node, by group
   RaftPromises promises_;
   std::string violation_;
 };

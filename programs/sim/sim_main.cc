@@ -31,7 +31,7 @@ struct Arguments {
   bool quiet = false;
 };
 
-bool* switch_of(std::string_view word, Arguments& out) {
+bool* find_switch(std::string_view word, Arguments& out) {
   if (word == "--mutants") {
     return &out.mutants;
   }
@@ -47,10 +47,10 @@ bool* switch_of(std::string_view word, Arguments& out) {
   return nullptr;
 }
 
-bool parse(const std::vector<std::string_view>& words, Arguments& out) {
+bool parse_arguments(const std::vector<std::string_view>& words, Arguments& out) {
   for (size_t i = 0; i < words.size(); ++i) {
     const std::string_view word = words[i];
-    if (bool* const on = switch_of(word, out)) {
+    if (bool* const on = find_switch(word, out)) {
       *on = true;
       continue;
     }
@@ -63,12 +63,12 @@ bool parse(const std::vector<std::string_view>& words, Arguments& out) {
       out.runner.plan = value;
     } else if (word == "--mutant") {
       out.runner.mutant = value;
-    } else if (word == "--seed" && read_whole(value, out.seed)) {
+    } else if (word == "--seed" && parse_whole_number(value, out.seed)) {
       out.replay = true;
-    } else if (word == "--jobs" && read_whole(value, jobs) && jobs > 0) {
+    } else if (word == "--jobs" && parse_whole_number(value, jobs) && jobs > 0) {
       out.runner.jobs = jobs;
-    } else if (!(word == "--seeds" && read_whole(value, out.runner.seeds)) &&
-               !(word == "--first" && read_whole(value, out.runner.first))) {
+    } else if (!(word == "--seeds" && parse_whole_number(value, out.runner.seeds)) &&
+               !(word == "--first" && parse_whole_number(value, out.runner.first))) {
       return false;
     }
   }
@@ -76,7 +76,7 @@ bool parse(const std::vector<std::string_view>& words, Arguments& out) {
   return out.replay || out.mutants || out.list || out.gate == (out.runner.seeds == 0);
 }
 
-const SimulationPlan* find(const std::vector<SimulationPlan>& plans, const std::string& name) {
+const SimulationPlan* find_plan(const std::vector<SimulationPlan>& plans, const std::string& name) {
   for (const SimulationPlan& plan : plans) {
     if (plan.name == name) {
       return &plan;
@@ -86,8 +86,9 @@ const SimulationPlan* find(const std::vector<SimulationPlan>& plans, const std::
 }
 
 int replay(const std::vector<SimulationPlan>& plans, const Arguments& arguments) {
-  const SimulationPlan* plan = arguments.runner.plan.empty() ? &plans[arguments.seed % plans.size()]
-                                                             : find(plans, arguments.runner.plan);
+  const SimulationPlan* plan = arguments.runner.plan.empty()
+                                   ? &plans[arguments.seed % plans.size()]
+                                   : find_plan(plans, arguments.runner.plan);
   if (plan == nullptr) {
     std::printf("no such plan: %s\n", arguments.runner.plan.c_str());
     return 2;
@@ -95,9 +96,9 @@ int replay(const std::vector<SimulationPlan>& plans, const Arguments& arguments)
   set_mutant(arguments.runner.mutant);
   RunOptions options;
   options.print_timeline = !arguments.quiet;
-  const SimulationReport report = run(*plan, arguments.seed, options);
-  for (const auto& [path, times] : report.counts) {
-    std::printf("  %-24s %llu\n", path.c_str(), static_cast<unsigned long long>(times));
+  const SimulationReport report = run_simulation(*plan, arguments.seed, options);
+  for (const auto& [path, occurrences] : report.counts) {
+    std::printf("  %-24s %llu\n", path.c_str(), static_cast<unsigned long long>(occurrences));
   }
   std::printf(
       "seed %llu plan %s: %s, %llu events, %llu operations (%llu unknown), %llu entries, "
@@ -106,16 +107,16 @@ int replay(const std::vector<SimulationPlan>& plans, const Arguments& arguments)
       report.failure.empty() ? "ok" : report.failure.c_str(),
       static_cast<unsigned long long>(report.events),
       static_cast<unsigned long long>(report.operations),
-      static_cast<unsigned long long>(report.unknown),
+      static_cast<unsigned long long>(report.unknown_outcomes),
       static_cast<unsigned long long>(report.committed),
-      static_cast<unsigned long long>(report.faults), show(report.simulated).c_str(),
-      static_cast<unsigned long long>(report.hash));
+      static_cast<unsigned long long>(report.faults),
+      format_sim_time(report.simulated_time).c_str(), static_cast<unsigned long long>(report.hash));
   return report.failure.empty() ? 0 : 1;
 }
 
-int many(const std::vector<SimulationPlan>& plans, const Arguments& arguments) {
-  const Totals totals = run_many(plans, arguments.runner);
-  for (const std::string& path : totals.unreached) {
+int run_batch(const std::vector<SimulationPlan>& plans, const Arguments& arguments) {
+  const Totals totals = run_seeds(plans, arguments.runner);
+  for (const std::string& path : totals.unreached_counters) {
     std::printf("NEVER REACHED %s\n", path.c_str());
   }
   std::printf(
@@ -126,17 +127,17 @@ int many(const std::vector<SimulationPlan>& plans, const Arguments& arguments) {
       arguments.runner.plan.empty() ? plans.size() : size_t{1}, totals.simulated_hours,
       static_cast<unsigned long long>(totals.events),
       static_cast<unsigned long long>(totals.operations),
-      static_cast<unsigned long long>(totals.unknown),
-      static_cast<unsigned long long>(totals.undecided),
+      static_cast<unsigned long long>(totals.unknown_outcomes),
+      static_cast<unsigned long long>(totals.undecided_histories),
       static_cast<unsigned long long>(totals.faults),
-      static_cast<unsigned long long>(totals.failures), totals.unreached.size(),
+      static_cast<unsigned long long>(totals.failures), totals.unreached_counters.size(),
       totals.wall_seconds);
   return passed(totals) ? 0 : 1;
 }
 
-int main_of(const std::vector<std::string_view>& words) {
+int run_main(const std::vector<std::string_view>& words) {
   Arguments arguments;
-  if (words.empty() || !parse(words, arguments)) {
+  if (words.empty() || !parse_arguments(words, arguments)) {
     std::fputs(std::string(kUsage).c_str(), stdout);
     return 2;
   }
@@ -162,7 +163,7 @@ int main_of(const std::vector<std::string_view>& words) {
   if (arguments.replay) {
     return replay(*plans, arguments);
   }
-  return many(*plans, arguments);
+  return run_batch(*plans, arguments);
 }
 
 }  // namespace
@@ -175,5 +176,5 @@ int main(int argc, char** argv) {
   mallopt(M_MMAP_THRESHOLD, kKeepBytes);
   mallopt(M_TRIM_THRESHOLD, kKeepBytes);
   mallopt(M_TOP_PAD, kKeepBytes);
-  return quorate::sim::main_of(std::vector<std::string_view>(argv + 1, argv + argc));
+  return quorate::sim::run_main(std::vector<std::string_view>(argv + 1, argv + argc));
 }

@@ -28,7 +28,7 @@ kernel::SnapshotScope CheckpointChain::next() const {
   // If files_ is empty, there is no earlier file that an incremental checkpoint could refer to. It
   // would have to repeat the last checkpoint and add the changes, so a full checkpoint is smaller.
   const bool is_repeated = files_.empty();
-  const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
+  const bool is_cheap = needs_compaction() && full_state_bytes_ <= kRewrittenBytesMax;
   if (is_repeated || is_cheap || files_.size() >= kFilesMax) {
     return kernel::SnapshotScope::kAll;
   }
@@ -40,11 +40,11 @@ std::string CheckpointChain::add(kernel::SnapshotScope scope, std::string state,
   if (scope == kernel::SnapshotScope::kAll) {
     *this = CheckpointChain();
   }
-  (scope == kernel::SnapshotScope::kAll ? whole_bytes_ : changed_bytes_) += state.size();
+  (scope == kernel::SnapshotScope::kAll ? full_state_bytes_ : incremental_bytes_) += state.size();
   states_bytes_ += state.size();
   states_.push_back(std::move(state));
   name.first = files_.empty() ? 0 : files_.front().name.number;
-  name.is_part = states_bytes_ > kRepeatedBytesMax;
+  name.is_incremental = states_bytes_ > kRepeatedBytesMax;
 
   std::string bytes;
   bytes.reserve(states_bytes_ + (files_.size() + states_.size()) * 64);
@@ -54,15 +54,15 @@ std::string CheckpointChain::add(kernel::SnapshotScope scope, std::string state,
     writer.bytes(file.name.text());
   }
   writer.varint(states_.size());
-  for (const std::string& one : states_) {
-    writer.bytes(one);
+  for (const std::string& saved_state : states_) {
+    writer.bytes(saved_state);
   }
   end_file(name);
   return bytes;
 }
 
 void CheckpointChain::end_file(const CheckpointName& name) {
-  if (name.is_part) {
+  if (name.is_incremental) {
     files_.push_back({name, states_bytes_});
     states_.clear();
     states_bytes_ = 0;
@@ -77,23 +77,23 @@ std::vector<CheckpointName> CheckpointChain::files() const {
   return names;
 }
 
-void CheckpointChain::replace(const CheckpointName& whole, size_t bytes) {
-  const auto last = std::find_if(files_.begin(), files_.end(), [&whole](const File& file) {
-    return file.name.number == whole.number;
+void CheckpointChain::record_compaction(const CheckpointName& compacted, size_t bytes) {
+  const auto last = std::find_if(files_.begin(), files_.end(), [&compacted](const File& file) {
+    return file.name.number == compacted.number;
   });
   if (last == files_.end()) {
     return;
   }
   files_.erase(files_.begin(), last);
-  files_.front() = {whole, bytes};
-  whole_bytes_ = bytes;
-  changed_bytes_ = states_bytes_;
+  files_.front() = {compacted, bytes};
+  full_state_bytes_ = bytes;
+  incremental_bytes_ = states_bytes_;
   for (size_t i = 1; i < files_.size(); ++i) {
-    changed_bytes_ += files_[i].bytes;
+    incremental_bytes_ += files_[i].bytes;
   }
 }
 
-std::string CheckpointChain::whole(std::string_view state, std::string bytes) {
+std::string CheckpointChain::encode_full_state(std::string_view state, std::string bytes) {
   bytes.reserve(bytes.size() + state.size() + 32);
   Writer writer(bytes);
   writer.varint(0);
@@ -141,12 +141,12 @@ Result<std::vector<std::string>> CheckpointChain::restore(std::string_view bytes
     RETURN_IF_ERROR(other);
     RETURN_IF_ERROR(add_states(*other, files_.back().bytes));
   }
-  const size_t in_files = states.size();
+  const size_t states_in_files = states.size();
   RETURN_IF_ERROR(add_states(bytes, states_bytes_));
   for (size_t i = 0; i < states.size(); ++i) {
-    (i == 0 ? whole_bytes_ : changed_bytes_) += states[i].size();
+    (i == 0 ? full_state_bytes_ : incremental_bytes_) += states[i].size();
   }
-  states_.assign(states.begin() + static_cast<std::ptrdiff_t>(in_files), states.end());
+  states_.assign(states.begin() + static_cast<std::ptrdiff_t>(states_in_files), states.end());
   end_file(name);
   return states;
 }

@@ -34,23 +34,24 @@ class CheckpointChain {
   [[nodiscard]] kernel::SnapshotScope next() const;
   // Records the full or incremental state of a new checkpoint, and returns the bytes to store in
   // that checkpoint. Sets `name.first` to the oldest file that the checkpoint depends on. Sets
-  // `name.is_part` to true if later checkpoints will depend on this checkpoint's file.
+  // `name.is_incremental` to true if later checkpoints will depend on this checkpoint's file.
   [[nodiscard]] std::string add(kernel::SnapshotScope scope, std::string state,
                                 CheckpointName& name);
 
   // Returns true if compaction is worthwhile: the incremental changes saved since the last full
   // state add up to at least the size of that state.
-  [[nodiscard]] bool is_long() const { return changed_bytes_ >= whole_bytes_; }
+  [[nodiscard]] bool needs_compaction() const { return incremental_bytes_ >= full_state_bytes_; }
   [[nodiscard]] std::vector<CheckpointName> files() const;
-  // Records a finished compaction. The new file `whole` holds a full state of size `bytes`, and
-  // replaces the files of all checkpoints up to `whole.number`. Does nothing if a newer full
+  // Records a finished compaction. The new file `compacted` holds a full state of size `bytes`, and
+  // replaces the files of all checkpoints up to `compacted.number`. Does nothing if a newer full
   // checkpoint has already made those files obsolete.
-  void replace(const CheckpointName& whole, size_t bytes);
+  void record_compaction(const CheckpointName& compacted, size_t bytes);
   // Appends to `states` the full or incremental states that one checkpoint file contains. `bytes`
   // is what add() returned for that checkpoint.
   [[nodiscard]] static Status read_states(std::string_view bytes, std::vector<std::string>& states);
   // Appends the full state `state` to `bytes`, encoded as by add(), and returns the result.
-  [[nodiscard]] static std::string whole(std::string_view state, std::string bytes = {});
+  [[nodiscard]] static std::string encode_full_state(std::string_view state,
+                                                     std::string bytes = {});
 
   // restore() returns the full state of the checkpoint `name`, followed by its incremental states.
   // `bytes` is the content of that checkpoint, as returned by add(). `read` must return the content
@@ -72,8 +73,8 @@ class CheckpointChain {
   // such file. Each new incremental checkpoint must contain a copy of them.
   std::vector<std::string> states_;
   size_t states_bytes_ = 0;
-  size_t whole_bytes_ = 0;  // size of the last full state; 0: there is none yet
-  size_t changed_bytes_ = 0;
+  size_t full_state_bytes_ = 0;  // size of the last full state; 0: there is none yet
+  size_t incremental_bytes_ = 0;
 };
 
 }  // namespace quorate::stream

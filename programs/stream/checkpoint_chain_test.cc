@@ -31,12 +31,12 @@ class Log {
   }
   // Merges all files into one of the given size.
   void join(size_t bytes) {
-    ASSERT_TRUE(log_.is_long());
+    ASSERT_TRUE(log_.needs_compaction());
     CheckpointName whole = log_.files().back();
     whole.first = 0;
     state_ = {std::string(bytes, 'J')};
-    files_[whole.text()] = CheckpointChain::whole(state_.front());
-    log_.replace(whole, bytes);
+    files_[whole.text()] = CheckpointChain::encode_full_state(state_.front());
+    log_.record_compaction(whole, bytes);
   }
   // Deletes the files that the newest checkpoint does not need.
   void clean() {
@@ -44,7 +44,7 @@ class Log {
     for (const auto& [name, bytes] : files_) {
       names.push_back(name);
     }
-    for (const std::string& name : needless_files(names, {name_.text()}, 7)) {
+    for (const std::string& name : obsolete_files(names, {name_.text()}, 7)) {
       files_.erase(name);
     }
   }
@@ -120,7 +120,7 @@ TEST(CheckpointName, round_trips_through_text) {
 }
 
 TEST(CheckpointName, files_stay_while_a_checkpoint_or_savepoint_needs_them) {
-  EXPECT_EQ(needless_files({"12-4-part", "12-6-4-part", "12-6-part", "12-7-6-part", "12-8-6"},
+  EXPECT_EQ(obsolete_files({"12-4-part", "12-6-4-part", "12-6-part", "12-7-6-part", "12-8-6"},
                            {"12-8-6"}, 12),
             (std::vector<std::string>{"12-4-part", "12-6-4-part"}))
       << "6 was joined";
@@ -128,9 +128,9 @@ TEST(CheckpointName, files_stay_while_a_checkpoint_or_savepoint_needs_them) {
       "12-4-part",   "12-5-4",      "12-6-4-part", "12-7-4",          "13-8-4",
       "13-9-part",   "13-10-9",     "12-8.draft",  "13-9-part.draft", "14-9-4",
       "14-10.draft", "12-3-1-part", "other"};
-  EXPECT_EQ(needless_files(files, {"13-10-9", "12-7-4"}, 13),
+  EXPECT_EQ(obsolete_files(files, {"13-10-9", "12-7-4"}, 13),
             (std::vector<std::string>{"12-5-4", "13-8-4", "12-8.draft", "12-3-1-part"}));
-  EXPECT_EQ(needless_files(files, {"13-10-9"}, 13),
+  EXPECT_EQ(obsolete_files(files, {"13-10-9"}, 13),
             (std::vector<std::string>{"12-4-part", "12-5-4", "12-6-4-part", "12-7-4", "13-8-4",
                                       "12-8.draft", "12-3-1-part"}));
 }

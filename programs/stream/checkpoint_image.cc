@@ -13,25 +13,26 @@ Result<CheckpointImage> CheckpointImage::read(std::string_view bytes) {
                   "the checkpoint was written by another release of Quorate. Start the job without "
                   "the checkpoint, or resume the job with that release");
   }
-  image.engine = reader.bytes();
+  image.engine_version = reader.bytes();
   image.sources.resize(reader.count(3));
   for (SavedSource& source : image.sources) {
-    for (std::string_view* const field : {&source.table, &source.shape, &source.state}) {
+    for (std::string_view* const field : {&source.table, &source.signature, &source.state}) {
       *field = reader.bytes();
     }
   }
   if (!image.sources.empty() && image.sources.front().table.empty()) {
     image.taken_at = Reader(image.sources.front().state).u64();
-    image.marks = image.sources.front().shape;
+    image.table_versions = image.sources.front().signature;
     image.sources.erase(image.sources.begin());
   }
   image.queries.resize(reader.count(4));
   for (SavedQuery& query : image.queries) {
-    for (std::string_view* const field : {&query.target, &query.sink, &query.shape, &query.rows}) {
+    for (std::string_view* const field :
+         {&query.target, &query.sink, &query.signature, &query.rows}) {
       *field = reader.bytes();
     }
   }
-  image.log = reader.rest();
+  image.state_log = reader.rest();
   if (!reader.ok()) {
     return Status(Code::kCorrupted, "the checkpoint is damaged");
   }

@@ -26,21 +26,21 @@ struct CheckpointImage {
 
   struct SavedSource {
     std::string_view table;
-    std::string_view shape;
+    std::string_view signature;
     std::string_view state;
   };
   struct SavedQuery {
     std::string_view target;
     std::string_view sink;
-    std::string_view shape;
+    std::string_view signature;
     std::string_view rows;
   };
-  std::string_view engine;
-  uint64_t taken_at = 0;   // wall clock time of the checkpoint; 0 (very old) if it was not saved
-  std::string_view marks;  // the result of ClusterConnector::save_marks()
+  std::string_view engine_version;
+  uint64_t taken_at = 0;  // wall clock time of the checkpoint; 0 (very old) if it was not saved
+  std::string_view table_versions;  // the result of ClusterConnector::save_marks()
   std::vector<SavedSource> sources;
   std::vector<SavedQuery> queries;
-  std::string_view log;
+  std::string_view state_log;
   [[nodiscard]] static Result<CheckpointImage> read(std::string_view bytes);
 };
 

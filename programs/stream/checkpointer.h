@@ -20,17 +20,17 @@ struct CheckpointCosts {
   uint64_t bytes_max = 0;
   std::chrono::nanoseconds pause = {};  // total time for which processing was paused
   std::chrono::nanoseconds pause_max = {};
-  std::chrono::nanoseconds took = {};  // total time from barrier to completion
-  std::chrono::nanoseconds took_last = {};
-  std::chrono::nanoseconds took_max = {};
+  std::chrono::nanoseconds duration = {};  // total time from barrier to completion
+  std::chrono::nanoseconds duration_last = {};
+  std::chrono::nanoseconds duration_max = {};
 };
 
 class Checkpointer {
  public:
   using Clock = std::chrono::steady_clock;
 
-  Checkpointer(std::unique_ptr<CheckpointStorage> store, std::chrono::milliseconds pause)
-      : store_(std::move(store)), pause_(pause) {}
+  Checkpointer(std::unique_ptr<CheckpointStorage> storage, std::chrono::milliseconds interval)
+      : storage_(std::move(storage)), interval_(interval) {}
   ~Checkpointer();
 
   // Returns the newest complete checkpoint. New checkpoints continue its numbering.
@@ -43,12 +43,12 @@ class Checkpointer {
     return !writing_.valid() && (Clock::now() >= next_ || (costs_.count == 0 && has_results));
   }
   // Returns true if the next checkpoint has been due for a whole interval.
-  [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + pause_; }
+  [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + interval_; }
   // Returns the file name of the next checkpoint. The name of an incremental checkpoint also has
   // the number of the full checkpoint that it builds on; CheckpointChain::add() fills that in
   // later.
   [[nodiscard]] CheckpointName next() const {
-    return {.attempt = store_->attempt(), .number = number_ + 1};
+    return {.attempt = storage_->attempt(), .number = number_ + 1};
   }
   // A callback that serializes the job's state into the checkpoint. It also sets the parts of the
   // file name that say how incremental checkpoints build on each other (CheckpointName). Runs on
@@ -60,21 +60,21 @@ class Checkpointer {
   void begin(StoredCheckpoint checkpoint, Fill fill, Clock::time_point since);
   // Returns true if a checkpoint has completed since the last call. With `wait`, first blocks until
   // the checkpoint in flight, if any, is complete.
-  [[nodiscard]] Result<bool> completed(bool wait);
+  [[nodiscard]] Result<bool> poll_completed(bool wait);
 
-  [[nodiscard]] CheckpointStorage& store() const { return *store_; }
+  [[nodiscard]] CheckpointStorage& store() const { return *storage_; }
   [[nodiscard]] const CheckpointCosts& costs() const { return costs_; }
 
  private:
-  const std::unique_ptr<CheckpointStorage> store_;
-  const std::chrono::milliseconds pause_;
+  const std::unique_ptr<CheckpointStorage> storage_;
+  const std::chrono::milliseconds interval_;
   uint64_t number_ = 0;  // number of the last checkpoint that was begun
   Clock::time_point next_ = Clock::now();
   StoredCheckpoint checkpoint_;  // the checkpoint being written; only the writer thread uses it
   uint64_t bytes_ = 0;           // the size of that checkpoint in bytes
   std::future<Status> writing_;
-  Clock::time_point begun_;
-  Clock::time_point written_;  // set by the writer thread before `writing_` is ready
+  Clock::time_point started_at_;
+  Clock::time_point written_at_;  // set by the writer thread before `writing_` is ready
   CheckpointCosts costs_;
 };
 

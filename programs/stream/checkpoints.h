@@ -40,7 +40,7 @@ struct CheckpointName {
   // An incremental checkpoint saves only changes. This is the number of the earlier checkpoint with
   // the full state that it builds on; 0 if this file has the full state.
   uint64_t first = 0;
-  bool is_part = false;
+  bool is_incremental = false;
 
   [[nodiscard]] std::string text() const;
   [[nodiscard]] static std::optional<CheckpointName> parse(std::string_view text);
@@ -50,7 +50,7 @@ struct CheckpointName {
 // Returns those of `files` that can be deleted, because no checkpoint in `kept` depends on them.
 // `attempt` numbers the caller's execution of the job. Files of later attempts are never returned,
 // because the caller cannot know which of them are still needed.
-[[nodiscard]] std::vector<std::string> needless_files(const std::vector<std::string>& files,
+[[nodiscard]] std::vector<std::string> obsolete_files(const std::vector<std::string>& files,
                                                       const std::vector<std::string>& kept,
                                                       uint64_t attempt);
 
@@ -79,9 +79,9 @@ struct StoredCheckpoint {
   uint64_t rows = 0;
   // The lowest watermark of all tables, in microseconds since 1970; 0 if there is none yet.
   int64_t event_time = 0;
-  std::string slowest = {};                      // the table with the lowest watermark
-  std::map<std::string, uint64_t> sources = {};  // rows read from each table
-  DroppedRowCounts losses = {};
+  std::string slowest_table = {};                       // the table with the lowest watermark
+  std::map<std::string, uint64_t> rows_by_source = {};  // rows read from each table
+  DroppedRowCounts dropped_rows = {};
   LoadMetrics load = {};
 };
 
@@ -92,11 +92,11 @@ class CheckpointStorage {
   // of checkpoint names. It is 0 for a job on a single machine.
   [[nodiscard]] virtual uint64_t attempt() const { return 0; }
   // A checkpoint is taken early when the sinks buffer more bytes than this.
-  [[nodiscard]] virtual size_t held_bytes_max() const { return 64 << 20; }
+  [[nodiscard]] virtual size_t buffered_bytes_max() const { return 64 << 20; }
   // Returns the newest complete checkpoint, or nullopt if the job starts from scratch.
   [[nodiscard]] virtual Result<std::optional<StoredCheckpoint>> newest() = 0;
   // Compaction uses read() and write() to merge several checkpoint files into one. Both may run
-  // concurrently with complete(). By default both fail, which suits a store that has no files. A
+  // concurrently with commit(). By default both fail, which suits a store that has no files. A
   // job with such a store cannot compact, so it saves its full state from time to time.
   [[nodiscard]] virtual Result<std::string> read(const std::string&) const {
     return Status(Code::kNotFound, "this checkpoint store does not support files");
@@ -106,7 +106,7 @@ class CheckpointStorage {
   }
   // Commits the checkpoint durably, so that a restart resumes from it. Called from a background
   // thread, one call at a time.
-  [[nodiscard]] virtual Status complete(const StoredCheckpoint& checkpoint) = 0;
+  [[nodiscard]] virtual Status commit(const StoredCheckpoint& checkpoint) = 0;
 };
 
 // Opens a local directory as a store, and creates it if needed. Only one process can use it at a

@@ -13,12 +13,13 @@
 namespace quorate::stream {
 namespace {
 
-Status push_part(Batch& rows, size_t begin, size_t end, const std::function<Status(Batch&)>& push) {
+Status push_slice(Batch& rows, size_t begin, size_t end,
+                  const std::function<Status(Batch&)>& push) {
   if (begin == 0 && end == rows.rows()) {
     return push(rows);
   }
   Status status;
-  kernel::slice(rows, begin, end, [&](Batch& part) { status = push(part); });
+  kernel::slice(rows, begin, end, [&](Batch& slice) { status = push(slice); });
   return status;
 }
 
@@ -26,16 +27,16 @@ Status push_part(Batch& rows, size_t begin, size_t end, const std::function<Stat
 
 Status SourceDispatcher::push_to(const std::vector<FeedTarget>& targets, Batch& rows) {
   for (const FeedTarget& target : targets) {
-    RETURN_IF_ERROR(kernel::error_at(target.place, target.source->receive(0, rows)));
+    RETURN_IF_ERROR(kernel::error_at(target.location, target.source->receive(0, rows)));
   }
   return Status::success();
 }
 
 void SourceDispatcher::add(Operator& target, const std::vector<kernel::WindowSpec>& windows,
-                           const std::string& place) {
-  targets_.push_back({&target, place});
+                           const std::string& location) {
+  targets_.push_back({&target, location});
   for (const kernel::WindowSpec& window : windows) {
-    grain_ = std::gcd(grain_, window.slide);
+    window_granularity_ = std::gcd(window_granularity_, window.slide);
     windows_.push_back(window);
   }
 }
@@ -48,65 +49,65 @@ void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::Connec
     if (table.columns[i].name == table.event_time) {
       time_column_ = i;
     }
-    if (table.columns[i].name == table.arrival) {
+    if (table.columns[i].name == table.arrival_column) {
       arrival_columns_.push_back(i);
     }
   }
-  goes_by_clock_ = !table.arrival.empty() && table.arrival == table.event_time;
-  if (goes_by_clock_) {
+  uses_arrival_time_ = !table.arrival_column.empty() && table.arrival_column == table.event_time;
+  if (uses_arrival_time_) {
     arrival_columns_.push_back(columns_);
   }
 }
 
 Status SourceDispatcher::read() {
   using Clock = std::chrono::steady_clock;
-  const bool waits = !source_->is_ready();
+  const bool will_block = !source_->is_ready();
   const Clock::time_point begin = Clock::now();
-  Clock::duration delivered = {};
+  Clock::duration delivery_time = {};
   // True if a query failed rather than the source. Such an error already names its place in the
   // script, so it gets no table name as a prefix.
   bool is_of_query = false;
-  const auto more = source_->read([&](Batch& rows) {
+  const auto has_more = source_->read([&](Batch& rows) {
     rows_ += rows.rows();
-    const Clock::time_point since = Clock::now();
+    const Clock::time_point started_at = Clock::now();
     Status status = receive(rows);
-    delivered += Clock::now() - since;
+    delivery_time += Clock::now() - started_at;
     is_of_query = !status.ok();
     return status;
   });
   if (is_of_query) {
-    RETURN_IF_ERROR(more.status());
+    RETURN_IF_ERROR(has_more.status());
   } else {
-    RETURN_IF_ERROR(error_of(table_, more.status()));
+    RETURN_IF_ERROR(with_table_name(table_, has_more.status()));
   }
-  if (!waits) {
-    work_ += Clock::now() - begin - delivered;
+  if (!will_block) {
+    read_time_ += Clock::now() - begin - delivery_time;
   }
   RETURN_IF_ERROR(push_skipped());
   // Advance the watermark even if no rows have arrived. At the end of input, it becomes kEndOfTime.
   // Until then, it follows the clock if the table uses arrival time, and otherwise the source's
   // slowest partition. An unpartitioned source reports kEndOfTime for that, which is ignored.
   Time limit = kernel::kEndOfTime;
-  if (*more) {
-    if (goes_by_clock_) {
+  if (*has_more) {
+    if (uses_arrival_time_) {
       limit = arrival_time();
     } else {
       limit = source_->limit();
     }
   }
-  if (limit <= reached_ || (*more && limit == kernel::kEndOfTime)) {
+  if (limit <= read_watermark_ || (*has_more && limit == kernel::kEndOfTime)) {
     return Status::success();
   }
-  reached_ = limit;
-  if (follows_) {
+  read_watermark_ = limit;
+  if (is_watermark_external_) {
     return Status::success();
   }
   return advance(limit);
 }
 
 Time SourceDispatcher::arrival_time() const {
-  if (goes_by_clock_ && !has_ended()) {
-    return std::max(clock_time(), reached_);
+  if (uses_arrival_time_ && !has_ended()) {
+    return std::max(clock_time(), read_watermark_);
   }
   return clock_time();
 }
@@ -116,8 +117,8 @@ Status SourceDispatcher::receive(Batch& rows) {
     return deliver(rows);
   }
   Status status;
-  kernel::stamp(rows, arrival_columns_, arrival_time(),
-                [&](Batch& stamped) { status = deliver(stamped); });
+  kernel::with_timestamp(rows, arrival_columns_, arrival_time(),
+                         [&](Batch& stamped) { status = deliver(stamped); });
   return status;
 }
 
@@ -127,7 +128,7 @@ Status SourceDispatcher::push_skipped() {
     kernel::TextBatchBuilder texts(3);
     size_t row = 0;
     for (; row < kernel::kBatchRowsMax && begin < lines.size(); ++row, ++begin) {
-      texts.set(0, row, lines[begin].place);
+      texts.set(0, row, lines[begin].location);
       texts.set(1, row, lines[begin].line);
       texts.set(2, row, lines[begin].error);
     }
@@ -142,19 +143,20 @@ Status SourceDispatcher::push_skipped() {
 // watermark before the remaining rows. So batch boundaries do not affect which rows are late.
 Status SourceDispatcher::deliver(Batch& rows) {
   const std::vector<Time> watermarks = rows.times(columns_);
-  const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
+  const Time limit = uses_arrival_time_ ? kernel::kEndOfTime : source_->limit();
   const Time newest =
       watermarks.empty() ? kernel::kBeginOfTime : std::min(std::ranges::max(watermarks), limit);
-  if (follows_) {
-    reached_ = std::max(reached_, newest);
+  if (is_watermark_external_) {
+    read_watermark_ = std::max(read_watermark_, newest);
     return push(rows);
   }
-  const auto may_end = [this](Time from, Time to) {
-    return grain_ > 0 && to > from &&
-           (from == kernel::kBeginOfTime || grain_of(to, grain_) != grain_of(from, grain_));
+  const auto may_close_window = [this](Time from, Time to) {
+    return window_granularity_ > 0 && to > from &&
+           (from == kernel::kBeginOfTime ||
+            floor_div(to, window_granularity_) != floor_div(from, window_granularity_));
   };
   // Fast path: if no window can end within this batch, skip the check of each row below.
-  if (!watermarks.empty() && !may_end(time_, newest)) {
+  if (!watermarks.empty() && !may_close_window(time_, newest)) {
     const Time time = std::max(time_, newest);
     RETURN_IF_ERROR(push(rows));
     return advance(time);
@@ -163,8 +165,9 @@ Status SourceDispatcher::deliver(Batch& rows) {
   size_t begin = 0;
   for (size_t row = 0; row < watermarks.size(); ++row) {
     const Time next = std::max(time, std::min(watermarks[row], limit));
-    if (may_end(std::exchange(time, next), next) || row + 1 == watermarks.size()) {
-      RETURN_IF_ERROR(push_part(rows, begin, row + 1, [this](Batch& part) { return push(part); }));
+    if (may_close_window(std::exchange(time, next), next) || row + 1 == watermarks.size()) {
+      RETURN_IF_ERROR(
+          push_slice(rows, begin, row + 1, [this](Batch& slice) { return push(slice); }));
       RETURN_IF_ERROR(advance(time));
       begin = row + 1;
     }
@@ -187,8 +190,8 @@ Status SourceDispatcher::push_late(Batch& rows) {
       ++end;
     }
     if (end > begin) {
-      RETURN_IF_ERROR(push_part(rows, begin, end,
-                                [this](Batch& late) { return push_to(late_targets_, late); }));
+      RETURN_IF_ERROR(push_slice(rows, begin, end,
+                                 [this](Batch& late) { return push_to(late_targets_, late); }));
       begin = end;
     }
   }
@@ -224,8 +227,8 @@ Result<std::string> SourceDispatcher::save() const {
   return bytes;
 }
 
-Status SourceDispatcher::each_position(Reader& reader,
-                                       const std::function<Status(std::string_view)>& visit) const {
+Status SourceDispatcher::for_each_position(
+    Reader& reader, const std::function<Status(std::string_view)>& visit) const {
   for (size_t left = reader.count(1); left > 0; --left) {
     RETURN_IF_ERROR(visit(reader.bytes()));
   }
@@ -237,9 +240,9 @@ Status SourceDispatcher::each_position(Reader& reader,
 
 Status SourceDispatcher::restore(std::string_view bytes) {
   Reader reader(bytes);
-  time_ = reached_ = static_cast<Time>(reader.u64());
+  time_ = read_watermark_ = static_cast<Time>(reader.u64());
   rows_ = reader.varint();
-  return each_position(reader, [this](std::string_view position) {
+  return for_each_position(reader, [this](std::string_view position) {
     if (source_ == nullptr) {
       positions_.emplace_back(position);
       return Status::success();
@@ -252,16 +255,16 @@ Status SourceDispatcher::release(std::string_view bytes) {
   Reader reader(bytes);
   (void)reader.u64();
   (void)reader.varint();
-  return each_position(reader, [this](std::string_view position) {
+  return for_each_position(reader, [this](std::string_view position) {
     if (source_ == nullptr) {
-      released_.emplace_back(position);
+      released_positions_.emplace_back(position);
       return Status::success();
     }
     return source_->release(position);
   });
 }
 
-void SourceDispatcher::note(Progress progress) {
+void SourceDispatcher::record_progress(Progress progress) {
   positions_ = std::move(progress.positions);
   rows_ += progress.rows;
   skipped_ = progress.skipped;
@@ -279,10 +282,10 @@ std::vector<PartitionWatermark> SourceDispatcher::partitions() const {
 
 Status SourceDispatcher::advance(Time time) {
   time_ = time;
-  reached_ = std::max(reached_, time);
+  read_watermark_ = std::max(read_watermark_, time);
   for (const auto* targets : {&targets_, &late_targets_, &skipped_targets_}) {
     for (const FeedTarget& target : *targets) {
-      RETURN_IF_ERROR(kernel::error_at(target.place, target.source->advance(0, time)));
+      RETURN_IF_ERROR(kernel::error_at(target.location, target.source->advance(0, time)));
     }
   }
   return Status::success();

@@ -24,29 +24,29 @@ class SourceDispatcher {
  public:
   // Adds an operator that receives the table's rows. `windows` are the time windows of the
   // operator's query. The feed needs them to detect late rows, and to advance the watermark in the
-  // middle of a batch when a window ends there. `place` is the query's position in the script, for
-  // error messages.
+  // middle of a batch when a window ends there. `location` is the query's position in the script,
+  // for error messages.
   void add(Operator& target, const std::vector<kernel::WindowSpec>& windows,
-           const std::string& place);
+           const std::string& location);
   // Adds an operator that receives the rows whose window has already closed.
-  void add_late(Operator& target, const std::string& place) {
-    late_targets_.push_back({&target, place});
+  void add_late_target(Operator& target, const std::string& location) {
+    late_targets_.push_back({&target, location});
   }
   // Adds an operator that receives the unparsable lines.
-  void add_skipped(Operator& target, const std::string& place) {
-    skipped_targets_.push_back({&target, place});
+  void add_skipped_target(Operator& target, const std::string& location) {
+    skipped_targets_.push_back({&target, location});
   }
   void open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table);
   // Stops read() from passing watermarks to the operators; only advance() does so afterwards.
   // Reader threads use this, because the main job decides their watermark. Call it before read().
-  void follow() { follows_ = true; }
+  void use_external_watermark() { is_watermark_external_ = true; }
 
   // Reads one batch and lets it pass through all operators.
   [[nodiscard]] Status read();
-  // The job numbers its reads, and turn() is the number of its last read from this feed. Among
-  // equally urgent feeds, the job picks the feed that it read least recently.
-  [[nodiscard]] uint64_t turn() const { return turn_; }
-  void set_turn(uint64_t turn) { turn_ = turn; }
+  // The job numbers its reads, and last_read_sequence() is the number of its last read from this
+  // feed. Among equally urgent feeds, the job picks the feed that it read least recently.
+  [[nodiscard]] uint64_t last_read_sequence() const { return last_read_sequence_; }
+  void set_last_read_sequence(uint64_t sequence) { last_read_sequence_ = sequence; }
 
   // Serializes the watermark and the positions of all readers for a checkpoint.
   [[nodiscard]] Result<std::string> save() const;
@@ -61,11 +61,12 @@ class SourceDispatcher {
   // Advances the watermark of the operators.
   [[nodiscard]] Status advance(Time time);
 
-  [[nodiscard]] Time time() const { return time_; }
-  // Returns the watermark of the rows read so far. In a reader thread (see follow()), this
-  // watermark can be ahead of time(), the watermark that the operators have received.
-  [[nodiscard]] Time reached() const { return reached_; }
-  [[nodiscard]] bool has_ended() const { return reached_ == kernel::kEndOfTime; }
+  [[nodiscard]] Time watermark() const { return time_; }
+  // Returns the watermark of the rows read so far. In a reader thread (see
+  // use_external_watermark()), this watermark can be ahead of watermark(), the watermark that the
+  // operators have received.
+  [[nodiscard]] Time read_watermark() const { return read_watermark_; }
+  [[nodiscard]] bool has_ended() const { return read_watermark_ == kernel::kEndOfTime; }
   [[nodiscard]] bool has_source() const { return source_ != nullptr; }
   [[nodiscard]] Source& source() const { return *source_; }
   [[nodiscard]] uint64_t rows() const { return rows_; }
@@ -75,7 +76,7 @@ class SourceDispatcher {
   [[nodiscard]] std::vector<PartitionWatermark> partitions() const;
   // Returns the time spent reading since the last call, excluding waits for input and the time of
   // the operators.
-  [[nodiscard]] std::chrono::nanoseconds take_work() { return std::exchange(work_, {}); }
+  [[nodiscard]] std::chrono::nanoseconds take_read_time() { return std::exchange(read_time_, {}); }
   // Returns the number of unparsable lines that were skipped. Safe to call without an open source.
   [[nodiscard]] uint64_t skipped() const {
     if (source_ == nullptr) {
@@ -94,21 +95,23 @@ class SourceDispatcher {
     uint64_t lag = 0;
     std::vector<PartitionWatermark> partitions;
   };
-  void note(Progress progress);
+  void record_progress(Progress progress);
   [[nodiscard]] const std::vector<std::string>& positions() const { return positions_; }
   // Returns the source positions of the checkpoints completed since the last call. Input before
   // these positions will never be replayed. The job passes them to its reader threads, so that a
   // queue source, for example, can acknowledge its messages.
-  [[nodiscard]] std::vector<std::string> take_released() { return std::exchange(released_, {}); }
+  [[nodiscard]] std::vector<std::string> take_released() {
+    return std::exchange(released_positions_, {});
+  }
 
  private:
   struct FeedTarget {
     Operator* source = nullptr;
-    std::string place;
+    std::string location;
   };
   [[nodiscard]] static Status push_to(const std::vector<FeedTarget>& targets, Batch& rows);
-  [[nodiscard]] Status each_position(Reader& reader,
-                                     const std::function<Status(std::string_view)>& visit) const;
+  [[nodiscard]] Status for_each_position(
+      Reader& reader, const std::function<Status(std::string_view)>& visit) const;
   // Fills in the arrival time column, if the table has one, and delivers the rows.
   [[nodiscard]] Status receive(Batch& rows);
   [[nodiscard]] Status deliver(Batch& rows);
@@ -128,24 +131,24 @@ class SourceDispatcher {
   std::vector<FeedTarget> late_targets_;
   std::vector<FeedTarget> skipped_targets_;
   std::vector<kernel::WindowSpec> windows_;
-  Time grain_ = 0;      // every window ends at a multiple of this; 0: no windows
-  size_t columns_ = 0;  // number of table columns; the watermark column follows them
+  Time window_granularity_ = 0;  // every window ends at a multiple of this; 0: no windows
+  size_t columns_ = 0;           // number of table columns; the watermark column follows them
   size_t time_column_ = 0;
   // The indexes of the columns that the feed fills with the time at which it read the row (the
   // arrival time). If that is also the event time, the watermark column is among them.
   std::vector<size_t> arrival_columns_;
-  bool goes_by_clock_ = false;  // the event time is the arrival time
+  bool uses_arrival_time_ = false;  // the event time is the arrival time
   Time time_ = kernel::kBeginOfTime;
-  Time reached_ = kernel::kBeginOfTime;
-  bool follows_ = false;
-  uint64_t turn_ = 0;
+  Time read_watermark_ = kernel::kBeginOfTime;
+  bool is_watermark_external_ = false;
+  uint64_t last_read_sequence_ = 0;
   uint64_t rows_ = 0;
   std::vector<std::string> positions_;
-  std::vector<std::string> released_;
+  std::vector<std::string> released_positions_;
   uint64_t skipped_ = 0;
   uint64_t lag_ = 0;
   std::vector<PartitionWatermark> partitions_;
-  std::chrono::nanoseconds work_ = {};
+  std::chrono::nanoseconds read_time_ = {};
 };
 
 }  // namespace quorate::stream

@@ -26,7 +26,7 @@ class FileFenceTest : public testing::Test {
   // Returns a new attempt, which owns the job until a later attempt is created.
   JobAttempt attempt() {
     const int number = ++newest_;
-    return {.name = "job " + std::to_string(number), .check = [this, number] {
+    return {.name = "job " + std::to_string(number), .check_lease = [this, number] {
               return number == newest_ ? Status::success() : Status(Code::kLeaseLost, "old");
             }};
   }
@@ -59,7 +59,7 @@ TEST_F(FileFenceTest, two_jobs_cannot_write_to_one_file) {
   const auto first = open_output(table_, false, attempt());
   ASSERT_TRUE(first.ok()) << first.status().message();
   const auto other = open_output(
-      table_, false, JobAttempt{.name = "other", .check = [] { return Status::success(); }});
+      table_, false, JobAttempt{.name = "other", .check_lease = [] { return Status::success(); }});
   ASSERT_TRUE(other.ok()) << other.status().message();
   EXPECT_EQ(first->put(0, "one\n").code(), Code::kPreconditionFailed);
 }

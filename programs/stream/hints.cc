@@ -34,7 +34,7 @@ constexpr ErrorHint kHints[] = {
     {"SOURCE", "CREATE", kSource},
     {"SINK", "CREATE", kSource}};
 
-std::string upper(std::string_view text) {
+std::string to_upper(std::string_view text) {
   std::string result(text);
   std::transform(result.begin(), result.end(), result.begin(),
                  [](unsigned char byte) { return static_cast<char>(std::toupper(byte)); });
@@ -43,8 +43,8 @@ std::string upper(std::string_view text) {
 
 }  // namespace
 
-std::string hint_for(std::string_view error) {
-  const std::string text = upper(error);
+std::string syntax_hint(std::string_view error) {
+  const std::string text = to_upper(error);
   if (text.find("NOT ALLOWED INSIDE OF GENERATED COLUMN") != std::string::npos) {
     return "In a computed column, refer to a nested field like this: (payload).sent";
   }
@@ -59,7 +59,7 @@ std::string hint_for(std::string_view error) {
   return "";
 }
 
-std::string_view advice_for(const kernel::PlanNode& node) {
+std::string_view memory_advice(const kernel::PlanNode& node) {
   switch (node.kind) {
     case kernel::PlanNode::Kind::kJoin:
       if (node.is_interval) {

@@ -11,9 +11,9 @@ namespace quorate::stream {
 
 // Given a syntax error, suggests how to write the construct in our dialect. Returns "" if there is
 // no suggestion.
-[[nodiscard]] std::string hint_for(std::string_view error);
+[[nodiscard]] std::string syntax_hint(std::string_view error);
 
 // Suggests how to reduce the state of an operator that has exceeded the memory limit.
-[[nodiscard]] std::string_view advice_for(const kernel::PlanNode& node);
+[[nodiscard]] std::string_view memory_advice(const kernel::PlanNode& node);
 
 }  // namespace quorate::stream

@@ -37,7 +37,7 @@ using Kind = kernel::Statement::Kind;
 // reads input for this many times as long as the step took.
 constexpr int kRestPerCatchUp = 4;
 
-bool reads(const kernel::Statement& query, const std::string& table) {
+bool reads_table(const kernel::Statement& query, const std::string& table) {
   return query.kind == Kind::kQuery &&
          std::ranges::any_of(query.plan.nodes, [&table](const kernel::PlanNode& node) {
            return node.table == table || node.table == kernel::late_table(table) ||
@@ -53,15 +53,15 @@ std::string describe(const kernel::Statement& query) {
     for (const size_t input : node.inputs) {
       text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
     }
-    std::string waits;
+    std::string wait_description;
     if (node.is_updating) {
-      waits = "emits updates and deletions";
-    } else if (node.kind == kernel::PlanNode::Kind::kOver || node.left_waits) {
-      waits = "when the watermark passes a row's event time";
+      wait_description = "emits updates and deletions";
+    } else if (node.kind == kernel::PlanNode::Kind::kOver || node.buffers_left) {
+      wait_description = "when the watermark passes a row's event time";
     } else {
-      waits = waits_for(node);
+      wait_description = describe_emit_condition(node);
     }
-    text += waits.empty() ? "\n" : "  (" + waits + ")\n";
+    text += wait_description.empty() ? "\n" : "  (" + wait_description + ")\n";
   }
   return text;
 }
@@ -83,32 +83,32 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<SqlScript>& scripts, Ou
   job->functions_ = std::make_unique<UdfEvaluator>(resources.python, cluster);
   RETURN_IF_ERROR(job->engine_->connect(*job->functions_));
   if (resources.memory_bytes > 0) {
-    RETURN_IF_ERROR(job->engine_->limit_memory(resources.memory_bytes));
+    RETURN_IF_ERROR(job->engine_->set_memory_limit(resources.memory_bytes));
   }
   job->output_ = output;
   job->cluster_ = cluster;
   job->scripts_ = scripts;
   if (output != OutputMode::kValidated) {
-    job->engine_->know_ends(is_complete);
+    job->engine_->set_bounded_predicate(is_fully_available);
   }
   for (const SqlScript& script : scripts) {
     auto statements = job->engine_->read(script.name, script.text);
-    if (const std::string hint = hint_for(statements.status().message()); !hint.empty()) {
-      return statements.status().saying(statements.status().message() + "\n" + hint);
+    if (const std::string hint = syntax_hint(statements.status().message()); !hint.empty()) {
+      return statements.status().with_message(statements.status().message() + "\n" + hint);
     }
     RETURN_IF_ERROR(statements);
     size_t position = 0;
     for (kernel::Statement& statement : *statements) {
-      Status usable = job->check(statement);
-      if (usable.ok()) {
-        usable = job->claim(statement);
+      Status status = job->check(statement);
+      if (status.ok()) {
+        status = job->claim_files(statement);
       }
-      if (usable.ok()) {
-        usable = job->prepare(statement);
+      if (status.ok()) {
+        status = job->prepare(statement);
       }
-      if (!usable.ok()) {
-        return usable.saying(
-            kernel::show_error(usable.message(), script.name, script.text, position));
+      if (!status.ok()) {
+        return status.with_message(
+            kernel::format_script_error(status.message(), script.name, script.text, position));
       }
       if (statement.kind == Kind::kTable) {
         job->tables_[statement.table.name] = statement.table;
@@ -128,7 +128,7 @@ Status Job::check_unused_options() const {
     bool is_read = false;
     bool is_written = false;
     for (const kernel::Statement& statement : statements_) {
-      is_read = is_read || reads(statement, name);
+      is_read = is_read || reads_table(statement, name);
       is_written = is_written || (statement.kind == Kind::kQuery && statement.target == name);
     }
     RETURN_IF_ERROR(check_directions(table, is_read, is_written));
@@ -147,9 +147,9 @@ Status Job::check(const kernel::Statement& statement) const {
     return Status(Code::kInvalidArgument,
                   "a job in a cluster has no standard output: use INSERT INTO a table");
   }
-  if (const std::string silence = silence_of(statement);
-      !silence.empty() && output_ == OutputMode::kRefused) {
-    return Status(Code::kInvalidArgument, silence);
+  if (const std::string reason = no_output_reason(statement);
+      !reason.empty() && output_ == OutputMode::kRefused) {
+    return Status(Code::kInvalidArgument, reason);
   }
   if (statement.kind != Kind::kTable) {
     return Status::success();
@@ -163,46 +163,48 @@ Status Job::check(const kernel::Statement& statement) const {
   }
   RETURN_IF_ERROR(check_options(statement.table));
   RETURN_IF_ERROR(check_expressions(*engine_, statement.table));
-  return check_place(statement.table);
+  return check_file_location(statement.table);
 }
 
 // Fails if two tables use the same resource in conflicting ways. Standard input can be read only
 // once. A sink truncates its file, so no other table may read or write that file. Two readers of
 // one queue would each get only some of the messages.
-Status Job::claim(const kernel::Statement& query) {
+Status Job::claim_files(const kernel::Statement& query) {
   if (query.kind != Kind::kQuery) {
     return Status::success();
   }
-  std::vector<FileUse> claims = {{query.target, true}};
+  std::vector<FileUse> uses = {{query.target, true}};
   for (const kernel::PlanNode& node : query.plan.nodes) {
     if (node.kind == kernel::PlanNode::Kind::kSource) {
-      claims.push_back({node.table, false});
+      uses.push_back({node.table, false});
     }
   }
-  for (const FileUse& claim : claims) {
-    const auto table = tables_.find(claim.table);
+  for (const FileUse& use : uses) {
+    const auto table = tables_.find(use.table);
     if (table == tables_.end() || table->second.is_view) {
       continue;
     }
-    RETURN_IF_ERROR(check_use(table->second, claim.writes));
-    const bool reads_queue = !claim.writes && option(table->second, "connector") == "queue";
-    const std::string place =
-        reads_queue ? "the queue " + name_in_cluster(table->second) : place_of(table->second);
-    if (place.empty()) {
+    RETURN_IF_ERROR(check_use(table->second, use.is_written));
+    const bool reads_queue = !use.is_written && option(table->second, "connector") == "queue";
+    const std::string location =
+        reads_queue ? "the queue " + name_in_cluster(table->second) : location_of(table->second);
+    if (location.empty()) {
       continue;
     }
     // Different paths may be hard links to the same file.
-    const auto linked = std::ranges::find_if(claims_, [&place](const auto& known) {
+    const auto same_file = std::ranges::find_if(file_uses_, [&location](const auto& entry) {
       std::error_code ignored;
-      return std::filesystem::equivalent(known.first, place, ignored);
+      return std::filesystem::equivalent(entry.first, location, ignored);
     });
     const FileUse& first =
-        (linked == claims_.end() ? claims_.emplace(place, claim).first : linked)->second;
-    const bool is_alone = first.writes || claim.writes || place == kStandardInput || reads_queue;
-    if (is_alone && first != claim) {
+        (same_file == file_uses_.end() ? file_uses_.emplace(location, use).first : same_file)
+            ->second;
+    const bool is_alone =
+        first.is_written || use.is_written || location == kStandardInput || reads_queue;
+    if (is_alone && first != use) {
       return Status(Code::kInvalidArgument,
-                    "table " + claim.table + (claim.writes ? " writes " : " reads ") + place +
-                        ", which table " + first.table + (first.writes ? " writes" : " reads") +
+                    "table " + use.table + (use.is_written ? " writes " : " reads ") + location +
+                        ", which table " + first.table + (first.is_written ? " writes" : " reads") +
                         ". The two uses conflict");
     }
   }
@@ -211,7 +213,7 @@ Status Job::claim(const kernel::Statement& query) {
 
 // Fails if this job cannot access the table. A local job needs --cluster for a table that is stored
 // in a cluster, and a job in a cluster cannot use standard input or output.
-Status Job::check_place(const kernel::ConnectorTable& table) const {
+Status Job::check_file_location(const kernel::ConnectorTable& table) const {
   if (is_in_cluster(table) && cluster_ == nullptr && output_ != OutputMode::kRefused) {
     return Status(
         Code::kInvalidArgument,
@@ -243,30 +245,30 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
   if (is_in_cluster(table)) {
     return cluster_->open_sink(*engine_, table, columns);
   }
-  const auto attempt = cluster_ && !share_ ? cluster_->attempt() : std::nullopt;
-  if (table.rotate > 0) {
+  const auto attempt = cluster_ && !assignment_ ? cluster_->attempt() : std::nullopt;
+  if (table.rotation_period > 0) {
     return open_rotating_sink(*engine_, table, columns, attempt);
   }
   // A reader thread's sink only buffers rows for the main job, so it must not truncate the file.
-  auto output = open_output(table, is_resumed || share_, attempt);
+  auto output = open_output(table, is_resumed || assignment_, attempt);
   RETURN_IF_ERROR(output);
   return make_line_sink(*engine_, columns, option(table, "format") == "csv",
-                        option(table, "header") != "false" && !share_, std::move(*output));
+                        option(table, "header") != "false" && !assignment_, std::move(*output));
 }
 
 // All queries into a table share one sink, because two sinks would overwrite each other.
 Result<std::shared_ptr<Sink>> Job::sink_of(const kernel::Statement& query, bool is_resumed) {
-  const auto known =
-      std::find_if(running_.begin(), running_.end(), [&query](const ActiveQuery& one) {
-        return !query.target.empty() && one.statement->target == query.target;
+  const auto existing =
+      std::find_if(queries_.begin(), queries_.end(), [&query](const ActiveQuery& active_query) {
+        return !query.target.empty() && active_query.statement->target == query.target;
       });
-  if (known != running_.end()) {
-    return known->sink;
+  if (existing != queries_.end()) {
+    return existing->sink;
   }
   auto sink = make_sink(query, is_resumed);
   RETURN_IF_ERROR(sink);
-  if (barriers_ || share_) {
-    (*sink)->hold();
+  if (checkpointer_ || assignment_) {
+    (*sink)->buffer_until_checkpoint();
   }
   return std::shared_ptr<Sink>(std::move(*sink));
 }
@@ -274,30 +276,30 @@ Result<std::shared_ptr<Sink>> Job::sink_of(const kernel::Statement& query, bool 
 Status Job::start(bool is_resumed) {
   is_resumed_ = is_resumed;
   for (const kernel::Statement& statement : statements_) {
-    if (statement.kind == Kind::kExplain && !share_) {
+    if (statement.kind == Kind::kExplain && !assignment_) {
       RETURN_IF_ERROR(standard_output()(describe(statement)));
     }
     if (statement.kind != Kind::kQuery) {
       continue;
     }
     auto sink = sink_of(statement, is_resumed);
-    RETURN_IF_ERROR(error_of(statement.target, sink.status()));
-    Time grain = 0;  // all windows over this materialized view end at multiples of this
+    RETURN_IF_ERROR(with_table_name(statement.target, sink.status()));
+    Time granularity = 0;  // all windows over this materialized view end at multiples of this
     for (const kernel::WindowSpec& window : windows_of(statement)) {
-      grain = statement.plan.is_view ? std::gcd(grain, window.slide) : 0;
+      granularity = statement.plan.is_view ? std::gcd(granularity, window.slide) : 0;
     }
-    auto graph = std::make_unique<OperatorGraph>(statement.plan, **sink, grain);
+    auto graph = std::make_unique<OperatorGraph>(statement.plan, **sink, granularity);
     RETURN_IF_ERROR(connect(statement, *graph));
-    running_.push_back({&statement, &statement.plan, std::move(*sink), std::move(graph)});
-    steps_.add(statement.plan, statement.target, functions_->steps());
+    queries_.push_back({&statement, &statement.plan, std::move(*sink), std::move(graph)});
+    step_metrics_.add(statement.plan, statement.target, functions_->step_names());
   }
-  if (parts_ > 1) {
+  if (reader_count_ > 1) {
     return Status::success();
   }
-  return open_feeds();
+  return open_dispatchers();
 }
 
-Status Job::open_feeds() {
+Status Job::open_dispatchers() {
   const auto source_of =
       [this](const kernel::ConnectorTable& table) -> Result<std::unique_ptr<Source>> {
     if (is_in_cluster(table)) {
@@ -309,34 +311,34 @@ Status Job::open_feeds() {
     return open_source(*engine_, table);
   };
   size_t number = 0;
-  for (auto& [name, feed] : feeds_) {
+  for (auto& [name, dispatcher] : dispatchers_) {
     const kernel::ConnectorTable& table = tables_.at(name);
     auto source = source_of(table);
-    RETURN_IF_ERROR(error_of(name, source.status()));
-    if (share_ && !(*source)->divide(*share_) && !share_->has(number++)) {
+    RETURN_IF_ERROR(with_table_name(name, source.status()));
+    if (assignment_ && !(*source)->assign(*assignment_) && !assignment_->owns(number++)) {
       // This source cannot be split between reader threads, and another thread reads all of it.
       continue;
     }
-    feed.open(std::move(*source), table);
-    if (barriers_ || share_) {
+    dispatcher.open(std::move(*source), table);
+    if (checkpointer_ || assignment_) {
       // Fail early if the source cannot be replayed from a checkpoint.
-      RETURN_IF_ERROR(error_of(name, feed.save().status()));
+      RETURN_IF_ERROR(with_table_name(name, dispatcher.save().status()));
     }
   }
   return Status::success();
 }
 
 const Job::ActiveQuery* Job::running_view(const std::string& name) const {
-  const auto found = std::ranges::find_if(running_, [&name](const ActiveQuery& one) {
-    return one.plan->is_view && one.statement->target == name;
+  const auto found = std::ranges::find_if(queries_, [&name](const ActiveQuery& query) {
+    return query.plan->is_view && query.statement->target == name;
   });
-  return found == running_.end() ? nullptr : &*found;
+  return found == queries_.end() ? nullptr : &*found;
 }
 
 std::vector<kernel::WindowSpec> Job::windows_of(const kernel::Statement& query) const {
   std::vector<kernel::WindowSpec> windows = timed_windows(query.plan);
   for (const kernel::Statement& other : statements_) {
-    if (query.plan.is_view && &other > &query && reads(other, query.target)) {
+    if (query.plan.is_view && &other > &query && reads_table(other, query.target)) {
       std::ranges::copy(windows_of(other), std::back_inserter(windows));
     }
   }
@@ -351,18 +353,18 @@ Status Job::connect(const kernel::Statement& query, const OperatorGraph& graph) 
     }
     Operator& target = *graph.source(node.table);
     if (const ActiveQuery* const view = running_view(node.table)) {
-      view->graph->share_with(target);
+      view->graph->connect_output(target);
       continue;
     }
     if (tables_.contains(node.table)) {
-      feeds_[node.table].add(target, windows, query.place);
+      dispatchers_[node.table].add(target, windows, query.location);
       continue;
     }
     for (const auto& [name, table] : tables_) {
       if (kernel::late_table(name) == node.table) {
-        feeds_[name].add_late(target, query.place);
+        dispatchers_[name].add_late_target(target, query.location);
       } else if (kernel::skipped_table(name) == node.table) {
-        feeds_[name].add_skipped(target, query.place);
+        dispatchers_[name].add_skipped_target(target, query.location);
       }
     }
   }
@@ -372,31 +374,32 @@ Status Job::connect(const kernel::Statement& query, const OperatorGraph& graph) 
 Status Job::run() {
   RETURN_IF_ERROR(functions_->start());
   std::optional<StoredCheckpoint> checkpoint;
-  if (barriers_) {
-    auto newest = barriers_->newest();
+  if (checkpointer_) {
+    auto newest = checkpointer_->newest();
     RETURN_IF_ERROR(newest);
     checkpoint = std::move(*newest);
   }
-  if (has_marks()) {
-    RETURN_IF_ERROR(check_marks(checkpoint));
+  if (has_table_versions()) {
+    RETURN_IF_ERROR(check_table_versions(checkpoint));
   }
   RETURN_IF_ERROR(start(checkpoint.has_value()));
-  if (has_marks() && !barriers_) {  // without checkpoints, the sinks may write at any time
-    (void)save_marks();
-    RETURN_IF_ERROR(cluster_->publish_marks());
+  if (has_table_versions() &&
+      !checkpointer_) {  // without checkpoints, the sinks may write at any time
+    (void)save_table_versions();
+    RETURN_IF_ERROR(cluster_->publish_table_versions());
   }
   if (checkpoint) {
     RETURN_IF_ERROR(restore(*checkpoint));
   }
-  for (const ActiveQuery& query : running_) {
-    RETURN_IF_ERROR(query.at(query.graph->begin()));
+  for (const ActiveQuery& query : queries_) {
+    RETURN_IF_ERROR(query.with_location(query.graph->begin()));
   }
-  return explain_out_of_memory(parts_ > 1 ? read_in_parts() : read_all());
+  return explain_out_of_memory(reader_count_ > 1 ? read_in_parallel() : read_all());
 }
 
 Status Job::read_all() {
   while (true) {
-    SourceDispatcher* const next = next_feed();
+    SourceDispatcher* const next = next_dispatcher();
     if (next == nullptr || is_done()) {
       return finish();
     }
@@ -407,9 +410,9 @@ Status Job::read_all() {
     if (!is_done()) {
       RETURN_IF_ERROR(next->read());
     }
-    RETURN_IF_ERROR(update(false));
-    if (barriers_) {
-      RETURN_IF_ERROR(barrier(false));
+    RETURN_IF_ERROR(run_mini_batch(false));
+    if (checkpointer_) {
+      RETURN_IF_ERROR(maybe_checkpoint(false));
     } else {
       RETURN_IF_ERROR(flush());
     }
@@ -420,40 +423,43 @@ Status Job::read_all() {
 // watermark goes first, because windows cannot close until that watermark advances. A feed without
 // an event time is treated as tied for the lowest watermark, and tied feeds take turns. If no feed
 // has rows, all are polled in turn, because a source advances its watermark only when it is read.
-SourceDispatcher* Job::next_feed() {
+SourceDispatcher* Job::next_dispatcher() {
   Time slowest = kernel::kEndOfTime;
-  for (const auto& [name, feed] : feeds_) {
-    const bool has_time = feed.reached() != kernel::kBeginOfTime;
-    if (feed.has_source() && !feed.has_ended() && has_time && feed.source().is_ready()) {
-      slowest = std::min(slowest, feed.reached());
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    const bool has_time = dispatcher.read_watermark() != kernel::kBeginOfTime;
+    if (dispatcher.has_source() && !dispatcher.has_ended() && has_time &&
+        dispatcher.source().is_ready()) {
+      slowest = std::min(slowest, dispatcher.read_watermark());
     }
   }
   SourceDispatcher* next = nullptr;
-  const auto place = [slowest](const SourceDispatcher& feed) {
-    const bool is_ready = feed.source().is_ready();
-    const Time reached = feed.reached() == kernel::kBeginOfTime ? slowest : feed.reached();
-    return std::tuple(!is_ready, is_ready ? reached : kernel::kBeginOfTime,
-                      feed.source().may_block(), feed.turn());
+  const auto priority = [slowest](const SourceDispatcher& dispatcher) {
+    const bool is_ready = dispatcher.source().is_ready();
+    const Time watermark =
+        dispatcher.read_watermark() == kernel::kBeginOfTime ? slowest : dispatcher.read_watermark();
+    return std::tuple(!is_ready, is_ready ? watermark : kernel::kBeginOfTime,
+                      dispatcher.source().may_block(), dispatcher.last_read_sequence());
   };
-  for (auto& [name, feed] : feeds_) {
-    if (feed.has_source() && !feed.has_ended() && (next == nullptr || place(feed) < place(*next))) {
-      next = &feed;
+  for (auto& [name, dispatcher] : dispatchers_) {
+    if (dispatcher.has_source() && !dispatcher.has_ended() &&
+        (next == nullptr || priority(dispatcher) < priority(*next))) {
+      next = &dispatcher;
     }
   }
   if (next != nullptr) {
-    next->set_turn(++turns_);
+    next->set_last_read_sequence(++read_sequence_);
   }
   return next;
 }
 
 Status Job::finish() {
-  if (barriers_) {
-    RETURN_IF_ERROR(barrier(true));
+  if (checkpointer_) {
+    RETURN_IF_ERROR(maybe_checkpoint(true));
   } else {
     RETURN_IF_ERROR(flush());
   }
-  for (const ActiveQuery& one : running_) {
-    RETURN_IF_ERROR(one.at_sink(one.sink->finish()));
+  for (const ActiveQuery& query : queries_) {
+    RETURN_IF_ERROR(query.with_sink_name(query.sink->finish()));
   }
   return Status::success();
 }
@@ -461,13 +467,13 @@ Status Job::finish() {
 Status Job::catch_up(const Source* source) {
   using Clock = std::chrono::steady_clock;
   const auto is_busy = [source] { return source != nullptr && source->is_ready(); };
-  for (const ActiveQuery& one : running_) {
-    while (one.graph->is_behind()) {
+  for (const ActiveQuery& query : queries_) {
+    while (query.graph->has_pending_output()) {
       const Clock::time_point begin = Clock::now();
       if (is_busy() && begin < next_catch_up_) {
         break;
       }
-      RETURN_IF_ERROR(one.at(one.graph->catch_up()));
+      RETURN_IF_ERROR(query.with_location(query.graph->catch_up()));
       const Clock::time_point end = Clock::now();
       next_catch_up_ = end + kRestPerCatchUp * (end - begin);
     }
@@ -476,33 +482,33 @@ Status Job::catch_up(const Source* source) {
 }
 
 Status Job::flush_deferred() {
-  for (const ActiveQuery& one : running_) {
-    RETURN_IF_ERROR(one.at(one.graph->flush_deferred()));
+  for (const ActiveQuery& query : queries_) {
+    RETURN_IF_ERROR(query.with_location(query.graph->flush_deferred()));
   }
-  RETURN_IF_ERROR(update(!barriers_ && parts_ == 1));
+  RETURN_IF_ERROR(run_mini_batch(!checkpointer_ && reader_count_ == 1));
   return flush();
 }
 
-size_t Job::held_bytes() const {
-  size_t held = 0;
-  for (const ActiveQuery& query : running_) {
-    held += query.sink->held_bytes();
+size_t Job::buffered_bytes() const {
+  size_t buffered = 0;
+  for (const ActiveQuery& query : queries_) {
+    buffered += query.sink->buffered_bytes();
   }
-  return held;
+  return buffered;
 }
 
 bool Job::has_ended() const {
-  return std::all_of(feeds_.begin(), feeds_.end(),
-                     [](const auto& feed) { return feed.second.has_ended(); });
+  return std::all_of(dispatchers_.begin(), dispatchers_.end(),
+                     [](const auto& dispatcher) { return dispatcher.second.has_ended(); });
 }
 
 Status Job::flush() {
   const bool ended = has_ended();
-  for (ActiveQuery& one : running_) {
-    if (!ended && one.sink->wants_preview()) {
-      RETURN_IF_ERROR(preview(one));
+  for (ActiveQuery& query : queries_) {
+    if (!ended && query.sink->wants_preview()) {
+      RETURN_IF_ERROR(preview(query));
     }
-    RETURN_IF_ERROR(one.at_sink(one.sink->flush()));
+    RETURN_IF_ERROR(query.with_sink_name(query.sink->flush()));
   }
   return Status::success();
 }
@@ -532,8 +538,8 @@ std::string Job::explain() const {
   return text;
 }
 
-std::vector<std::string> Job::objections() const {
-  std::vector<std::string> objections;
+std::vector<std::string> Job::streaming_problems() const {
+  std::vector<std::string> problems;
   size_t number = 0;
   for (const kernel::Statement& statement : statements_) {
     if (statement.kind != Kind::kQuery) {
@@ -542,128 +548,132 @@ std::vector<std::string> Job::objections() const {
     const std::string query = "query " + std::to_string(++number) + ": ";
     for (const kernel::PlanNode& node : statement.plan.nodes) {
       if (waits_for_end(node)) {
-        objections.push_back(query +
-                             "it emits rows only when the input ends: " + statement.plan.obstacle);
+        problems.push_back(query + "it emits rows only when the input ends: " +
+                           statement.plan.not_streamable_reason);
         break;
       }
     }
-    for (const std::string& expression : statement.plan.unrepeatable) {
-      objections.push_back(query + "its results would differ after a restart, because of " +
-                           expression);
+    for (const std::string& expression : statement.plan.nondeterministic) {
+      problems.push_back(query + "its results would differ after a restart, because of " +
+                         expression);
     }
   }
-  return objections;
+  return problems;
 }
 
-std::vector<std::string> Job::silent_queries() const {
-  std::vector<std::string> silent;
+std::vector<std::string> Job::no_output_warnings() const {
+  std::vector<std::string> warnings;
   for (const kernel::Statement& statement : statements_) {
-    if (const std::string silence = silence_of(statement); !silence.empty()) {
-      silent.push_back(statement.place + ": " + silence);
+    if (const std::string reason = no_output_reason(statement); !reason.empty()) {
+      warnings.push_back(statement.location + ": " + reason);
     }
   }
-  return silent;
+  return warnings;
 }
 
 // Returns true if the node reads an unbounded table, directly or through materialized views.
-bool Job::has_no_end(const kernel::PlanNode& node) const {
+bool Job::has_unbounded_input(const kernel::PlanNode& node) const {
   for (const kernel::Statement& view : statements_) {
     if (view.plan.is_view && view.target == node.table) {
-      return std::ranges::any_of(view.plan.nodes,
-                                 [this](const auto& one) { return has_no_end(one); });
+      return std::ranges::any_of(view.plan.nodes, [this](const auto& candidate) {
+        return has_unbounded_input(candidate);
+      });
     }
   }
   return std::any_of(tables_.begin(), tables_.end(), [&node](const auto& table) {
     return (node.table == table.first || node.table == kernel::late_table(table.first) ||
             node.table == kernel::skipped_table(table.first)) &&
-           is_endless(table.second);
+           is_unbounded(table.second);
   });
 }
 
-std::string Job::silence_of(const kernel::Statement& query) const {
-  const auto is_open = [this](const kernel::PlanNode& node) { return has_no_end(node); };
+std::string Job::no_output_reason(const kernel::Statement& query) const {
+  const auto is_open = [this](const kernel::PlanNode& node) { return has_unbounded_input(node); };
   for (const kernel::PlanNode& node : query.plan.nodes) {
     const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
     if (const auto* const source = waits ? find_upstream(query.plan, node, is_open) : nullptr) {
       return "this query emits rows only when its input ends, and " + source->table +
-             " has no end: " + query.plan.obstacle;
+             " has no end: " + query.plan.not_streamable_reason;
     }
   }
   return {};
 }
 
-DroppedRowCounts Job::losses() const {
-  DroppedRowCounts losses;
-  for (const ActiveQuery& one : running_) {
-    losses.late += one.graph->late_rows();
-    losses.timeless += one.graph->timeless_rows();
+DroppedRowCounts Job::dropped_rows() const {
+  DroppedRowCounts dropped;
+  for (const ActiveQuery& query : queries_) {
+    dropped.late += query.graph->late_rows();
+    dropped.null_time += query.graph->null_time_rows();
   }
-  for (const auto& [name, feed] : feeds_) {
-    losses.skipped += feed.skipped();
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    dropped.skipped += dispatcher.skipped();
   }
   for (const auto& [function, calls] : functions_->failures()) {
-    losses.skipped += calls;
+    dropped.skipped += calls;
   }
-  return losses;
+  return dropped;
 }
 
-std::vector<std::string> Job::notes() const {
-  std::vector<std::string> notes;
-  const auto [late, timeless, skipped] = losses();
+std::vector<std::string> Job::final_warnings() const {
+  std::vector<std::string> warnings;
+  const auto [late, null_time, skipped] = dropped_rows();
   if (late > 0) {
-    notes.push_back(std::to_string(late) + " rows came after their window was closed");
+    warnings.push_back(std::to_string(late) + " rows came after their window was closed");
   }
-  if (timeless > 0) {
-    notes.push_back(std::to_string(timeless) +
-                    " rows are in no window, because their event time is NULL or infinite");
+  if (null_time > 0) {
+    warnings.push_back(std::to_string(null_time) +
+                       " rows are in no window, because their event time is NULL or infinite");
   }
   for (const auto& [function, calls] : functions_->failures()) {
-    notes.push_back(std::to_string(calls) + " calls of " + function + " failed and returned NULL");
+    warnings.push_back(std::to_string(calls) + " calls of " + function +
+                       " failed and returned NULL");
   }
-  for (const auto& [name, feed] : feeds_) {
-    if (feed.skipped() > 0) {
-      notes.push_back(std::to_string(feed.skipped()) + " lines of " + name + " could not be read");
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    if (dispatcher.skipped() > 0) {
+      warnings.push_back(std::to_string(dispatcher.skipped()) + " lines of " + name +
+                         " could not be read");
     }
     // Warn about columns that appeared in no input line: their names are probably misspelled. A
     // resumed job skips the warning, because the columns may have appeared before the restart.
-    if (!is_resumed_ && feed.has_source() && feed.rows() > 0) {
-      for (const std::string& column : feed.source().missing_columns()) {
-        notes.push_back("the column " + column + " of " + name +
-                        " is always NULL, because no line has such a field");
+    if (!is_resumed_ && dispatcher.has_source() && dispatcher.rows() > 0) {
+      for (const std::string& column : dispatcher.source().missing_columns()) {
+        warnings.push_back("the column " + column + " of " + name +
+                           " is always NULL, because no line has such a field");
       }
     }
   }
-  return notes;
+  return warnings;
 }
 
-GeneratorStats Job::making() const {
-  GeneratorStats all;
-  for (const auto& [name, feed] : feeds_) {
-    if (const GeneratorStats* const one = feed.has_source() ? feed.source().making() : nullptr) {
-      all.processor_time += one->processor_time;
-      all.latencies.merge(one->latencies);
+GeneratorStats Job::generator_stats() const {
+  GeneratorStats total;
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    if (const GeneratorStats* const stats =
+            dispatcher.has_source() ? dispatcher.source().generator_stats() : nullptr) {
+      total.cpu_time += stats->cpu_time;
+      total.latencies.merge(stats->latencies);
     }
   }
-  return all;
+  return total;
 }
 
 uint64_t Job::rows_read() const {
   uint64_t rows = 0;
-  for (const auto& [name, feed] : feeds_) {
-    rows += feed.rows();
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    rows += dispatcher.rows();
   }
   return rows;
 }
 
 namespace {
 
-std::string shape_of(const kernel::ConnectorTable& table) {
+std::string signature_of(const kernel::ConnectorTable& table) {
   std::string text;
   for (const kernel::ColumnSpec& column : table.columns) {
     text += column.name + ' ' + column.type + ' ';
   }
   for (const auto& [option, value] : table.options) {
-    text += may_change(option) ? "" : option + '=' + value + ' ';
+    text += may_change_on_resume(option) ? "" : option + '=' + value + ' ';
   }
   for (const kernel::ComputedColumn& column : table.computed) {
     text += column.name + " AS " + column.expression + ' ';
@@ -671,12 +681,12 @@ std::string shape_of(const kernel::ConnectorTable& table) {
   for (const std::string& column : table.key) {
     text += "key " + column + ' ';
   }
-  text += table.arrival.empty() ? "" : table.arrival + " AS _arrival ";
+  text += table.arrival_column.empty() ? "" : table.arrival_column + " AS _arrival ";
   return text + "by " + table.event_time;
 }
 
 // Returns true if the plan node keeps state. A query with such a node can be restored from a
-// checkpoint only if the query is unchanged (see add_shape()).
+// checkpoint only if the query is unchanged (see append_signature()).
 bool keeps_state(const kernel::PlanNode& node) {
   switch (node.kind) {
     case kernel::PlanNode::Kind::kSource:
@@ -695,7 +705,7 @@ bool keeps_state(const kernel::PlanNode& node) {
 // Appends a description (the "shape") of the plan and of the materialized views that it reads.
 // Checkpoints store the shape, so that a restart can detect an edited query. Returns true if the
 // plan or any of those views keeps state.
-bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
+bool Job::append_signature(const kernel::Plan& plan, std::string& text) const {
   bool has_state = false;
   for (const kernel::PlanNode& node : plan.nodes) {
     text += std::to_string(static_cast<int>(node.kind)) + node.text;
@@ -704,7 +714,7 @@ bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
     }
     text += '\n';
     const ActiveQuery* const view = running_view(node.table);
-    const bool view_has_state = view != nullptr && add_shape(*view->plan, text);
+    const bool view_has_state = view != nullptr && append_signature(*view->plan, text);
     has_state = has_state || view_has_state || keeps_state(node);
   }
   return has_state;
@@ -712,9 +722,9 @@ bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
 
 // Returns a description of the query, which must be unchanged for its saved state to be restored.
 // It is "" for a stateless query, which may therefore be edited freely between restarts.
-std::string Job::shape_of_query(const ActiveQuery& query) const {
+std::string Job::query_signature(const ActiveQuery& query) const {
   std::string text;
-  return add_shape(*query.plan, text) ? text : "";
+  return append_signature(*query.plan, text) ? text : "";
 }
 
 // Names the type of the query's sink, which determines the format of its rows in a checkpoint.
@@ -724,7 +734,7 @@ std::string Job::kind_of_sink(const ActiveQuery& query) const {
     return "";
   }
   const kernel::ConnectorTable& table = found->second;
-  return option(table, "connector") + (table.rotate > 0 ? " rotating" : "") +
+  return option(table, "connector") + (table.rotation_period > 0 ? " rotating" : "") +
          (option(table, "delivery") == "at_least_once" ? " at least once" : "");
 }
 
@@ -735,89 +745,89 @@ Result<Checkpointer::Fill> Job::save() {
   Writer writer(bytes);
   writer.u8(CheckpointImage::kVersion);
   writer.bytes(kernel::engine_version());
-  writer.varint(feeds_.size() + 1);
+  writer.varint(dispatchers_.size() + 1);
   // Job-wide data is encoded as a source with an empty name: the wall clock time, and the versions
   // of the tables that the job changes, which reveal an outdated checkpoint
   // (worker/table_version_guard.h).
   writer.bytes("");
-  writer.bytes(has_marks() ? save_marks() : "");
+  writer.bytes(has_table_versions() ? save_table_versions() : "");
   writer.varint(sizeof(uint64_t));
   writer.u64(static_cast<uint64_t>(clock_time()));
-  for (const auto& [table, feed] : feeds_) {
-    const auto state = feed.save();
+  for (const auto& [table, dispatcher] : dispatchers_) {
+    const auto state = dispatcher.save();
     RETURN_IF_ERROR(state);
     writer.bytes(table);
-    writer.bytes(shape_of(tables_.at(table)));
+    writer.bytes(signature_of(tables_.at(table)));
     writer.bytes(*state);
   }
-  const SnapshotScope scope = log_.next();
+  const SnapshotScope scope = chain_.next();
   std::vector<kernel::SnapshotSerializer> states;
-  writer.varint(running_.size());
-  for (const ActiveQuery& query : running_) {
+  writer.varint(queries_.size());
+  for (const ActiveQuery& query : queries_) {
     auto state = query.graph->snapshot(scope);
     RETURN_IF_ERROR(state);
     states.push_back(std::move(*state));
     const auto rows = query.sink->seal();
     RETURN_IF_ERROR(rows);
-    RETURN_IF_ERROR(query.at_sink(query.sink->reserve(*rows)));
+    RETURN_IF_ERROR(query.with_sink_name(query.sink->reserve(*rows)));
     writer.bytes(query.statement->target);
     writer.bytes(kind_of_sink(query));
-    writer.bytes(shape_of_query(query));
+    writer.bytes(query_signature(query));
     writer.bytes(*rows);
   }
-  head_ = std::make_shared<const std::string>(std::move(bytes));
-  return Checkpointer::Fill(
-      [this, scope, states = std::move(states), head = head_](StoredCheckpoint& made) {
-        std::string all;
-        for (const kernel::SnapshotSerializer& one : states) {
-          const auto state = one();
-          RETURN_IF_ERROR(state);
-          all.reserve(all.size() + state->size() + 10);
-          Writer(all).bytes(*state);
-        }
-        const std::string log = log_.add(scope, std::move(all), made.name);
-        made.bytes.reserve(head->size() + log.size());
-        made.bytes.append(*head).append(log);
-        return Status::success();
-      });
+  checkpoint_header_ = std::make_shared<const std::string>(std::move(bytes));
+  return Checkpointer::Fill([this, scope, states = std::move(states),
+                             header = checkpoint_header_](StoredCheckpoint& checkpoint) {
+    std::string encoded_states;
+    for (const kernel::SnapshotSerializer& one : states) {
+      const auto state = one();
+      RETURN_IF_ERROR(state);
+      encoded_states.reserve(encoded_states.size() + state->size() + 10);
+      Writer(encoded_states).bytes(*state);
+    }
+    const std::string state_log = chain_.add(scope, std::move(encoded_states), checkpoint.name);
+    checkpoint.bytes.reserve(header->size() + state_log.size());
+    checkpoint.bytes.append(*header).append(state_log);
+    return Status::success();
+  });
 }
 
 // Tables and queries that are new in the script start empty. The state of removed ones is dropped.
 Status Job::restore(const StoredCheckpoint& checkpoint) {
   const auto image = CheckpointImage::read(checkpoint.bytes);
   RETURN_IF_ERROR(image);
-  if (image->engine != kernel::engine_version()) {
+  if (image->engine_version != kernel::engine_version()) {
     return Status(Code::kPreconditionFailed,
-                  "the checkpoint was written with DuckDB " + std::string(image->engine) +
+                  "the checkpoint was written with DuckDB " + std::string(image->engine_version) +
                       ", and this engine has " + kernel::engine_version() +
                       ". Start the job without the checkpoint, or use the release that wrote it");
   }
-  const auto added = std::ranges::find_if(feeds_, [&](const auto& feed) {
-    return std::ranges::count(image->sources, feed.first, &CheckpointImage::SavedSource::table) ==
-           0;
+  const auto added = std::ranges::find_if(dispatchers_, [&](const auto& dispatcher) {
+    return std::ranges::count(image->sources, dispatcher.first,
+                              &CheckpointImage::SavedSource::table) == 0;
   });
   for (const CheckpointImage::SavedSource& source : image->sources) {
     const std::string name(source.table);
-    const auto feed = feeds_.find(name);
-    if (feed == feeds_.end() && added != feeds_.end()) {
+    const auto dispatcher = dispatchers_.find(name);
+    if (dispatcher == dispatchers_.end() && added != dispatchers_.end()) {
       return Status(Code::kPreconditionFailed,
                     "the source " + name + " was removed from the script, and " + added->first +
                         " was added. If this is a rename, the rows would be read twice. " +
                         kUndoOrStartOver);
     }
-    if (feed == feeds_.end()) {
+    if (dispatcher == dispatchers_.end()) {
       continue;
     }
-    if (shape_of(tables_.at(name)) != source.shape) {
+    if (signature_of(tables_.at(name)) != source.signature) {
       return Status(
           Code::kPreconditionFailed,
           "the table " + name +
               " has changed since the checkpoint, so its saved position cannot be used. " +
               kUndoOrStartOver);
     }
-    RETURN_IF_ERROR(feed->second.restore(source.state));
-    RETURN_IF_ERROR(feed->second.release(source.state));
-    rows_saved_[name] = feed->second.rows();
+    RETURN_IF_ERROR(dispatcher->second.restore(source.state));
+    RETURN_IF_ERROR(dispatcher->second.release(source.state));
+    rows_saved_[name] = dispatcher->second.rows();
   }
   return restore_queries(checkpoint, *image);
 }
@@ -828,18 +838,18 @@ Status Job::restore_queries(const StoredCheckpoint& checkpoint, const Checkpoint
     RETURN_IF_ERROR(bytes);
     const auto other = CheckpointImage::read(*bytes);
     RETURN_IF_ERROR(other);
-    return std::string(other->log);
+    return std::string(other->state_log);
   };
-  const auto states = log_.restore(image.log, checkpoint.name, read);
+  const auto states = chain_.restore(image.state_log, checkpoint.name, read);
   RETURN_IF_ERROR(states);
   std::vector<Reader> readers(states->begin(), states->end());
   std::vector<const ActiveQuery*> restored;
   for (const CheckpointImage::SavedQuery& query : image.queries) {
-    std::vector<std::string_view> of_query;
+    std::vector<std::string_view> query_states;
     for (Reader& reader : readers) {
-      of_query.push_back(reader.bytes());
+      query_states.push_back(reader.bytes());
     }
-    const auto found = find_query(query.target, query.shape, restored);
+    const auto found = find_query(query.target, query.signature, restored);
     RETURN_IF_ERROR(found);
     restored.push_back(*found);
     if (*found != nullptr && kind_of_sink(**found) != query.sink) {
@@ -850,32 +860,35 @@ Status Job::restore_queries(const StoredCheckpoint& checkpoint, const Checkpoint
                         kUndoOrStartOver);
     }
     if (*found != nullptr) {
-      // Do not restore the operators of a stateless query (one with an empty `shape`). Such a query
-      // may be edited between runs, so the saved watermarks may belong to different operators.
-      if (!query.shape.empty()) {
-        RETURN_IF_ERROR((*found)->graph->restore(of_query));
+      // Do not restore the operators of a stateless query (one with an empty `signature`). Such a
+      // query may be edited between runs, so the saved watermarks may belong to different
+      // operators.
+      if (!query.signature.empty()) {
+        RETURN_IF_ERROR((*found)->graph->restore(query_states));
       }
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
       // Rows reach the sink only after their checkpoint, so a crash may have left them unwritten.
       const auto table = tables_.find(std::string(query.target));
-      const auto choice = table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
+      const auto if_unconfirmed =
+          table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
       const auto age = clock_time() - static_cast<int64_t>(image.taken_at);
-      RETURN_IF_ERROR((*found)->at_sink(put_out_again(*(*found)->sink, query.rows, age, choice)));
+      RETURN_IF_ERROR(
+          (*found)->with_sink_name(recommit(*(*found)->sink, query.rows, age, if_unconfirmed)));
     }
   }
   RETURN_IF_ERROR(check_new_queries(restored));
   // An incremental checkpoint builds on the restored files. Force a full checkpoint, by resetting
-  // log_, if the list of queries has changed or the job started from another job's checkpoint.
-  const bool is_same =
-      std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
-                 [](const ActiveQuery& one, const ActiveQuery* old) { return &one == old; });
+  // chain_, if the list of queries has changed or the job started from another job's checkpoint.
+  const bool is_same = std::equal(
+      queries_.begin(), queries_.end(), restored.begin(), restored.end(),
+      [](const ActiveQuery& active_query, const ActiveQuery* old) { return &active_query == old; });
   if (!is_same || checkpoint.is_foreign) {
-    log_ = CheckpointChain();
+    chain_ = CheckpointChain();
     return Status::success();
   }
   // Reset the operators' change tracking, by calling save() with SnapshotScope::kNothing. Otherwise
   // the next incremental checkpoint would treat all restored state as changed, and write it again.
-  for (const ActiveQuery& query : running_) {
+  for (const ActiveQuery& query : queries_) {
     RETURN_IF_ERROR(query.graph->save(SnapshotScope::kNothing));
   }
   return Status::success();
@@ -884,7 +897,7 @@ Status Job::restore_queries(const StoredCheckpoint& checkpoint, const Checkpoint
 // Fails if a query that was added since the checkpoint reads a restored materialized view that can
 // retract rows. The query would receive retractions of rows that it has never seen.
 Status Job::check_new_queries(const std::vector<const ActiveQuery*>& restored) const {
-  for (const ActiveQuery& query : running_) {
+  for (const ActiveQuery& query : queries_) {
     for (const kernel::PlanNode& node : query.plan->nodes) {
       const ActiveQuery* const view = running_view(node.table);
       if (view != nullptr && view->plan->is_updating() &&
@@ -901,16 +914,17 @@ Status Job::check_new_queries(const std::vector<const ActiveQuery*>& restored) c
 }
 
 // Finds the query of the current script that corresponds to a query in the checkpoint. Returns null
-// if no query writes to `target` any more. Fails if the query's description (`shape`) has changed.
+// if no query writes to `target` any more. Fails if the query's description (`signature`) has
+// changed.
 Result<const Job::ActiveQuery*> Job::find_query(
-    std::string_view target, std::string_view shape,
+    std::string_view target, std::string_view signature,
     const std::vector<const ActiveQuery*>& restored) const {
   bool has_target = false;
-  for (const ActiveQuery& query : running_) {
+  for (const ActiveQuery& query : queries_) {
     if (query.statement->target == target &&
         std::find(restored.begin(), restored.end(), &query) == restored.end()) {
       has_target = true;
-      if (shape_of_query(query) == shape) {
+      if (query_signature(query) == signature) {
         return &query;
       }
     }
@@ -927,10 +941,10 @@ Result<const Job::ActiveQuery*> Job::find_query(
 Status Job::export_state(const StoredCheckpoint& checkpoint, const std::string& directory) {
   // An export must not open any source. Pretend that the job has two reader threads, because
   // start() then leaves it to those threads to open the sources.
-  parts_ = 2;
+  reader_count_ = 2;
   RETURN_IF_ERROR(start(true));
   RETURN_IF_ERROR(restore(checkpoint));
-  for (const ActiveQuery& query : running_) {
+  for (const ActiveQuery& query : queries_) {
     size_t number = 0;
     for (size_t node = 0; node < query.plan->nodes.size(); ++node) {
       for (size_t input = 0; input < query.plan->nodes[node].inputs.size(); ++input) {
@@ -938,7 +952,7 @@ Status Job::export_state(const StoredCheckpoint& checkpoint, const std::string& 
             directory + "/" + query.statement->target + "-" + std::to_string(++number) + ".parquet";
         RETURN_IF_ERROR(
             engine_->write_files({.path = path}, [&](const kernel::BatchVisitor& visit) {
-              return query.graph->show(node, input, visit);
+              return query.graph->export_rows(node, input, visit);
             }));
       }
     }
@@ -946,40 +960,40 @@ Status Job::export_state(const StoredCheckpoint& checkpoint, const std::string& 
   return Status::success();
 }
 
-Status Job::check_marks(const std::optional<StoredCheckpoint>& checkpoint) {
+Status Job::check_table_versions(const std::optional<StoredCheckpoint>& checkpoint) {
   const auto image = checkpoint ? CheckpointImage::read(checkpoint->bytes)
                                 : Result<CheckpointImage>(CheckpointImage());
   RETURN_IF_ERROR(image);
-  return cluster_->check_marks(statements_, image->marks);
+  return cluster_->check_table_versions(statements_, image->table_versions);
 }
 
-std::string Job::save_marks() {
+std::string Job::save_table_versions() {
   std::vector<std::string> tables;
-  for (const ActiveQuery& query : running_) {
-    if (!barriers_ || query.sink->held_bytes() > 0) {
+  for (const ActiveQuery& query : queries_) {
+    if (!checkpointer_ || query.sink->buffered_bytes() > 0) {
       tables.push_back(query.statement->target);
     }
   }
-  for (const auto& [table, feed] : feeds_) {
-    if (std::exchange(rows_saved_[table], feed.rows()) != feed.rows()) {
+  for (const auto& [table, dispatcher] : dispatchers_) {
+    if (std::exchange(rows_saved_[table], dispatcher.rows()) != dispatcher.rows()) {
       tables.push_back(table);
     }
   }
-  return cluster_->save_marks(tables);
+  return cluster_->save_table_versions(tables);
 }
 
-Status Job::publish() {
-  if (has_marks()) {
-    RETURN_IF_ERROR(cluster_->publish_marks());
+Status Job::commit_checkpoint() {
+  if (has_table_versions()) {
+    RETURN_IF_ERROR(cluster_->publish_table_versions());
   }
-  const auto image = CheckpointImage::read(*head_);
+  const auto image = CheckpointImage::read(*checkpoint_header_);
   RETURN_IF_ERROR(image);
-  for (size_t i = 0; i < running_.size(); ++i) {
-    const ActiveQuery& query = running_[i];
-    RETURN_IF_ERROR(query.at_sink(query.sink->put_out(image->queries[i].rows)));
+  for (size_t i = 0; i < queries_.size(); ++i) {
+    const ActiveQuery& query = queries_[i];
+    RETURN_IF_ERROR(query.with_sink_name(query.sink->commit(image->queries[i].rows)));
   }
   for (const CheckpointImage::SavedSource& source : image->sources) {
-    RETURN_IF_ERROR(feeds_.at(std::string(source.table)).release(source.state));
+    RETURN_IF_ERROR(dispatchers_.at(std::string(source.table)).release(source.state));
   }
   return Status::success();
 }
@@ -987,98 +1001,105 @@ Status Job::publish() {
 // Drives the background compaction of checkpoint files: collects a finished result, and starts
 // another compaction if one is due. A failed compaction is retried after the next checkpoint. If
 // compactions keep failing, CheckpointChain eventually asks for a full checkpoint.
-// REQUIRES: no checkpoint is being written, because the checkpoint thread modifies log_.
-void Job::join_files() {
-  if (joining_.valid()) {
-    if (joining_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
+// REQUIRES: no checkpoint is being written, because the checkpoint thread modifies chain_.
+void Job::start_compaction() {
+  if (compaction_.valid()) {
+    if (compaction_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
       return;
     }
-    if (const auto joined = joining_.get(); joined.ok()) {
-      log_.replace(joined->name, joined->bytes);
+    if (const auto compacted = compaction_.get(); compacted.ok()) {
+      chain_.record_compaction(compacted->name, compacted->bytes);
     }
   }
-  if (log_.is_long() && log_.next() == SnapshotScope::kChanges) {
-    joining_ = std::async(std::launch::async, [this, files = log_.files()] { return join(files); });
+  if (chain_.needs_compaction() && chain_.next() == SnapshotScope::kChanges) {
+    compaction_ = std::async(std::launch::async,
+                             [this, files = chain_.files()] { return compact_files(files); });
   }
 }
 
-Result<Job::CompactedCheckpoint> Job::join(const std::vector<CheckpointName>& files) const {
+Result<Job::CompactedCheckpoint> Job::compact_files(
+    const std::vector<CheckpointName>& files) const {
   std::vector<std::string> states;
   // The compacted file must represent the same checkpoint as the last of `files`. So it gets a copy
   // of that last file's head, which holds the source positions and the sink rows.
-  std::string head;
+  std::string header;
   for (const CheckpointName& file : files) {
-    const auto bytes = barriers_->store().read(file.text());
+    const auto bytes = checkpointer_->store().read(file.text());
     RETURN_IF_ERROR(bytes);
     const auto image = CheckpointImage::read(*bytes);
     RETURN_IF_ERROR(image);
-    RETURN_IF_ERROR(CheckpointChain::read_states(image->log, states));
-    head = bytes->substr(0, bytes->size() - image->log.size());
+    RETURN_IF_ERROR(CheckpointChain::read_states(image->state_log, states));
+    header = bytes->substr(0, bytes->size() - image->state_log.size());
   }
   std::vector<Reader> readers(states.begin(), states.end());
   std::string state;
-  for (const ActiveQuery& query : running_) {
-    std::vector<std::string_view> of_query;
+  for (const ActiveQuery& query : queries_) {
+    std::vector<std::string_view> query_states;
     for (Reader& reader : readers) {
-      of_query.push_back(reader.bytes());
+      query_states.push_back(reader.bytes());
     }
-    const auto joined = query.graph->join_states(of_query);
-    RETURN_IF_ERROR(joined);
-    Writer(state).bytes(*joined);
+    const auto compacted = query.graph->compact_states(query_states);
+    RETURN_IF_ERROR(compacted);
+    Writer(state).bytes(*compacted);
   }
   states.clear();
-  const CheckpointName name{
-      .attempt = barriers_->store().attempt(), .number = files.back().number, .is_part = true};
-  RETURN_IF_ERROR(barriers_->store().write(name, CheckpointChain::whole(state, std::move(head))));
+  const CheckpointName name{.attempt = checkpointer_->store().attempt(),
+                            .number = files.back().number,
+                            .is_incremental = true};
+  RETURN_IF_ERROR(checkpointer_->store().write(
+      name, CheckpointChain::encode_full_state(state, std::move(header))));
   return CompactedCheckpoint{name, state.size()};
 }
 
 // If a checkpoint has completed, writes its output rows to the sinks. Then begins the next
 // checkpoint if one is due. Called between two batches, when no rows are in flight. If `is_last` is
 // set, takes the job's final checkpoint and blocks until all output is written.
-Status Job::barrier(bool is_last) {
-  const size_t held = held_bytes();
-  const bool is_full = held > barriers_->store().held_bytes_max();
+Status Job::maybe_checkpoint(bool is_last) {
+  const size_t buffered = buffered_bytes();
+  const bool is_full = buffered > checkpointer_->store().buffered_bytes_max();
   const auto begin = Checkpointer::Clock::now();
   // Backpressure: if the sinks buffer too much, block until the checkpoint in flight is complete.
-  const auto completed = barriers_->completed(is_last || is_full);
+  const auto completed = checkpointer_->poll_completed(is_last || is_full);
   RETURN_IF_ERROR(completed);
   if (*completed) {
-    RETURN_IF_ERROR(publish());
+    RETURN_IF_ERROR(commit_checkpoint());
   }
   meter_.add_blocked(Checkpointer::Clock::now() - begin);
-  if (!is_last && !is_full && !barriers_->is_due(held > 0)) {
+  if (!is_last && !is_full && !checkpointer_->is_due(buffered > 0)) {
     return Status::success();
   }
-  const bool must_wait = std::any_of(running_.begin(), running_.end(), [](const ActiveQuery& one) {
-    return one.graph->delays_barrier();
-  });
-  if (must_wait && !is_last && !is_full && !barriers_->is_overdue()) {
+  const bool must_wait =
+      std::any_of(queries_.begin(), queries_.end(),
+                  [](const ActiveQuery& query) { return query.graph->delays_checkpoint(); });
+  if (must_wait && !is_last && !is_full && !checkpointer_->is_overdue()) {
     // Saving the state now would block, because a background thread is using an operator's state.
     // Postpone the checkpoint, and try again after the next batch.
     return Status::success();
   }
-  RETURN_IF_ERROR(update(true));
-  const auto since = Checkpointer::Clock::now();
-  join_files();
+  RETURN_IF_ERROR(run_mini_batch(true));
+  const auto started_at = Checkpointer::Clock::now();
+  start_compaction();
   auto state = save();
   RETURN_IF_ERROR(state);
-  StoredCheckpoint checkpoint{
-      .name = barriers_->next(), .rows = rows_read(), .losses = losses(), .load = load()};
-  for (const auto& [table, feed] : feeds_) {
-    checkpoint.sources[table] = feed.rows();
-    const bool has_time = feed.time() != kernel::kBeginOfTime && !feed.has_ended();
-    if (has_time && (checkpoint.event_time == 0 || feed.time() < checkpoint.event_time)) {
-      checkpoint.event_time = feed.time();
-      checkpoint.slowest = table;
+  StoredCheckpoint checkpoint{.name = checkpointer_->next(),
+                              .rows = rows_read(),
+                              .dropped_rows = dropped_rows(),
+                              .load = load_metrics()};
+  for (const auto& [table, dispatcher] : dispatchers_) {
+    checkpoint.rows_by_source[table] = dispatcher.rows();
+    const bool has_time = dispatcher.watermark() != kernel::kBeginOfTime && !dispatcher.has_ended();
+    if (has_time &&
+        (checkpoint.event_time == 0 || dispatcher.watermark() < checkpoint.event_time)) {
+      checkpoint.event_time = dispatcher.watermark();
+      checkpoint.slowest_table = table;
     }
   }
-  barriers_->begin(std::move(checkpoint), std::move(*state), since);
+  checkpointer_->begin(std::move(checkpoint), std::move(*state), started_at);
   if (!is_last) {
     return Status::success();
   }
-  RETURN_IF_ERROR(barriers_->completed(true));
-  return publish();
+  RETURN_IF_ERROR(checkpointer_->poll_completed(true));
+  return commit_checkpoint();
 }
 
 // The following code runs a job with several reader threads (see reader_pool.h).
@@ -1093,29 +1114,29 @@ constexpr uint64_t kRowsAheadMax = 1'000'000;
 
 // Returns the lowest watermark of all readers. Idle readers are ignored. If all are idle, the
 // highest watermark is returned. When such a pause ends, the other readers are about to get rows
-// too, so they count for another idle timeout. `pause_end` keeps that time between calls.
-Time time_of(const std::vector<ReaderOutput>& partials, const std::string& table,
-             std::chrono::steady_clock::time_point& pause_end) {
+// too, so they count for another idle timeout. `idle_ended_at` keeps that time between calls.
+Time combined_watermark(const std::vector<ReaderOutput>& outputs, const std::string& table,
+                        std::chrono::steady_clock::time_point& idle_ended_at) {
   const auto now = std::chrono::steady_clock::now();
-  pause_end = std::min(pause_end, now);
+  idle_ended_at = std::min(idle_ended_at, now);
   bool are_all_idle = true;
   Time slowest = kernel::kEndOfTime;
   Time latest = kernel::kBeginOfTime;
   bool has_ended = true;
-  for (const ReaderOutput& partial : partials) {
-    const auto found = partial.tables.find(table);
-    if (found == partial.tables.end() || found->second.reached == kernel::kEndOfTime) {
+  for (const ReaderOutput& output : outputs) {
+    const auto found = output.tables.find(table);
+    if (found == output.tables.end() || found->second.watermark == kernel::kEndOfTime) {
       continue;
     }
     has_ended = false;
-    latest = std::max(latest, found->second.reached);
+    latest = std::max(latest, found->second.watermark);
     are_all_idle = are_all_idle && found->second.is_idle;
-    if (!found->second.is_idle || now - pause_end < found->second.idle_timeout) {
-      slowest = std::min(slowest, found->second.reached);
+    if (!found->second.is_idle || now - idle_ended_at < found->second.idle_timeout) {
+      slowest = std::min(slowest, found->second.watermark);
     }
   }
   if (are_all_idle && !has_ended) {
-    pause_end = std::chrono::steady_clock::time_point::max();
+    idle_ended_at = std::chrono::steady_clock::time_point::max();
     return latest;
   }
   return slowest;
@@ -1127,35 +1148,39 @@ Time time_of(const std::vector<ReaderOutput>& partials, const std::string& table
 // The original job (the "main job") outlives all copies.
 class Job::ReaderThreadJob final : public ReaderTask {
  public:
-  static Result<std::unique_ptr<ReaderTask>> make(const Job& whole, const ReaderAssignment& share) {
-    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.resources_);
+  static Result<std::unique_ptr<ReaderTask>> make(const Job& main_job,
+                                                  const ReaderAssignment& assignment) {
+    auto job = Job::make(main_job.scripts_, main_job.output_, main_job.cluster_, nullptr,
+                         main_job.resources_);
     RETURN_IF_ERROR(job);
-    (*job)->share_ = share;
-    (*job)->functions_->report_to(*whole.functions_);
+    (*job)->assignment_ = assignment;
+    (*job)->functions_->share_failure_counts(*main_job.functions_);
     RETURN_IF_ERROR((*job)->start(true));
-    for (auto& [name, feed] : (*job)->feeds_) {
-      const SourceDispatcher& known = whole.feeds_.at(name);
-      feed.follow();
-      for (const std::string& position : known.positions()) {
-        if (feed.has_source()) {
-          RETURN_IF_ERROR(feed.source().resume(position));
+    for (auto& [name, dispatcher] : (*job)->dispatchers_) {
+      const SourceDispatcher& main_dispatcher = main_job.dispatchers_.at(name);
+      dispatcher.use_external_watermark();
+      for (const std::string& position : main_dispatcher.positions()) {
+        if (dispatcher.has_source()) {
+          RETURN_IF_ERROR(dispatcher.source().resume(position));
         }
       }
-      RETURN_IF_ERROR(tell(feed, known.time()));
+      RETURN_IF_ERROR(advance_watermark(dispatcher, main_dispatcher.watermark()));
     }
-    const size_t held_max =
-        whole.barriers_ ? whole.barriers_->store().held_bytes_max() / share.count : SIZE_MAX;
+    const size_t buffered_max =
+        main_job.checkpointer_
+            ? main_job.checkpointer_->store().buffered_bytes_max() / assignment.count
+            : SIZE_MAX;
     return std::unique_ptr<ReaderTask>(
-        std::make_unique<ReaderThreadJob>(std::move(*job), held_max));
+        std::make_unique<ReaderThreadJob>(std::move(*job), buffered_max));
   }
 
-  ReaderThreadJob(std::unique_ptr<Job> job, size_t held_max)
-      : job_(std::move(job)), held_max_(held_max) {}
+  ReaderThreadJob(std::unique_ptr<Job> job, size_t buffered_max)
+      : job_(std::move(job)), buffered_bytes_max_(buffered_max) {}
 
-  Result<bool> work() override {
-    SourceDispatcher* const next = job_->next_feed();
-    if (next == nullptr || job_->rows_read() - taken_ > kRowsAheadMax ||
-        job_->held_bytes() > held_max_) {
+  Result<bool> read_step() override {
+    SourceDispatcher* const next = job_->next_dispatcher();
+    if (next == nullptr || job_->rows_read() - rows_collected_ > kRowsAheadMax ||
+        job_->buffered_bytes() > buffered_bytes_max_) {
       return false;
     }
     RETURN_IF_ERROR(next->read());
@@ -1163,33 +1188,33 @@ class Job::ReaderThreadJob final : public ReaderTask {
   }
 
   Result<ReaderOutput> collect(const CollectRequest& request) override {
-    ReaderOutput partial;
-    taken_ = job_->rows_read();
-    for (auto& [name, feed] : job_->feeds_) {
-      if (feed.has_source()) {
-        const auto position = feed.source().position();
+    ReaderOutput output;
+    rows_collected_ = job_->rows_read();
+    for (auto& [name, dispatcher] : job_->dispatchers_) {
+      if (dispatcher.has_source()) {
+        const auto position = dispatcher.source().position();
         RETURN_IF_ERROR(position);
-        const uint64_t before = std::exchange(rows_[name], feed.rows());
-        partial.tables[name] = {.position = *position,
-                                .reached = feed.reached(),
-                                .is_idle = feed.source().is_idle(),
-                                .idle_timeout = feed.source().idle_timeout(),
-                                .rows = feed.rows() - before,
-                                .skipped = feed.skipped(),
-                                .lag = feed.lag(),
-                                .partitions = feed.source().partitions()};
+        const uint64_t before = std::exchange(rows_[name], dispatcher.rows());
+        output.tables[name] = {.position = *position,
+                               .watermark = dispatcher.read_watermark(),
+                               .is_idle = dispatcher.source().is_idle(),
+                               .idle_timeout = dispatcher.source().idle_timeout(),
+                               .rows = dispatcher.rows() - before,
+                               .skipped = dispatcher.skipped(),
+                               .lag = dispatcher.lag(),
+                               .partitions = dispatcher.source().partitions()};
       }
     }
-    for (const ActiveQuery& query : job_->running_) {
+    for (const ActiveQuery& query : job_->queries_) {
       auto state = query.graph->save_and_clear();
       RETURN_IF_ERROR(state);
       auto rows = query.sink->seal();
       RETURN_IF_ERROR(rows);
-      partial.queries.emplace_back(std::move(*state), std::move(*rows));
+      output.queries.emplace_back(std::move(*state), std::move(*rows));
     }
-    partial.work = job_->take_work();
-    RETURN_IF_ERROR(obey(request));
-    return partial;
+    output.stats = job_->take_stats();
+    RETURN_IF_ERROR(apply_request(request));
+    return output;
   }
 
  private:
@@ -1198,81 +1223,83 @@ class Job::ReaderThreadJob final : public ReaderTask {
   // result for a query such as count(*), which only the main job may do.
   // REQUIRES: the operators hold no state (collect() moves it to the main job), so that the new
   // watermark closes no window in this thread.
-  static Status tell(SourceDispatcher& feed, Time time) {
-    return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
+  static Status advance_watermark(SourceDispatcher& dispatcher, Time time) {
+    return time == kernel::kEndOfTime ? Status::success() : dispatcher.advance(time);
   }
 
-  Status obey(const CollectRequest& request) {
-    for (auto& [name, feed] : job_->feeds_) {
-      if (feed.has_source()) {
-        for (const std::string& position : request.released.at(name)) {
-          RETURN_IF_ERROR(feed.source().release(position));
+  Status apply_request(const CollectRequest& request) {
+    for (auto& [name, dispatcher] : job_->dispatchers_) {
+      if (dispatcher.has_source()) {
+        for (const std::string& position : request.released_positions.at(name)) {
+          RETURN_IF_ERROR(dispatcher.source().release(position));
         }
       }
-      RETURN_IF_ERROR(tell(feed, request.times.at(name)));
+      RETURN_IF_ERROR(advance_watermark(dispatcher, request.watermarks.at(name)));
     }
     return Status::success();
   }
 
   const std::unique_ptr<Job> job_;
-  const size_t held_max_;                 // limit for the bytes that this reader's sinks buffer
-  uint64_t taken_ = 0;                    // rows read at the last collect()
+  const size_t buffered_bytes_max_;       // limit for the bytes that this reader's sinks buffer
+  uint64_t rows_collected_ = 0;           // rows read at the last collect()
   std::map<std::string, uint64_t> rows_;  // rows read from each table at the last collect()
 };
 
-Status Job::read_in_parts() {
+Status Job::read_in_parallel() {
   // A single-threaded run closes a large window in steps, and may have taken the checkpoint between
   // two steps. Finish that window now: the downstream operators must receive all of its rows before
   // merge() passes them a newer watermark from the reader threads.
   RETURN_IF_ERROR(catch_up(nullptr));
   CollectRequest request;
-  for (const auto& [name, feed] : feeds_) {
-    request.times[name] = feed.time();
-    request.released[name] = {};
+  for (const auto& [name, dispatcher] : dispatchers_) {
+    request.watermarks[name] = dispatcher.watermark();
+    request.released_positions[name] = {};
   }
-  const auto parts = ReaderPool::start(parts_, [this](const ReaderAssignment& share) {
-    return ReaderThreadJob::make(*this, share);
+  const auto pool = ReaderPool::start(reader_count_, [this](const ReaderAssignment& assignment) {
+    return ReaderThreadJob::make(*this, assignment);
   });
-  RETURN_IF_ERROR(parts);
+  RETURN_IF_ERROR(pool);
   while (true) {
     const auto begin = std::chrono::steady_clock::now();
-    const auto partials = (*parts)->collect(request);
-    RETURN_IF_ERROR(partials);
-    RETURN_IF_ERROR(merge(*partials));
-    RETURN_IF_ERROR(tell_time(*partials, request));
+    const auto outputs = (*pool)->collect(request);
+    RETURN_IF_ERROR(outputs);
+    RETURN_IF_ERROR(merge_reader_outputs(*outputs));
+    RETURN_IF_ERROR(advance_watermarks(*outputs, request));
     if (has_ended() || is_done()) {
       return finish();
     }
     RETURN_IF_ERROR(catch_up(nullptr));
     RETURN_IF_ERROR(flush_deferred());
-    if (barriers_) {
-      RETURN_IF_ERROR(barrier(false));
+    if (checkpointer_) {
+      RETURN_IF_ERROR(maybe_checkpoint(false));
     }
-    const auto worked = std::chrono::steady_clock::now() - begin;
-    std::this_thread::sleep_until(begin + std::max<std::chrono::nanoseconds>(kRound, 2 * worked));
+    const auto elapsed = std::chrono::steady_clock::now() - begin;
+    std::this_thread::sleep_until(begin + std::max<std::chrono::nanoseconds>(kRound, 2 * elapsed));
   }
 }
 
-Status Job::merge(const std::vector<ReaderOutput>& partials) {
+Status Job::merge_reader_outputs(const std::vector<ReaderOutput>& outputs) {
   std::map<std::string, SourceDispatcher::Progress> progress;
-  for (size_t part = 0; part < partials.size(); ++part) {
-    const ReaderOutput& partial = partials[part];
-    steps_.note(part, partial.work);
-    for (const auto& [name, table] : partial.tables) {
-      SourceDispatcher::Progress& sum = progress[name];
-      sum.positions.push_back(table.position);
-      sum.rows += table.rows;
-      sum.skipped += table.skipped;
-      sum.lag += table.lag;
-      sum.partitions.insert(sum.partitions.end(), table.partitions.begin(), table.partitions.end());
+  for (size_t reader = 0; reader < outputs.size(); ++reader) {
+    const ReaderOutput& output = outputs[reader];
+    step_metrics_.record_stats(reader, output.stats);
+    for (const auto& [name, table] : output.tables) {
+      SourceDispatcher::Progress& total = progress[name];
+      total.positions.push_back(table.position);
+      total.rows += table.rows;
+      total.skipped += table.skipped;
+      total.lag += table.lag;
+      total.partitions.insert(total.partitions.end(), table.partitions.begin(),
+                              table.partitions.end());
     }
-    for (size_t i = 0; i < running_.size(); ++i) {
-      RETURN_IF_ERROR(running_[i].at(running_[i].graph->restore({partial.queries[i].first})));
-      RETURN_IF_ERROR(running_[i].sink->absorb(partial.queries[i].second));
+    for (size_t i = 0; i < queries_.size(); ++i) {
+      RETURN_IF_ERROR(
+          queries_[i].with_location(queries_[i].graph->restore({output.queries[i].first})));
+      RETURN_IF_ERROR(queries_[i].sink->append_sealed(output.queries[i].second));
     }
   }
-  for (auto& [name, feed] : feeds_) {
-    feed.note(std::move(progress.at(name)));
+  for (auto& [name, dispatcher] : dispatchers_) {
+    dispatcher.record_progress(std::move(progress.at(name)));
   }
   return Status::success();
 }
@@ -1281,19 +1308,20 @@ Status Job::merge(const std::vector<ReaderOutput>& partials) {
 // windows for which they still accept rows. So the main job advances only to the watermarks that it
 // last sent to the readers in `request`. Then `request` is updated with the watermarks to send
 // next.
-Status Job::tell_time(const std::vector<ReaderOutput>& partials, CollectRequest& request) {
-  for (auto& [name, feed] : feeds_) {
-    const Time reached = time_of(partials, name, pause_ends_[name]);
-    Time& requested_time = request.times.at(name);
-    if (reached == kernel::kEndOfTime) {
-      RETURN_IF_ERROR(feed.advance(kernel::kEndOfTime));
+Status Job::advance_watermarks(const std::vector<ReaderOutput>& outputs, CollectRequest& request) {
+  for (auto& [name, dispatcher] : dispatchers_) {
+    const Time watermark = combined_watermark(outputs, name, idle_ended_at_[name]);
+    Time& requested_time = request.watermarks.at(name);
+    if (watermark == kernel::kEndOfTime) {
+      RETURN_IF_ERROR(dispatcher.advance(kernel::kEndOfTime));
     } else {
-      RETURN_IF_ERROR(feed.advance(requested_time));
-      requested_time = std::max(requested_time, reached);
+      RETURN_IF_ERROR(dispatcher.advance(requested_time));
+      requested_time = std::max(requested_time, watermark);
     }
     // Tell the readers which input will never be replayed, so that they can release it. In a job
     // without checkpoints, this is all input that the main job has collected so far.
-    request.released.at(name) = barriers_ ? feed.take_released() : feed.positions();
+    request.released_positions.at(name) =
+        checkpointer_ ? dispatcher.take_released() : dispatcher.positions();
   }
   return Status::success();
 }
@@ -1347,33 +1375,33 @@ Status Job::prepare(kernel::Statement& statement) {
     return found == statements_.end() ? nullptr : &found->plan;
   };
   return is_updating ? prepare_updates(*engine_, target, statement.plan)
-                     : prepare_final_rows(*engine_, target, statement.plan, view);
+                     : prepare_append_only(*engine_, target, statement.plan, view);
 }
 
-Status Job::update(bool is_seen) {
+Status Job::run_mini_batch(bool is_visible) {
   RETURN_IF_ERROR(check_memory());
   const auto begin = std::chrono::steady_clock::now();
-  const auto rest = begin - updated_;
-  const bool is_full = std::any_of(running_.begin(), running_.end(),
-                                   [](const ActiveQuery& one) { return one.graph->is_full(); });
-  const bool has_rested = rest >= kRestPerUpdate * update_took_;
-  const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
-  // `is_seen` means that results would become visible right away. Without checkpoints, it is set
+  const auto rest = begin - last_update_at_;
+  const bool is_full = std::any_of(queries_.begin(), queries_.end(),
+                                   [](const ActiveQuery& query) { return query.graph->is_full(); });
+  const bool has_waited = rest >= kRestPerUpdate * update_duration_;
+  const bool is_due = rest >= (checkpointer_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
+  // `is_visible` means that results would become visible right away. Without checkpoints, it is set
   // just before the job waits for input, possibly for ever, so the rows must be processed now.
-  if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
+  if (!is_full && !(is_visible && !checkpointer_) && !(has_waited && (is_visible || is_due))) {
     return Status::success();
   }
-  for (const ActiveQuery& one : running_) {
-    RETURN_IF_ERROR(one.at(one.graph->update()));
+  for (const ActiveQuery& query : queries_) {
+    RETURN_IF_ERROR(query.with_location(query.graph->update()));
   }
-  updated_ = std::chrono::steady_clock::now();
-  update_took_ = updated_ - begin;
+  last_update_at_ = std::chrono::steady_clock::now();
+  update_duration_ = last_update_at_ - begin;
   return Status::success();
 }
 
 bool Job::is_done() const {
-  return std::all_of(running_.begin(), running_.end(), [](const ActiveQuery& one) {
-    return one.graph->is_done() || !one.graph->has_source() || one.plan->is_view;
+  return std::all_of(queries_.begin(), queries_.end(), [](const ActiveQuery& query) {
+    return query.graph->is_done() || !query.graph->has_source() || query.plan->is_view;
   });
 }
 
@@ -1381,17 +1409,17 @@ bool Job::is_done() const {
 // enough: it counts only part of the state, and spills some of it to disk instead of failing.
 Status Job::check_memory() {
   const auto now = std::chrono::steady_clock::now();
-  if (now - memory_checked_ < kMemoryPause) {
+  if (now - memory_checked_at_ < kMemoryPause) {
     return Status::success();
   }
-  memory_checked_ = now;
-  uint64_t all = 0;
-  for (const ActiveQuery& one : running_) {
-    for (const size_t bytes : one.graph->bytes()) {
-      all += bytes;
+  memory_checked_at_ = now;
+  uint64_t total = 0;
+  for (const ActiveQuery& query : queries_) {
+    for (const size_t bytes : query.graph->bytes()) {
+      total += bytes;
     }
   }
-  return all > engine_->memory_limit() ? kernel::no_memory() : Status::success();
+  return total > engine_->memory_limit() ? kernel::out_of_memory_error() : Status::success();
 }
 
 Status Job::explain_out_of_memory(const Status& status) const {
@@ -1401,21 +1429,22 @@ Status Job::explain_out_of_memory(const Status& status) const {
   const ActiveQuery* query = nullptr;
   const kernel::PlanNode* node = nullptr;
   size_t max = 0;
-  for (const ActiveQuery& one : running_) {
-    const std::vector<size_t> bytes = one.graph->bytes();
+  for (const ActiveQuery& active_query : queries_) {
+    const std::vector<size_t> bytes = active_query.graph->bytes();
     if (const auto largest = std::max_element(bytes.begin(), bytes.end()); *largest > max) {
       max = *largest;
-      query = &one;
-      node = &one.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
+      query = &active_query;
+      node = &active_query.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
     }
   }
   if (query == nullptr || status.reason() != Reason::kShortOfMemory) {
     return status;
   }
-  return query->at(status.saying(
-      kernel::no_memory().message() + " of " + megabytes(engine_->memory_limit()) + ". The step '" +
-      shortened(node->text.substr(0, node->text.find('\n'))) + "' has the largest state, " +
-      megabytes(max) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
+  return query->with_location(status.with_message(
+      kernel::out_of_memory_error().message() + " of " + megabytes(engine_->memory_limit()) +
+      ". The step '" + truncated(node->text.substr(0, node->text.find('\n'))) +
+      "' has the largest state, " + megabytes(max) + ". " + std::string(memory_advice(*node)) +
+      ", or raise the limit"));
 }
 
 // The following code builds the load metrics that are attached to checkpoints (see load.h).
@@ -1427,38 +1456,39 @@ constexpr size_t kPartitionsShown = 50;
 
 }  // namespace
 
-LoadMetrics Job::load() {
-  LoadMetrics load = meter_.measure(parts_);
-  for (const auto& [table, feed] : feeds_) {
-    load.lag += feed.lag();
+LoadMetrics Job::load_metrics() {
+  LoadMetrics load = meter_.measure(reader_count_);
+  for (const auto& [table, dispatcher] : dispatchers_) {
+    load.lag += dispatcher.lag();
   }
   load.checkpoint_time =
-      std::chrono::duration_cast<std::chrono::milliseconds>(barriers_->costs().took_last);
-  steps_.note(parts_ > 1 ? parts_ : 0, take_work());
-  load.steps = steps_.take_load(StepMetrics::Clock::now());
+      std::chrono::duration_cast<std::chrono::milliseconds>(checkpointer_->costs().duration_last);
+  step_metrics_.record_stats(reader_count_ > 1 ? reader_count_ : 0, take_stats());
+  load.steps = step_metrics_.take_load(StepMetrics::Clock::now());
   if (!load.steps.empty()) {
     load.partitions = slowest_partitions();
   }
   return load;
 }
 
-std::vector<OperatorStats> Job::take_work() {
-  std::vector<OperatorStats> work = steps_.begin_work();
-  for (auto& [table, feed] : feeds_) {
-    steps_.add_reading(table, feed.take_work(), work);
+std::vector<OperatorStats> Job::take_stats() {
+  std::vector<OperatorStats> stats = step_metrics_.make_empty_stats();
+  for (auto& [table, dispatcher] : dispatchers_) {
+    step_metrics_.add_read_time(table, dispatcher.take_read_time(), stats);
   }
-  for (size_t i = 0; i < running_.size(); ++i) {
-    steps_.add_query(i, running_[i].graph->take_work(), running_[i].sink->take_work(), work);
+  for (size_t i = 0; i < queries_.size(); ++i) {
+    step_metrics_.add_query(i, queries_[i].graph->take_stats(), queries_[i].sink->take_stats(),
+                            stats);
   }
-  return work;
+  return stats;
 }
 
 std::vector<PartitionLoad> Job::slowest_partitions() const {
   std::vector<PartitionLoad> loads;
-  for (const auto& [table, feed] : feeds_) {
-    for (const PartitionWatermark& one : feed.partitions()) {
-      loads.push_back({one.name.empty() ? table : table + "/" + one.name,
-                       std::max<int64_t>(one.time, 0), one.lag});
+  for (const auto& [table, dispatcher] : dispatchers_) {
+    for (const PartitionWatermark& partition : dispatcher.partitions()) {
+      loads.push_back({partition.name.empty() ? table : table + "/" + partition.name,
+                       std::max<int64_t>(partition.time, 0), partition.lag});
     }
   }
   std::stable_sort(loads.begin(), loads.end(), [](const auto& left, const auto& right) {

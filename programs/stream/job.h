@@ -56,11 +56,12 @@ class Job {
 
   // Sets the number of reader threads (reader_pool.h). With 1, the thread that calls run() does the
   // reading. Must be called before run().
-  void divide(size_t parts) { parts_ = parts; }
-  // Enables checkpoints at the interval `pause`, and makes the job resume from the newest one. Call
-  // it before run().
-  void keep(std::unique_ptr<CheckpointStorage> checkpoints, std::chrono::milliseconds pause) {
-    barriers_.emplace(std::move(checkpoints), pause);
+  void set_reader_count(size_t count) { reader_count_ = count; }
+  // Enables checkpoints at the interval `interval`, and makes the job resume from the newest one.
+  // Call it before run().
+  void enable_checkpoints(std::unique_ptr<CheckpointStorage> checkpoints,
+                          std::chrono::milliseconds interval) {
+    checkpointer_.emplace(std::move(checkpoints), interval);
   }
   // Runs until all sources have ended.
   [[nodiscard]] Status run();
@@ -72,36 +73,37 @@ class Job {
   [[nodiscard]] std::string explain() const;
   // Returns one line for each reason why a query cannot run indefinitely or resume from a
   // checkpoint.
-  [[nodiscard]] std::vector<std::string> objections() const;
+  [[nodiscard]] std::vector<std::string> streaming_problems() const;
   // Returns one line for each query that waits for the end of an unbounded source, and will
   // therefore never emit a row.
-  [[nodiscard]] std::vector<std::string> silent_queries() const;
+  [[nodiscard]] std::vector<std::string> no_output_warnings() const;
   // Returns the warnings to print when the job ends, such as the counts of late and skipped rows.
-  [[nodiscard]] std::vector<std::string> notes() const;
+  [[nodiscard]] std::vector<std::string> final_warnings() const;
   [[nodiscard]] const std::vector<kernel::Statement>& statements() const { return statements_; }
-  [[nodiscard]] DroppedRowCounts losses() const;
+  [[nodiscard]] DroppedRowCounts dropped_rows() const;
   [[nodiscard]] uint64_t rows_read() const;
   // Returns the CPU time and row latencies of all generator sources together, for benchmarks. The
   // result is empty for a parallel job, whose sources belong to the reader threads.
-  [[nodiscard]] GeneratorStats making() const;
+  [[nodiscard]] GeneratorStats generator_stats() const;
   // Returns the number, size and duration of checkpoints. All are zero if checkpoints are disabled.
-  [[nodiscard]] CheckpointCosts barrier_costs() const {
-    if (!barriers_) {
+  [[nodiscard]] CheckpointCosts checkpoint_costs() const {
+    if (!checkpointer_) {
       return CheckpointCosts();
     }
-    return barriers_->costs();
+    return checkpointer_->costs();
   }
 
  private:
   class ReaderThreadJob;  // the copy of this job that a reader thread runs
   struct ActiveQuery {
-    // These two functions add context to an error. at() prefixes it with the query's position in
-    // the script, and at_sink() with the name of the table that the query writes.
-    [[nodiscard]] Status at(const Status& status) const {
-      return kernel::error_at(statement->place, status);
+    // These two functions add context to an error. with_location() prefixes it with the query's
+    // position in the script, and with_sink_name() with the name of the table that the query
+    // writes.
+    [[nodiscard]] Status with_location(const Status& status) const {
+      return kernel::error_at(statement->location, status);
     }
-    [[nodiscard]] Status at_sink(const Status& status) const {
-      return error_of(statement->target, status);
+    [[nodiscard]] Status with_sink_name(const Status& status) const {
+      return with_table_name(statement->target, status);
     }
 
     const kernel::Statement* statement = nullptr;
@@ -112,32 +114,32 @@ class Job {
 
   struct FileUse {  // a table's use of a file or of standard input
     std::string table;
-    bool writes = false;
+    bool is_written = false;
     bool operator==(const FileUse&) const = default;
   };
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
   // Explains why the query will never emit a row. Returns "" if it can emit rows.
-  [[nodiscard]] std::string silence_of(const kernel::Statement& query) const;
-  [[nodiscard]] Status check_place(const kernel::ConnectorTable& table) const;
-  [[nodiscard]] Status claim(const kernel::Statement& query);
+  [[nodiscard]] std::string no_output_reason(const kernel::Statement& query) const;
+  [[nodiscard]] Status check_file_location(const kernel::ConnectorTable& table) const;
+  [[nodiscard]] Status claim_files(const kernel::Statement& query);
   // Fails if an option of a table has no effect, because no query reads or writes that table.
   [[nodiscard]] Status check_unused_options() const;
   // Returns the running query of the materialized view with this name, or null.
   [[nodiscard]] const ActiveQuery* running_view(const std::string& name) const;
   // Returns the windows of the query, and of the queries that read its materialized view.
   [[nodiscard]] std::vector<kernel::WindowSpec> windows_of(const kernel::Statement& query) const;
-  [[nodiscard]] bool has_no_end(const kernel::PlanNode& node) const;
+  [[nodiscard]] bool has_unbounded_input(const kernel::PlanNode& node) const;
   [[nodiscard]] Status start(bool is_resumed);
   [[nodiscard]] Status connect(const kernel::Statement& query, const OperatorGraph& graph);
-  [[nodiscard]] Status open_feeds();
+  [[nodiscard]] Status open_dispatchers();
   [[nodiscard]] Status read_all();
   [[nodiscard]] Result<std::unique_ptr<Sink>> make_sink(const kernel::Statement& query,
                                                         bool is_resumed);
   [[nodiscard]] Result<std::shared_ptr<Sink>> sink_of(const kernel::Statement& query,
                                                       bool is_resumed);
-  [[nodiscard]] SourceDispatcher* next_feed();  // null: all have ended
+  [[nodiscard]] SourceDispatcher* next_dispatcher();  // null: all have ended
   [[nodiscard]] bool has_ended() const;
-  [[nodiscard]] size_t held_bytes() const;  // bytes of output that all sinks buffer
+  [[nodiscard]] size_t buffered_bytes() const;  // bytes of output that all sinks buffer
   [[nodiscard]] Status finish();
   [[nodiscard]] Status flush_deferred();
   // Continues closing large windows, which is done in small steps so that the input does not stall.
@@ -152,8 +154,8 @@ class Job {
   // must be the only query that writes to the table.
   [[nodiscard]] Status prepare(kernel::Statement& statement);
   // If a micro-batch is due, makes the operators process the rows that they have buffered. Set
-  // `is_seen` if the results would become visible right away; the micro-batch then runs sooner.
-  [[nodiscard]] Status update(bool is_seen);
+  // `is_visible` if the results would become visible right away; the micro-batch then runs sooner.
+  [[nodiscard]] Status run_mini_batch(bool is_visible);
   // True if all queries have reached their LIMIT.
   [[nodiscard]] bool is_done() const;
   [[nodiscard]] Status check_memory();
@@ -162,50 +164,51 @@ class Job {
   [[nodiscard]] Status explain_out_of_memory(const Status& status) const;
 
   // The next three functions run a job that has several reader threads (see reader_pool.h).
-  [[nodiscard]] Status read_in_parts();
-  [[nodiscard]] Status merge(const std::vector<ReaderOutput>& partials);
-  [[nodiscard]] Status tell_time(const std::vector<ReaderOutput>& partials,
-                                 CollectRequest& request);
+  [[nodiscard]] Status read_in_parallel();
+  [[nodiscard]] Status merge_reader_outputs(const std::vector<ReaderOutput>& outputs);
+  [[nodiscard]] Status advance_watermarks(const std::vector<ReaderOutput>& outputs,
+                                          CollectRequest& request);
 
   // The next functions take and restore checkpoints.
-  [[nodiscard]] Status barrier(bool is_last);
+  [[nodiscard]] Status maybe_checkpoint(bool is_last);
   [[nodiscard]] Result<Checkpointer::Fill> save();
   [[nodiscard]] Status restore(const StoredCheckpoint& checkpoint);
   // Called when a checkpoint is complete. The sinks now write the output rows that were held back
   // and stored in the checkpoint. The sources may discard earlier input, which will never be
   // replayed; a queue source, for example, acknowledges its messages.
-  [[nodiscard]] Status publish();
+  [[nodiscard]] Status commit_checkpoint();
   // Compacts the checkpoint files into one on another thread, once the incremental changes in them
   // are as large as the full state.
-  void join_files();
+  void start_compaction();
   struct CompactedCheckpoint {
     CheckpointName name;
     size_t bytes = 0;  // size of the compacted state
   };
-  [[nodiscard]] Result<CompactedCheckpoint> join(const std::vector<CheckpointName>& files) const;
+  [[nodiscard]] Result<CompactedCheckpoint> compact_files(
+      const std::vector<CheckpointName>& files) const;
   [[nodiscard]] Status restore_queries(const StoredCheckpoint& checkpoint,
                                        const CheckpointImage& image);
-  [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
-  [[nodiscard]] std::string shape_of_query(const ActiveQuery& query) const;
+  [[nodiscard]] bool append_signature(const kernel::Plan& plan, std::string& text) const;
+  [[nodiscard]] std::string query_signature(const ActiveQuery& query) const;
   // These functions prevent the job from starting with a state that is older than the contents of
   // its sinks. They use a version number per table, called a mark (worker/table_version_guard.h).
-  [[nodiscard]] bool has_marks() const {
+  [[nodiscard]] bool has_table_versions() const {
     return cluster_ != nullptr && output_ != OutputMode::kNowhere;
   }
-  [[nodiscard]] Status check_marks(const std::optional<StoredCheckpoint>& checkpoint);
-  [[nodiscard]] std::string save_marks();  // must precede Sink::seal()
+  [[nodiscard]] Status check_table_versions(const std::optional<StoredCheckpoint>& checkpoint);
+  [[nodiscard]] std::string save_table_versions();  // must precede Sink::seal()
 
   [[nodiscard]] std::string kind_of_sink(const ActiveQuery& query) const;
   [[nodiscard]] Status check_new_queries(const std::vector<const ActiveQuery*>& restored) const;
   [[nodiscard]] Result<const ActiveQuery*> find_query(
-      std::string_view target, std::string_view shape,
+      std::string_view target, std::string_view signature,
       const std::vector<const ActiveQuery*>& restored) const;
 
   // The next three functions compute the load metrics that are attached to checkpoints.
-  [[nodiscard]] LoadMetrics load();
+  [[nodiscard]] LoadMetrics load_metrics();
   // Returns, for each step of the job (see step_metrics.h), how many rows this thread has processed
   // since the last call and how long that took.
-  [[nodiscard]] std::vector<OperatorStats> take_work();
+  [[nodiscard]] std::vector<OperatorStats> take_stats();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
   ResourceLimits resources_;
@@ -214,34 +217,34 @@ class Job {
   std::vector<SqlScript> scripts_;
   std::vector<kernel::Statement> statements_;
   std::map<std::string, kernel::ConnectorTable> tables_;
-  std::map<std::string, FileUse> claims_;  // the first use of each file, by path
+  std::map<std::string, FileUse> file_uses_;  // the first use of each file, by path
   OutputMode output_ = OutputMode::kLines;
   ClusterConnector* cluster_ = nullptr;
-  std::vector<ActiveQuery> running_;
-  std::map<std::string, SourceDispatcher> feeds_;  // by table
+  std::vector<ActiveQuery> queries_;
+  std::map<std::string, SourceDispatcher> dispatchers_;  // by table
   // For each table, when rows last arrived after all of its reader threads had been idle.
-  std::map<std::string, std::chrono::steady_clock::time_point> pause_ends_;
-  CheckpointChain log_;  // owned by the writer thread while a checkpoint is in flight
+  std::map<std::string, std::chrono::steady_clock::time_point> idle_ended_at_;
+  CheckpointChain chain_;  // owned by the writer thread while a checkpoint is in flight
   // The part of the newest checkpoint that precedes the operator state: the source positions and
-  // the rows for the sinks. publish() needs it once the checkpoint is complete.
-  std::shared_ptr<const std::string> head_;
-  std::optional<Checkpointer> barriers_;  // declared after the members that its thread uses
+  // the rows for the sinks. commit_checkpoint() needs it once the checkpoint is complete.
+  std::shared_ptr<const std::string> checkpoint_header_;
+  std::optional<Checkpointer> checkpointer_;  // declared after the members that its thread uses
   std::future<Result<CompactedCheckpoint>>
-      joining_;  // compaction in progress; uses the store of barriers_
+      compaction_;  // compaction in progress; uses the store of checkpointer_
   // catch_up() emits the results of a large window in steps. While input rows are waiting, the next
   // step does not start before this time, so that the job can read those rows.
   std::chrono::steady_clock::time_point next_catch_up_;
-  std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
-  std::chrono::steady_clock::duration update_took_ = {};
-  std::chrono::steady_clock::time_point memory_checked_;
+  std::chrono::steady_clock::time_point last_update_at_ = std::chrono::steady_clock::now();
+  std::chrono::steady_clock::duration update_duration_ = {};
+  std::chrono::steady_clock::time_point memory_checked_at_;
   std::map<std::string, uint64_t>
       rows_saved_;  // SourceDispatcher::rows() at the last checkpoint, by table
   LoadMeter meter_;
-  StepMetrics steps_;
-  uint64_t turns_ = 0;  // sequence number for SourceDispatcher::turn()
-  size_t parts_ = 1;
+  StepMetrics step_metrics_;
+  uint64_t read_sequence_ = 0;  // sequence number for SourceDispatcher::last_read_sequence()
+  size_t reader_count_ = 1;
   bool is_resumed_ = false;
-  std::optional<ReaderAssignment> share_;  // set if this is a reader thread's copy of the job
+  std::optional<ReaderAssignment> assignment_;  // set if this is a reader thread's copy of the job
 };
 
 }  // namespace quorate::stream

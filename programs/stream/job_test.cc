@@ -233,8 +233,8 @@ class Dying final : public CheckpointStorage {
     ++joined_;
     return store_->write(name, bytes);
   }
-  Status complete(const StoredCheckpoint& checkpoint) override {
-    return --left_ < 0 ? Status(Code::kUnavailable, "killed") : store_->complete(checkpoint);
+  Status commit(const StoredCheckpoint& checkpoint) override {
+    return --left_ < 0 ? Status(Code::kUnavailable, "killed") : store_->commit(checkpoint);
   }
 
  private:
@@ -259,8 +259,8 @@ TEST_F(Jobs, the_checkpoint_files_of_a_large_state_are_merged_while_the_job_runs
     ASSERT_TRUE(job.ok()) << job.status().message();
     auto store = open_checkpoints(path("state"));
     ASSERT_TRUE(store.ok()) << store.status().message();
-    (*job)->keep(std::make_unique<Dying>(std::move(*store), 8 + attempt, joined),
-                 std::chrono::milliseconds(20));
+    (*job)->enable_checkpoints(std::make_unique<Dying>(std::move(*store), 8 + attempt, joined),
+                               std::chrono::milliseconds(20));
     status = (*job)->run();
     if (status.message() != "killed") {
       break;
@@ -300,9 +300,9 @@ TEST_F(Jobs, large_windows_give_the_same_results_after_a_restart_with_more_threa
     RETURN_IF_ERROR(job);
     auto store = open_checkpoints(path("state"));
     RETURN_IF_ERROR(store);
-    (*job)->divide(threads);
-    (*job)->keep(std::make_unique<Dying>(std::move(*store), checkpoints, joined),
-                 std::chrono::milliseconds(5));
+    (*job)->set_reader_count(threads);
+    (*job)->enable_checkpoints(std::make_unique<Dying>(std::move(*store), checkpoints, joined),
+                               std::chrono::milliseconds(5));
     return (*job)->run();
   };
   fs::remove(path("windows"));
@@ -392,7 +392,7 @@ class Enough final : public CheckpointStorage {
   Result<std::optional<StoredCheckpoint>> newest() override {
     return std::optional<StoredCheckpoint>();
   }
-  Status complete(const StoredCheckpoint& checkpoint) override {
+  Status commit(const StoredCheckpoint& checkpoint) override {
     return checkpoint.rows >= rows_          ? Status(Code::kAlreadyExists, "enough")
            : checkpoint.name.number >= 1'000 ? Status(Code::kTimeout, "too few rows")
                                              : Status::success();
@@ -406,7 +406,7 @@ TEST_F(Jobs, an_empty_kafka_topic_does_not_block_a_union_with_another_topic) {
   kafka::MockBrokers brokers;
   const std::string options = "WITH (connector = 'kafka', brokers = '" + brokers.address() + "'";
   for (const std::string topic : {"empty", "full", "out"}) {
-    brokers.create(topic, 1);
+    brokers.create_topic(topic, 1);
   }
   Status status = run("CREATE TABLE \"full\" (n BIGINT) " + options + ");" +
                       "CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n',"
@@ -420,7 +420,7 @@ TEST_F(Jobs, an_empty_kafka_topic_does_not_block_a_union_with_another_topic) {
                                  "SELECT n FROM \"full\";"}},
                 Job::OutputMode::kLines);
   ASSERT_TRUE(job.ok()) << job.status().message();
-  (*job)->keep(std::make_unique<Enough>(5), std::chrono::milliseconds(10));
+  (*job)->enable_checkpoints(std::make_unique<Enough>(5), std::chrono::milliseconds(10));
   status = (*job)->run();
   EXPECT_EQ(status.message(), "enough");
 }
@@ -428,7 +428,7 @@ TEST_F(Jobs, an_empty_kafka_topic_does_not_block_a_union_with_another_topic) {
 TEST_F(Jobs, each_row_reaches_the_topic_once_whichever_thread_read_it) {
   for (const size_t threads : {1, 2}) {
     kafka::MockBrokers brokers;
-    brokers.create("out", 1);
+    brokers.create_topic("out", 1);
     const auto out = [&brokers](const std::string& options) {
       return "CREATE TABLE \"out\" (n BIGINT) WITH (connector = 'kafka', brokers = '" +
              brokers.address() + "'" + options + "); ";
@@ -454,7 +454,7 @@ class Kept final : public CheckpointStorage {
   Result<std::optional<StoredCheckpoint>> newest() override {
     return newest_.name.number == 0 ? std::nullopt : std::optional(newest_);
   }
-  Status complete(const StoredCheckpoint& checkpoint) override {
+  Status commit(const StoredCheckpoint& checkpoint) override {
     newest_ = checkpoint;
     return Status::success();
   }
@@ -510,7 +510,7 @@ TEST_F(Jobs, readers_release_consumed_input_if_there_are_no_checkpoints) {
       {{"job.sql", "CREATE TABLE words (word VARCHAR) WITH (connector = 'queue'); FROM words;"}},
       Job::OutputMode::kNowhere, &cluster);
   ASSERT_TRUE(job.ok()) << job.status().message();
-  (*job)->divide(2);
+  (*job)->set_reader_count(2);
   const Status status = (*job)->run();
   EXPECT_TRUE(status.ok()) << status.message();
   EXPECT_TRUE(cluster.is_released());
@@ -518,7 +518,7 @@ TEST_F(Jobs, readers_release_consumed_input_if_there_are_no_checkpoints) {
 
 TEST_F(Jobs, a_query_without_a_source_runs_once) {
   kafka::MockBrokers brokers;
-  brokers.create("out", 1);
+  brokers.create_topic("out", 1);
   const std::string script =
       "CREATE TABLE \"out\" (n BIGINT) WITH (connector = 'kafka', brokers = '" + brokers.address() +
       "'); INSERT INTO \"out\" VALUES (4711);";
@@ -526,7 +526,7 @@ TEST_F(Jobs, a_query_without_a_source_runs_once) {
   for (const bool is_first : {true, false}) {
     const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
     ASSERT_TRUE(job.ok()) << job.status().message();
-    (*job)->keep(std::make_unique<Kept>(checkpoint), std::chrono::milliseconds(10));
+    (*job)->enable_checkpoints(std::make_unique<Kept>(checkpoint), std::chrono::milliseconds(10));
     const Status status = (*job)->run();
     ASSERT_TRUE(status.ok()) << status.message();
     EXPECT_EQ(checkpoint.bytes.find("{\"n\":4711}") != std::string::npos, is_first);

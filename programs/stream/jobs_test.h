@@ -53,14 +53,14 @@ class Jobs : public testing::Test {
                            size_t threads = 1) {
     const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
     RETURN_IF_ERROR(job);
-    (*job)->divide(threads);
+    (*job)->set_reader_count(threads);
     if (with_checkpoints) {
       auto checkpoints = open_checkpoints(path("state"));
       RETURN_IF_ERROR(checkpoints);
-      (*job)->keep(std::move(*checkpoints), std::chrono::milliseconds(1));
+      (*job)->enable_checkpoints(std::move(*checkpoints), std::chrono::milliseconds(1));
     }
     Status status = (*job)->run();
-    notes_ = (*job)->notes();
+    notes_ = (*job)->final_warnings();
     return status;
   }
 

@@ -3,20 +3,22 @@
 
 namespace quorate::stream {
 
-std::string waits_for(const kernel::PlanNode& node) {
-  const bool gathers = node.kind == kernel::PlanNode::Kind::kAggregate ||
-                       node.kind == kernel::PlanNode::Kind::kQuery;
-  if (!gathers || node.inputs.empty()) {
+std::string describe_emit_condition(const kernel::PlanNode& node) {
+  const bool buffers_rows = node.kind == kernel::PlanNode::Kind::kAggregate ||
+                            node.kind == kernel::PlanNode::Kind::kQuery;
+  if (!buffers_rows || node.inputs.empty()) {
     return {};
   }
   const kernel::WindowSpec& window = node.windows.front();
-  if (window.is_whole) {
+  if (window.is_per_watermark) {
     return "when a session has ended";
   }
   return window.is_timed() ? "when a window closes" : kAtTheEnd;
 }
 
-bool waits_for_end(const kernel::PlanNode& node) { return waits_for(node) == kAtTheEnd; }
+bool waits_for_end(const kernel::PlanNode& node) {
+  return describe_emit_condition(node) == kAtTheEnd;
+}
 
 const kernel::PlanNode* find_upstream(
     const kernel::Plan& plan, const kernel::PlanNode& node,
@@ -31,15 +33,15 @@ const kernel::PlanNode* find_upstream(
 std::vector<kernel::WindowSpec> timed_windows(const kernel::Plan& plan) {
   std::vector<kernel::WindowSpec> windows;
   for (const kernel::PlanNode& node : plan.nodes) {
-    for (size_t i = 0; !waits_for(node).empty() && i < node.inputs.size(); ++i) {
+    for (size_t i = 0; !describe_emit_condition(node).empty() && i < node.inputs.size(); ++i) {
       const kernel::WindowSpec& window = node.windows[i];
-      const auto slides = [&window](const kernel::PlanNode& one) {
-        return !one.windows.empty() && one.windows[0].size == window.size &&
-               one.windows[0].slide > 0 && one.windows[0].slide < window.size;
+      const auto has_same_slide = [&window](const kernel::PlanNode& candidate) {
+        return !candidate.windows.empty() && candidate.windows[0].size == window.size &&
+               candidate.windows[0].slide > 0 && candidate.windows[0].slide < window.size;
       };
       if (window.is_timed()) {
         const kernel::PlanNode* const panes =
-            find_upstream(plan, plan.nodes[node.inputs[i]], slides);
+            find_upstream(plan, plan.nodes[node.inputs[i]], has_same_slide);
         windows.push_back(panes && window.slide == window.size ? panes->windows[0] : window);
       }
     }

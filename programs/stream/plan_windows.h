@@ -14,7 +14,7 @@ inline constexpr const char* kAtTheEnd = "when the input ends";
 
 // Describes when a plan node emits rows, for example "when the input ends". Returns "" if the node
 // does not wait.
-[[nodiscard]] std::string waits_for(const kernel::PlanNode& node);
+[[nodiscard]] std::string describe_emit_condition(const kernel::PlanNode& node);
 
 [[nodiscard]] bool waits_for_end(const kernel::PlanNode& node);
 

@@ -37,7 +37,7 @@ class QueryInstance {
     auto engine = kernel::Engine::open();
     EXPECT_TRUE(engine.ok());
     engine_ = std::move(*engine);
-    engine_->know_ends([is_live](const kernel::ConnectorTable&) { return !is_live; });
+    engine_->set_bounded_predicate([is_live](const kernel::ConnectorTable&) { return !is_live; });
     auto statements = engine_->read("test.sql", std::string(kBid) + std::string(query));
     if (!statements.ok()) {
       ADD_FAILURE() << statements.status().message();

@@ -36,17 +36,17 @@ namespace quorate::stream {
 
 // The instructions that the job passes to its reader threads when it collects their state.
 struct CollectRequest {
-  std::map<std::string, kernel::Time> times;  // by table: the new watermark
+  std::map<std::string, kernel::Time> watermarks;  // by table: the new watermark
   // For each table, source positions before which the input is no longer needed. The reader passes
   // them to Source::release().
-  std::map<std::string, std::vector<std::string>> released;
+  std::map<std::string, std::vector<std::string>> released_positions;
 };
 
 // ReaderOutput: everything that a reader thread has accumulated since the last collect().
 struct ReaderOutput {
   struct TableProgress {
     std::string position;
-    kernel::Time reached = kernel::kBeginOfTime;
+    kernel::Time watermark = kernel::kBeginOfTime;
     bool is_idle = false;
     std::chrono::seconds idle_timeout = {};
     uint64_t rows = 0;
@@ -58,21 +58,22 @@ struct ReaderOutput {
   // For each query, the state of its operators and the rows that its sink has buffered.
   std::vector<std::pair<std::string, std::string>> queries;
   // The rows processed and the time spent in each step of the job (see step_metrics.h).
-  std::vector<OperatorStats> work;
+  std::vector<OperatorStats> stats;
 };
 
 class ReaderTask {
  public:
   virtual ~ReaderTask() = default;
   // Reads one batch. Returns false if there is nothing to do until the next collect().
-  [[nodiscard]] virtual Result<bool> work() = 0;
+  [[nodiscard]] virtual Result<bool> read_step() = 0;
   [[nodiscard]] virtual Result<ReaderOutput> collect(const CollectRequest& request) = 0;
 };
 
 class ReaderPool {
  public:
   // Creates the ReaderTask of one reader thread, and is called on that thread.
-  using Make = std::function<Result<std::unique_ptr<ReaderTask>>(const ReaderAssignment& share)>;
+  using Make =
+      std::function<Result<std::unique_ptr<ReaderTask>>(const ReaderAssignment& assignment)>;
 
   // Starts `count` threads, and waits until each has created its part.
   [[nodiscard]] static Result<std::unique_ptr<ReaderPool>> start(size_t count, const Make& make);
@@ -84,16 +85,16 @@ class ReaderPool {
  private:
   struct ReaderThread {
     std::mutex mutex;
-    std::condition_variable wake;
-    const CollectRequest* order = nullptr;  // the pending request from collect(), if any
-    std::promise<Result<ReaderOutput>> answer;
+    std::condition_variable wakeup;
+    const CollectRequest* request = nullptr;  // the pending request from collect(), if any
+    std::promise<Result<ReaderOutput>> response;
     bool is_stopping = false;
     std::thread thread;
   };
 
-  static void run(ReaderThread& runner, ReaderTask& part);
+  static void run(ReaderThread& reader, ReaderTask& task);
 
-  std::vector<std::unique_ptr<ReaderThread>> runners_;
+  std::vector<std::unique_ptr<ReaderThread>> threads_;
 };
 
 }  // namespace quorate::stream

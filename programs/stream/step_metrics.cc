@@ -22,17 +22,17 @@ bool begins_step(const kernel::PlanNode& node) {
 }
 
 std::string step_name_of(const kernel::PlanNode& node) {
-  return shortened(node.text.substr(0, node.text.find('\n')));
+  return truncated(node.text.substr(0, node.text.find('\n')));
 }
 
 // Returns the display name of the Python function that `node` calls. Returns "" if `node` calls
 // none of the functions in `names`.
-std::string given_name(const kernel::PlanNode& node, const StepMetrics::Names& names) {
+std::string udf_step_name(const kernel::PlanNode& node, const StepMetrics::Names& names) {
   const bool may_call =
       node.kind == kernel::PlanNode::Kind::kMap || node.kind == kernel::PlanNode::Kind::kLookup;
   for (const auto& [function, name] : names) {
     if (may_call && node.text.find(function + "(") != std::string::npos) {
-      return shortened(name);
+      return truncated(name);
     }
   }
   return "";
@@ -53,7 +53,7 @@ void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const
       inputs.push_back(query.steps[input]);
     }
     const auto source = sources_.find(node.table);
-    const std::string name = given_name(node, names);
+    const std::string name = udf_step_name(node, names);
     // If a job is built with the Python client, a function that filters rows is followed by a
     // generated WHERE clause. The user did not write that clause, so it is not shown as a separate
     // step.
@@ -63,7 +63,7 @@ void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const
     // The rows of a materialized view are counted when they are written to it, so do not count them
     // again for a query that reads the view.
     const bool is_view = source != sources_.end() && views_.contains(node.table);
-    query.is_first.push_back(is_first && !is_view);
+    query.is_step_start.push_back(is_first && !is_view);
     if (!is_first) {
       query.steps.push_back(inputs.front());
     } else if (node.kind == kernel::PlanNode::Kind::kSource && source != sources_.end()) {
@@ -76,11 +76,11 @@ void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const
       sources_.emplace(node.table, query.steps.back());
     }
   }
-  const auto [known, is_new] = results_.emplace(target, steps_.size());
+  const auto [entry, is_new] = results_.emplace(target, steps_.size());
   if (is_new) {
     query.result = add_step(target.empty() ? "output" : target, {});
   } else {
-    query.result = known->second;
+    query.result = entry->second;
   }
   steps_[query.result].inputs.push_back(query.steps.back());
   if (plan.is_view) {
@@ -90,18 +90,18 @@ void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const
   queries_.push_back(std::move(query));
 }
 
-void StepMetrics::add_reading(const std::string& table, std::chrono::nanoseconds time,
-                              std::vector<OperatorStats>& work) const {
+void StepMetrics::add_read_time(const std::string& table, std::chrono::nanoseconds time,
+                                std::vector<OperatorStats>& stats) const {
   if (const auto source = sources_.find(table); source != sources_.end()) {
-    work[source->second].time += time;
+    stats[source->second].time += time;
   }
 }
 
 void StepMetrics::add_query(size_t query, const std::vector<OperatorStats>& nodes,
-                            const OperatorStats& sink, std::vector<OperatorStats>& work) const {
+                            const OperatorStats& sink, std::vector<OperatorStats>& stats) const {
   const auto& [steps, is_first, result] = queries_[query];
   for (size_t node = 0; node < nodes.size(); ++node) {
-    OperatorStats& step = work[steps[node]];
+    OperatorStats& step = stats[steps[node]];
     step.time += nodes[node].time;
     step.keys.add(nodes[node].keys);
     // A step's row count is that of its first operator. Queries that read the same table share that
@@ -110,25 +110,25 @@ void StepMetrics::add_query(size_t query, const std::vector<OperatorStats>& node
       step.rows = std::max(step.rows, nodes[node].rows);
     }
   }
-  work[result].time += sink.time;
-  work[result].rows += sink.rows;
+  stats[result].time += sink.time;
+  stats[result].rows += sink.rows;
 }
 
-void StepMetrics::note(size_t thread, const std::vector<OperatorStats>& work) {
-  threads_.resize(std::max(threads_.size(), thread + 1), begin_work());
-  for (size_t step = 0; step < work.size(); ++step) {
-    threads_[thread][step].rows += work[step].rows;
-    threads_[thread][step].time += work[step].time;
-    threads_[thread][step].keys.add(work[step].keys);
+void StepMetrics::record_stats(size_t thread, const std::vector<OperatorStats>& stats) {
+  stats_by_thread_.resize(std::max(stats_by_thread_.size(), thread + 1), make_empty_stats());
+  for (size_t step = 0; step < stats.size(); ++step) {
+    stats_by_thread_[thread][step].rows += stats[step].rows;
+    stats_by_thread_[thread][step].time += stats[step].time;
+    stats_by_thread_[thread][step].keys.add(stats[step].keys);
   }
 }
 
 std::vector<StepLoad> StepMetrics::take_load(Clock::time_point now) {
-  const auto passed = now - since_;
-  if (passed < kLoadInterval) {
+  const auto elapsed = now - last_report_at_;
+  if (elapsed < kLoadInterval) {
     return {};
   }
-  const double seconds = std::chrono::duration<double>(passed).count();
+  const double seconds = std::chrono::duration<double>(elapsed).count();
   std::vector<StepLoad> loads;
   for (size_t step = 0; step < steps_.size(); ++step) {
     StepLoad& load = loads.emplace_back();
@@ -136,18 +136,19 @@ std::vector<StepLoad> StepMetrics::take_load(Clock::time_point now) {
     load.inputs = steps_[step].inputs;
     uint64_t rows = 0;
     HotKeyCounter keys;
-    for (const std::vector<OperatorStats>& thread : threads_) {
+    for (const std::vector<OperatorStats>& thread : stats_by_thread_) {
       rows += thread[step].rows;
       keys.add(thread[step].keys);
-      load.busy.push_back(percent(std::chrono::duration<double>(thread[step].time) / passed));
+      load.busy_percent.push_back(
+          percent(std::chrono::duration<double>(thread[step].time) / elapsed));
     }
     load.rows_per_second = static_cast<uint64_t>(static_cast<double>(rows) / seconds);
     HotKeyCounter::HotKey hot = keys.hottest();
     load.hot_key = std::move(hot.key);
-    load.hot_share = hot.share;
+    load.hot_key_percent = hot.percent;
   }
-  threads_.clear();
-  since_ = now;
+  stats_by_thread_.clear();
+  last_report_at_ = now;
   return loads;
 }
 

@@ -34,8 +34,8 @@ class StepMetricsTest : public testing::Test {
 
   // Returns the work of one thread, which reads and copies bids and groups some of them.
   [[nodiscard]] std::vector<OperatorStats> work() const {
-    std::vector<OperatorStats> work = steps_.begin_work();
-    steps_.add_reading("bid", 100ms, work);
+    std::vector<OperatorStats> work = steps_.make_empty_stats();
+    steps_.add_read_time("bid", 100ms, work);
     steps_.add_query(0, {{80, 10ms}, {80, 10ms}, {80, 20ms}, {40, 5ms}, {40, 300ms}}, {4, 1ms},
                      work);
     steps_.add_query(1, {{80, 10ms}, {80, 10ms}}, {80, 50ms}, work);
@@ -61,15 +61,15 @@ TEST_F(StepMetricsTest, internal_operators_are_attributed_to_the_preceding_step)
 }
 
 TEST_F(StepMetricsTest, rows_and_time_are_shown_by_step_and_thread) {
-  steps_.note(0, work());
-  steps_.note(1, work());
-  steps_.note(1, work());
+  steps_.record_stats(0, work());
+  steps_.record_stats(1, work());
+  steps_.record_stats(1, work());
   const std::vector<StepLoad> loads = steps_.take_load(kBegin + 2s);
   ASSERT_EQ(loads.size(), 5u);
   EXPECT_EQ(loads[0].rows_per_second, 120u) << "both queries get the same rows";
-  EXPECT_EQ(loads[0].busy, (std::vector<uint64_t>{7, 14}));
+  EXPECT_EQ(loads[0].busy_percent, (std::vector<uint64_t>{7, 14}));
   EXPECT_EQ(loads[2].rows_per_second, 60u);
-  EXPECT_EQ(loads[2].busy, (std::vector<uint64_t>{15, 30}));
+  EXPECT_EQ(loads[2].busy_percent, (std::vector<uint64_t>{15, 30}));
   EXPECT_EQ(loads[4].rows_per_second, 120u);
 }
 
@@ -80,13 +80,13 @@ TEST_F(StepMetricsTest, the_hottest_key_across_all_threads_is_shown) {
   HotKeyCounter second;
   second.add("b", 50);
   for (size_t thread = 0; thread < 2; ++thread) {
-    std::vector<OperatorStats> work = steps_.begin_work();
+    std::vector<OperatorStats> work = steps_.make_empty_stats();
     steps_.add_query(0, {{}, {}, {}, {}, {.keys = thread == 0 ? first : second}}, {}, work);
-    steps_.note(thread, work);
+    steps_.record_stats(thread, work);
   }
   const std::vector<StepLoad> loads = steps_.take_load(kBegin + 1s);
   EXPECT_EQ(loads[2].hot_key, "b");
-  EXPECT_EQ(loads[2].hot_share, 70u);
+  EXPECT_EQ(loads[2].hot_key_percent, 70u);
   EXPECT_EQ(loads[1].hot_key, "") << "it does not group";
 }
 

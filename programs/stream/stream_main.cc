@@ -78,8 +78,8 @@ int fail(const quorate::Status& status) {
   return kFailed;
 }
 
-void warn_of_silence(const Job& job) {
-  for (const std::string& query : job.silent_queries()) {
+void warn_of_no_output(const Job& job) {
+  for (const std::string& query : job.no_output_warnings()) {
     std::cerr << "quorate stream: " << query << "\n";
   }
 }
@@ -87,8 +87,8 @@ void warn_of_silence(const Job& job) {
 void warn_of_cross_products(const Job& job) {
   for (const auto& statement : job.statements()) {
     if (std::ranges::any_of(statement.plan.nodes,
-                            &quorate::stream::kernel::PlanNode::compares_all_pairs)) {
-      std::cerr << statement.place
+                            &quorate::stream::kernel::PlanNode::is_nested_loop)) {
+      std::cerr << statement.location
                 << ": warning: a join of two streams has no equality, so it compares all pairs of "
                    "rows. Add a condition such as a.id = b.id, or a time interval\n";
     }
@@ -97,7 +97,7 @@ void warn_of_cross_products(const Job& job) {
 
 int run(Job& job) {
   const quorate::Status status = job.run();
-  for (const std::string& note : job.notes()) {
+  for (const std::string& note : job.final_warnings()) {
     std::cerr << "quorate stream: " << note << "\n";
   }
   if (!status.ok()) {
@@ -112,11 +112,11 @@ int explain(Job& job) {
 }
 
 int validate(Job& job) {
-  const auto objections = job.objections();
-  for (const std::string& objection : objections) {
-    std::cerr << objection << "\n";
+  const auto problems = job.streaming_problems();
+  for (const std::string& problem : problems) {
+    std::cerr << problem << "\n";
   }
-  return objections.empty() ? 0 : kFailed;
+  return problems.empty() ? 0 : kFailed;
 }
 
 int bench(Job& job) {
@@ -134,78 +134,81 @@ int bench(Job& job) {
   const auto millis = [](std::chrono::nanoseconds time) {
     return static_cast<double>(time.count()) / 1e6;
   };
-  const quorate::stream::GeneratorStats making = job.making();
-  if (const double made = millis(making.processor_time) / 1e3; made > 0) {
-    std::cout << "generators took " << made << " s of it; without them "
-              << static_cast<uint64_t>(rows / std::max(cpu - made, 1e-3))
+  const quorate::stream::GeneratorStats generator_stats = job.generator_stats();
+  if (const double generator_seconds = millis(generator_stats.cpu_time) / 1e3;
+      generator_seconds > 0) {
+    std::cout << "generators took " << generator_seconds << " s of it; without them "
+              << static_cast<uint64_t>(rows / std::max(cpu - generator_seconds, 1e-3))
               << " rows per processor second\n";
   }
-  if (making.latencies.count() > 0) {
-    const auto of = [&](uint32_t part) {
-      return millis(std::chrono::nanoseconds(making.latencies.quantile(part)));
+  if (generator_stats.latencies.count() > 0) {
+    const auto quantile = [&](uint32_t ppm) {
+      return millis(std::chrono::nanoseconds(generator_stats.latencies.quantile(ppm)));
     };
-    std::cout << "from the generator to the sink a row took " << of(500'000) << " ms (p50), "
-              << of(990'000) << " ms (p99), " << of(999'000) << " ms (p99.9)\n";
+    std::cout << "from the generator to the sink a row took " << quantile(500'000) << " ms (p50), "
+              << quantile(990'000) << " ms (p99), " << quantile(999'000) << " ms (p99.9)\n";
   }
-  if (const auto costs = job.barrier_costs(); costs.count > 0) {
+  if (const auto costs = job.checkpoint_costs(); costs.count > 0) {
     std::cout << costs.count << " checkpoints of " << costs.bytes / costs.count
               << " bytes on average, " << costs.bytes_max << " at most; each stopped the job for "
               << millis(costs.pause) / static_cast<double>(costs.count) << " ms on average, "
               << millis(costs.pause_max) << " ms at most, and was complete after "
-              << millis(costs.took) / static_cast<double>(costs.count) << " ms on average, "
-              << millis(costs.took_max) << " ms at most\n";
+              << millis(costs.duration) / static_cast<double>(costs.count) << " ms on average, "
+              << millis(costs.duration_max) << " ms at most\n";
   }
   return 0;
 }
 
 struct Options {
-  uint64_t interval = 1000;
+  uint64_t interval_ms = 1000;
   uint64_t parallel = 1;
   quorate::stream::WorkerOptions worker = {.nodes = ""};
-  quorate::stream::ExportOptions exported = {};
+  quorate::stream::ExportOptions export_options = {};
   std::vector<std::string> scripts;
 };
 
 // Parses the arguments. Returns an error message, or "" on success.
-std::string read_options(const std::vector<std::string>& words, Options& options) {
+std::string parse_options(const std::vector<std::string>& words, Options& options) {
   std::string memory;
   for (size_t i = 0; i < words.size(); ++i) {
     if (!words[i].starts_with("--")) {
       options.scripts.push_back(words[i]);
       continue;
     }
-    const std::pair<std::string_view, std::string*> texts[] = {
+    const std::pair<std::string_view, std::string*> string_options[] = {
         {"--checkpoints", &options.worker.checkpoints},
         {"--cluster", &options.worker.nodes},
         {"--python", &options.worker.python},
         {"--memory", &memory},
         {"--pool", &options.worker.pool},
-        {"--to", &options.exported.directory},
-        {"--savepoint", &options.exported.savepoint},
+        {"--to", &options.export_options.directory},
+        {"--savepoint", &options.export_options.savepoint},
         {"--name", &options.worker.name},
         {"--tls-authority", &options.worker.tls_authority},
         {"--tls-certificate", &options.worker.tls_certificate},
         {"--tls-key", &options.worker.tls_key}};
-    const std::pair<std::string_view, uint64_t*> numbers[] = {{"--interval", &options.interval},
-                                                              {"--parallel", &options.parallel},
-                                                              {"--slots", &options.worker.slots}};
-    const auto named = [&](const auto& option) { return option.first == words[i]; };
-    const auto text = std::find_if(std::begin(texts), std::end(texts), named);
-    const auto number = std::find_if(std::begin(numbers), std::end(numbers), named);
-    if (text == std::end(texts) && number == std::end(numbers)) {
+    const std::pair<std::string_view, uint64_t*> number_options[] = {
+        {"--interval", &options.interval_ms},
+        {"--parallel", &options.parallel},
+        {"--slots", &options.worker.slots}};
+    const auto has_name = [&](const auto& option) { return option.first == words[i]; };
+    const auto text = std::find_if(std::begin(string_options), std::end(string_options), has_name);
+    const auto number =
+        std::find_if(std::begin(number_options), std::end(number_options), has_name);
+    if (text == std::end(string_options) && number == std::end(number_options)) {
       return "there is no option " + words[i];
     }
     if (i + 1 == words.size()) {
       return words[i] + " needs a value";
     }
     const std::string& value = words[++i];
-    if (text != std::end(texts)) {
+    if (text != std::end(string_options)) {
       *text->second = value;
-    } else if (!quorate::read_whole(value, *number->second) || *number->second == 0) {
+    } else if (!quorate::parse_whole_number(value, *number->second) || *number->second == 0) {
       return words[i - 1] + " must be a number above 0, not " + value;
     }
   }
-  const auto bytes = quorate::stream::read_memory_size(memory);
+  const auto bytes = quorate::stream::parse_memory_size(memory);
   options.worker.memory_bytes = bytes.value_or(0);
   if (bytes || memory.empty()) {
     return "";
@@ -214,18 +217,18 @@ std::string read_options(const std::vector<std::string>& words, Options& options
 }
 
 int export_state(Options options) {
-  options.exported.job = options.scripts.front();
-  if (options.exported.directory.empty()) {
-    options.exported.directory = options.exported.job;
+  options.export_options.job = options.scripts.front();
+  if (options.export_options.directory.empty()) {
+    options.export_options.directory = options.export_options.job;
   }
-  const quorate::Status status = export_job(options.worker, options.exported);
+  const quorate::Status status = export_job(options.worker, options.export_options);
   if (!status.ok()) {
     return fail(status);
   }
   return 0;
 }
 
-int work(quorate::stream::WorkerOptions options) {
+int run_worker(quorate::stream::WorkerOptions options) {
   if (options.name.empty()) {
     char host[256] = {};
     (void)::gethostname(host, sizeof(host) - 1);
@@ -261,7 +264,7 @@ int start(const SubcommandEntry& command, const Options& options) {
     }
     scripts.push_back({path, text.str()});
   }
-  const bool terminal =
+  const bool is_terminal =
       ::isatty(STDOUT_FILENO) == 1 && options.worker.checkpoints.empty() && options.parallel == 1;
   std::unique_ptr<quorate::Client> client;
   std::unique_ptr<quorate::stream::ClusterTableConnector> tables;
@@ -281,7 +284,7 @@ int start(const SubcommandEntry& command, const Options& options) {
     output = Job::OutputMode::kNowhere;
   } else if (command.name == "validate") {
     output = Job::OutputMode::kValidated;
-  } else if (terminal) {
+  } else if (is_terminal) {
     output = Job::OutputMode::kTable;
   }
   const auto job = Job::make(scripts, output, tables.get(), nullptr, resources);
@@ -291,16 +294,17 @@ int start(const SubcommandEntry& command, const Options& options) {
   warn_of_cross_products(**job);
   // Warn about queries that wait for the end of an endless source, and so never emit a row. The
   // warning is not needed on a terminal, where the user sees their preliminary results.
-  if (command.name == "run" && !terminal) {
-    warn_of_silence(**job);
+  if (command.name == "run" && !is_terminal) {
+    warn_of_no_output(**job);
   }
-  (*job)->divide(options.parallel);
+  (*job)->set_reader_count(options.parallel);
   if (!options.worker.checkpoints.empty()) {
     auto checkpoints = quorate::stream::open_checkpoints(options.worker.checkpoints);
     if (!checkpoints.ok()) {
       return fail(checkpoints.status());
     }
-    (*job)->keep(std::move(*checkpoints), std::chrono::milliseconds(options.interval));
+    (*job)->enable_checkpoints(std::move(*checkpoints),
+                               std::chrono::milliseconds(options.interval_ms));
   }
   return command.run(**job);
 }
@@ -311,7 +315,7 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   std::vector<quorate::stream::SqlScript> scripts;
   for (size_t i = 0; i + 1 < words.size(); i += 2) {
     uint64_t size = 0;
-    if (!quorate::read_whole(words[i + 1], size)) {
+    if (!quorate::parse_whole_number(words[i + 1], size)) {
       return kUsage;
     }
     std::string text(size, '\0');
@@ -329,7 +333,7 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   if (!std::cin || !engine.ok()) {
     return kUsage;
   }
-  (*engine)->only_check();
+  (*engine)->enable_validation_mode();
   const auto job = Job::make(scripts, Job::OutputMode::kRefused, nullptr, std::move(*engine));
   if (!job.ok()) {
     return fail(job.status());
@@ -341,7 +345,7 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
 }  // namespace
 
 int main(int count, char** words) {
-  quorate::client::hide_environment();
+  quorate::client::hide_environment_secrets();
   if (count == 1 && std::string_view(words[0]) == "run-assigned-job") {
     // A worker starts the process for a job with this word as argv[0].
     return quorate::stream::run_assigned_job();
@@ -356,12 +360,12 @@ int main(int count, char** words) {
     return 0;
   }
   Options options;
-  if (const char* const authority = std::getenv("QUORATE_TLS_AUTHORITY"); authority != nullptr) {
-    options.worker.tls_authority = authority;
+  if (const char* const ca_path = std::getenv("QUORATE_TLS_AUTHORITY"); ca_path != nullptr) {
+    options.worker.tls_authority = ca_path;
   }
   std::string error;
   if (!arguments.empty()) {
-    error = read_options({arguments.begin() + 1, arguments.end()}, options);
+    error = parse_options({arguments.begin() + 1, arguments.end()}, options);
   }
   if (!error.empty()) {
     std::cerr << "quorate stream: " << error << "\n";
@@ -375,7 +379,7 @@ int main(int count, char** words) {
       options.worker.nodes = "127.0.0.1:7001";
     }
     if (is_worker) {
-      return work(options.worker);
+      return run_worker(options.worker);
     }
     return export_state(options);
   }

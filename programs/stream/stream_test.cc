@@ -92,11 +92,11 @@ TEST(Windows, a_sliding_window_with_many_keys_accepts_input_while_it_computes_it
   query.push(many_bids(1, 3));
   query.push(many_bids(2, 7));
   query.advance(second(8));
-  EXPECT_TRUE(query.graph().is_behind());
-  EXPECT_TRUE(query.graph().delays_barrier());        // another thread sorts the groups
+  EXPECT_TRUE(query.graph().has_pending_output());
+  EXPECT_TRUE(query.graph().delays_checkpoint());     // another thread sorts the groups
   EXPECT_EQ(query.output().size(), 2 * kManyGroups);  // the two earlier windows
   query.push({bid(7, 3, 8)});
-  while (query.graph().is_behind()) {
+  while (query.graph().has_pending_output()) {
     EXPECT_EQ(query.output().size(), 0u);
     ASSERT_TRUE(query.graph().catch_up().ok());
   }
@@ -114,9 +114,9 @@ TEST(Windows, a_large_tumbling_window_accepts_input_while_it_computes_its_result
   query.push(many_bids(2, 7));
   query.push({bid(7, 3, 11)});
   query.advance(second(10));
-  EXPECT_TRUE(query.graph().is_behind());
+  EXPECT_TRUE(query.graph().has_pending_output());
   query.push({bid(7, 3, 12), bid(7, 4, 9)});
-  while (query.graph().is_behind()) {
+  while (query.graph().has_pending_output()) {
     EXPECT_EQ(query.output().size(), 0u);
     ASSERT_TRUE(query.graph().catch_up().ok());
   }
@@ -135,10 +135,10 @@ TEST(Windows, a_window_that_closes_during_a_checkpoint_is_not_emitted_again_afte
   query.push(many_bids(1, 3));
   const auto first = query.graph().save(SnapshotScope::kAll);
   query.advance(second(10));
-  ASSERT_TRUE(query.graph().delays_barrier());
+  ASSERT_TRUE(query.graph().delays_checkpoint());
   const auto changes = query.graph().save(SnapshotScope::kChanges);
   ASSERT_TRUE(first.ok() && changes.ok());
-  EXPECT_FALSE(query.graph().is_behind());
+  EXPECT_FALSE(query.graph().has_pending_output());
   EXPECT_EQ(lines_of_seven(query.output(), 1), std::vector<std::string>{prices("20", "1", 1)});
   QueryInstance other(count);
   ASSERT_TRUE(other.graph().restore({*first, *changes}).ok());
@@ -151,13 +151,13 @@ TEST(Windows, a_row_is_excluded_from_a_closing_window_but_included_in_later_open
   query.push(many_bids(1, 3));
   query.push(many_bids(2, 7));
   query.advance(second(8));
-  ASSERT_TRUE(query.graph().is_behind());
+  ASSERT_TRUE(query.graph().has_pending_output());
   (void)query.output();
   query.push({bid(7, 3, 5)});
-  EXPECT_FALSE(query.graph().is_behind());
+  EXPECT_FALSE(query.graph().has_pending_output());
   EXPECT_EQ(lines_of_seven(query.output(), 1), std::vector<std::string>{prices("18", "1,2", 2)});
   query.advance(second(10));
-  while (query.graph().is_behind()) {
+  while (query.graph().has_pending_output()) {
     ASSERT_TRUE(query.graph().catch_up().ok());
   }
   EXPECT_EQ(lines_of_seven(query.output(), 1),
@@ -174,11 +174,11 @@ TEST(Windows, a_query_downstream_of_a_window_does_not_wait_for_the_next_window) 
   query.push(many_bids(1, 3));
   query.push(many_bids(2, 7));
   query.advance(second(8));
-  ASSERT_TRUE(query.graph().is_behind());
+  ASSERT_TRUE(query.graph().has_pending_output());
   EXPECT_EQ(query.output(), (std::vector<std::string>{"{\"ended\":\"14\",\"auction\":0}",
                                                       "{\"ended\":\"16\",\"auction\":0}"}));
   query.advance(second(10));
-  ASSERT_TRUE(query.graph().is_behind());
+  ASSERT_TRUE(query.graph().has_pending_output());
   EXPECT_EQ(query.output(), std::vector<std::string>{"{\"ended\":\"18\",\"auction\":0}"});
 }
 
@@ -195,7 +195,7 @@ TEST(Windows, a_sliding_window_with_few_keys_emits_its_result_synchronously) {
     query.push(lines);
   }
   query.advance(second(45));
-  EXPECT_FALSE(query.graph().is_behind());
+  EXPECT_FALSE(query.graph().has_pending_output());
   EXPECT_EQ(query.output().size(), 45u * 2'000);
 }
 
@@ -213,7 +213,7 @@ TEST(Windows, a_join_on_the_maximum_count_of_a_window_filters_out_other_rows_ear
     QueryInstance query(text);
     const auto& nodes = query.nodes();
     EXPECT_EQ(std::any_of(nodes.begin(), nodes.end(),
-                          [](const kernel::PlanNode& node) { return node.largest.has_value(); }),
+                          [](const kernel::PlanNode& node) { return node.max_column.has_value(); }),
               is_greatest)
         << text;
     for (int i = 0; i < 400; ++i) {
@@ -318,7 +318,7 @@ TEST(State, a_window_that_was_closing_closes_after_a_restart) {
   const auto first = query.graph().save(SnapshotScope::kAll);
   query.push(many_bids(2, 7));
   query.advance(second(8));
-  ASSERT_TRUE(query.graph().is_behind());
+  ASSERT_TRUE(query.graph().has_pending_output());
   ASSERT_TRUE(query.graph().catch_up().ok());
   const auto changes = query.graph().save(SnapshotScope::kChanges);
   ASSERT_TRUE(first.ok() && changes.ok());
@@ -327,7 +327,7 @@ TEST(State, a_window_that_was_closing_closes_after_a_restart) {
   other.push({bid(7, 3, 5)});
   EXPECT_EQ(lines_of_seven(other.output(), 1), std::vector<std::string>{prices("18", "1,2", 2)});
   other.advance(second(10));
-  while (other.graph().is_behind()) {
+  while (other.graph().has_pending_output()) {
     ASSERT_TRUE(other.graph().catch_up().ok());
   }
   EXPECT_EQ(lines_of_seven(other.output(), 1), std::vector<std::string>{prices("20", "1,3,2", 3)});
@@ -401,7 +401,7 @@ std::vector<std::string> updated_rows(const std::string& text,
   EXPECT_TRUE(before.graph().update().ok());
   before.push({lines.begin() + 1000, lines.begin() + 2000});
   const auto changes = before.graph().save(SnapshotScope::kChanges);
-  const auto joined = before.graph().join_states({*whole, *changes});
+  const auto joined = before.graph().compact_states({*whole, *changes});
   QueryInstance after(text, true);
   EXPECT_TRUE(after.graph().restore({*joined}).ok());
   after.push({lines.begin() + 2000, lines.end()});

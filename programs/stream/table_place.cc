@@ -7,7 +7,7 @@
 
 namespace quorate::stream {
 
-std::string place_of(const kernel::ConnectorTable& table) {
+std::string location_of(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   if (connector != "file") {
     if (connector != "stdin") {

@@ -13,6 +13,6 @@ inline constexpr std::string_view kStandardInput = "standard input";
 
 // Returns the canonical path of the table's file, or kStandardInput for the connector 'stdin'.
 // Returns "" if the table uses no regular file, but for example Kafka or /dev/null.
-[[nodiscard]] std::string place_of(const kernel::ConnectorTable& table);
+[[nodiscard]] std::string location_of(const kernel::ConnectorTable& table);
 
 }  // namespace quorate::stream

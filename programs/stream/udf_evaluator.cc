@@ -29,20 +29,21 @@ Result<kernel::ExternalFunctions::Call> UdfEvaluator::define(
   PythonProcess& process = processes_.emplace_back(python_, function);
   std::string name = function.name;
   if (const auto step = function.options.find("step"); step != function.options.end()) {
-    name = steps_[function.name] = step->second;
+    name = step_names_[function.name] = step->second;
   }
   return Call([this, &process, name](std::string_view rows) -> Result<std::string> {
     auto answer = process.call(rows);
     RETURN_IF_ERROR(answer);
     if (answer->failures > 0) {
-      note(name, *answer);
+      count_failures(name, *answer);
     }
     return std::move(answer->result);
   });
 }
 
-void UdfEvaluator::note(const std::string& function, const PythonProcess::Answer& answer) {
-  const std::lock_guard guard(failures_->mutex);
+void UdfEvaluator::count_failures(const std::string& function,
+                                  const PythonProcess::Answer& answer) {
+  const std::lock_guard lock(failures_->mutex);
   if (!failures_->counts.contains(function)) {
     std::cerr << "quorate stream: the function " + function +
                      " returns NULL for the rows on which it fails. The first failure:\n" +
@@ -52,7 +53,7 @@ void UdfEvaluator::note(const std::string& function, const PythonProcess::Answer
 }
 
 std::map<std::string, uint64_t> UdfEvaluator::failures() const {
-  const std::lock_guard guard(failures_->mutex);
+  const std::lock_guard lock(failures_->mutex);
   return failures_->counts;
 }
 

@@ -23,8 +23,10 @@ class UdfEvaluator final : public kernel::ExternalFunctions {
       : python_(std::move(python)), cluster_(cluster) {}
 
   // Each reader thread has its own UdfEvaluator. This call makes it count its failed function calls
-  // in `whole`, the main job's instance. Call it before any function runs.
-  void report_to(const UdfEvaluator& whole) { failures_ = whole.failures_; }
+  // in `main_evaluator`, the main job's instance. Call it before any function runs.
+  void share_failure_counts(const UdfEvaluator& main_evaluator) {
+    failures_ = main_evaluator.failures_;
+  }
   // Starts the Python processes, so that errors in the source code of a Python function are
   // reported before any row is read.
   [[nodiscard]] Status start();
@@ -38,19 +40,19 @@ class UdfEvaluator final : public kernel::ExternalFunctions {
   [[nodiscard]] std::map<std::string, uint64_t> failures() const;
   // Maps each function's name to its option `step`: the name under which the function appears in
   // the job's per-step metrics (step_metrics.h).
-  [[nodiscard]] const std::map<std::string, std::string>& steps() const { return steps_; }
+  [[nodiscard]] const std::map<std::string, std::string>& step_names() const { return step_names_; }
 
  private:
   struct FailureCounts {
     std::mutex mutex;
     std::map<std::string, uint64_t> counts;
   };
-  void note(const std::string& function, const PythonProcess::Answer& answer);
+  void count_failures(const std::string& function, const PythonProcess::Answer& answer);
 
   const std::string python_;
   ClusterConnector* const cluster_;
   std::deque<PythonProcess> processes_;
-  std::map<std::string, std::string> steps_;
+  std::map<std::string, std::string> step_names_;
   std::shared_ptr<FailureCounts> failures_ = std::make_shared<FailureCounts>();
 };
 

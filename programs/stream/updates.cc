@@ -38,12 +38,12 @@ std::vector<size_t> key_columns(const kernel::ConnectorTable& table) {
 // Traces a result column back through the projections (kMap nodes) at the end of the plan. Sets
 // `node` to the node that feeds them. Returns the column's index in that node's output, or nullopt
 // if a projection computes the column or filters rows.
-std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column, size_t& node) {
+std::optional<size_t> trace_through_maps(const kernel::Plan& plan, size_t column, size_t& node) {
   std::optional<size_t> found = column;
   for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::PlanNode::Kind::kMap;
        node = plan.nodes[node].inputs[0]) {
     if (found) {
-      found = plan.nodes[node].map->handed_on(*found);
+      found = plan.nodes[node].map->source_column(*found);
     }
   }
   return found;
@@ -63,7 +63,8 @@ enum class EmitMode : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 // Returns when the plan node `number` emits its rows, by following its inputs. The last row written
 // for a key wins, so this also makes the session and lookup nodes that it visits keep their rows in
 // order. Sets `has_union` if it visits a UNION ALL.
-EmitMode find_pace(kernel::Plan& plan, size_t number, const ViewPlanLookup& view, bool& has_union) {
+EmitMode find_emit_mode(kernel::Plan& plan, size_t number, const ViewPlanLookup& view,
+                        bool& has_union) {
   using enum kernel::PlanNode::Kind;
   kernel::PlanNode& node = plan.nodes[number];
   switch (node.kind) {
@@ -72,17 +73,17 @@ EmitMode find_pace(kernel::Plan& plan, size_t number, const ViewPlanLookup& view
       if (before == nullptr) {
         return EmitMode::kEvents;
       }
-      return find_pace(*before, before->nodes.size() - 1, view, has_union);
+      return find_emit_mode(*before, before->nodes.size() - 1, view, has_union);
     }
-    case kLookup: node.is_ordered = node.in_order != nullptr; [[fallthrough]];
+    case kLookup: node.is_ordered = node.ordered_query != nullptr; [[fallthrough]];
     case kMap:
     case kTimed:
-    case kExpand: return find_pace(plan, node.inputs[0], view, has_union);
+    case kExpand: return find_emit_mode(plan, node.inputs[0], view, has_union);
     case kSession: node.is_ordered = true; return EmitMode::kSessions;
     case kAggregate:
     case kQuery:
-      if (node.windows[0].is_whole) {
-        return find_pace(plan, node.inputs[0], view, has_union);
+      if (node.windows[0].is_per_watermark) {
+        return find_emit_mode(plan, node.inputs[0], view, has_union);
       }
       if (node.windows[0].is_timed()) {
         return EmitMode::kWindows;
@@ -90,14 +91,14 @@ EmitMode find_pace(kernel::Plan& plan, size_t number, const ViewPlanLookup& view
       return EmitMode::kEnd;
     case kUnion: {
       has_union = true;
-      std::set<EmitMode> paces;
+      std::set<EmitMode> modes;
       for (const size_t input : node.inputs) {
-        paces.insert(find_pace(plan, input, view, has_union));
+        modes.insert(find_emit_mode(plan, input, view, has_union));
       }
-      if (paces.size() > 1 || paces.contains(EmitMode::kSessions)) {
+      if (modes.size() > 1 || modes.contains(EmitMode::kSessions)) {
         return EmitMode::kMixed;
       }
-      return *paces.begin();
+      return *modes.begin();
     }
     default: return EmitMode::kEvents;
   }
@@ -126,10 +127,10 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
   const std::vector<size_t> columns = key_columns(target);
   std::set<size_t> groups;
   for (const size_t column : columns) {
-    groups.insert(column_before_maps(plan, column, node).value_or(SIZE_MAX));
+    groups.insert(trace_through_maps(plan, column, node).value_or(SIZE_MAX));
   }
   kernel::PlanNode& totals = plan.nodes[node];
-  if (!groups.empty() && totals.kind == kernel::PlanNode::Kind::kTotals && !totals.is_one_group &&
+  if (!groups.empty() && totals.kind == kernel::PlanNode::Kind::kTotals && !totals.is_global &&
       *groups.rbegin() < totals.keys.size()) {
     if (groups.size() < totals.keys.size()) {
       return fail(
@@ -140,7 +141,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
     // The plan's last node computes the net change for each key of the table. It is not needed if
     // the key is the only GROUP BY column: the aggregation can then emit upserts directly.
     if (columns.size() == 1) {
-      totals.gives_upserts = true;
+      totals.emits_upserts = true;
       plan.nodes.pop_back();
       return Status::success();
     }
@@ -152,19 +153,19 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
   return Status::success();
 }
 
-Status prepare_final_rows(kernel::Engine& engine, const kernel::ConnectorTable& target,
-                          kernel::Plan& plan, const ViewPlanLookup& view) {
+Status prepare_append_only(kernel::Engine& engine, const kernel::ConnectorTable& target,
+                           kernel::Plan& plan, const ViewPlanLookup& view) {
   // A table without a key never replaces rows, so there is nothing to check. The option `key` of a
   // Kafka topic does not count as a key here, because it only chooses the partition.
-  if (target.key.empty() && !has_named_rows(target)) {
+  if (target.key.empty() && !has_keyed_rows(target)) {
     return Status::success();
   }
   bool has_union = false;
-  const EmitMode pace = find_pace(plan, plan.nodes.size() - 1, view, has_union);
-  if (pace == EmitMode::kEvents) {
+  const EmitMode mode = find_emit_mode(plan, plan.nodes.size() - 1, view, has_union);
+  if (mode == EmitMode::kEvents) {
     return Status::success();
   }
-  if (pace == EmitMode::kMixed) {
+  if (mode == EmitMode::kMixed) {
     return Status(Code::kInvalidArgument,
                   "table " + target.name +
                       ": the last row written for a key wins, but the branches of this UNION ALL "

@@ -18,8 +18,8 @@ using ViewPlanLookup = std::function<kernel::Plan*(const std::string&)>;
 // Adapts an append-only plan to a table with a key, where the last row for each key wins. Rows that
 // are emitted together, such as the results of one window, have no order, so the winner would be
 // undefined. This function therefore adds an operator that fails if two such rows share a key.
-[[nodiscard]] Status prepare_final_rows(kernel::Engine& engine,
-                                        const kernel::ConnectorTable& target, kernel::Plan& plan,
-                                        const ViewPlanLookup& view);
+[[nodiscard]] Status prepare_append_only(kernel::Engine& engine,
+                                         const kernel::ConnectorTable& target, kernel::Plan& plan,
+                                         const ViewPlanLookup& view);
 
 }  // namespace quorate::stream

@@ -16,15 +16,17 @@ using runner::Outcome;
 using runner::TestResultRecord;
 using runner::TestSpec;
 
-AssignedBatch::AssignedBatch(const RunPayload& shared, std::vector<Lease> leases,
+AssignedBatch::AssignedBatch(const RunPayload& run_payload, std::vector<Lease> leases,
                              const std::vector<std::string>& environment)
-    : shared_(shared), environment_(environment), batch_(runner::batch_of(leases.front().attempt)) {
+    : run_payload_(run_payload),
+      environment_(environment),
+      batch_id_(runner::batch_id_of(leases.front().attempt)) {
   for (Lease& lease : leases) {
     Task& task = tasks_.emplace_back();
-    Result<TaskPayload> payload = read_payload(lease.payload);
+    Result<TaskPayload> payload = parse_task_payload(lease.payload);
     if (!payload.ok()) {
       task.error = payload.status().message();
-    } else if (!payload->file.empty() && shared_.pytest.empty()) {
+    } else if (!payload->file.empty() && run_payload_.pytest_command.empty()) {
       task.error =
           "this task runs a pytest file, so the run's shared settings must have a \"pytest\" field "
           "with the command that starts pytest";
@@ -41,10 +43,10 @@ AssignedBatch::AssignedBatch(const RunPayload& shared, std::vector<Lease> leases
     return;
   }
   run_ = std::make_unique<runner::LocalRun>(run_options(), runner::ResourcePool());
-  add_all();
-  const Status begun = run_->begin();
-  if (!begun.ok()) {  // the tests of a group have a dependency cycle
-    refuse(begun.message());
+  add_all_tasks();
+  const Status status = run_->begin();
+  if (!status.ok()) {  // the tests of a group have a dependency cycle
+    fail_all(status.message());
   }
 }
 
@@ -59,7 +61,7 @@ std::optional<runner::TestProcessSpec> AssignedBatch::next_process() {
   std::optional<runner::TestProcessSpec> process =
       run_ ? run_->next_process() : std::exchange(command_, {});
   if (process) {
-    process->separates_errors = separates_errors();
+    process->separates_stderr = separates_stderr();
   }
   return process;
 }
@@ -75,11 +77,11 @@ void AssignedBatch::handle_command(const runner::ProcessEvent& event) {
   }
   is_running_ = false;
   if (!report_) {  // the process could not be started
-    report_ = report_of_crash(event.report, event.ending, Duration());
+    report_ = crash_report(event.report, event.process_exit, Duration());
   }
   if (is_failure(report_->outcome)) {
-    explain(*report_);
-  } else if (shared_.drops_output_of_successes) {
+    extract_failure_details(*report_);
+  } else if (run_payload_.drops_output_of_successes) {
     report_->output.clear();
   }
 }
@@ -93,29 +95,32 @@ void AssignedBatch::handle(const runner::ProcessEvent& event) {
       event.type == runner::ProcessEvent::Type::kResult && is_failure(event.report.outcome);
   // The client has imported some test files to list their tests. If this worker cannot import one,
   // the problem is this machine (it may lack a package) and not the test. Record the error in
-  // defect_ instead of failing the test.
-  const bool is_of_listed_file = std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
-    return task.payload.is_listed && task.payload.file == event.name;
-  });
-  if (!defect_ && (event.blames_machine || (is_error && is_of_listed_file))) {
-    defect_ = event.report;
+  // machine_error_ instead of failing the test.
+  const bool is_in_collected_file =
+      std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
+        return task.payload.was_collected && task.payload.file == event.name;
+      });
+  if (!machine_error_ && (event.is_machine_error || (is_error && is_in_collected_file))) {
+    machine_error_ = event.report;
     if (is_error) {
-      defect_->message = event.name + ": " + event.report.message;
-    } else if (!shared_.pytest.empty() && defect_->message.empty()) {
-      defect_->message = "pytest cannot start: it ended with " + describe(event.ending);
-    } else if (!event.ending.could_not_start) {
-      defect_->message = "the tool cannot start: it ended with " + describe(event.ending);
+      machine_error_->message = event.name + ": " + event.report.message;
+    } else if (!run_payload_.pytest_command.empty() && machine_error_->message.empty()) {
+      machine_error_->message =
+          "pytest cannot start: it ended with " + describe(event.process_exit);
+    } else if (!event.process_exit.could_not_start) {
+      machine_error_->message =
+          "the tool cannot start: it ended with " + describe(event.process_exit);
     }
     run_->interrupt();
   }
   run_->handle(event);
 }
 
-std::vector<uint32_t> AssignedBatch::take_released() {
+std::vector<uint32_t> AssignedBatch::drain_released_processes() {
   if (!run_) {
     return {};
   }
-  return run_->take_released();
+  return run_->drain_released_processes();
 }
 
 void AssignedBatch::interrupt() {
@@ -126,7 +131,7 @@ void AssignedBatch::interrupt() {
   }
 }
 
-std::vector<std::string> AssignedBatch::give_up() {
+std::vector<std::string> AssignedBatch::abandon_unfinished() {
   std::vector<std::string> attempts;
   for (Task& task : tasks_) {
     if (!std::exchange(task.is_reported, true)) {
@@ -136,10 +141,10 @@ std::vector<std::string> AssignedBatch::give_up() {
   return attempts;
 }
 
-void AssignedBatch::refuse(const std::string& why) {
+void AssignedBatch::fail_all(const std::string& reason) {
   for (Task& task : tasks_) {
     if (task.error.empty()) {
-      task.error = why;
+      task.error = reason;
     }
   }
   if (run_) {
@@ -151,34 +156,35 @@ void AssignedBatch::refuse(const std::string& why) {
 
 runner::RunOptions AssignedBatch::run_options() const {
   runner::RunOptions options;
-  options.keeps_output = !shared_.drops_output_of_successes;
+  options.keeps_output = !run_payload_.drops_output_of_successes;
   const Task& first = tasks_.front();
   options.slots = std::max(1U, first.payload.slots);
-  options.families = runner::FamilySplitting::kWhole;
+  options.family_splitting = runner::FamilySplitting::kWhole;
   options.retries = first.payload.retries;
-  options.pytest.words = shared_.pytest;
-  options.pytest.time_limit = std::max(first.lease.time_limit, shared_.pytest_time_limit);
-  options.pytest = complete(std::move(options.pytest));
+  options.pytest_command.words = run_payload_.pytest_command;
+  options.pytest_command.time_limit =
+      std::max(first.lease.time_limit, run_payload_.pytest_time_limit);
+  options.pytest_command = with_run_settings(std::move(options.pytest_command));
   return options;
 }
 
 // Adds the environment and working directory that all tasks of the run share.
-runner::LaunchSpec AssignedBatch::complete(runner::LaunchSpec command) const {
-  std::vector<std::string> lines = shared_.environment;
+runner::LaunchSpec AssignedBatch::with_run_settings(runner::LaunchSpec command) const {
+  std::vector<std::string> lines = run_payload_.environment;
   lines.insert(lines.end(), environment_.begin(), environment_.end());
   lines.insert(lines.end(), command.environment.begin(), command.environment.end());
   // pytest must see only the variables that were set for the run, so unset the worker's own. A
   // variable that only this worker has could make pytest skip tests that fail on the client.
-  const bool is_pytest = !shared_.pytest.empty() || command.adapter == "pytest";
-  for (const std::string& own : environment_to_send(is_pytest ? "all" : "none")) {
-    const std::string name = own.substr(0, own.find('=') + 1);
+  const bool is_pytest = !run_payload_.pytest_command.empty() || command.adapter == "pytest";
+  for (const std::string& variable : environment_to_send(is_pytest ? "all" : "none")) {
+    const std::string name = variable.substr(0, variable.find('=') + 1);
     if (std::ranges::none_of(lines, [&name](const auto& line) { return line.starts_with(name); })) {
-      command.modifications.push_back(name + "unset:");
+      command.environment_modifications.push_back(name + "unset:");
     }
   }
   command.environment = std::move(lines);
   if (!command.folder.starts_with("/")) {
-    command.folder = shared_.folder + (command.folder.empty() ? "" : "/" + command.folder);
+    command.folder = run_payload_.folder + (command.folder.empty() ? "" : "/" + command.folder);
   }
   return command;
 }
@@ -193,10 +199,10 @@ runner::LaunchSpec AssignedBatch::command_of(const Task& task) const {
   if (command.words.empty()) {
     return command;
   }
-  return complete(std::move(command));
+  return with_run_settings(std::move(command));
 }
 
-void AssignedBatch::add_all() {
+void AssignedBatch::add_all_tasks() {
   std::map<std::string, runner::FileShard> files;
   for (Task& task : tasks_) {
     if (!task.error.empty()) {
@@ -205,7 +211,7 @@ void AssignedBatch::add_all() {
     if (!task.payload.file.empty()) {
       runner::FileShard& file = files[task.payload.file];
       file.file = task.payload.file;
-      file.tests = 1;
+      file.test_count = 1;
       if (!task.payload.test.empty()) {
         file.names.push_back(task.payload.test);
       }
@@ -231,7 +237,7 @@ void AssignedBatch::add_test(Task& task) {
     test.family = std::to_string(known - programs_.begin());
     if (known == programs_.end()) {
       programs_.push_back(payload.program);
-      runner::LaunchSpec program = complete(payload.program);
+      runner::LaunchSpec program = with_run_settings(payload.program);
       program.time_limit = task.lease.time_limit;
       run_->add_program(test.family, std::move(program));
     }
@@ -242,42 +248,42 @@ void AssignedBatch::add_test(Task& task) {
 
 void AssignedBatch::add_group(const Task& task) {
   for (TestSpec test : task.payload.group) {
-    test.command = complete(std::move(test.command));
+    test.command = with_run_settings(std::move(test.command));
     run_->add_test(std::move(test));
   }
 }
 
-bool AssignedBatch::forget(const std::string& attempt) {
+bool AssignedBatch::cancel_attempt(const std::string& attempt) {
   // Ignore the cancellation if the result of the attempt has already been reported.
   bool has_changed = false;
   for (Task& task : tasks_) {
     if (!task.is_reported && task.lease.attempt == attempt) {
-      task.is_reported = task.is_forgotten = has_changed = true;
+      task.is_reported = task.is_cancelled = has_changed = true;
     }
   }
   return has_changed && std::all_of(tasks_.begin(), tasks_.end(),
                                     [](const Task& task) { return task.is_reported; });
 }
 
-std::vector<std::string> AssignedBatch::forgotten() const {
+std::vector<std::string> AssignedBatch::cancelled_attempts() const {
   std::vector<std::string> attempts;
   for (const Task& task : tasks_) {
-    if (task.is_forgotten) {
+    if (task.is_cancelled) {
       attempts.push_back(task.lease.attempt);
     }
   }
   return attempts;
 }
 
-bool AssignedBatch::separates_errors() const { return tasks_.front().payload.separates_errors; }
+bool AssignedBatch::separates_stderr() const { return tasks_.front().payload.separates_stderr; }
 
 const std::vector<runner::RequirementGroup>& AssignedBatch::resources() const {
   return tasks_.front().payload.resources;
 }
 
-std::vector<TaskResult> AssignedBatch::take_results(Instant now, uint64_t output_size) {
-  if (began_ == Instant()) {
-    began_ = now;
+std::vector<TaskResult> AssignedBatch::drain_results(Instant now, uint64_t output_size) {
+  if (started_at_ == Instant()) {
+    started_at_ = now;
   }
   std::vector<TaskResult> results;
   for (Task& task : tasks_) {
@@ -307,29 +313,30 @@ const TestResultRecord* AssignedBatch::record_of(const Task& task) const {
 
 std::optional<TaskResult> AssignedBatch::result_of(const Task& task, Instant now) const {
   if (!task.error.empty()) {
-    return single_result(task, runner::failure(task.error));
+    return single_result(task, runner::failure_report(task.error));
   }
   if (!run_) {
-    if (!is_over()) {
+    if (!is_finished()) {
       return std::nullopt;
     }
-    return single_result(task, report_ ? *report_ : runner::failure("the command was not started"));
+    return single_result(
+        task, report_ ? *report_ : runner::failure_report("the command was not started"));
   }
   if (task.payload.has_many_results()) {
-    if (!is_over()) {
+    if (!is_finished()) {
       return std::nullopt;
     }
-    return whole_result(task, now);
+    return combined_result(task, now);
   }
   const TestResultRecord* const record = record_of(task);
   if (record != nullptr && record->is_done) {
     return single_result(task, record->report());
   }
-  if (!is_over()) {
+  if (!is_finished()) {
     return std::nullopt;
   }
   // The test has no result. If pytest could not start or import the file, report that error.
-  AttemptReport report = runner::failure("pytest did not find this test on the worker");
+  AttemptReport report = runner::failure_report("pytest did not find this test on the worker");
   for (const TestResultRecord& other : run_->ledger().records()) {
     if (other.name == task.payload.file && other.has_failed()) {
       report.message += ": " + other.report().message;
@@ -345,14 +352,14 @@ TaskResult AssignedBatch::single_result(const Task& task, const AttemptReport& r
   result.outcome = report.outcome;
   result.duration = report.duration;
   result.code = report.code;
-  result.message = message_of(report);
+  result.message = format_message(report);
   result.output = pack(report.output);
   return result;
 }
 
 // Builds the result of a task with several tests. It passes only if all of them pass; the
 // individual records are encoded in the output.
-TaskResult AssignedBatch::whole_result(const Task& task, Instant now) const {
+TaskResult AssignedBatch::combined_result(const Task& task, Instant now) const {
   std::vector<TestResultRecord> records = run_->ledger().records();
   size_t failed = 0;
   AttemptReport report;
@@ -363,7 +370,7 @@ TaskResult AssignedBatch::whole_result(const Task& task, Instant now) const {
     }
     for (runner::Attempt& attempt : record.attempts) {
       // Clocks differ between machines, so start times are sent relative to the start of the job.
-      attempt.started = Instant() + std::max(Duration(), attempt.started - began_);
+      attempt.started_at = Instant() + std::max(Duration(), attempt.started_at - started_at_);
     }
   }
   if (failed > 1) {
@@ -372,16 +379,16 @@ TaskResult AssignedBatch::whole_result(const Task& task, Instant now) const {
   }
   // One invocation of a tool such as `go test` (a "suite") passes even if it finds no tests. The
   // client checks separately that the run as a whole has at least one test.
-  const runner::RunVerdict conclusion = runner::conclude(*run_);
-  const bool has_passed = conclusion == runner::RunVerdict::kPassed ||
-                          (conclusion == runner::RunVerdict::kEmpty && run_->has_suites());
+  const runner::RunVerdict run_verdict = runner::compute_run_verdict(*run_);
+  const bool has_passed = run_verdict == runner::RunVerdict::kPassed ||
+                          (run_verdict == runner::RunVerdict::kEmpty && run_->has_suites());
   if (!has_passed && failed == 0) {
     report.message = "the worker did not find all of this task's tests";
   }
   report.outcome = has_passed ? Outcome::kPassed : Outcome::kFailed;
-  report.duration = now - began_;
+  report.duration = now - started_at_;
   TaskResult result = single_result(task, report);
-  result.output = pack_records(std::move(records), &result.whole_records);
+  result.output = pack_records(std::move(records), &result.full_records);
   return result;
 }
 

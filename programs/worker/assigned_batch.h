@@ -30,7 +30,7 @@ class AssignedBatch {
  public:
   // `environment` is added to the environment of each process.
   // REQUIRES: `leases` is not empty.
-  AssignedBatch(const RunPayload& shared, std::vector<Lease> leases,
+  AssignedBatch(const RunPayload& run_payload, std::vector<Lease> leases,
                 const std::vector<std::string>& environment);
 
   // Returns nullopt if no process can start now.
@@ -38,31 +38,35 @@ class AssignedBatch {
   void handle(const runner::ProcessEvent& event);
   // Returns the IDs of exited processes whose background children may now be killed. A fixture's
   // setup may start a server, for example, which must live until the tests that use it have ended.
-  [[nodiscard]] std::vector<uint32_t> take_released();
+  [[nodiscard]] std::vector<uint32_t> drain_released_processes();
 
   // Drops an attempt that the cluster has cancelled, so that no result is produced for it. Returns
   // true if it was the job's last unfinished attempt; the caller then stops the job's processes.
-  bool forget(const std::string& attempt);
-  [[nodiscard]] std::vector<std::string> forgotten() const;
+  bool cancel_attempt(const std::string& attempt);
+  [[nodiscard]] std::vector<std::string> cancelled_attempts() const;
   // Starts no more processes. The caller stops those that are running.
   void interrupt();
   // Returns an error report if this machine turned out to be unable to run the tests, for example
-  // because pytest does not start. The caller then calls give_up(), which returns the unfinished
-  // attempts so that other workers can run them.
-  [[nodiscard]] const std::optional<runner::AttemptReport>& defect() const { return defect_; }
-  [[nodiscard]] std::vector<std::string> give_up();
-  // Fails all tasks of the job with the message `why`.
-  void refuse(const std::string& why);
-  [[nodiscard]] bool is_over() const { return run_ ? run_->is_over() : !command_ && !is_running_; }
+  // because pytest does not start. The caller then calls abandon_unfinished(), which returns the
+  // unfinished attempts so that other workers can run them.
+  [[nodiscard]] const std::optional<runner::AttemptReport>& machine_error() const {
+    return machine_error_;
+  }
+  [[nodiscard]] std::vector<std::string> abandon_unfinished();
+  // Fails all tasks of the job with the message `reason`.
+  void fail_all(const std::string& reason);
+  [[nodiscard]] bool is_finished() const {
+    return run_ ? run_->is_finished() : !command_ && !is_running_;
+  }
   // Returns the final results that were not returned before. `output_size` is the number of bytes
   // that the job's processes have written.
-  [[nodiscard]] std::vector<TaskResult> take_results(Instant now, uint64_t output_size);
+  [[nodiscard]] std::vector<TaskResult> drain_results(Instant now, uint64_t output_size);
 
   // Returns the job's ID, which consists of the run number and the lease token, such as "3-4711".
-  [[nodiscard]] const std::string& batch() const { return batch_; }
-  [[nodiscard]] std::string run_number() const { return batch_.substr(0, batch_.find('-')); }
-  [[nodiscard]] const RunPayload& shared() const { return shared_; }
-  [[nodiscard]] bool separates_errors() const;
+  [[nodiscard]] const std::string& batch_id() const { return batch_id_; }
+  [[nodiscard]] std::string run_number() const { return batch_id_.substr(0, batch_id_.find('-')); }
+  [[nodiscard]] const RunPayload& run_payload() const { return run_payload_; }
+  [[nodiscard]] bool separates_stderr() const;
   [[nodiscard]] const std::vector<runner::RequirementGroup>& resources() const;
 
  private:
@@ -73,29 +77,29 @@ class AssignedBatch {
     // The index of the test's record in run_. Unset for pytest tasks and for groups of tests.
     std::optional<runner::RecordId> record;
     bool is_reported = false;
-    bool is_forgotten = false;
+    bool is_cancelled = false;
   };
 
   [[nodiscard]] bool is_one_command() const;
   [[nodiscard]] runner::LaunchSpec command_of(const Task& task) const;
   void handle_command(const runner::ProcessEvent& event);
   [[nodiscard]] runner::RunOptions run_options() const;
-  [[nodiscard]] runner::LaunchSpec complete(runner::LaunchSpec command) const;
-  void add_all();
+  [[nodiscard]] runner::LaunchSpec with_run_settings(runner::LaunchSpec command) const;
+  void add_all_tasks();
   void add_test(Task& task);
   void add_group(const Task& task);
   [[nodiscard]] const runner::TestResultRecord* record_of(const Task& task) const;
   [[nodiscard]] std::optional<TaskResult> result_of(const Task& task, Instant now) const;
-  [[nodiscard]] TaskResult whole_result(const Task& task, Instant now) const;
+  [[nodiscard]] TaskResult combined_result(const Task& task, Instant now) const;
   [[nodiscard]] TaskResult single_result(const Task& task,
                                          const runner::AttemptReport& report) const;
 
-  const RunPayload shared_;
+  const RunPayload run_payload_;
   const std::vector<std::string> environment_;
-  const std::string batch_;
+  const std::string batch_id_;
   std::vector<Task> tasks_;
-  std::optional<runner::AttemptReport> defect_;
-  Instant began_;
+  std::optional<runner::AttemptReport> machine_error_;
+  Instant started_at_;
 
   // The next three fields are used only if the job is a single command.
   std::optional<runner::TestProcessSpec> command_;  // reset when the process starts

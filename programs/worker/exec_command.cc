@@ -33,7 +33,7 @@ namespace quorate::worker {
 inline constexpr size_t kGivenInputMax = size_t{128} * 1024;
 
 // Reads standard input until EOF. Fails if it is larger than kGivenInputMax.
-Result<std::string> read_given_input() {
+Result<std::string> read_stdin() {
   std::string input(kGivenInputMax + 1, '\0');
   size_t size = 0;
   while (size < input.size()) {
@@ -58,19 +58,21 @@ Result<std::string> read_given_input() {
 // Returns true if the user has piped or redirected data into this process, as in
 // `date | quorate exec`, and the data is unread. The caller then warns that --stdin is missing.
 // Returns false if stdin was merely inherited from the parent, as inside a `while read` loop.
-bool has_unread_input() {
-  struct stat own = {};
-  struct stat callers = {};
+bool has_unread_stdin() {
+  struct stat stdin_stat = {};
+  struct stat parent_stdin_stat = {};
   const std::string path = "/proc/" + std::to_string(getppid()) + "/fd/0";
-  if (fstat(STDIN_FILENO, &own) != 0 || stat(path.c_str(), &callers) != 0 ||
-      (own.st_dev == callers.st_dev && own.st_ino == callers.st_ino)) {
+  if (fstat(STDIN_FILENO, &stdin_stat) != 0 || stat(path.c_str(), &parent_stdin_stat) != 0 ||
+      (stdin_stat.st_dev == parent_stdin_stat.st_dev &&
+       stdin_stat.st_ino == parent_stdin_stat.st_ino)) {
     return false;
   }
-  int waiting = 0;
-  if (S_ISREG(own.st_mode)) {
-    return own.st_size > lseek(STDIN_FILENO, 0, SEEK_CUR);
+  int pending_bytes = 0;
+  if (S_ISREG(stdin_stat.st_mode)) {
+    return stdin_stat.st_size > lseek(STDIN_FILENO, 0, SEEK_CUR);
   }
-  return S_ISFIFO(own.st_mode) && ioctl(STDIN_FILENO, FIONREAD, &waiting) == 0 && waiting > 0;
+  return S_ISFIFO(stdin_stat.st_mode) && ioctl(STDIN_FILENO, FIONREAD, &pending_bytes) == 0 &&
+         pending_bytes > 0;
 }
 
 namespace {
@@ -125,7 +127,7 @@ struct RemoteTask {
   NewRun run;
   NewTask task;
   std::string key;
-  std::optional<Duration> wait;  // maximum time to wait for a worker
+  std::optional<Duration> wait_timeout;  // maximum time to wait for a worker
 };
 
 // A thread that handles signals and sends keep-alives, without which the cluster would cancel the
@@ -133,15 +135,15 @@ struct RemoteTask {
 class KeepAliveThread {
  public:
   KeepAliveThread(const client::Options& options, const NewRun& run) : run_(run) {
-    sigemptyset(&awaited_);
+    sigemptyset(&awaited_signals_);
     for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
-      sigaddset(&awaited_, number);
+      sigaddset(&awaited_signals_, number);
     }
-    sigprocmask(SIG_BLOCK, &awaited_, nullptr);
+    sigprocmask(SIG_BLOCK, &awaited_signals_, nullptr);
     thread_ = std::thread([this, options] { watch(options); });
   }
   ~KeepAliveThread() {
-    ends_ = true;
+    is_stopping_ = true;
     // The thread sleeps in sigtimedwait(), so a signal is needed to wake it.
     pthread_kill(thread_.native_handle(), SIGPIPE);
     thread_.join();
@@ -166,12 +168,12 @@ class KeepAliveThread {
   }
 
   void watch(const client::Options& options) {
-    TaskClient calls(options);
-    const Instant began = ProcessPool::now();
+    TaskClient client(options);
+    const Instant started_at = ProcessPool::now();
     const timespec pause = {kRenewCommand.millis() / 1'000, 0};
-    while (!ends_) {
-      const int number = sigtimedwait(&awaited_, nullptr, &pause);
-      if (ends_) {
+    while (!is_stopping_) {
+      const int number = sigtimedwait(&awaited_signals_, nullptr, &pause);
+      if (is_stopping_) {
         return;
       }
       if (number > 0 && signal_ != 0) {
@@ -182,39 +184,40 @@ class KeepAliveThread {
         cancel(options);
       } else if (run_.time_limit != Duration()) {
         // Keep-alive: moves the deadline of the run to kClusterAbsenceMax from now.
-        (void)calls.limit(run_, ProcessPool::now() - began + kClusterAbsenceMax).ok();
+        (void)client.set_time_limit(run_, ProcessPool::now() - started_at + kClusterAbsenceMax)
+            .ok();
       }
     }
   }
 
   const NewRun& run_;
-  sigset_t awaited_ = {};
+  sigset_t awaited_signals_ = {};
   std::atomic<int> signal_ = 0;
-  std::atomic<bool> ends_ = false;
+  std::atomic<bool> is_stopping_ = false;
   std::thread thread_;
 };
 
-// Submits the command and follows it until it ends. go() returns the exit code.
+// Submits the command and follows it until it ends. run() returns the exit code.
 class RemoteExecution {
  public:
-  RemoteExecution(cli::CommandContext& session, const RemoteTask& remote)
-      : session_(session),
+  RemoteExecution(cli::CommandContext& context, const RemoteTask& remote)
+      : context_(context),
         remote_(remote),
-        calls_(session.client_options()),
-        watcher_(session.client_options(), remote.run),
+        client_(context.client_options()),
+        keep_alive_(context.client_options(), remote.run),
         live_(remote.key, true, [this](runner::StdStreamKind stream, std::string_view bytes) {
           if (!write_all(stream == runner::StdStreamKind::kOutput ? STDOUT_FILENO : STDERR_FILENO,
                          bytes)) {
-            watcher_.stop_for_broken_pipe();
+            keep_alive_.stop_for_broken_pipe();
           }
         }) {}
 
-  int go() {
+  int run() {
     const Status submitted = submit();
     if (submitted.code() == Code::kUnknownOutcome) {
-      (void)calls_.cancel(remote_.run, "the client received no response to its submission").ok();
-      return watcher_.signal() != 0
-                 ? kBySignal + watcher_.signal()
+      (void)client_.cancel(remote_.run, "the client received no response to its submission").ok();
+      return keep_alive_.signal() != 0
+                 ? kBySignal + keep_alive_.signal()
                  : fail("the outcome is unknown, so the command may still run: " +
                         submitted.message());
     }
@@ -223,57 +226,59 @@ class RemoteExecution {
     }
     // A signal arrived during the submission. The watcher's cancel request may have reached the
     // cluster before the command did, so cancel again.
-    if (watcher_.signal() != 0) {
-      (void)calls_.cancel(remote_.run, "interrupted").ok();
+    if (keep_alive_.signal() != 0) {
+      (void)client_.cancel(remote_.run, "interrupted").ok();
     }
-    Instant heard_at = began_;
-    for (uint64_t after = 0;;) {
+    Instant last_response_at = started_at_;
+    for (uint64_t cursor = 0;;) {
       // This thread alternates between polling the cluster for the command's state and reading
       // output from the worker. A long poll would delay the output, so polls are short while output
       // may arrive.
-      const bool is_running = newest_.state == TaskUpdate::State::kRunning;
-      const bool is_reading = is_running && (attempt_ != newest_.attempt || can_read());
-      const bool is_first = !std::exchange(has_asked_, true);
+      const bool is_running = latest_update_.state == TaskUpdate::State::kRunning;
+      const bool is_reading = is_running && (attempt_ != latest_update_.attempt_id || can_read());
+      const bool is_first = !std::exchange(has_polled_, true);
       const Duration pause =
-          is_running ? kWaitForCommand : std::min(has_said_ ? kWaitForCommand : kSilence, left());
+          is_running ? kWaitForCommand
+                     : std::min(has_explained_wait_ ? kWaitForCommand : kSilence, remaining_wait());
       const Result<RunEvents> events =
-          is_first ? calls_.ends(remote_.run, after, kShort)
-                   : calls_.events(remote_.run, after, is_reading ? kShortPoll : pause);
+          is_first ? client_.end_events(remote_.run, cursor, kShort)
+                   : client_.events(remote_.run, cursor, is_reading ? kShortPoll : pause);
       if (!events.ok()) {
-        const bool may_pass = row_of(events.status().code()).retry != RetrySafety::kNo;
-        if (watcher_.signal() != 0) {
-          return kBySignal + watcher_.signal();
+        const bool is_transient = info_of(events.status().code()).retry != RetrySafety::kNo;
+        if (keep_alive_.signal() != 0) {
+          return kBySignal + keep_alive_.signal();
         }
-        if (!may_pass || ProcessPool::now() - heard_at > kOutageMax) {
+        if (!is_transient || ProcessPool::now() - last_response_at > kOutageMax) {
           return fail(events.status().message());
         }
         continue;  // the command keeps running during the outage
       }
-      heard_at = ProcessPool::now();
-      after = events->last;
+      last_response_at = ProcessPool::now();
+      cursor = events->cursor;
       for (size_t at = 0; at < events->tasks.size(); ++at) {
-        newest_ = events->tasks[at];
+        latest_update_ = events->tasks[at];
         address_ = events->addresses[at];
       }
-      if (newest_.state == TaskUpdate::State::kEnded || events->has_ended) {
+      if (latest_update_.state == TaskUpdate::State::kEnded || events->has_ended) {
         return end();
       }
-      if (newest_.state == TaskUpdate::State::kRunning) {
+      if (latest_update_.state == TaskUpdate::State::kRunning) {
         // Connect to the worker for live output only after a poll has returned no state change. A
         // short command has usually finished by then, and end() fetches any output that it wrote.
         if (events->tasks.empty()) {
           copy_output();
         }
-      } else if (left() == Duration()) {
-        (void)calls_.cancel(remote_.run, "timed out waiting for a worker").ok();
-        const Result<runner::TaskUpdate> last = calls_.details(remote_.run, 1);
+      } else if (remaining_wait() == Duration()) {
+        (void)client_.cancel(remote_.run, "timed out waiting for a worker").ok();
+        const Result<runner::TaskUpdate> last = client_.details(remote_.run, 1);
         return fail(
             last.ok() && !last->worker.empty()
                 ? last->worker +
                       " started the command too late. It was cancelled, but may have partly run"
                 : "no worker became available in time; see 'quorate workers ls'");
-      } else if (ProcessPool::now() - began_ >= kSilence && !std::exchange(has_said_, true)) {
-        say_what_is_missing();
+      } else if (ProcessPool::now() - started_at_ >= kSilence &&
+                 !std::exchange(has_explained_wait_, true)) {
+        explain_wait();
       }
     }
   }
@@ -285,38 +290,38 @@ class RemoteExecution {
   // twice: it is always submitted as task 1 of the same run, so the cluster ignores a duplicate.
   [[nodiscard]] Status submit() {
     for (;;) {
-      Status status = calls_.submit(remote_.run, 1, {remote_.task}, true);
-      if (status.code() != Code::kUnknownOutcome || watcher_.signal() != 0 ||
-          ProcessPool::now() - began_ > kOutageMax) {
+      Status status = client_.submit(remote_.run, 1, {remote_.task}, true);
+      if (status.code() != Code::kUnknownOutcome || keep_alive_.signal() != 0 ||
+          ProcessPool::now() - started_at_ > kOutageMax) {
         return status;
       }
     }
   }
 
-  void say(const std::string& text) { session_.io().error("quorate: " + text + "\n"); }
+  void print_message(const std::string& text) { context_.io().error("quorate: " + text + "\n"); }
 
   int fail(const std::string& text) {
-    say(text);
+    print_message(text);
     return kNotRun;
   }
 
   // Returns how much of the --wait timeout remains. Without --wait, or once a worker has started
   // the command, there is no timeout, and the function returns a large constant.
-  [[nodiscard]] Duration left() const {
-    if (remote_.wait && newest_.attempt.empty()) {
-      return std::max(Duration(), began_ + *remote_.wait - ProcessPool::now());
+  [[nodiscard]] Duration remaining_wait() const {
+    if (remote_.wait_timeout && latest_update_.attempt_id.empty()) {
+      return std::max(Duration(), started_at_ + *remote_.wait_timeout - ProcessPool::now());
     }
     return kClusterAbsenceMax;
   }
 
-  void say_what_is_missing() {
-    const Result<std::vector<runner::WorkerState>> workers = calls_.workers(remote_.run.pool);
+  void explain_wait() {
+    const Result<std::vector<runner::WorkerState>> workers = client_.workers(remote_.run.pool);
     const std::string pool = "the pool " + remote_.run.pool;
     if (workers.ok() && workers->empty()) {
-      say("waiting: " + pool + " has no worker; 'quorate worker' starts one");
+      print_message("waiting: " + pool + " has no worker; 'quorate worker' starts one");
     } else {
-      say("waiting for a worker in " + pool +
-          " with enough free resources; see 'quorate workers ls'");
+      print_message("waiting for a worker in " + pool +
+                    " with enough free resources; see 'quorate workers ls'");
     }
   }
 
@@ -325,11 +330,11 @@ class RemoteExecution {
   }
 
   void copy_output() {
-    if (attempt_ != newest_.attempt) {
+    if (attempt_ != latest_update_.attempt_id) {
       if (!attempt_.empty()) {
-        say("the worker was lost; the command runs again on " + newest_.worker);
+        print_message("the worker was lost; the command runs again on " + latest_update_.worker);
       }
-      attempt_ = newest_.attempt;
+      attempt_ = latest_update_.attempt_id;
       read_ = address_.empty() ? ReadStatus::kUnreachable : ReadStatus::kNotThere;
     }
     if (can_read()) {
@@ -339,57 +344,60 @@ class RemoteExecution {
 
   // Prints the output that the worker did not deliver, using the cluster's copy. That copy lacks
   // the middle of a long output and does not distinguish stdout from stderr.
-  void print_rest() {
-    const uint64_t shown = live_.size(newest_.attempt);
-    if (shown >= newest_.output_size) {
+  void print_remaining_output() {
+    const uint64_t printed_bytes = live_.size(latest_update_.attempt_id);
+    if (printed_bytes >= latest_update_.output_size) {
       return;
     }
-    const Result<runner::TaskUpdate> details = calls_.details(remote_.run, 1);
+    const Result<runner::TaskUpdate> details = client_.details(remote_.run, 1);
     const RemainingOutput rest =
-        rest_of_output(details.ok() && details->report ? details->report->output : std::string(),
-                       newest_.output_size, shown);
+        remaining_output(details.ok() && details->report ? details->report->output : std::string(),
+                         latest_update_.output_size, printed_bytes);
     (void)write_all(STDOUT_FILENO, rest.text);
-    if (rest.missing > 0 || !details.ok()) {
-      say((details.ok() ? std::to_string(rest.missing) + " bytes" : std::string("The last bytes")) +
-          " of the output are missing: " + newest_.worker + " did not deliver them");
+    if (rest.missing_bytes > 0 || !details.ok()) {
+      print_message((details.ok() ? std::to_string(rest.missing_bytes) + " bytes"
+                                  : std::string("The last bytes")) +
+                    " of the output are missing: " + latest_update_.worker +
+                    " did not deliver them");
     }
   }
 
   int end() {
     // Fetch any output that was not streamed yet: the command may have ended before we saw it run.
-    if (newest_.output_size > 0) {
-      uint64_t shown = 0;
+    if (latest_update_.output_size > 0) {
+      uint64_t printed_bytes = 0;
       // The worker disconnects us if we read too slowly, for example because our stdout is a pager.
       // The worker still has the output, so keep reconnecting as long as we receive more of it.
       do {
-        shown = live_.size(newest_.attempt);
+        printed_bytes = live_.size(latest_update_.attempt_id);
         copy_output();
-      } while (read_ == ReadStatus::kSilent && live_.size(newest_.attempt) > shown);
-      print_rest();
+      } while (read_ == ReadStatus::kSilent &&
+               live_.size(latest_update_.attempt_id) > printed_bytes);
+      print_remaining_output();
     }
-    if (!newest_.report) {
-      if (watcher_.signal() == 0) {
+    if (!latest_update_.report) {
+      if (keep_alive_.signal() == 0) {
         return fail("the command was cancelled");
       }
-      return kBySignal + watcher_.signal();
+      return kBySignal + keep_alive_.signal();
     }
-    if (has_unread_input()) {
-      say("standard input was not forwarded to the command; use --stdin to forward it");
+    if (has_unread_stdin()) {
+      print_message("standard input was not forwarded to the command; use --stdin to forward it");
     }
-    const runner::AttemptReport& report = *newest_.report;
+    const runner::AttemptReport& report = *latest_update_.report;
     std::string where;
-    if (!newest_.worker.empty()) {
-      where = " (on " + newest_.worker + ")";
+    if (!latest_update_.worker.empty()) {
+      where = " (on " + latest_update_.worker + ")";
     }
     switch (report.outcome) {
-      case runner::Outcome::kTimedOut: say(report.message + where); return kTimedOut;
+      case runner::Outcome::kTimedOut: print_message(report.message + where); return kTimedOut;
       case runner::Outcome::kLost: return fail(report.message + where);
       default: break;
     }
     if (report.message.starts_with(runner::kCannotRun) || report.code == 0) {
       const bool has_failed = is_failure(report.outcome);
       if (has_failed) {
-        say(report.message + where);
+        print_message(report.message + where);
       }
       if (has_failed && report.code == 0) {
         return kNotRun;
@@ -399,77 +407,78 @@ class RemoteExecution {
     return static_cast<int>(report.code);
   }
 
-  cli::CommandContext& session_;
+  cli::CommandContext& context_;
   const RemoteTask& remote_;
-  TaskClient calls_;
-  const Instant began_ = ProcessPool::now();
-  KeepAliveThread watcher_;
+  TaskClient client_;
+  const Instant started_at_ = ProcessPool::now();
+  KeepAliveThread keep_alive_;
   LiveOutputReader live_;
-  TaskUpdate newest_;
+  TaskUpdate latest_update_;
   std::string address_;                      // address of the task's worker
   std::string attempt_;                      // the attempt whose output is being read
   ReadStatus read_ = ReadStatus::kNotThere;  // result of the last read
-  bool has_asked_ = false;
-  bool has_said_ = false;
+  bool has_polled_ = false;
+  bool has_explained_wait_ = false;
 };
 
-Result<RemoteTask> remote_of(const cli::Arguments& arguments) {
+Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
   RemoteTask remote;
   const Result<ResourceAmounts> needs =
-      read_amounts(arguments.value("--needs").value_or(""), "--needs");
+      parse_resource_amounts(arguments.value("--needs").value_or(""), "--needs");
   RETURN_IF_ERROR(needs);
   remote.key = client::new_idempotency_key();
   remote.run.name = "exec-" + remote.key.substr(0, 16);
   remote.run.pool = arguments.value("--pool").value_or("default");
-  remote.run.keep = kKeepCommand;
+  remote.run.retention = kKeepCommand;
   remote.run.time_limit = kClusterAbsenceMax;
-  RunPayload shared;
+  RunPayload run_payload;
   std::error_code error;
-  const std::string here = std::filesystem::current_path(error).string();
-  shared.folder =
-      std::filesystem::weakly_canonical(arguments.value("--dir").value_or(here), error).string();
-  shared.environment = environment_to_send(arguments.value("--env").value_or("all"));
-  shared.key = remote.key;
+  const std::string current_dir = std::filesystem::current_path(error).string();
+  run_payload.folder =
+      std::filesystem::weakly_canonical(arguments.value("--dir").value_or(current_dir), error)
+          .string();
+  run_payload.environment = environment_to_send(arguments.value("--env").value_or("all"));
+  run_payload.key = remote.key;
   TaskPayload payload;
   payload.command.words = arguments.words;
-  payload.separates_errors = true;
+  payload.separates_stderr = true;
   for (const std::string& word : payload.command.words) {
     if (!is_utf8(word)) {
       return Status(Code::kInvalidArgument, "the command must be valid UTF-8");
     }
   }
   if (arguments.has("--stdin")) {
-    Result<std::string> input = read_given_input();
+    Result<std::string> input = read_stdin();
     RETURN_IF_ERROR(input);
     payload.command.input = std::move(*input);
   }
-  remote.run.shared = to_json(shared);
+  remote.run.run_payload = to_json(run_payload);
   remote.task.name = payload.command.words.front();
   remote.task.payload = to_json(payload);
   remote.task.cpu = needs->cpu;
   remote.task.memory = needs->memory;
   remote.task.slots = needs->slots;
-  remote.task.labels = read_names(arguments.value("--labels").value_or(""));
+  remote.task.labels = split_comma_list(arguments.value("--labels").value_or(""));
   if (const auto text = arguments.value("--time-limit")) {
-    const Result<Duration> limit = cli::parse_span(*text, "--time-limit", kTaskSpan);
+    const Result<Duration> limit = cli::parse_duration_flag(*text, "--time-limit", kTaskSpan);
     RETURN_IF_ERROR(limit);
     remote.task.time_limit = *limit;
   }
   if (const auto text = arguments.value("--wait")) {
-    const Result<Duration> wait = cli::parse_span(*text, "--wait");
+    const Result<Duration> wait = cli::parse_duration_flag(*text, "--wait");
     RETURN_IF_ERROR(wait);
-    remote.wait = *wait;
+    remote.wait_timeout = *wait;
   }
   return remote;
 }
 
-cli::ExitCode run_exec(cli::CommandContext& session) {
-  const Result<RemoteTask> remote = remote_of(session.arguments());
+cli::ExitCode run_exec(cli::CommandContext& context) {
+  const Result<RemoteTask> remote = parse_remote_task(context.arguments());
   if (!remote.ok()) {
-    (void)session.usage_error(remote.status().message());
+    (void)context.usage_error(remote.status().message());
     return static_cast<cli::ExitCode>(kNotRun);
   }
-  return static_cast<cli::ExitCode>(RemoteExecution(session, *remote).go());
+  return static_cast<cli::ExitCode>(RemoteExecution(context, *remote).run());
 }
 
 }  // namespace

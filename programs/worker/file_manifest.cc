@@ -37,7 +37,7 @@ bool is_below(std::string_view path, std::string_view root) {
   return path.size() > root.size() + 1 && path.starts_with(root) && path[root.size()] == '/';
 }
 
-bool has_step_up(std::string_view path) {
+bool has_dot_dot(std::string_view path) {
   return path.find("/../") != std::string_view::npos || path.ends_with("/..");
 }
 
@@ -49,13 +49,13 @@ bool is_digest(std::string_view text) {
 
 }  // namespace
 
-std::string to_json(const FileManifest& bundle) {
+std::string to_json(const FileManifest& manifest) {
   json::array files;
-  for (const ManifestFile& file : bundle.files) {
+  for (const ManifestFile& file : manifest.files) {
     json::object object;
     put_bytes(object, "path", file.path);
-    if (!file.link.empty()) {
-      put_bytes(object, "link", file.link);
+    if (!file.link_target.empty()) {
+      put_bytes(object, "link", file.link_target);
     } else {
       object["digest"] = file.digest;
       object["size"] = file.size;
@@ -66,11 +66,11 @@ std::string to_json(const FileManifest& bundle) {
     files.push_back(std::move(object));
   }
   return json::serialize(
-      json::object{{"roots", json::array(bundle.roots.begin(), bundle.roots.end())},
+      json::object{{"roots", json::array(manifest.roots.begin(), manifest.roots.end())},
                    {"files", std::move(files)}});
 }
 
-Result<FileManifest> read_bundle(std::string_view text) {
+Result<FileManifest> parse_manifest(std::string_view text) {
   boost::system::error_code error;
   const json::value value = json::parse(text, error);
   if (error || !value.is_object()) {
@@ -83,10 +83,10 @@ Result<FileManifest> read_bundle(std::string_view text) {
                                               std::to_string(kBundleFormat) +
                                               ": upgrade the worker");
   }
-  FileManifest bundle;
-  bundle.roots = runner::texts_of(runner::array_of(value.get_object(), "roots"));
-  for (const std::string& root : bundle.roots) {
-    if (!root.starts_with("/") || root.size() < 2 || has_step_up(root)) {
+  FileManifest manifest;
+  manifest.roots = runner::strings_of(runner::array_of(value.get_object(), "roots"));
+  for (const std::string& root : manifest.roots) {
+    if (!root.starts_with("/") || root.size() < 2 || has_dot_dot(root)) {
       return Status(Code::kInvalidArgument, "a root directory must be absolute, not " + root);
     }
   }
@@ -94,33 +94,35 @@ Result<FileManifest> read_bundle(std::string_view text) {
     const json::object object = each.is_object() ? each.get_object() : json::object();
     const ManifestFile file = {get_bytes(object, "path"), runner::text_of(object, "digest"),
                                cli::get_number(object, "size"),
-                               runner::truth_of(object, "executable"), get_bytes(object, "link")};
+                               runner::bool_of(object, "executable"), get_bytes(object, "link")};
     const bool has_root =
-        std::any_of(bundle.roots.begin(), bundle.roots.end(),
+        std::any_of(manifest.roots.begin(), manifest.roots.end(),
                     [&file](const std::string& root) { return is_below(file.path, root); });
-    if (!has_root || has_step_up(file.path) || (file.link.empty() && !is_digest(file.digest))) {
+    if (!has_root || has_dot_dot(file.path) ||
+        (file.link_target.empty() && !is_digest(file.digest))) {
       return Status(Code::kInvalidArgument, "the file list has an invalid entry: " + file.path);
     }
-    bundle.files.push_back(file);
+    manifest.files.push_back(file);
   }
-  return bundle;
+  return manifest;
 }
 
 std::string digest_of_file(const std::string& path, uint64_t size) {
   const runner::Descriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
-  const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> sum(EVP_MD_CTX_new(), EVP_MD_CTX_free);
-  if (!file.is_open() || EVP_DigestInit_ex(sum.get(), EVP_sha256(), nullptr) != 1) {
+  const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> hash_context(EVP_MD_CTX_new(),
+                                                                        EVP_MD_CTX_free);
+  if (!file.is_open() || EVP_DigestInit_ex(hash_context.get(), EVP_sha256(), nullptr) != 1) {
     return "";
   }
   std::string buffer(kReadBytes, '\0');
   ssize_t count = 0;
   while ((count = read(file.get(), buffer.data(), std::min<uint64_t>(buffer.size(), size))) > 0) {
-    EVP_DigestUpdate(sum.get(), buffer.data(), static_cast<size_t>(count));
+    EVP_DigestUpdate(hash_context.get(), buffer.data(), static_cast<size_t>(count));
     size -= static_cast<uint64_t>(count);
   }
   std::array<unsigned char, EVP_MAX_MD_SIZE> digest = {};
   unsigned length = 0;
-  EVP_DigestFinal_ex(sum.get(), digest.data(), &length);
+  EVP_DigestFinal_ex(hash_context.get(), digest.data(), &length);
   constexpr std::string_view kHex = "0123456789abcdef";
   std::string text;
   for (unsigned at = 0; at < length; ++at) {
@@ -131,20 +133,20 @@ std::string digest_of_file(const std::string& path, uint64_t size) {
 }
 
 // Appends a chunk of a file to `out`, as "DIGEST OFFSET SIZE\n" followed by SIZE bytes.
-void put_piece(const FileChunk& chunk, std::string& out) {
+void append_chunk(const FileChunk& chunk, std::string& out) {
   out.append(chunk.digest).append(" ").append(std::to_string(chunk.offset)).append(" ");
   out.append(std::to_string(chunk.bytes.size())).append("\n").append(chunk.bytes);
 }
 
-bool take_piece(std::string_view& bytes, FileChunk& chunk) {
+bool consume_chunk(std::string_view& bytes, FileChunk& chunk) {
   const size_t end = bytes.find('\n');
   const std::string_view head = bytes.substr(0, end);
   const size_t first = head.find(' ');
   const size_t second = head.rfind(' ');
   size_t size = 0;
   if (end == std::string_view::npos || first == second || !is_digest(head.substr(0, first)) ||
-      !read_whole(head.substr(first + 1, second - first - 1), chunk.offset) ||
-      !read_whole(head.substr(second + 1), size) || size > bytes.size() - end - 1) {
+      !parse_whole_number(head.substr(first + 1, second - first - 1), chunk.offset) ||
+      !parse_whole_number(head.substr(second + 1), size) || size > bytes.size() - end - 1) {
     return false;
   }
   chunk.digest = head.substr(0, first);

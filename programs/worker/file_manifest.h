@@ -20,7 +20,7 @@ struct ManifestFile {
   std::string digest;  // SHA-256 of the contents in hex; empty for a symbolic link
   uint64_t size = 0;
   bool is_executable = false;
-  std::string link;  // target, if this is a symbolic link
+  std::string link_target;  // target, if this is a symbolic link
 };
 
 struct FileManifest {
@@ -30,10 +30,10 @@ struct FileManifest {
   std::vector<ManifestFile> files;
 };
 
-[[nodiscard]] std::string to_json(const FileManifest& bundle);
+[[nodiscard]] std::string to_json(const FileManifest& manifest);
 // Parses the output of to_json(). Rejects a newer format, and files outside the directories in
 // FileManifest::roots.
-[[nodiscard]] Result<FileManifest> read_bundle(std::string_view text);
+[[nodiscard]] Result<FileManifest> parse_manifest(std::string_view text);
 
 // Returns the SHA-256 of the first `size` bytes in hex, or "" if the file cannot be read.
 [[nodiscard]] std::string digest_of_file(const std::string& path, uint64_t size = UINT64_MAX);
@@ -44,8 +44,8 @@ struct FileChunk {
   uint64_t offset = 0;
   std::string_view bytes;
 };
-void put_piece(const FileChunk& chunk, std::string& out);
+void append_chunk(const FileChunk& chunk, std::string& out);
 // Parses the first piece and removes it from `bytes`. Returns false if there is no valid piece.
-[[nodiscard]] bool take_piece(std::string_view& bytes, FileChunk& chunk);
+[[nodiscard]] bool consume_chunk(std::string_view& bytes, FileChunk& chunk);
 
 }  // namespace quorate::worker

@@ -21,16 +21,16 @@ Status ArtifactCollector::fetch(const PskStream& worker) {
   for (const std::string& glob : globs_) {
     request += "\n" + glob;
   }
-  const Result<std::string> list = worker.ask(request);
+  const Result<std::string> list = worker.call(request);
   RETURN_IF_ERROR(list);
-  const Result<FileManifest> made = read_bundle(*list);
-  RETURN_IF_ERROR(made);
-  for (const ManifestFile& file : made->files) {
+  const Result<FileManifest> manifest = parse_manifest(*list);
+  RETURN_IF_ERROR(manifest);
+  for (const ManifestFile& file : manifest->files) {
     // Accept only the requested paths: a worker must not be able to overwrite arbitrary files here.
     const auto is_match = [&](const std::string& glob) {
       return runner::matches_glob(glob, std::string_view(file.path).substr(folder_.size() + 1));
     };
-    if (!file.path.starts_with(folder_ + "/") || !file.link.empty() ||
+    if (!file.path.starts_with(folder_ + "/") || !file.link_target.empty() ||
         file.path.find('\0') != std::string::npos ||
         std::none_of(globs_.begin(), globs_.end(), is_match)) {
       return Status(Code::kInvalidArgument,
@@ -43,37 +43,37 @@ Status ArtifactCollector::fetch(const PskStream& worker) {
 
 Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile& file) {
   namespace fs = std::filesystem;
-  const fs::path given = file.path;
-  fs::path path = given;
+  const fs::path original_path = file.path;
+  fs::path path = original_path;
   for (int number = 2; digests_.contains(path); ++number) {
     if (digests_[path] == file.digest) {
       return Status::success();
     }
-    path.replace_filename(given.stem().string() + "." + std::to_string(number) +
-                          given.extension().string());
+    path.replace_filename(original_path.stem().string() + "." + std::to_string(number) +
+                          original_path.extension().string());
   }
   std::error_code error;
   fs::create_directories(path.parent_path(), error);
   // Download to a temporary name, and rename only after the digest has been verified.
-  const std::string part = path.string() + ".quorate-part";
-  std::ofstream out(part, std::ios::binary | std::ios::trunc);
+  const std::string temp_path = path.string() + ".quorate-part";
+  std::ofstream out(temp_path, std::ios::binary | std::ios::trunc);
   for (uint64_t offset = 0; offset < file.size && out;) {
-    const Result<std::string> piece =
-        worker.ask("read " + std::to_string(offset) + " " + file.path);
-    if (!piece.ok() || piece->size() <= kPieceMark.size()) {
+    const Result<std::string> chunk =
+        worker.call("read " + std::to_string(offset) + " " + file.path);
+    if (!chunk.ok() || chunk->size() <= kPieceMark.size()) {
       break;
     }
-    const uint64_t size = std::min<uint64_t>(piece->size() - kPieceMark.size(), file.size - offset);
-    out << std::string_view(*piece).substr(kPieceMark.size(), size);
+    const uint64_t size = std::min<uint64_t>(chunk->size() - kPieceMark.size(), file.size - offset);
+    out << std::string_view(*chunk).substr(kPieceMark.size(), size);
     offset += size;
   }
   out.close();
-  const bool is_whole = out && digest_of_file(part) == file.digest;
-  if (is_whole) {
-    fs::rename(part, path, error);
+  const bool is_intact = out && digest_of_file(temp_path) == file.digest;
+  if (is_intact) {
+    fs::rename(temp_path, path, error);
   }
-  if (!is_whole || error) {
-    fs::remove(part, error);
+  if (!is_intact || error) {
+    fs::remove(temp_path, error);
     return Status(Code::kUnavailable, "cannot copy " + file.path);
   }
   digests_[path] = file.digest;
@@ -103,20 +103,21 @@ constexpr Duration kWorkerTimeout = Duration::seconds(120);
 FileSender::~FileSender() {
   {
     const std::lock_guard lock(mutex_);
-    ends_ = true;
-    ended_.notify_all();
+    is_stopping_ = true;
+    stop_requested_.notify_all();
   }
-  canceller_.hang_up();
+  canceller_.cancel_all();
   for (std::thread& thread : threads_) {
     thread.join();
   }
 }
 
-void FileSender::serve(const std::string& address, const std::string& attempt) {
+void FileSender::start_upload(const std::string& address, const std::string& attempt) {
   const std::lock_guard lock(mutex_);
-  run_ = run_of(attempt);
-  if (!address.empty() && known_.insert(address).second) {
-    threads_.emplace_back([this, address, run = run_of(attempt)] { serve_one(address, run); });
+  run_ = run_number_of(attempt);
+  if (!address.empty() && known_workers_.insert(address).second) {
+    threads_.emplace_back(
+        [this, address, run = run_number_of(attempt)] { upload_loop(address, run); });
   }
 }
 
@@ -124,7 +125,7 @@ PytestSessionResults FileSender::end_sessions() {
   std::set<std::string> addresses;
   {
     const std::lock_guard lock(mutex_);
-    addresses = known_;
+    addresses = known_workers_;
   }
   // Send "end" to all workers before reading any response, so that they tear down their pytest
   // sessions in parallel.
@@ -135,31 +136,31 @@ PytestSessionResults FileSender::end_sessions() {
       workers.push_back(std::move(*worker));
     }
   }
-  PytestSessionResults ends;
+  PytestSessionResults session_results;
   for (const PskStream& worker : workers) {
-    Result<std::string> answer = worker.receive();
-    for (int waits = 1; answer.status().code() == Code::kTimeout && waits < kWaitsForSessions;
+    Result<std::string> response = worker.receive();
+    for (int waits = 1; response.status().code() == Code::kTimeout && waits < kWaitsForSessions;
          ++waits) {
-      answer = worker.receive();
+      response = worker.receive();
     }
-    if (!answer.ok() || !answer->starts_with(kEnded)) {
+    if (!response.ok() || !response->starts_with(kEnded)) {
       continue;
     }
-    const size_t end = std::min(answer->find('\n'), answer->size());
-    std::istringstream logs(answer->substr(kEnded.size(), end - kEnded.size()));
+    const size_t end = std::min(response->find('\n'), response->size());
+    std::istringstream logs(response->substr(kEnded.size(), end - kEnded.size()));
     for (std::string log; logs >> log;) {
-      ends.logs.push_back(log);
+      session_results.logs.push_back(log);
     }
-    if (end + 1 < answer->size()) {
-      ends.errors.push_back(answer->substr(end + 1));
+    if (end + 1 < response->size()) {
+      session_results.errors.push_back(response->substr(end + 1));
     }
   }
-  return ends;
+  return session_results;
 }
 
 void FileSender::collect(ArtifactCollector& collector) {
   std::unique_lock lock(mutex_);
-  const std::set<std::string> addresses = supplied_;
+  const std::set<std::string> addresses = workers_with_files_;
   const std::string run = run_;
   for (const std::string& address : addresses) {
     lock.unlock();
@@ -167,56 +168,57 @@ void FileSender::collect(ArtifactCollector& collector) {
     const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
     lock.lock();
     if (!status.ok()) {
-      problems_.push_back("Files of the worker at " + address +
-                          " are missing: " + status.message());
+      errors_.push_back("Files of the worker at " + address + " are missing: " + status.message());
     }
   }
 }
 
-std::vector<std::string> FileSender::take_problems() {
+std::vector<std::string> FileSender::drain_errors() {
   const std::lock_guard lock(mutex_);
-  return std::exchange(problems_, {});
+  return std::exchange(errors_, {});
 }
 
-Status FileSender::refusal() {
+Status FileSender::listing_error() {
   const std::lock_guard lock(mutex_);
-  return refusal_;
+  return listing_error_;
 }
 
-bool FileSender::ends_within(Duration time) {
+bool FileSender::sleep_unless_stopping(Duration time) {
   std::unique_lock lock(mutex_);
-  return ended_.wait_for(lock, std::chrono::nanoseconds(time.nanos()), [this] { return ends_; });
+  return stop_requested_.wait_for(lock, std::chrono::nanoseconds(time.nanos()),
+                                  [this] { return is_stopping_; });
 }
 
-void FileSender::serve_one(const std::string& address, const std::string& run) {
+void FileSender::upload_loop(const std::string& address, const std::string& run) {
   Status status = send(address, run);
   // The first attempts may fail. The worker needs the run's secret key to accept our TLS
   // connection, and it learns that key only when its first task arrives from the cluster.
-  for (int tries = 1; !status.ok() && tries < kTriesMax && !ends_within(kSenderPause); ++tries) {
+  for (int tries = 1; !status.ok() && tries < kTriesMax && !sleep_unless_stopping(kSenderPause);
+       ++tries) {
     status = send(address, run);
   }
   if (!status.ok()) {
     const std::lock_guard guard(mutex_);
-    problems_.push_back("Cannot send the files to a worker: " + status.message());
+    errors_.push_back("Cannot send the files to a worker: " + status.message());
   }
   // Keep offering the files: a restarted worker may have the same address but no files.
-  while (!ends_within(kResendInterval)) {
+  while (!sleep_unless_stopping(kResendInterval)) {
     (void)send(address, run).ok();
   }
 }
 
-FileSender::Files FileSender::files() {
-  const std::lock_guard lock(listing_);
-  if (!files_) {
-    files_ = std::make_shared<const Result<FileManifest>>(list_());
+FileSender::Files FileSender::manifest() {
+  const std::lock_guard lock(listing_mutex_);
+  if (!manifest_) {
+    manifest_ = std::make_shared<const Result<FileManifest>>(list_files_());
   }
-  return files_;
+  return manifest_;
 }
 
-void FileSender::forget(const Files& files) {
-  const std::lock_guard lock(listing_);
-  if (files_ == files) {
-    files_.reset();
+void FileSender::invalidate_manifest(const Files& files) {
+  const std::lock_guard lock(listing_mutex_);
+  if (manifest_ == files) {
+    manifest_.reset();
   }
 }
 
@@ -224,33 +226,33 @@ Status FileSender::send(const std::string& address, const std::string& run) {
   const Result<PskStream> worker =
       PskStream::connect(address, run, key_, kWorkerTimeout, &canceller_);
   RETURN_IF_ERROR(worker);
-  const Result<std::string> wish = worker->ask("wanted");
-  if (!wish.ok() || *wish != "yes") {
-    return wish.status();
+  const Result<std::string> wanted_response = worker->call("wanted");
+  if (!wanted_response.ok() || *wanted_response != "yes") {
+    return wanted_response.status();
   }
-  const Files files = this->files();
+  const Files files = this->manifest();
   if (files->status().code() == Code::kInvalidArgument) {
     const std::lock_guard lock(mutex_);
-    refusal_ = files->status();
+    listing_error_ = files->status();
     return {};
   }
   if (!files->ok()) {
-    forget(files);  // the next try lists them again
+    invalidate_manifest(files);  // the next try lists them again
     return files->status();
   }
-  const Result<std::string> answer = worker->ask("list " + to_json(**files));
-  RETURN_IF_ERROR(answer);
-  std::istringstream words(*answer);
+  const Result<std::string> response = worker->call("list " + to_json(**files));
+  RETURN_IF_ERROR(response);
+  std::istringstream words(*response);
   std::set<std::string> missing;
   for (std::string word; words >> word;) {
     missing.insert(word);
   }
   Status sent = send_contents(*worker, files, std::move(missing));
   if (!sent.ok()) {
-    forget(files);  // a file may have changed, so the next attempt lists them again
+    invalidate_manifest(files);  // a file may have changed, so the next attempt lists them again
   } else {
     const std::lock_guard lock(mutex_);
-    supplied_.insert(address);
+    workers_with_files_.insert(address);
   }
   return sent;
 }
@@ -271,16 +273,16 @@ Status FileSender::send_contents(const PskStream& worker, const Files& files,
       if (count < 0 || (count == 0 && file.size > 0)) {
         return Status(Code::kUnavailable, file.path + " has changed");
       }
-      put_piece({file.digest, offset, {bytes.data(), static_cast<size_t>(count)}}, message);
+      append_chunk({file.digest, offset, {bytes.data(), static_cast<size_t>(count)}}, message);
       offset += static_cast<uint64_t>(std::max<ssize_t>(count, 1));
       if (message.size() >= kMessageBytes) {
-        const Result<std::string> answer = worker.ask(std::exchange(message, kContents));
-        RETURN_IF_ERROR(answer);
+        const Result<std::string> response = worker.call(std::exchange(message, kContents));
+        RETURN_IF_ERROR(response);
       }
     }
   }
   if (message.size() > kContents.size()) {
-    return worker.ask(message).status();
+    return worker.call(message).status();
   }
   return Status::success();
 }

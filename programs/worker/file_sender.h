@@ -55,7 +55,7 @@ class FileSender {
   // after a failed transfer. `key` is the secret key of the test run, with which the TLS
   // connections to the workers are authenticated.
   FileSender(std::string key, std::function<Result<FileManifest>()> list)
-      : key_(std::move(key)), list_(std::move(list)) {}
+      : key_(std::move(key)), list_files_(std::move(list)) {}
   // Aborts all transfers in progress, so an unresponsive worker does not block the destructor.
   ~FileSender();
   FileSender(const FileSender&) = delete;
@@ -64,45 +64,45 @@ class FileSender {
   // Starts a thread that uploads the project's files to the worker at `address` whenever that
   // worker lacks them. Does nothing if the thread exists already. `attempt` is the ID of any task
   // execution on that worker. It is needed only because it contains the ID of the test run.
-  void serve(const std::string& address, const std::string& attempt);
+  void start_upload(const std::string& address, const std::string& attempt);
   // Asks all workers to end the pytest processes that they keep for this run, which tears down the
   // pytest sessions. Returns the sessions' logs and teardown errors.
   [[nodiscard]] PytestSessionResults end_sessions();
   // Downloads files from every worker that received the project.
   void collect(ArtifactCollector& collector);
   // Returns the errors that occurred since the last call.
-  [[nodiscard]] std::vector<std::string> take_problems();
+  [[nodiscard]] std::vector<std::string> drain_errors();
   // Returns the error if the `list` callback has refused to list the project's files. For example,
   // the user may first have to say whether git-ignored files are sent. A retry would not help.
-  [[nodiscard]] Status refusal();
+  [[nodiscard]] Status listing_error();
 
  private:
   using Files = std::shared_ptr<const Result<FileManifest>>;
 
-  void serve_one(const std::string& address, const std::string& run);
+  void upload_loop(const std::string& address, const std::string& run);
   [[nodiscard]] Status send(const std::string& address, const std::string& run);
   [[nodiscard]] Status send_contents(const PskStream& worker, const Files& files,
                                      std::set<std::string> missing);
-  [[nodiscard]] Files files();
+  [[nodiscard]] Files manifest();
   // Discards the cached file list `files`, so that the next transfer lists the files again. Does
   // nothing if another thread has already replaced that list.
-  void forget(const Files& files);
+  void invalidate_manifest(const Files& files);
   // Sleeps for `time`. Returns true, possibly early, if the sender is being destroyed.
-  [[nodiscard]] bool ends_within(Duration time);
+  [[nodiscard]] bool sleep_unless_stopping(Duration time);
 
   const std::string key_;
-  const std::function<Result<FileManifest>()> list_;
+  const std::function<Result<FileManifest>()> list_files_;
   SocketCanceller canceller_;
-  std::mutex listing_;  // guards files_; held while the files are listed
-  Files files_;
+  std::mutex listing_mutex_;  // guards manifest_; held while the files are listed
+  Files manifest_;
   std::mutex mutex_;  // guards everything below
-  std::condition_variable ended_;
-  std::set<std::string> known_;     // addresses of all workers
-  std::set<std::string> supplied_;  // addresses of workers that have the files
-  std::string run_;                 // the number of the run
-  std::vector<std::string> problems_;
-  Status refusal_;
-  bool ends_ = false;
+  std::condition_variable stop_requested_;
+  std::set<std::string> known_workers_;       // addresses of all workers
+  std::set<std::string> workers_with_files_;  // addresses of workers that have the files
+  std::string run_;                           // the number of the run
+  std::vector<std::string> errors_;
+  Status listing_error_;
+  bool is_stopping_ = false;
   std::vector<std::thread> threads_;
 };
 

@@ -42,8 +42,8 @@ struct FleetUpdates {
   std::vector<runner::TaskUpdate> tasks;
   std::optional<std::vector<runner::WorkerState>> workers;
   // Error messages for the user, from workers that cannot run these tests.
-  std::string unfit;
-  bool has_no_worker = false;  // no worker of the pool is able to run these tests
+  std::string worker_errors;
+  bool has_no_capable_worker = false;  // no worker of the pool is able to run these tests
   bool has_ended = false;
   Status failure;  // set if the cluster could not be polled
 };
@@ -52,11 +52,15 @@ struct FleetUpdates {
 // Ctrl-C never wait for the network.
 class RunProgressPoller {
  public:
-  // `wake` is an eventfd that is signalled when there are updates. `files` must outlive this
-  // object.
-  RunProgressPoller(const client::Options& options, NewRun run, std::string key, int wake,
-                    FileSender& files)
-      : options_(options), run_(std::move(run)), key_(std::move(key)), wake_(wake), files_(files) {}
+  // `wake_fd` is an eventfd that is signalled when there are updates. `file_sender` must outlive
+  // this object.
+  RunProgressPoller(const client::Options& options, NewRun run, std::string key, int wake_fd,
+                    FileSender& file_sender)
+      : options_(options),
+        run_(std::move(run)),
+        key_(std::move(key)),
+        wake_fd_(wake_fd),
+        file_sender_(file_sender) {}
   ~RunProgressPoller();
   RunProgressPoller(const RunProgressPoller&) = delete;
   RunProgressPoller& operator=(const RunProgressPoller&) = delete;
@@ -69,29 +73,29 @@ class RunProgressPoller {
   void expect_many_results(runner::TaskPosition task);
   // Fetches the state of the workers from the cluster, for the next drain_updates(). A background
   // thread calls this periodically.
-  void poll_workers(TaskClient& calls);
+  void poll_workers(TaskClient& client);
   [[nodiscard]] FleetUpdates drain_updates();
 
  private:
   [[nodiscard]] bool has_ended();
-  void follow_tasks();
-  void follow_workers();
-  void complete(TaskClient& calls, runner::TaskUpdate& update, const std::string& address);
+  void task_poll_loop();
+  void worker_poll_loop();
+  void fetch_details(TaskClient& client, runner::TaskUpdate& update, const std::string& address);
   void add(std::vector<runner::TaskUpdate> tasks, bool has_ended);
   void fail(const Status& status);
 
   const client::Options options_;
   const NewRun run_;
   const std::string key_;
-  const int wake_;
-  FileSender& files_;
-  std::mutex poll_mutex_;        // guards unfit_; acquired before mutex_
-  std::set<std::string> unfit_;  // errors that were already reported
-  std::mutex mutex_;             // guards everything below
+  const int wake_fd_;
+  FileSender& file_sender_;
+  std::mutex poll_mutex_;  // guards reported_worker_errors_; acquired before mutex_
+  std::set<std::string> reported_worker_errors_;  // errors that were already reported
+  std::mutex mutex_;                              // guards everything below
   std::condition_variable changed_;
   FleetUpdates updates_;
-  std::set<runner::TaskPosition> with_many_results_;
-  bool ends_ = false;
+  std::set<runner::TaskPosition> multi_result_tasks_;
+  bool is_stopping_ = false;
   std::vector<std::thread> threads_;
 };
 
@@ -114,8 +118,8 @@ constexpr Duration kForText = Duration::seconds(5);
 std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
                        std::string_view name) {
   const Result<PskStream> worker = PskStream::connect(address, run, key, kForText);
-  const Result<std::string> response_text =
-      worker.ok() ? worker->ask("text " + std::string(name)) : Result<std::string>(worker.status());
+  const Result<std::string> response_text = worker.ok() ? worker->call("text " + std::string(name))
+                                                        : Result<std::string>(worker.status());
   if (response_text.ok() && response_text->starts_with(kPieceMark)) {
     return response_text->substr(kPieceMark.size());
   }
@@ -128,14 +132,14 @@ void RunProgressPoller::begin() {
   if (!threads_.empty()) {
     return;
   }
-  threads_.emplace_back([this] { follow_tasks(); });
-  threads_.emplace_back([this] { follow_workers(); });
+  threads_.emplace_back([this] { task_poll_loop(); });
+  threads_.emplace_back([this] { worker_poll_loop(); });
 }
 
 RunProgressPoller::~RunProgressPoller() {
   {
     const std::lock_guard lock(mutex_);
-    ends_ = true;
+    is_stopping_ = true;
     changed_.notify_all();
   }
   for (std::thread& thread : threads_) {
@@ -145,7 +149,7 @@ RunProgressPoller::~RunProgressPoller() {
 
 void RunProgressPoller::expect_many_results(runner::TaskPosition task) {
   const std::lock_guard lock(mutex_);
-  with_many_results_.insert(task);
+  multi_result_tasks_.insert(task);
 }
 
 FleetUpdates RunProgressPoller::drain_updates() {
@@ -158,7 +162,7 @@ void RunProgressPoller::add(std::vector<TaskUpdate> tasks, bool has_ended) {
   std::move(tasks.begin(), tasks.end(), std::back_inserter(updates_.tasks));
   updates_.has_ended = updates_.has_ended || has_ended;
   const uint64_t one = 1;
-  (void)!write(wake_, &one, sizeof(one));
+  (void)!write(wake_fd_, &one, sizeof(one));
 }
 
 void RunProgressPoller::fail(const Status& status) {
@@ -171,31 +175,31 @@ void RunProgressPoller::fail(const Status& status) {
 
 bool RunProgressPoller::has_ended() {
   const std::lock_guard lock(mutex_);
-  return ends_;
+  return is_stopping_;
 }
 
-void RunProgressPoller::follow_tasks() {
-  TaskClient calls(options_, [this] { return has_ended(); });
-  const Instant began = ProcessPool::now();
-  Instant heard_at = began;
-  for (uint64_t after = 0; !has_ended();) {
-    Result<RunEvents> events = calls.events(run_, after, kWait);
+void RunProgressPoller::task_poll_loop() {
+  TaskClient client(options_, [this] { return has_ended(); });
+  const Instant started_at = ProcessPool::now();
+  Instant last_response_at = started_at;
+  for (uint64_t cursor = 0; !has_ended();) {
+    Result<RunEvents> events = client.events(run_, cursor, kWait);
     if (!events.ok()) {
-      const bool may_pass = row_of(events.status().code()).retry != RetrySafety::kNo;
-      if (!may_pass || ProcessPool::now() - heard_at > options_.timeout) {
+      const bool is_transient = info_of(events.status().code()).retry != RetrySafety::kNo;
+      if (!is_transient || ProcessPool::now() - last_response_at > options_.timeout) {
         fail(events.status());
         return;
       }
       continue;
     }
-    heard_at = ProcessPool::now();
-    after = events->last;
+    last_response_at = ProcessPool::now();
+    cursor = events->cursor;
     for (size_t at = 0; at < events->tasks.size(); ++at) {
       TaskUpdate& each = events->tasks[at];
-      if (each.state != TaskUpdate::State::kWaiting && !each.attempt.empty()) {
-        files_.serve(events->addresses[at], each.attempt);
+      if (each.state != TaskUpdate::State::kWaiting && !each.attempt_id.empty()) {
+        file_sender_.start_upload(events->addresses[at], each.attempt_id);
       }
-      complete(calls, each, events->addresses[at]);
+      fetch_details(client, each, events->addresses[at]);
     }
     add(std::move(events->tasks), events->has_ended);
     if (events->has_ended) {
@@ -206,20 +210,20 @@ void RunProgressPoller::follow_tasks() {
 
 // The cluster's events do not include a task's output. This function adds it to `update` where it
 // is needed: for failed or flaky tasks, and for tasks whose output encodes several test results.
-void RunProgressPoller::complete(TaskClient& calls, TaskUpdate& update,
-                                 const std::string& address) {
+void RunProgressPoller::fetch_details(TaskClient& client, TaskUpdate& update,
+                                      const std::string& address) {
   if (update.state != TaskUpdate::State::kEnded || !update.report) {
     return;
   }
   bool has_many_results = false;
   {
     const std::lock_guard lock(mutex_);
-    has_many_results = with_many_results_.contains(update.task);
+    has_many_results = multi_result_tasks_.contains(update.task);
   }
   if (!has_many_results && !update.is_flaky && !is_failure(update.report->outcome)) {
     return;
   }
-  Result<TaskUpdate> details = calls.details(run_, update.task);
+  Result<TaskUpdate> details = client.details(run_, update.task);
   if (!details.ok() || !details->report) {
     return;  // `update` still has the correct outcome, only without the output
   }
@@ -227,71 +231,73 @@ void RunProgressPoller::complete(TaskClient& calls, TaskUpdate& update,
   if (has_many_results) {
     // The cluster limits the size of a result. If the worker had to shorten the list of test
     // results for that reason, fetch the complete list directly from the worker.
-    std::string whole;
+    std::string full_text;
     if (is_partial(update.report->output)) {
-      whole = fetch_text(address, run_of(update.attempt), key_, update.attempt);
+      full_text = fetch_text(address, run_number_of(update.attempt_id), key_, update.attempt_id);
     }
-    update.records = unpack_records(whole.empty() ? update.report->output : whole);
+    update.records = unpack_records(full_text.empty() ? update.report->output : full_text);
     update.has_records = !update.records.empty() || update.report->output.empty();
   }
 }
 
-void RunProgressPoller::poll_workers(TaskClient& calls) {
-  const std::lock_guard polling(poll_mutex_);
-  Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
-  const auto run = calls.info(run_);
+void RunProgressPoller::poll_workers(TaskClient& client) {
+  const std::lock_guard poll_lock(poll_mutex_);
+  Result<std::vector<runner::WorkerState>> workers = client.workers(run_.pool);
+  const auto run = client.run_info(run_);
   if (!workers.ok()) {
     return;
   }
   std::string text;
   size_t left = 0;
-  for (const std::string_view unfit : run.ok() ? run->unfit : std::vector<std::string_view>()) {
-    const std::string line(unfit);
+  for (const std::string_view worker_error :
+       run.ok() ? run->unfit : std::vector<std::string_view>()) {
+    const std::string line(worker_error);
     const auto worker = std::find_if(workers->begin(), workers->end(), [&line](const auto& each) {
       return line.starts_with(each.name + ": ");
     });
     if (worker != workers->end()) {
       ++left;
     }
-    if (unfit_.insert(line).second) {
-      text += "Excluding worker " + runner::plain_text(line) + "\n";
+    if (reported_worker_errors_.insert(line).second) {
+      text += "Excluding worker " + runner::strip_control_codes(line) + "\n";
       std::string output;
       if (worker != workers->end()) {
         output =
             fetch_text(worker->address, std::to_string(run->number.value()), key_, kDefectText);
       }
-      for (const std::string& each : runner::lines_of(output)) {
-        text += "    " + runner::plain_text(each) + "\n";
+      for (const std::string& each : runner::split_lines(output)) {
+        text += "    " + runner::strip_control_codes(each) + "\n";
       }
     }
   }
   {
     const std::lock_guard lock(mutex_);
-    updates_.unfit += text;
-    updates_.has_no_worker = left > 0 && left == workers->size();
+    updates_.worker_errors += text;
+    updates_.has_no_capable_worker = left > 0 && left == workers->size();
     updates_.workers = std::move(*workers);
   }
   add({}, false);
 }
 
-void RunProgressPoller::follow_workers() {
+void RunProgressPoller::worker_poll_loop() {
   client::Options options = options_;
   options.timeout = Duration::seconds(5);
-  TaskClient calls(options, [this] { return has_ended(); });
-  const Instant began = ProcessPool::now();
-  Instant renewed_at = began;
+  TaskClient client(options, [this] { return has_ended(); });
+  const Instant started_at = ProcessPool::now();
+  Instant renewed_at = started_at;
   std::unique_lock lock(mutex_);
-  while (!ends_) {
+  while (!is_stopping_) {
     lock.unlock();
-    poll_workers(calls);
+    poll_workers(client);
     const Instant now = ProcessPool::now();
     // The cluster cancels the run at its deadline, in case this client was killed. Move that
     // deadline to kAbsenceMax from now.
-    if (now - renewed_at > kRenewal && calls.limit(run_, now - began + kAbsenceMax).ok()) {
+    if (now - renewed_at > kRenewal &&
+        client.set_time_limit(run_, now - started_at + kAbsenceMax).ok()) {
       renewed_at = now;
     }
     lock.lock();
-    changed_.wait_for(lock, kWorkerPollInterval, [this] { return ends_; });
+    changed_.wait_for(lock, kWorkerPollInterval, [this] { return is_stopping_; });
   }
 }
 
@@ -321,8 +327,8 @@ client::Options with_fleet_timeouts(client::Options options) {
 
 // Prints one warning if a call has been retrying for longer than kWarnAfter.
 client::Options with_retry_warning(client::Options options) {
-  options.on_retry = [has_said = false](const Status& last, Duration since) mutable {
-    if (since > kWarnAfter && !std::exchange(has_said, true)) {
+  options.on_retry = [has_warned = false](const Status& last, Duration since) mutable {
+    if (since > kWarnAfter && !std::exchange(has_warned, true)) {
       std::cerr << "quorate: waiting for up to " << kClusterTimeout.millis() / 1'000
                 << " s for the cluster: " << last.message() << "\n";
     }
@@ -335,27 +341,28 @@ class FleetDriver {
   FleetDriver(runner::RemoteRunTracker& tracker, Terminal& terminal, const FleetOptions& options)
       : tracker_(tracker),
         options_(options),
-        client_(with_fleet_timeouts(options.client)),
+        client_options_(with_fleet_timeouts(options.client)),
         key_(client::new_idempotency_key()),
-        began_(ProcessPool::now()),
-        display_(tracker, terminal, began_),
-        wake_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
-        machine_(machine_options(),
-                 [this](const ProcessEvent& event) {
-                   if (lister_) {
-                     lister_->handle_event(event);
-                   }
-                 }),
-        calls_(with_retry_warning(client_), runner::SignalDescriptors::has_any) {}
+        started_at_(ProcessPool::now()),
+        display_(tracker, terminal, started_at_),
+        wake_fd_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
+        pool_(pool_options(),
+              [this](const ProcessEvent& event) {
+                if (lister_) {
+                  lister_->handle_event(event);
+                }
+              }),
+        client_(with_retry_warning(client_options_),
+                runner::SignalDescriptors::has_pending_termination) {}
 
-  FleetRunResult go() {
+  FleetRunResult run() {
     if (options_.pytest) {
-      controller_.emplace(
-          PytestController::Options{*options_.pytest, machine_options().pytest, true,
-                                    options_.test.divides, deadline_, options_.test.is_plain},
-          signals_, display_);
+      controller_.emplace(PytestController::Options{*options_.pytest, pool_options().pytest, true,
+                                                    options_.test.splits_files, deadline_,
+                                                    options_.test.is_single_process},
+                          signals_, display_);
       if (const std::optional<TestExitCode> exit = controller_->open()) {
-        return {{*exit, began_, ProcessPool::now() - began_}, "", key_};
+        return {{*exit, started_at_, ProcessPool::now() - started_at_}, "", key_};
       }
     }
     describe_run();
@@ -364,87 +371,90 @@ class FleetDriver {
       if (options_.pytest) {
         run_pytest();
       }
-      while (!is_over()) {
+      while (!is_finished()) {
         step();
       }
     }
-    record_rest();
+    record_not_run();
     close_pytest();
-    end_workers();
+    finish_with_workers();
     end_lister();
     const Instant end = ProcessPool::now();
     if (exit_ != TestExitCode::kUsage && exit_ != TestExitCode::kInfrastructure) {
       display_.close(end);
     }
     const bool has_ended = exit_ == TestExitCode::kPassed;
-    return {{has_ended ? exit_of(tracker_) : exit_, began_, end - began_, has_ended},
-            next_position_ == 1 ? "" : run_.name,
-            key_};
+    return {
+        {has_ended ? exit_code_for(tracker_) : exit_, started_at_, end - started_at_, has_ended},
+        next_position_ == 1 ? "" : run_.name,
+        key_};
   }
 
  private:
-  [[nodiscard]] runner::ProcessPoolOptions machine_options() const {
-    runner::ProcessPoolOptions machine;
-    machine.environment = runner::inherited_environment();
-    machine.folder = options_.folder;
-    machine.signals = &signals_;
-    machine.wake = wake_.get();
-    machine.pytest.folder = options_.folder;
-    machine.pytest.run = key_;
-    machine.pytest.whole = !options_.test.lazy;
-    return machine;
+  [[nodiscard]] runner::ProcessPoolOptions pool_options() const {
+    runner::ProcessPoolOptions pool_options;
+    pool_options.environment = runner::inherited_environment();
+    pool_options.folder = options_.folder;
+    pool_options.signals = &signals_;
+    pool_options.wake_fd = wake_fd_.get();
+    pool_options.pytest.folder = options_.folder;
+    pool_options.pytest.run_id = key_;
+    pool_options.pytest.imports_all_files = !options_.test.lazy;
+    return pool_options;
   }
 
   void describe_run() {
     std::error_code error;
-    RunPayload shared;
-    shared.folder = fs::current_path(error).string();
-    shared.environment = environment_to_send("all");
-    shared.marker = marker_.path();
-    shared.key = key_;
-    shared.drops_output_of_successes = true;
-    shared.setup = options_.project.setup;
+    RunPayload run_payload;
+    run_payload.folder = fs::current_path(error).string();
+    run_payload.environment = environment_to_send("all");
+    run_payload.shared_folder_marker = shared_folder_probe_.path();
+    run_payload.key = key_;
+    run_payload.drops_output_of_successes = true;
+    run_payload.setup = options_.project.setup;
     if (options_.pytest) {
-      shared.pytest_whole = !options_.test.lazy;
-      shared.pytest_time_limit = options_.test.time_limit;
-      shared.environment.push_back(controller_->variable());
-      shared.pytest = options_.pytest->words;
+      run_payload.pytest_imports_all_files = !options_.test.lazy;
+      run_payload.pytest_time_limit = options_.test.time_limit;
+      run_payload.environment.push_back(controller_->env_variable());
+      run_payload.pytest_command = options_.pytest->words;
     }
-    const std::string project = fs::path(shared.folder).filename().string();
+    const std::string project = fs::path(run_payload.folder).filename().string();
     run_.name = project + "-" + options_.test.tool + "-" + key_.substr(0, 8);
     run_.pool = options_.test.pool;
-    run_.suite = cluster_suite(suite_of(options_.test));
-    run_.shared = to_json(shared);
+    run_.suite = cluster_suite_name(suite_name_of(options_.test));
+    run_.run_payload = to_json(run_payload);
     run_.retries = options_.test.retries;
     run_.failures_max = options_.test.failures_max;
     run_.time_limit = kAbsenceMax;
-    run_.keep = kKeep;
-    follower_ = std::make_unique<RunProgressPoller>(client_, run_, key_, wake_.get(), files_);
+    run_.retention = kKeep;
+    poller_ = std::make_unique<RunProgressPoller>(client_options_, run_, key_, wake_fd_.get(),
+                                                  file_sender_);
   }
 
   [[nodiscard]] Result<FileManifest> list_files() const {
     const TestOptions& test = options_.test;
     const Project& project = options_.project;
-    std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
+    std::vector<std::string> extra_paths =
+        test.tool == "gtest" ? test.words : std::vector<std::string>();
     // Send dependency lock files, such as package-lock.json, even if git ignores them.
-    for (const std::string& lock : project.setup.locks) {
-      more.push_back(project.setup.folder + "/" + lock);
+    for (const std::string& lock : project.setup.lock_files) {
+      extra_paths.push_back(project.setup.folder + "/" + lock);
     }
     // If pytest's root directory (rootdir) contains the project root, send that larger tree.
     const std::string& root = controller_ ? controller_->root() : options_.pytest_root;
-    const bool is_higher = !root.empty() && project.root.starts_with(root + "/");
+    const bool root_is_ancestor = !root.empty() && project.root.starts_with(root + "/");
     ProjectParts parts;
     parts.build_tree = build_tree_of(test);
-    parts.needed = std::move(more);
-    parts.root = is_higher ? root : project.root;
-    parts.left_out = project.setup.keeps;
+    parts.required_files = std::move(extra_paths);
+    parts.root = root_is_ancestor ? root : project.root;
+    parts.generated_folders = project.setup.cached_outputs;
     parts.setup_folder = project.setup.folder;
     parts.ignored = project.ignored;
     if (const runner::ToolAdapter* const adapter = runner::find_adapter(test.tool)) {
-      if (options_.found != nullptr) {
-        parts.test_files = options_.found->files;
+      if (options_.discovered != nullptr) {
+        parts.test_files = options_.discovered->files;
       }
-      parts.test_paths = adapter->test_paths;
+      parts.test_path_fragments = adapter->test_path_fragments;
     }
     return list_project(parts);
   }
@@ -454,8 +464,8 @@ class FleetDriver {
   // Waits until the pool has a worker, because the plan depends on the workers' CPU counts. Returns
   // false if the run cannot start.
   bool wait_for_workers() {
-    for (bool has_said = false; exit_ == TestExitCode::kPassed;) {
-      Result<std::vector<runner::WorkerState>> workers = calls_.workers(run_.pool);
+    for (bool has_warned = false; exit_ == TestExitCode::kPassed;) {
+      Result<std::vector<runner::WorkerState>> workers = client_.workers(run_.pool);
       if (!workers.ok()) {
         fail(workers.status());
         return false;
@@ -464,38 +474,38 @@ class FleetDriver {
         cpu_max_ = std::max(cpu_max_, worker.slots);
       }
       const bool has_workers = !workers->empty();
-      (void)tracker_.take_workers(std::move(*workers), ProcessPool::now());
+      (void)tracker_.update_workers(std::move(*workers), ProcessPool::now());
       if (has_workers) {
         return true;
       }
-      if (!std::exchange(has_said, true)) {
-        display_.print("Waiting for a worker: the pool " + run_.pool + " of " +
-                       client_.nodes.front() + " has none.\nTo start one: quorate worker --node " +
-                       client_.nodes.front() + " --pool " + run_.pool +
-                       "\nTo run the tests here: --local\n");
+      if (!std::exchange(has_warned, true)) {
+        display_.print(
+            "Waiting for a worker: the pool " + run_.pool + " of " + client_options_.nodes.front() +
+            " has none.\nTo start one: quorate worker --node " + client_options_.nodes.front() +
+            " --pool " + run_.pool + "\nTo run the tests here: --local\n");
       }
-      machine_.turn(std::min(ProcessPool::now() + Duration::seconds(1), deadline_));
-      take_signals();
-      keep_deadline(ProcessPool::now());
+      pool_.run_once(std::min(ProcessPool::now() + Duration::seconds(1), deadline_));
+      handle_signals();
+      enforce_deadline(ProcessPool::now());
     }
     return false;
   }
 
   void prepare() {
-    learn_times();
+    load_durations();
     if (options_.pytest) {
-      if (options_.test.only) {
-        submit(chosen_tests());
+      if (options_.test.only_tests) {
+        submit(selected_tests());
         has_submitted_all_ = true;
       } else {
         runner::LaunchSpec command = *options_.pytest;
-        command.environment.push_back(controller_->variable());
-        lister_ = std::make_unique<PytestLister>(machine_, command, options_.test, options_.store);
+        command.environment.push_back(controller_->env_variable());
+        lister_ = std::make_unique<PytestLister>(pool_, command, options_.test, options_.store);
         return;
       }
     } else {
-      FleetPlan plan = plan_tasks(*options_.found, options_.test, cpu_max_);
-      for (auto& [name, report] : plan.refused) {
+      FleetPlan plan = plan_tasks(*options_.discovered, options_.test, cpu_max_);
+      for (auto& [name, report] : plan.unrunnable) {
         tracker_.add_result(name, std::move(report));
       }
       submit(std::move(plan.tasks));
@@ -505,16 +515,18 @@ class FleetDriver {
 
   // Loads the durations that the cluster has recorded for these tests. submit() uses them as the
   // expected duration of tests for which this machine has no history.
-  void learn_times() {
-    const auto learn = [this](const auto& test) { times_[std::string(test.name)] = test.expected; };
-    (void)calls_.history(run_.pool, run_.suite, false, learn).ok();
+  void load_durations() {
+    const auto record_duration = [this](const auto& test) {
+      durations_[std::string(test.name)] = test.expected;
+    };
+    (void)client_.history(run_.pool, run_.suite, false, record_duration).ok();
   }
 
   // Returns the pytest tasks for a rerun of selected tests. Their names are known from the earlier
   // run, so pytest does not have to collect them.
-  [[nodiscard]] std::vector<FleetTask> chosen_tests() const {
+  [[nodiscard]] std::vector<FleetTask> selected_tests() const {
     std::vector<FleetTask> all;
-    for (const std::string& name : *options_.test.only) {
+    for (const std::string& name : *options_.test.only_tests) {
       const std::string file = name.substr(0, name.find("::"));
       if (name == file) {
         all.push_back(plan_pytest_file(file, options_.test, false));
@@ -530,23 +542,23 @@ class FleetDriver {
   // Submits tasks in batches. The last batch normally tells the cluster that no more tasks follow.
   // With pytest, tests may have to be resubmitted, so run_pytest() says that later, with an empty
   // batch.
-  void submit(std::vector<FleetTask> tasks, bool are_repeated = false) {
+  void submit(std::vector<FleetTask> tasks, bool is_rerun = false) {
     const bool is_last = !options_.pytest;
     std::vector<NewTask> batch;
     size_t bytes = 0;
     for (FleetTask& each : tasks) {
-      if (each.task.expected == Duration()) {
-        const auto known = times_.find(each.task.name);
-        each.task.expected = known == times_.end() ? Duration() : known->second;
+      if (each.task.expected_duration == Duration()) {
+        const auto known = durations_.find(each.task.name);
+        each.task.expected_duration = known == durations_.end() ? Duration() : known->second;
       }
       const runner::TaskPosition position =
-          are_repeated ? tracker_.add_repetition()
-                       : tracker_.add_task(each.tests, each.task.expected, each.task.name);
-      if (options_.pytest && !are_repeated) {
-        files_of_pytest_.push_back(each);
+          is_rerun ? tracker_.add_rerun()
+                   : tracker_.add_task(each.tests, each.task.expected_duration, each.task.name);
+      if (options_.pytest && !is_rerun) {
+        pytest_tasks_.push_back(each);
       }
       if (each.has_many_results) {
-        follower_->expect_many_results(position);
+        poller_->expect_many_results(position);
       }
       bytes += each.task.payload.size() + each.task.name.size();
       batch.push_back(std::move(each.task));
@@ -569,17 +581,17 @@ class FleetDriver {
       return;
     }
     // Set the flag first, because the cluster may create the run even if submit() returns an error.
-    may_exist_ = true;
-    const Status status = calls_.submit(run_, next_position_, batch, is_last);
+    run_may_exist_ = true;
+    const Status status = client_.submit(run_, next_position_, batch, is_last);
     if (!status.ok()) {
       fail(status);
       return;
     }
     next_position_ += batch.size();
-    follower_->begin();
+    poller_->begin();
   }
 
-  void submit_found(Instant now) {
+  void submit_collected(Instant now) {
     if (!lister_ || has_submitted_all_) {
       return;
     }
@@ -588,23 +600,23 @@ class FleetDriver {
       return;
     }
     if (lister_->has_files() && !std::exchange(has_files_, true)) {
-      tracker_.set_files(lister_->files(), 0);
+      tracker_.set_files(lister_->file_count(), 0);
       display_.open();
     }
-    tracker_.set_files(lister_->files(), lister_->files_done());
-    for (auto& [name, report] : lister_->take_results()) {
+    tracker_.set_files(lister_->file_count(), lister_->files_done());
+    for (auto& [name, report] : lister_->drain_results()) {
       tracker_.add_result(name, std::move(report));
     }
-    if (lister_->is_over() || now - submitted_at_ > kGather) {
+    if (lister_->is_finished() || now - submitted_at_ > kGather) {
       submitted_at_ = now;
-      has_submitted_all_ = lister_->is_over();
-      submit(lister_->take_tasks());
+      has_submitted_all_ = lister_->is_finished();
+      submit(lister_->drain_tasks());
     }
   }
 
   // ---- the loop ---------------------------------------------------------------------------------
 
-  [[nodiscard]] bool is_over() const {
+  [[nodiscard]] bool is_finished() const {
     return has_ended_ || exit_ == TestExitCode::kUsage || exit_ == TestExitCode::kInfrastructure ||
            ProcessPool::now() >= give_up_at_;
   }
@@ -613,8 +625,8 @@ class FleetDriver {
   // only confirmed when its pytest process has finished its session. Tests whose results remain
   // unconfirmed are submitted again, at most kRepetitionsMax times.
   void run_pytest() {
-    for (int repetitions = 0;; ++repetitions) {
-      while (!is_over() && (!has_submitted_all_ || tracker_.has_open_tasks())) {
+    for (int reruns = 0;; ++reruns) {
+      while (!is_finished() && (!has_submitted_all_ || tracker_.has_unfinished_tasks())) {
         step();
       }
       if (exit_ != TestExitCode::kPassed) {
@@ -622,62 +634,64 @@ class FleetDriver {
       }
       end_sessions();
       std::vector<std::string> tests;
-      if (exit_of(tracker_) == TestExitCode::kPassed) {
+      if (exit_code_for(tracker_) == TestExitCode::kPassed) {
         tests = controller_->find_unconfirmed(tracker_.ledger());
       }
-      if (!tests.empty() && repetitions == runner::kRepetitionsMax) {
+      if (!tests.empty() && reruns == runner::kRepetitionsMax) {
         tracker_.add_result(std::string(runner::kPytestSession),
-                            runner::loss_of_session(tests.size()));
+                            runner::lost_session_report(tests.size()));
       }
-      if (tests.empty() || repetitions == runner::kRepetitionsMax) {
+      if (tests.empty() || reruns == runner::kRepetitionsMax) {
         send({}, true);
         return;
       }
-      std::vector<FleetTask> again = tasks_with(files_of_pytest_, tests);
-      display_.print(runner::repetition_in_words(tests.size()));
-      submit(std::move(again), true);
+      std::vector<FleetTask> rerun_tasks = tasks_containing(pytest_tasks_, tests);
+      display_.print(runner::rerun_message(tests.size()));
+      submit(std::move(rerun_tasks), true);
     }
   }
 
   void step() {
     const Instant next =
         lister_ && !has_submitted_all_ ? ProcessPool::now() + kGather : display_.next();
-    machine_.turn(std::min({next, display_.next(), deadline_, give_up_at_}));
+    pool_.run_once(std::min({next, display_.next(), deadline_, give_up_at_}));
     const Instant now = ProcessPool::now();
-    submit_found(now);
+    submit_collected(now);
     std::string text;
     uint64_t count = 0;
-    (void)!read(wake_.get(), &count, sizeof(count));
-    FleetUpdates updates = follower_->drain_updates();
+    (void)!read(wake_fd_.get(), &count, sizeof(count));
+    FleetUpdates updates = poller_->drain_updates();
     tracker_.record_progress(updates.tasks, now);
     has_ended_ = has_ended_ || updates.has_ended;
-    for (const std::string& problem : files_.take_problems()) {
+    for (const std::string& problem : file_sender_.drain_errors()) {
       text += problem + "\n";
     }
-    text += updates.unfit;
-    if (const Status refusal = files_.refusal(); !refusal.ok() && exit_ == TestExitCode::kPassed) {
+    text += updates.worker_errors;
+    if (const Status listing_error = file_sender_.listing_error();
+        !listing_error.ok() && exit_ == TestExitCode::kPassed) {
       cancel("the files cannot be sent", TestExitCode::kInfrastructure);
-      text += "Cannot send all files, so the workers might miss tests: " + refusal.message() +
+      text += "Cannot send all files, so the workers might miss tests: " + listing_error.message() +
               ". To run the tests here: --local\n";
     }
-    if (updates.has_no_worker && !has_ended_ && exit_ == TestExitCode::kPassed) {
+    if (updates.has_no_capable_worker && !has_ended_ && exit_ == TestExitCode::kPassed) {
       cancel("no worker can run the tests", TestExitCode::kInfrastructure);
       text += "No worker in the pool can run these tests. To run them here: --local\n";
     }
     if (updates.workers) {
-      for (const auto& [worker, tests] : tracker_.take_workers(std::move(*updates.workers), now)) {
-        text += display_.screen().lost(worker, tests);
+      for (const auto& [worker, tests] :
+           tracker_.update_workers(std::move(*updates.workers), now)) {
+        text += display_.screen().lost_worker_line(worker, tests);
       }
     }
     if (!updates.failure.ok()) {
       fail(updates.failure);
     }
     display_.show(now, tracker_.drain_updates(), std::move(text));
-    take_signals();
-    keep_deadline(now);
+    handle_signals();
+    enforce_deadline(now);
   }
 
-  void keep_deadline(Instant now) {
+  void enforce_deadline(Instant now) {
     if (now >= deadline_) {
       display_.print("The run has reached its time limit.\n");
       deadline_ = Instant::never();
@@ -685,33 +699,34 @@ class FleetDriver {
     }
   }
 
-  void take_signals() {
+  void handle_signals() {
     for (const int number : signals_.drain()) {
       if (exit_ == TestExitCode::kInterrupted) {
         give_up_at_ = ProcessPool::now();  // a second signal exits without waiting
         continue;
       }
       const size_t running = tracker_.running().size();
-      display_.print("Stopping " + runner::in_words(running, "test") +
+      display_.print("Stopping " + runner::humanize(running, "test") +
                      (number == SIGINT ? ". Press Ctrl-C again to exit immediately.\n" : ".\n"));
       cancel("interrupted", TestExitCode::kInterrupted);
     }
   }
 
-  void cancel(const std::string& reason, TestExitCode why) {
-    exit_ = why;
-    const bool is_cancelled = may_exist_ && cancel_in_cluster(reason);
+  void cancel(const std::string& reason, TestExitCode exit_code) {
+    exit_ = exit_code;
+    const bool is_cancelled = run_may_exist_ && cancel_in_cluster(reason);
     // Do not wait for results if the cluster is unreachable or has not accepted any task.
     give_up_at_ =
         ProcessPool::now() + (is_cancelled && next_position_ > 1 ? kForCancel : Duration());
   }
 
   bool cancel_in_cluster(const std::string& reason) {
-    client::Options options = client_;
+    client::Options options = client_options_;
     options.timeout = kCancelTimeout;
-    const Status status =
-        TaskClient(options, runner::SignalDescriptors::has_any).cancel(run_, reason);
-    if (!status.ok() && status.code() != Code::kNotFound && !runner::SignalDescriptors::has_any()) {
+    const Status status = TaskClient(options, runner::SignalDescriptors::has_pending_termination)
+                              .cancel(run_, reason);
+    if (!status.ok() && status.code() != Code::kNotFound &&
+        !runner::SignalDescriptors::has_pending_termination()) {
       display_.print("The cluster does not respond. It will cancel the run itself within " +
                      std::to_string(kAbsenceMax.millis() / 60'000) + " minutes.\n");
     }
@@ -720,75 +735,75 @@ class FleetDriver {
 
   // A call that was aborted by a signal is treated as an interrupt, not as an error.
   void fail(const Status& status) {
-    if (runner::SignalDescriptors::has_any()) {
-      take_signals();
+    if (runner::SignalDescriptors::has_pending_termination()) {
+      handle_signals();
       return;
     }
     display_.print("quorate: " + status.message() + "\n");
     exit_ = TestExitCode::kInfrastructure;
-    if (may_exist_) {
+    if (run_may_exist_) {
       (void)cancel_in_cluster("the client has failed");
     }
   }
 
   void fail_lister(const ProcessEvent& event) {
     constexpr int kWrongUsage = 4;
-    if (!runner::find_plain_run(options_.folder)) {
+    if (!runner::find_single_process_fallback(options_.folder)) {
       display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
-                     describe(event.ending) + " while it collected the tests\n");
+                     describe(event.process_exit) + " while it collected the tests\n");
     }
-    exit_ = event.ending.exit_code == kWrongUsage ? TestExitCode::kUsage
-                                                  : TestExitCode::kInfrastructure;
+    exit_ = event.process_exit.exit_code == kWrongUsage ? TestExitCode::kUsage
+                                                        : TestExitCode::kInfrastructure;
     if (next_position_ > 1) {
       (void)cancel_in_cluster("the tests could not be listed");
     }
   }
 
   // Records the tests that have no result, so that `quorate test rerun` finds them in the report.
-  void record_rest() {
+  void record_not_run() {
     std::vector<std::string> unlisted;
     if (lister_ && !has_submitted_all_) {
-      for (const FleetTask& found : lister_->take_tasks()) {
-        tracker_.add_task(found.tests, found.task.expected, found.task.name);
+      for (const FleetTask& found : lister_->drain_tasks()) {
+        tracker_.add_task(found.tests, found.task.expected_duration, found.task.name);
       }
-      unlisted = lister_->rest();
+      unlisted = lister_->remaining_files();
     }
-    tracker_.record_rest(unlisted);
+    tracker_.record_not_run(unlisted);
   }
 
   // Ends the pytest sessions on the workers. Session fixtures and plugin checks can still fail
   // after the last test.
   void end_sessions() {
     size_t number = 0;
-    const PytestSessionResults ends = files_.end_sessions();
-    for (const std::string& error : ends.errors) {
+    const PytestSessionResults session_results = file_sender_.end_sessions();
+    for (const std::string& error : session_results.errors) {
       runner::AttemptReport report;
       report.outcome = runner::Outcome::kFailed;
       report.message = error.substr(0, error.find('\n'));
       report.output = error.substr(report.message.size());
       tracker_.add_result("fixtures of session " + std::to_string(++number), std::move(report));
     }
-    for (const std::string& log : ends.logs) {
+    for (const std::string& log : session_results.logs) {
       controller_->add_log(log);
     }
   }
 
   // Performs the last steps that involve the workers: prints any new errors from workers that could
   // not run the tests, and downloads the files requested with --collect.
-  void end_workers() {
+  void finish_with_workers() {
     if (exit_ != TestExitCode::kPassed || next_position_ == 1) {
       return;
     }
-    follower_->poll_workers(calls_);
-    std::string text = follower_->drain_updates().unfit;
-    if (!options_.test.collect.empty()) {
+    poller_->poll_workers(client_);
+    std::string text = poller_->drain_updates().worker_errors;
+    if (!options_.test.collect_globs.empty()) {
       std::error_code error;
-      ArtifactCollector collector(fs::current_path(error), options_.test.collect);
-      files_.collect(collector);
-      for (const std::string& problem : files_.take_problems()) {
+      ArtifactCollector collector(fs::current_path(error), options_.test.collect_globs);
+      file_sender_.collect(collector);
+      for (const std::string& problem : file_sender_.drain_errors()) {
         text += problem + "\n";
       }
-      text += "Collected " + runner::in_words(collector.count(), "file") + " from the workers.\n";
+      text += "Collected " + runner::humanize(collector.count(), "file") + " from the workers.\n";
     }
     display_.show(ProcessPool::now(), {}, std::move(text));
   }
@@ -805,43 +820,43 @@ class FleetDriver {
   }
 
   void end_lister() {
-    machine_.quit();
+    pool_.quit_pytest();
     const bool is_finished = exit_ == TestExitCode::kPassed;
     for (const Instant until = ProcessPool::now() + (is_finished ? kForCancel : Duration());
-         !machine_.is_idle();) {
+         !pool_.is_idle();) {
       if (ProcessPool::now() >= until) {
-        machine_.signal(SIGKILL);
+        pool_.signal(SIGKILL);
       }
-      machine_.turn(ProcessPool::now() + kGather);
+      pool_.run_once(ProcessPool::now() + kGather);
     }
   }
 
   runner::RemoteRunTracker& tracker_;
   const FleetOptions& options_;
-  const client::Options client_;
+  const client::Options client_options_;
   const std::string key_;
-  const SharedFolderProbe marker_;
-  const Instant began_;
+  const SharedFolderProbe shared_folder_probe_;
+  const Instant started_at_;
   ProgressDisplay display_;
   // Declared before the members that start threads, so that those threads inherit its signal mask.
   runner::SignalDescriptors signals_;
-  const runner::Descriptor wake_;
+  const runner::Descriptor wake_fd_;
   std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
-  ProcessPool machine_;
-  TaskClient calls_;
+  ProcessPool pool_;
+  TaskClient client_;
   NewRun run_;
-  std::map<std::string, Duration> times_;
+  std::map<std::string, Duration> durations_;
   // The submitted pytest tasks, kept in case their tests must be repeated.
-  std::vector<FleetTask> files_of_pytest_;
-  FileSender files_{key_, [this] { return list_files(); }};
-  std::unique_ptr<RunProgressPoller> follower_;
+  std::vector<FleetTask> pytest_tasks_;
+  FileSender file_sender_{key_, [this] { return list_files(); }};
+  std::unique_ptr<RunProgressPoller> poller_;
   uint64_t next_position_ = 1;
-  bool may_exist_ = false;  // the run may exist in the cluster
+  bool run_may_exist_ = false;  // the run may exist in the cluster
   uint32_t cpu_max_ = 1;
   Instant submitted_at_;
-  Instant deadline_ =
-      options_.test.deadline == Duration() ? Instant::never() : began_ + options_.test.deadline;
+  Instant deadline_ = options_.test.deadline == Duration() ? Instant::never()
+                                                           : started_at_ + options_.test.deadline;
   Instant give_up_at_ = Instant::never();
   TestExitCode exit_ = TestExitCode::kPassed;
   bool has_files_ = false;
@@ -851,9 +866,9 @@ class FleetDriver {
 
 }  // namespace
 
-FleetRunResult drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
-                           const FleetOptions& options) {
-  return FleetDriver(tracker, terminal, options).go();
+FleetRunResult run_fleet_tests(runner::RemoteRunTracker& tracker, Terminal& terminal,
+                               const FleetOptions& options) {
+  return FleetDriver(tracker, terminal, options).run();
 }
 
 }  // namespace quorate::worker

@@ -25,9 +25,9 @@ struct FleetOptions {
   const TestOptions& test;
   const runner::HistoryStore& store;
   std::string folder;  // for temporary files of the run
-  // Exactly one of the next two fields is set: `found` is the list of tests to run, and `pytest` is
-  // the command with which pytest discovers the tests itself.
-  const runner::DiscoveredTests* found = nullptr;
+  // Exactly one of the next two fields is set: `discovered` is the list of tests to run, and
+  // `pytest` is the command with which pytest discovers the tests itself.
+  const runner::DiscoveredTests* discovered = nullptr;
   std::optional<runner::LaunchSpec> pytest = {};
   Project project = {};
   // The directory of pytest's configuration, if all tests run in a single pytest process.
@@ -35,12 +35,12 @@ struct FleetOptions {
 };
 
 struct FleetRunResult {
-  DriverResult driven;
+  DriverResult driver_result;
   std::string name;  // name of the run in the cluster; empty if it did not start
   std::string key;   // secret key for fetching test output from workers
 };
 
-[[nodiscard]] FleetRunResult drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
-                                         const FleetOptions& options);
+[[nodiscard]] FleetRunResult run_fleet_tests(runner::RemoteRunTracker& tracker, Terminal& terminal,
+                                             const FleetOptions& options);
 
 }  // namespace quorate::worker

@@ -28,10 +28,11 @@ std::string short_name(const std::string& name) {
 
 // Groups the tests that share fixtures, directly or transitively. Each group becomes one task.
 std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<TestSpec>& tests) {
-  const std::vector<TestId> firsts = runner::firsts_of_groups(tests, &TestSpec::cleans_up);
+  const std::vector<TestId> representatives =
+      runner::group_representatives(tests, &TestSpec::cleaned_up_setups);
   std::map<TestId, std::vector<TestId>> groups;
   for (TestId id = 0; id < tests.size(); ++id) {
-    groups[firsts[id]].push_back(id);
+    groups[representatives[id]].push_back(id);
   }
   std::vector<std::vector<TestId>> all;
   for (auto& [first, group] : groups) {
@@ -60,23 +61,23 @@ class FleetPlanner {
     // Each group of tests that share fixtures becomes one task. This is the 1-based position of
     // that task in the plan, or zero if the group has no task (yet).
     std::vector<runner::TaskPosition> positions(groups_.size());
-    for (const size_t group : in_order()) {
+    for (const size_t group : topological_order()) {
       const TestSpec& first = found_.tests[groups_[group].front()];
       const bool is_single = groups_[group].size() == 1;
-      if (is_single && !first.refusal.empty()) {
+      if (is_single && !first.unrunnable_reason.empty()) {
         runner::AttemptReport report;
         report.outcome = first.is_disabled ? runner::Outcome::kSkipped : runner::Outcome::kFailed;
-        report.message = first.refusal;
-        plan.refused.emplace_back(first.name, std::move(report));
+        report.message = first.unrunnable_reason;
+        plan.unrunnable.emplace_back(first.name, std::move(report));
         continue;
       }
-      FleetTask task = is_single ? single(first) : together(groups_[group]);
+      FleetTask task = is_single ? single_test_task(first) : fixture_group_task(groups_[group]);
       std::set<runner::TaskPosition> after;
-      for (const size_t other : others_before(group)) {
+      for (const size_t other : prerequisite_groups(group)) {
         after.insert(positions[other]);
       }
       after.erase(0);
-      task.task.after.assign(after.begin(), after.end());
+      task.task.dependencies.assign(after.begin(), after.end());
       plan.tasks.push_back(std::move(task));
       positions[group] = static_cast<runner::TaskPosition>(plan.tasks.size());
     }
@@ -85,10 +86,10 @@ class FleetPlanner {
 
  private:
   // Returns the other groups of tests that must run before the tests in `group`.
-  [[nodiscard]] std::set<size_t> others_before(size_t group) const {
+  [[nodiscard]] std::set<size_t> prerequisite_groups(size_t group) const {
     std::set<size_t> others;
     for (const TestId id : groups_[group]) {
-      for (const TestId other : found_.tests[id].after) {
+      for (const TestId other : found_.tests[id].run_after) {
         others.insert(group_of_[other]);
       }
     }
@@ -99,40 +100,40 @@ class FleetPlanner {
   // Sorts the groups of tests so that each comes after those it depends on. Merging tests into
   // groups can create a dependency cycle. This is not an error, because CTest's DEPENDS only
   // affects the order. A cycle is broken by taking the remaining group with the lowest number.
-  [[nodiscard]] std::vector<size_t> in_order() const {
-    std::vector<size_t> open(groups_.size());
-    std::vector<std::vector<size_t>> followers(groups_.size());
-    std::set<size_t> left;
+  [[nodiscard]] std::vector<size_t> topological_order() const {
+    std::vector<size_t> pending_counts(groups_.size());
+    std::vector<std::vector<size_t>> dependents(groups_.size());
+    std::set<size_t> remaining;
     std::vector<size_t> order;
     for (size_t group = 0; group < groups_.size(); ++group) {
-      const std::set<size_t> others = others_before(group);
-      open[group] = others.size();
+      const std::set<size_t> others = prerequisite_groups(group);
+      pending_counts[group] = others.size();
       for (const size_t other : others) {
-        followers[other].push_back(group);
+        dependents[other].push_back(group);
       }
       if (others.empty()) {
         order.push_back(group);
       } else {
-        left.insert(group);
+        remaining.insert(group);
       }
     }
     for (size_t at = 0; at < groups_.size(); ++at) {
       if (at == order.size()) {
-        order.push_back(*left.begin());
-        left.erase(left.begin());
+        order.push_back(*remaining.begin());
+        remaining.erase(remaining.begin());
       }
-      for (const size_t follower : followers[order[at]]) {
-        if (--open[follower] == 0 && left.erase(follower) > 0) {
-          order.push_back(follower);
+      for (const size_t dependent : dependents[order[at]]) {
+        if (--pending_counts[dependent] == 0 && remaining.erase(dependent) > 0) {
+          order.push_back(dependent);
         }
       }
     }
     return order;
   }
 
-  void add_needs(const TestSpec& test, NewTask& task) const {
+  void add_requirements(const TestSpec& test, NewTask& task) const {
     task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_max_));
-    task.is_alone = task.is_alone || test.is_serial;
+    task.is_exclusive = task.is_exclusive || test.is_serial;
     for (const std::string& lock : test.locks) {
       const std::string name = short_name(lock);
       if (std::find(task.locks.begin(), task.locks.end(), name) == task.locks.end()) {
@@ -152,31 +153,31 @@ class FleetPlanner {
 
   // Without a resource file, RESOURCE_GROUPS is ignored, as in CTest.
   [[nodiscard]] std::vector<runner::RequirementGroup> resources_of(const TestSpec& test) const {
-    if (found_.resources.known()) {
-      return test.groups;
+    if (found_.resources.is_configured()) {
+      return test.resource_groups;
     }
     return {};
   }
 
-  [[nodiscard]] FleetTask suite(const TestSpec& test) const {
+  [[nodiscard]] FleetTask suite_task(const TestSpec& test) const {
     TaskPayload payload;
     payload.command = test.command;
     payload.retries = options_.retries;
     FleetTask task;
     task.task.name = test.name;
-    task.task.expected = test.expected;
+    task.task.expected_duration = test.expected_duration;
     // Disable retries in the cluster, and let the worker retry the command. Only the worker sees
     // the results of the individual tests, so only it can tell which of them are flaky.
     task.task.retries = 0;
-    add_needs(test, task.task);
+    add_requirements(test, task.task);
     task.task.payload = to_json(payload);
     task.has_many_results = true;
     return task;
   }
 
-  [[nodiscard]] FleetTask single(const TestSpec& test) const {
+  [[nodiscard]] FleetTask single_test_task(const TestSpec& test) const {
     if (!test.command.adapter.empty()) {
-      return suite(test);
+      return suite_task(test);
     }
     TaskPayload payload;
     payload.command = test.command;
@@ -184,7 +185,7 @@ class FleetPlanner {
     payload.resources = resources_of(test);
     FleetTask task;
     task.task.name = test.name;
-    task.task.expected = test.expected;
+    task.task.expected_duration = test.expected_duration;
     task.task.time_limit = test.command.time_limit;
     if (const auto program = found_.programs.find(test.family); program != found_.programs.end()) {
       payload.program = program->second;
@@ -194,7 +195,7 @@ class FleetPlanner {
           test.command.words.empty() ? program->second.time_limit : test.command.time_limit;
       payload.program.time_limit = {};
     }
-    add_needs(test, task.task);
+    add_requirements(test, task.task);
     task.task.payload = to_json(payload);
     task.tests = {test.name};
     return task;
@@ -202,29 +203,29 @@ class FleetPlanner {
 
   // Returns one task for tests that share fixtures. They run in parallel on up to half of the
   // largest worker's CPUs, which leaves room for other tasks.
-  [[nodiscard]] FleetTask together(const std::vector<TestId>& ids) const {
+  [[nodiscard]] FleetTask fixture_group_task(const std::vector<TestId>& ids) const {
     FleetTask task;
     TaskPayload payload;
-    std::map<TestId, TestId> numbers;
+    std::map<TestId, TestId> local_ids;
     for (const TestId id : ids) {
-      numbers.emplace(id, static_cast<TestId>(numbers.size()));
+      local_ids.emplace(id, static_cast<TestId>(local_ids.size()));
     }
     Duration expected;
     task.task.cpu = std::min<uint64_t>((cpu_max_ + 1) / 2, ids.size());
     for (const TestId id : ids) {
       TestSpec test = found_.tests[id];
-      add_needs(test, task.task);
-      expected = expected + test.expected;
+      add_requirements(test, task.task);
+      expected = expected + test.expected_duration;
       const std::vector<runner::RequirementGroup> resources = resources_of(test);
       payload.resources = std::max(payload.resources, resources, [](const auto& a, const auto& b) {
         return a.size() < b.size();
       });
       // Dependencies within this task become indexes into payload.group. Dependencies on other
       // tests are dropped here; plan() turns them into dependencies between tasks.
-      for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
-        std::erase_if(*list, [&](TestId other) { return !numbers.contains(other); });
+      for (auto* list : {&test.run_after, &test.prerequisites, &test.cleaned_up_setups}) {
+        std::erase_if(*list, [&](TestId other) { return !local_ids.contains(other); });
         for (TestId& other : *list) {
-          other = numbers[other];
+          other = local_ids[other];
         }
       }
       task.tests.push_back(test.name);
@@ -236,7 +237,7 @@ class FleetPlanner {
     // their fixtures are still set up.
     task.task.retries = 0;
     task.task.name = task.tests.front() + " and " + std::to_string(ids.size() - 1) + " more";
-    task.task.expected = expected / static_cast<int64_t>(task.task.cpu);
+    task.task.expected_duration = expected / static_cast<int64_t>(task.task.cpu);
     task.task.payload = to_json(payload);
     task.has_many_results = true;
     return task;
@@ -264,7 +265,7 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
     TaskPayload payload;
     payload.file = file;
     payload.test = tests[at];
-    payload.is_listed = !options.only;
+    payload.was_collected = !options.only_tests;
     task.task.name = tests[at];
     task.task.payload = to_json(payload);
     if (at < groups.size() && !groups[at].empty()) {
@@ -278,10 +279,11 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
   return all;
 }
 
-FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, bool is_listed) {
+FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
+                           bool was_collected) {
   TaskPayload payload;
   payload.file = file;
-  payload.is_listed = is_listed;
+  payload.was_collected = was_collected;
   payload.retries = options.retries;
   FleetTask task;
   // The cluster must not retry the whole file; the worker retries only the failed tests.
@@ -293,8 +295,8 @@ FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, 
   return task;
 }
 
-std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
-                                  const std::vector<std::string>& tests) {
+std::vector<FleetTask> tasks_containing(const std::vector<FleetTask>& tasks,
+                                        const std::vector<std::string>& tests) {
   std::set<std::string> wanted(tests.begin(), tests.end());
   for (const std::string& test : tests) {
     // Also match by file name: a task that runs a whole file may not know the names of its tests.

@@ -26,7 +26,7 @@ struct FleetTask {
 struct FleetPlan {
   std::vector<FleetTask> tasks;  // in dependency order
   // Tests that cannot run anywhere, such as disabled ones.
-  std::vector<std::pair<std::string, runner::AttemptReport>> refused;
+  std::vector<std::pair<std::string, runner::AttemptReport>> unrunnable;
 };
 
 // Returns the tasks for the tests in `found`. `cpu_max` is the CPU count of the largest worker. No
@@ -41,13 +41,13 @@ struct FleetPlan {
                                                  const std::vector<std::string>& tests,
                                                  const std::vector<std::string>& groups,
                                                  const TestOptions& options);
-// Returns one task for a whole pytest file; the worker collects the file's tests. `is_listed` means
-// that the client imported the file successfully. In that case, an import failure on a worker is
-// blamed on the worker, and does not count as a test failure.
+// Returns one task for a whole pytest file; the worker collects the file's tests. `was_collected`
+// means that the client imported the file successfully. In that case, an import failure on a worker
+// is blamed on the worker, and does not count as a test failure.
 [[nodiscard]] FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
-                                         bool is_listed);
+                                         bool was_collected);
 // Returns the pytest tasks that run any of `tests`.
-[[nodiscard]] std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
-                                                const std::vector<std::string>& tests);
+[[nodiscard]] std::vector<FleetTask> tasks_containing(const std::vector<FleetTask>& tasks,
+                                                      const std::vector<std::string>& tests);
 
 }  // namespace quorate::worker

@@ -20,7 +20,7 @@ std::string described(const FleetPlan& plan) {
   std::string text;
   for (const FleetTask& task : plan.tasks) {
     text += task.task.name;
-    for (const runner::TaskPosition after : task.task.after) {
+    for (const runner::TaskPosition after : task.task.dependencies) {
       text += " after " + std::to_string(after);
     }
     text += "; ";
@@ -31,22 +31,22 @@ std::string described(const FleetPlan& plan) {
 TEST(fleet_plan, tests_come_after_those_that_they_depend_on) {
   runner::DiscoveredTests found;
   found.tests = {test_of("a"), test_of("b"), test_of("c"), test_of("off")};
-  found.tests[0].after = {2, 3};
-  found.tests[3].refusal = "disabled";
+  found.tests[0].run_after = {2, 3};
+  found.tests[3].unrunnable_reason = "disabled";
   found.tests[3].is_disabled = true;
   const FleetPlan plan = plan_tasks(found, {}, 4);
   EXPECT_EQ(described(plan), "b; c; a after 2; ");
-  ASSERT_EQ(plan.refused.size(), 1U);
-  EXPECT_EQ(plan.refused[0].second.outcome, runner::Outcome::kSkipped);
+  ASSERT_EQ(plan.unrunnable.size(), 1U);
+  EXPECT_EQ(plan.unrunnable[0].second.outcome, runner::Outcome::kSkipped);
 }
 
 TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   runner::DiscoveredTests found;
   found.tests = {test_of("setup"), test_of("alone"), test_of("uses"), test_of("cleanup")};
-  found.tests[2].needs = {0};
+  found.tests[2].prerequisites = {0};
   found.tests[2].locks = {"db"};
-  found.tests[3].cleans_up = {0};
-  found.tests[3].after = {1, 2};
+  found.tests[3].cleaned_up_setups = {0};
+  found.tests[3].run_after = {1, 2};
   TestOptions options;
   options.retries = 2;
   const FleetPlan plan = plan_tasks(found, options, 4);
@@ -55,10 +55,10 @@ TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   EXPECT_TRUE(group.has_many_results);
   EXPECT_EQ(group.task.locks, std::vector<std::string>{"db"});
   EXPECT_EQ(group.task.retries, std::optional<uint64_t>(0)) << "the worker repeats single tests";
-  const Result<TaskPayload> payload = read_payload(group.task.payload);
+  const Result<TaskPayload> payload = parse_task_payload(group.task.payload);
   ASSERT_TRUE(payload.ok());
   EXPECT_EQ(payload->retries, 2U);
-  EXPECT_EQ(payload->group[2].after, std::vector<runner::TestId>{1});
+  EXPECT_EQ(payload->group[2].run_after, std::vector<runner::TestId>{1});
 }
 
 TEST(fleet_plan, the_cpu_request_of_a_test_is_capped_at_the_size_of_the_largest_worker) {
@@ -84,11 +84,11 @@ AuditPage good_audit() {
 TEST(audit, a_consistent_run_passes_and_a_stale_or_duplicate_result_is_reported) {
   std::vector<runner::PastResult> results(2);
   results[0].test = "a";
-  results[0].attempt = "3-1-10";
+  results[0].attempt_id = "3-1-10";
   results[1].test = "b";
-  results[1].attempt = "3-2-11";
+  results[1].attempt_id = "3-2-11";
   EXPECT_EQ(check_audit(good_audit(), results), std::vector<std::string>());
-  results[1].attempt = "3-2-9";
+  results[1].attempt_id = "3-2-9";
   EXPECT_EQ(check_audit(good_audit(), results).size(), 1U) << "an attempt that does not count";
   results[1] = results[0];
   EXPECT_EQ(check_audit(good_audit(), results).size(), 1U) << "a test that counts twice";

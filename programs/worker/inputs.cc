@@ -26,7 +26,7 @@ namespace {
 namespace fs = std::filesystem;
 
 // Bind-mounts a directory or a file, including everything mounted below it.
-bool show_at(const std::string& from, const std::string& to) {
+bool bind_mount(const std::string& from, const std::string& to) {
   return mount(from.c_str(), to.c_str(), nullptr, MS_BIND | MS_REC, nullptr) == 0;
 }
 
@@ -49,7 +49,7 @@ bool enter_new_namespace() {
 
 // Makes the file or directory `entry` appear under the same name in the directory `copy`. A
 // symbolic link is copied; anything else is bind-mounted.
-bool show(const fs::path& entry, const fs::path& copy) {
+bool mirror_entry(const fs::path& entry, const fs::path& copy) {
   std::error_code error;
   const fs::path target = copy / entry.filename();
   if (fs::is_symlink(entry, error)) {
@@ -61,16 +61,16 @@ bool show(const fs::path& entry, const fs::path& copy) {
   } else {
     std::ofstream file(target);
   }
-  return show_at(entry, target) || errno == EACCES;  // inaccessible entries are skipped
+  return bind_mount(entry, target) || errno == EACCES;  // inaccessible entries are skipped
 }
 
 // Bind-mounts place.contents at place.path. If that path does not exist, we may lack the permission
 // to create it. The workaround is to mount a writable tmpfs over the nearest existing parent
 // directory, with that directory's entries bind-mounted into it, and to create the path there.
-bool cover(const MountPoint& mount_point, const std::string& scratch) {
+bool mount_over(const MountPoint& mount_point, const std::string& scratch) {
   std::error_code error;
   if (fs::is_directory(mount_point.path, error)) {
-    return show_at(mount_point.contents, mount_point.path);
+    return bind_mount(mount_point.source, mount_point.path);
   }
   fs::path parent = fs::path(mount_point.path).parent_path();
   while (!fs::is_directory(parent, error)) {
@@ -85,13 +85,13 @@ bool cover(const MountPoint& mount_point, const std::string& scratch) {
     return false;
   }
   for (const fs::directory_entry& entry : fs::directory_iterator(parent, error)) {
-    if (!show(entry.path(), scratch)) {
+    if (!mirror_entry(entry.path(), scratch)) {
       return false;
     }
   }
   const std::string target = scratch / fs::path(mount_point.path).lexically_relative(parent);
   fs::create_directories(target, error);
-  if (!show_at(mount_point.contents, target) || chdir(scratch.c_str()) != 0 ||
+  if (!bind_mount(mount_point.source, target) || chdir(scratch.c_str()) != 0 ||
       mount(scratch.c_str(), parent.c_str(), nullptr, MS_MOVE, nullptr) != 0) {
     return false;
   }
@@ -99,7 +99,7 @@ bool cover(const MountPoint& mount_point, const std::string& scratch) {
   return parent != "/" || chroot(".") == 0;
 }
 
-Status not_shown(int error) {
+Status mount_error(int error) {
   return Status(Code::kUnavailable, "cannot mount the client's files at their original path: " +
                                         std::string(std::strerror(error)));
 }
@@ -109,15 +109,15 @@ Status not_shown(int error) {
 // Creates the namespaces in which tasks see the run's files at the client's paths. A child process
 // creates the namespaces and the mounts. The child must stay alive until this process has opened
 // the namespaces through /proc, so it blocks on the `lifeline` pipe.
-Result<std::vector<runner::Descriptor>> make_view(const std::vector<MountPoint>& places,
-                                                  const std::string& scratch) {
+Result<std::vector<runner::Descriptor>> create_mount_namespace(
+    const std::vector<MountPoint>& mounts, const std::string& scratch) {
   Result<runner::Pipe> result = runner::make_pipe();
   RETURN_IF_ERROR(result);
   Result<runner::Pipe> lifeline = runner::make_pipe();
   RETURN_IF_ERROR(lifeline);
   const pid_t process = fork();
   if (process < 0) {
-    return not_shown(errno);
+    return mount_error(errno);
   }
   if (process == 0) {
     lifeline->write.close();
@@ -125,8 +125,8 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<MountPoint>&
     if (!enter_new_namespace()) {
       error = errno;
     }
-    for (size_t at = 0; at < places.size() && error == 0; ++at) {
-      if (cover(places[at], scratch + "." + std::to_string(at))) {
+    for (size_t at = 0; at < mounts.size() && error == 0; ++at) {
+      if (mount_over(mounts[at], scratch + "." + std::to_string(at))) {
         error = 0;
       } else if (errno == 0) {
         error = EIO;
@@ -145,44 +145,44 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<MountPoint>&
   std::vector<runner::Descriptor> namespaces;
   for (const char* const name : {"user", "mnt"}) {
     const std::string path = "/proc/" + std::to_string(process) + "/ns/" + name;
-    runner::Descriptor made(open(path.c_str(), O_RDONLY | O_CLOEXEC));
-    struct stat there = {};
-    struct stat here = {};
-    const bool is_new = fstat(made.get(), &there) == 0 &&
-                        stat(("/proc/self/ns/" + std::string(name)).c_str(), &here) == 0 &&
-                        there.st_ino != here.st_ino;
+    runner::Descriptor namespace_fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+    struct stat child_stat = {};
+    struct stat own_stat = {};
+    const bool is_new = fstat(namespace_fd.get(), &child_stat) == 0 &&
+                        stat(("/proc/self/ns/" + std::string(name)).c_str(), &own_stat) == 0 &&
+                        child_stat.st_ino != own_stat.st_ino;
     // Skip a namespace that the child shares with us: entering one's own user namespace fails.
     if (is_new) {
-      namespaces.push_back(std::move(made));
+      namespaces.push_back(std::move(namespace_fd));
     }
   }
   lifeline->write.close();
   waitpid(process, nullptr, 0);
   if (error != 0) {
-    return not_shown(error);
+    return mount_error(error);
   }
   return namespaces;
 }
 
-std::string own_path(const std::vector<MountPoint>& places, const std::string& path) {
+std::string to_host_path(const std::vector<MountPoint>& mounts, const std::string& path) {
   const std::string normal = fs::path(path).lexically_normal();
-  for (const MountPoint& mount_point : places) {
+  for (const MountPoint& mount_point : mounts) {
     if (normal == mount_point.path || normal.starts_with(mount_point.path + "/")) {
-      return mount_point.contents + normal.substr(mount_point.path.size());
+      return mount_point.source + normal.substr(mount_point.path.size());
     }
   }
   return path;
 }
 
-std::vector<std::string> words_to_enter(const std::vector<runner::Descriptor>& namespaces) {
-  const std::string own = "/proc/" + std::to_string(getpid()) + "/fd/";
+std::vector<std::string> nsenter_command(const std::vector<runner::Descriptor>& namespaces) {
+  const std::string fd_folder = "/proc/" + std::to_string(getpid()) + "/fd/";
   std::vector<std::string> words = {"nsenter"};
   if (namespaces.size() > 1) {
     words.insert(words.end(), {"--preserve-credentials",
-                               "--user=" + own + std::to_string(namespaces.front().get())});
+                               "--user=" + fd_folder + std::to_string(namespaces.front().get())});
   }
-  words.insert(words.end(), {"--mount=" + own + std::to_string(namespaces.back().get()), "--", "sh",
-                             "-c", "cd \"$0\" && exec \"$@\""});
+  words.insert(words.end(), {"--mount=" + fd_folder + std::to_string(namespaces.back().get()), "--",
+                             "sh", "-c", "cd \"$0\" && exec \"$@\""});
   return words;
 }
 
@@ -214,23 +214,27 @@ bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) 
   return count == static_cast<ssize_t>(bytes.size());
 }
 
-Status wrong(const std::string& what) { return Status(Code::kInvalidArgument, what); }
-Status nobody_waits() { return wrong("no task of this run is waiting for files"); }
+Status invalid_upload(const std::string& message) {
+  return Status(Code::kInvalidArgument, message);
+}
+Status no_waiting_task_error() {
+  return invalid_upload("no task of this run is waiting for files");
+}
 
 }  // namespace
 
 UploadedInputs::UploadedInputs(std::string folder, uint64_t bytes_max)
-    : contents_(folder + "/contents"), trees_(folder + "/runs"), bytes_max_(bytes_max) {
+    : cache_folder_(folder + "/contents"), trees_folder_(folder + "/runs"), bytes_max_(bytes_max) {
   std::error_code error;
   // Remove the copies that an earlier worker process left behind; its tasks no longer run.
-  fs::remove_all(trees_, error);
-  fs::create_directories(contents_, error);
-  fs::create_directories(trees_, error);
-  remove_oldest(contents_, bytes_max_);
+  fs::remove_all(trees_folder_, error);
+  fs::create_directories(cache_folder_, error);
+  fs::create_directories(trees_folder_, error);
+  remove_oldest(cache_folder_, bytes_max_);
 }
 
 std::string UploadedInputs::path_of(std::string_view digest) const {
-  return contents_ + "/" + std::string(digest);
+  return cache_folder_ + "/" + std::string(digest);
 }
 
 UploadedInputs::LookupResult UploadedInputs::find(const std::string& run, const std::string& key) {
@@ -247,13 +251,13 @@ UploadedInputs::LookupResult UploadedInputs::find(const std::string& run, const 
   }
   if (found.key != key) {
     found.key = key;
-    found.heard_at = now;
+    found.last_message_at = now;
   }
   found.used_at = now;
-  LookupResult result = {found.state,          found.error,  {},
-                         now - found.heard_at, found.places, found.is_set_up};
+  LookupResult result = {found.state,  found.error,    {}, now - found.last_message_at,
+                         found.mounts, found.is_set_up};
   if (found.state == State::kReady) {
-    result.words = words_to_enter(found.namespaces);
+    result.command_prefix = nsenter_command(found.namespaces);
   }
   return result;
 }
@@ -265,11 +269,11 @@ void UploadedInputs::confirm_setup(const std::string& run) {
   }
 }
 
-void UploadedInputs::forget_unused(const std::set<std::string>& busy) {
+void UploadedInputs::remove_unused(const std::set<std::string>& busy_runs) {
   const std::lock_guard lock(mutex_);
   const Instant now = ProcessPool::now();
   for (auto at = runs_.begin(); at != runs_.end();) {
-    if (busy.contains(at->first)) {
+    if (busy_runs.contains(at->first)) {
       at->second.used_at = now;
     }
     if (now - at->second.used_at < kUnusedTimeMax) {
@@ -319,46 +323,48 @@ bool UploadedInputs::is_wanted(const std::string& run) {
   return found->second.state == State::kMissing;
 }
 
-Result<FileManifest> UploadedInputs::find_made(const std::string& run, const std::string& folder,
-                                               const std::vector<std::string>& globs) const {
+Result<FileManifest> UploadedInputs::find_artifacts(const std::string& run,
+                                                    const std::string& folder,
+                                                    const std::vector<std::string>& globs) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
-  if (found == runs_.end() || !found->second.sent) {
-    return wrong("the worker no longer has the files of the run");
+  if (found == runs_.end() || !found->second.manifest) {
+    return invalid_upload("the worker no longer has the files of the run");
   }
-  const std::string own = own_path(found->second.places, folder);
-  const std::shared_ptr<const FileManifest> sent = found->second.sent;
+  const std::string fd_folder = to_host_path(found->second.mounts, folder);
+  const std::shared_ptr<const FileManifest> manifest = found->second.manifest;
   lock.unlock();
-  std::map<std::string, std::string> known;
-  for (const ManifestFile& file : sent->files) {
-    known.emplace(file.path, file.digest);
+  std::map<std::string, std::string> uploaded_digests;
+  for (const ManifestFile& file : manifest->files) {
+    uploaded_digests.emplace(file.path, file.digest);
   }
-  FileManifest made = {{folder}, {}};
+  FileManifest artifacts = {{folder}, {}};
   for (const std::string& glob : globs) {
-    for (const std::string& name : runner::expand_glob(own, glob)) {
-      ManifestFile file = describe(own + "/" + name);
+    for (const std::string& name : runner::expand_glob(fd_folder, glob)) {
+      ManifestFile file = make_manifest_file(fd_folder + "/" + name);
       file.path = folder + "/" + name;
-      if (!file.digest.empty() && std::exchange(known[file.path], file.digest) != file.digest) {
-        made.files.push_back(std::move(file));
+      if (!file.digest.empty() &&
+          std::exchange(uploaded_digests[file.path], file.digest) != file.digest) {
+        artifacts.files.push_back(std::move(file));
       }
     }
   }
-  return made;
+  return artifacts;
 }
 
 std::string UploadedInputs::read(const std::string& run, const std::string& path,
                                  uint64_t offset) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
-  std::string own;
+  std::string fd_folder;
   if (found != runs_.end()) {
-    own = own_path(found->second.places, path);
+    fd_folder = to_host_path(found->second.mounts, path);
   }
   lock.unlock();
-  if (!own.starts_with(tree_of(run) + "/")) {
+  if (!fd_folder.starts_with(tree_of(run) + "/")) {
     return "";
   }
-  const runner::Descriptor file(::open(own.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
+  const runner::Descriptor file(::open(fd_folder.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
   std::string bytes(kReadPieceBytes, '\0');
   const ssize_t count = pread(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
   bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
@@ -373,23 +379,23 @@ bool UploadedInputs::note_upload_activity(const std::string& name) {
   if (found == runs_.end() || found->second.state != State::kMissing) {
     return false;
   }
-  found->second.heard_at = ProcessPool::now();
+  found->second.last_message_at = ProcessPool::now();
   return true;
 }
 
-Result<std::vector<std::string>> UploadedInputs::take_list(const std::string& name,
-                                                           std::string_view text) {
-  Result<FileManifest> bundle = read_bundle(text);
-  RETURN_IF_ERROR(bundle);
-  const std::lock_guard lock(receiving_);
+Result<std::vector<std::string>> UploadedInputs::accept_manifest(const std::string& name,
+                                                                 std::string_view text) {
+  Result<FileManifest> manifest = parse_manifest(text);
+  RETURN_IF_ERROR(manifest);
+  const std::lock_guard lock(upload_mutex_);
   std::erase_if(uploads_, [this](const auto& each) { return key_of(each.first).empty(); });
   if (!note_upload_activity(name)) {
-    return nobody_waits();
+    return no_waiting_task_error();
   }
   Upload& upload = uploads_[name];
-  upload = {std::move(*bundle), {}};
-  for (const ManifestFile& file : upload.bundle.files) {
-    if (!file.link.empty()) {
+  upload = {std::move(*manifest), {}};
+  for (const ManifestFile& file : upload.manifest.files) {
+    if (!file.link_target.empty()) {
       continue;
     }
     if (has_contents(file.digest)) {
@@ -405,55 +411,56 @@ Result<std::vector<std::string>> UploadedInputs::take_list(const std::string& na
     missing.push_back(digest);
   }
   if (missing.empty()) {
-    finish(name, upload.bundle);
+    finish(name, upload.manifest);
   }
   return missing;
 }
 
-Status UploadedInputs::take_contents(const std::string& name, std::string_view pieces) {
-  const std::lock_guard lock(receiving_);
-  while (!pieces.empty()) {
+Status UploadedInputs::accept_contents(const std::string& name, std::string_view chunks) {
+  const std::lock_guard lock(upload_mutex_);
+  while (!chunks.empty()) {
     FileChunk chunk;
     if (!note_upload_activity(name) || !uploads_.contains(name)) {
-      return nobody_waits();
+      return no_waiting_task_error();
     }
-    if (!take_piece(pieces, chunk)) {
-      return wrong("a file chunk must be a line \"DIGEST OFFSET SIZE\" followed by SIZE bytes");
+    if (!consume_chunk(chunks, chunk)) {
+      return invalid_upload(
+          "a file chunk must be a line \"DIGEST OFFSET SIZE\" followed by SIZE bytes");
     }
-    RETURN_IF_ERROR(store_piece(name, chunk));
+    RETURN_IF_ERROR(store_chunk(name, chunk));
   }
   const auto upload = uploads_.find(name);
   if (upload != uploads_.end() && upload->second.missing.empty()) {
-    finish(name, upload->second.bundle);
+    finish(name, upload->second.manifest);
   }
   return Status::success();
 }
 
-Status UploadedInputs::store_piece(const std::string& name, const FileChunk& chunk) {
+Status UploadedInputs::store_chunk(const std::string& name, const FileChunk& chunk) {
   std::map<std::string, uint64_t>& all = uploads_[name].missing;
   const auto missing = all.find(std::string(chunk.digest));
   if (missing == all.end()) {
     return Status::success();  // this file is already complete, or was never requested
   }
-  const std::string part = path_of(chunk.digest) + "." + name;
+  const std::string temp_path = path_of(chunk.digest) + "." + name;
   std::error_code error;
-  if (!write_at(part, chunk.offset, chunk.bytes)) {
-    const std::string why = std::strerror(errno);
-    fs::remove(part, error);
+  if (!write_at(temp_path, chunk.offset, chunk.bytes)) {
+    const std::string reason = std::strerror(errno);
+    fs::remove(temp_path, error);
     uploads_.erase(name);
-    const Status full(Code::kUnavailable, "cannot store the files of the run: " + why);
+    const Status storage_error(Code::kUnavailable, "cannot store the files of the run: " + reason);
     // Mark the run's files as failed, so that its tasks stop waiting for the upload.
-    set_view(name, full);
-    return full;
+    set_namespaces(name, storage_error);
+    return storage_error;
   }
   if (chunk.offset + chunk.bytes.size() < missing->second) {
     return Status::success();
   }
-  if (digest_of_file(part) != chunk.digest) {
-    fs::remove(part, error);
-    return refuse_changed(name, chunk.digest);
+  if (digest_of_file(temp_path) != chunk.digest) {
+    fs::remove(temp_path, error);
+    return reject_digest_mismatch(name, chunk.digest);
   }
-  fs::rename(part, path_of(chunk.digest), error);
+  fs::rename(temp_path, path_of(chunk.digest), error);
   all.erase(missing);
   return Status::success();
 }
@@ -461,87 +468,87 @@ Status UploadedInputs::store_piece(const std::string& name, const FileChunk& chu
 // Rejects an uploaded file that does not match its digest because it changed on the client. The
 // client then uploads it again. After kChangesMax mismatches the upload fails for good, so that
 // tasks do not wait forever for a file that keeps changing.
-Status UploadedInputs::refuse_changed(const std::string& name, std::string_view digest) {
-  const std::vector<ManifestFile>& files = uploads_[name].bundle.files;
+Status UploadedInputs::reject_digest_mismatch(const std::string& name, std::string_view digest) {
+  const std::vector<ManifestFile>& files = uploads_[name].manifest.files;
   const auto file = std::find_if(files.begin(), files.end(),
                                  [&](const auto& each) { return each.digest == digest; });
-  const Status changed =
-      wrong((file == files.end() ? "a file" : file->path) + " has changed while it was sent");
+  const Status mismatch_error = invalid_upload((file == files.end() ? "a file" : file->path) +
+                                               " has changed while it was sent");
   bool is_fatal = false;
   {
     const std::lock_guard lock(mutex_);
     const auto run = runs_.find(name);
-    is_fatal = run != runs_.end() && ++run->second.changes >= kChangesMax;
+    is_fatal = run != runs_.end() && ++run->second.digest_mismatches >= kChangesMax;
   }
   if (is_fatal) {
-    set_view(name, changed);
+    set_namespaces(name, mismatch_error);
   }
-  return changed;
+  return mismatch_error;
 }
 
 // Copies the run's files from the cache into its own directory tree, and creates the mount
 // namespace in which they appear at the client's paths.
-// REQUIRES: receiving_ is held, and all contents are in the cache.
-void UploadedInputs::finish(const std::string& name, const FileManifest& bundle) {
-  const Status copied = copy_files(name, bundle);
-  std::vector<MountPoint> places;
-  for (size_t at = 0; at < bundle.roots.size(); ++at) {
-    places.push_back({bundle.roots[at], tree_of(name) + "/" + std::to_string(at)});
+// REQUIRES: upload_mutex_ is held, and all contents are in the cache.
+void UploadedInputs::finish(const std::string& name, const FileManifest& manifest) {
+  const Status copied = copy_files(name, manifest);
+  std::vector<MountPoint> mounts;
+  for (size_t at = 0; at < manifest.roots.size(); ++at) {
+    mounts.push_back({manifest.roots[at], tree_of(name) + "/" + std::to_string(at)});
   }
-  Result<std::vector<runner::Descriptor>> view =
-      copied.ok() ? make_view(places, tree_of(name) + "/view")
+  Result<std::vector<runner::Descriptor>> namespaces =
+      copied.ok() ? create_mount_namespace(mounts, tree_of(name) + "/view")
                   : Result<std::vector<runner::Descriptor>>(copied);
   {
     const std::lock_guard lock(mutex_);
     if (const auto run = runs_.find(name); run != runs_.end()) {
-      run->second.places = std::move(places);
-      run->second.sent = std::make_shared<const FileManifest>(bundle);
+      run->second.mounts = std::move(mounts);
+      run->second.manifest = std::make_shared<const FileManifest>(manifest);
     }
   }
   uploads_.erase(name);
   // Trim the cache, but keep the contents that unfinished uploads of other runs rely on.
   std::set<std::string> used;
   for (const auto& [run, upload] : uploads_) {
-    for (const ManifestFile& file : upload.bundle.files) {
+    for (const ManifestFile& file : upload.manifest.files) {
       used.insert(file.digest);
     }
   }
-  remove_oldest(contents_, bytes_max_, used);
-  set_view(name, std::move(view));
+  remove_oldest(cache_folder_, bytes_max_, used);
+  set_namespaces(name, std::move(namespaces));
 }
 
-void UploadedInputs::set_view(const std::string& name,
-                              Result<std::vector<runner::Descriptor>> view) {
+void UploadedInputs::set_namespaces(const std::string& name,
+                                    Result<std::vector<runner::Descriptor>> namespaces) {
   const std::lock_guard lock(mutex_);
   const auto run = runs_.find(name);
   if (run != runs_.end()) {
-    run->second.state = view.ok() ? State::kReady : State::kFailed;
-    run->second.error = view.status().message();
-    if (view.ok()) {
-      run->second.namespaces = std::move(*view);
+    run->second.state = namespaces.ok() ? State::kReady : State::kFailed;
+    run->second.error = namespaces.status().message();
+    if (namespaces.ok()) {
+      run->second.namespaces = std::move(*namespaces);
     } else {
       run->second.namespaces = std::vector<runner::Descriptor>();
     }
   }
 }
 
-Status UploadedInputs::copy_files(const std::string& name, const FileManifest& bundle) const {
+Status UploadedInputs::copy_files(const std::string& name, const FileManifest& manifest) const {
   std::error_code error;
-  for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
+  for (size_t at = 0; at < manifest.roots.size() && !error; ++at) {
     fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);
   }
   // Symbolic links are created last. Otherwise a file could be written through a link that points
   // outside this directory tree.
   std::vector<std::pair<std::string, std::string>> links;
-  for (auto file = bundle.files.begin(); file != bundle.files.end() && !error; ++file) {
+  for (auto file = manifest.files.begin(); file != manifest.files.end() && !error; ++file) {
     const auto root = std::find_if(
-        bundle.roots.begin(), bundle.roots.end(),
+        manifest.roots.begin(), manifest.roots.end(),
         [&file](const std::string& each) { return file->path.starts_with(each + "/"); });
-    const std::string target = tree_of(name) + "/" + std::to_string(root - bundle.roots.begin()) +
+    const std::string target = tree_of(name) + "/" + std::to_string(root - manifest.roots.begin()) +
                                file->path.substr(root->size());
     fs::create_directories(fs::path(target).parent_path(), error);
-    if (!file->link.empty()) {
-      links.emplace_back(file->link, target);
+    if (!file->link_target.empty()) {
+      links.emplace_back(file->link_target, target);
     } else if (!error && fs::copy_file(path_of(file->digest), target, error)) {
       fs::permissions(target, fs::perms(file->is_executable ? 0755 : 0644), error);
     }

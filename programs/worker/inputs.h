@@ -27,24 +27,25 @@ namespace quorate::worker {
 
 // A directory to mount in a "view": a private mount namespace for the processes of one test run.
 struct MountPoint {
-  std::string path;      // mount point in the view; need not exist
-  std::string contents;  // the real directory
+  std::string path;    // mount point in the view; need not exist
+  std::string source;  // the real directory
 };
 
-// Creates a view, which is a mount namespace in which `places` are mounted. Returns descriptors for
+// Creates a view, which is a mount namespace in which `mounts` are mounted. Returns descriptors for
 // its user namespace (if one was needed) and its mount namespace, in the order in which a process
 // must enter them. The namespaces exist as long as a descriptor or a process refers to them.
 // `scratch` is an unused path prefix for temporary mount points.
-[[nodiscard]] Result<std::vector<runner::Descriptor>> make_view(
-    const std::vector<MountPoint>& places, const std::string& scratch);
+[[nodiscard]] Result<std::vector<runner::Descriptor>> create_mount_namespace(
+    const std::vector<MountPoint>& mounts, const std::string& scratch);
 
-// Translates an absolute path as tests see it, inside the mount namespace with `places`, to the
+// Translates an absolute path as tests see it, inside the mount namespace with `mounts`, to the
 // path of the same file as the worker process sees it.
-[[nodiscard]] std::string own_path(const std::vector<MountPoint>& places, const std::string& path);
+[[nodiscard]] std::string to_host_path(const std::vector<MountPoint>& mounts,
+                                       const std::string& path);
 
 // Returns the start of an nsenter command line that runs a command inside `namespaces`. The caller
 // must append the working directory and then the command.
-[[nodiscard]] std::vector<std::string> words_to_enter(
+[[nodiscard]] std::vector<std::string> nsenter_command(
     const std::vector<runner::Descriptor>& namespaces);
 
 class UploadedInputs {
@@ -57,10 +58,10 @@ class UploadedInputs {
     State state = State::kMissing;
     std::string error = {};
     // The nsenter command prefix that runs a command in the mount namespace with these files (see
-    // words_to_enter()). It is valid until forget_unused() removes the run.
-    std::vector<std::string> words = {};
-    Duration silence = {};  // time since the last message from the client
-    std::vector<MountPoint> places = {};
+    // nsenter_command()). It is valid until remove_unused() removes the run.
+    std::vector<std::string> command_prefix = {};
+    Duration idle_time = {};  // time since the last message from the client
+    std::vector<MountPoint> mounts = {};
     bool is_set_up = false;
   };
   // Returns the state of the files of test run number `run`. The first call registers the run and
@@ -70,9 +71,9 @@ class UploadedInputs {
   // Records that the project's setup command (such as `npm ci`) has succeeded in this run's copy of
   // the files, so that it does not run again for later tasks.
   void confirm_setup(const std::string& run);
-  // Removes the files of runs that have been idle for a while. `busy` lists the runs that have
+  // Removes the files of runs that have been idle for a while. `busy_runs` lists the runs that have
   // tasks.
-  void forget_unused(const std::set<std::string>& busy);
+  void remove_unused(const std::set<std::string>& busy_runs);
 
   // Returns the secret key with which the run's client authenticates, or "" if find() has not
   // registered the run.
@@ -82,13 +83,14 @@ class UploadedInputs {
   [[nodiscard]] bool is_wanted(const std::string& run);
   // The first step of an upload: accepts the client's list of files, and returns the digests of the
   // contents that this worker still needs.
-  [[nodiscard]] Result<std::vector<std::string>> take_list(const std::string& run,
-                                                           std::string_view text);
-  [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);
+  [[nodiscard]] Result<std::vector<std::string>> accept_manifest(const std::string& run,
+                                                                 std::string_view text);
+  [[nodiscard]] Status accept_contents(const std::string& run, std::string_view chunks);
   // Returns the files that the run's tests created or modified, for --collect. Only files below
   // `folder` that match one of `globs` are included.
-  [[nodiscard]] Result<FileManifest> find_made(const std::string& run, const std::string& folder,
-                                               const std::vector<std::string>& globs) const;
+  [[nodiscard]] Result<FileManifest> find_artifacts(const std::string& run,
+                                                    const std::string& folder,
+                                                    const std::vector<std::string>& globs) const;
   // Returns a chunk of one of the run's files, or "" at the end of the file or on error.
   [[nodiscard]] std::string read(const std::string& run, const std::string& path,
                                  uint64_t offset) const;
@@ -99,36 +101,38 @@ class UploadedInputs {
     State state = State::kMissing;
     std::string error = {};
     std::vector<runner::Descriptor> namespaces = {};
-    int changes = 0;  // how often an uploaded file did not match its digest
-    Instant heard_at = {};
+    int digest_mismatches = 0;  // how often an uploaded file did not match its digest
+    Instant last_message_at = {};
     Instant used_at = {};
-    std::vector<MountPoint> places = {};
-    std::shared_ptr<const FileManifest> sent = {};
+    std::vector<MountPoint> mounts = {};
+    std::shared_ptr<const FileManifest> manifest = {};
     bool is_set_up = false;
   };
   struct Upload {
-    FileManifest bundle = {};
+    FileManifest manifest = {};
     // The size of each file that has not been uploaded yet, keyed by digest.
     std::map<std::string, uint64_t> missing = {};
   };
 
   [[nodiscard]] std::string path_of(std::string_view digest) const;
   [[nodiscard]] bool has_contents(const std::string& digest);
-  [[nodiscard]] std::string tree_of(const std::string& run) const { return trees_ + "/" + run; }
+  [[nodiscard]] std::string tree_of(const std::string& run) const {
+    return trees_folder_ + "/" + run;
+  }
   [[nodiscard]] bool note_upload_activity(const std::string& run);
-  [[nodiscard]] Status store_piece(const std::string& run, const FileChunk& chunk);
-  [[nodiscard]] Status refuse_changed(const std::string& name, std::string_view digest);
-  void finish(const std::string& name, const FileManifest& bundle);
+  [[nodiscard]] Status store_chunk(const std::string& run, const FileChunk& chunk);
+  [[nodiscard]] Status reject_digest_mismatch(const std::string& name, std::string_view digest);
+  void finish(const std::string& name, const FileManifest& manifest);
   // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If
-  // `view` is an error, marks them as failed instead.
-  void set_view(const std::string& name, Result<std::vector<runner::Descriptor>> view);
-  [[nodiscard]] Status copy_files(const std::string& name, const FileManifest& bundle) const;
+  // `namespaces` is an error, marks them as failed instead.
+  void set_namespaces(const std::string& name, Result<std::vector<runner::Descriptor>> namespaces);
+  [[nodiscard]] Status copy_files(const std::string& name, const FileManifest& manifest) const;
 
-  const std::string contents_;
-  const std::string trees_;
+  const std::string cache_folder_;
+  const std::string trees_folder_;
   const uint64_t bytes_max_;
   // Held during an upload step; guards uploads_ and verified_. Acquired before mutex_.
-  std::mutex receiving_;
+  std::mutex upload_mutex_;
   std::map<std::string, Upload> uploads_;
   std::set<std::string> verified_;  // digests of cached files verified by this process
   mutable std::mutex mutex_;        // guards everything below; held only briefly

@@ -29,14 +29,15 @@ constexpr std::string_view kBegan = "began ";
 constexpr std::string_view kResult = "result ";
 constexpr std::string_view kDone = "done ";
 
-std::string first_line() {
+std::string journal_header() {
   return std::string(kFormatWord) + std::to_string(kJournalFormat) + "\n";
 }
 
-Result<TaskResult> result_in(const std::string& text) {
-  const auto result = client::received<verbs::TaskResult>(client::parse_body(text, "the journal"));
+Result<TaskResult> parse_result(const std::string& text) {
+  const auto result =
+      client::decode_response<verbs::TaskResult>(client::parse_body(text, "the journal"));
   RETURN_IF_ERROR(result);
-  return owned(*result);
+  return from_api_result(*result);
 }
 
 }  // namespace
@@ -47,35 +48,35 @@ Result<AttemptJournal> AttemptJournal::open(const std::string& path) {
   std::ifstream file(path, std::ios::binary);
   const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
   std::string_view rest = text;
-  if (rest.starts_with(kFormatWord) && !rest.starts_with(first_line())) {
+  if (rest.starts_with(kFormatWord) && !rest.starts_with(journal_header())) {
     return Status(Code::kPreconditionFailed,
                   path + " was written by a later release: upgrade Quorate, or remove the file");
   }
   // An incomplete last line is ignored: the process died while writing it.
   for (size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
-    journal.take_line(rest.substr(0, end));
+    journal.replay_line(rest.substr(0, end));
     rest.remove_prefix(end + 1);
   }
   RETURN_IF_ERROR(journal.rewrite());
   return journal;
 }
 
-void AttemptJournal::take_line(std::string_view line) {
+void AttemptJournal::replay_line(std::string_view line) {
   if (line.starts_with(kBegan)) {
-    open_.emplace(line.substr(kBegan.size()), "");
+    unacknowledged_.emplace(line.substr(kBegan.size()), "");
   } else if (line.starts_with(kDone)) {
-    open_.erase(std::string(line.substr(kDone.size())));
+    unacknowledged_.erase(std::string(line.substr(kDone.size())));
   } else if (line.starts_with(kResult)) {
     const std::string text(line.substr(kResult.size()));
-    if (const Result<TaskResult> result = result_in(text); result.ok()) {
-      open_[result->attempt] = text;
+    if (const Result<TaskResult> result = parse_result(text); result.ok()) {
+      unacknowledged_[result->attempt] = text;
     }
   }
 }
 
 std::vector<TaskResult> AttemptJournal::unreported() const {
   std::vector<TaskResult> results;
-  for (const auto& [attempt, text] : open_) {
+  for (const auto& [attempt, text] : unacknowledged_) {
     if (text.empty()) {
       TaskResult lost;
       lost.attempt = attempt;
@@ -83,7 +84,7 @@ std::vector<TaskResult> AttemptJournal::unreported() const {
       lost.message = "the worker was killed while it ran this task";
       results.push_back(std::move(lost));
     } else {
-      results.push_back(*result_in(text));
+      results.push_back(*parse_result(text));
     }
   }
   return results;
@@ -92,17 +93,17 @@ std::vector<TaskResult> AttemptJournal::unreported() const {
 void AttemptJournal::begin(const std::vector<std::string>& attempts) {
   std::string lines;
   for (const std::string& attempt : attempts) {
-    open_.emplace(attempt, "");
+    unacknowledged_.emplace(attempt, "");
     lines.append(kBegan).append(attempt).append("\n");
   }
   append(lines);
 }
 
-void AttemptJournal::keep(const std::vector<TaskResult>& results) {
+void AttemptJournal::record_results(const std::vector<TaskResult>& results) {
   std::string lines;
   for (const TaskResult& result : results) {
-    std::string& text = open_[result.attempt];
-    text = client::json_of(client::RequestFields(declared(result)));
+    std::string& text = unacknowledged_[result.attempt];
+    text = client::json_of(client::RequestFields(to_api_result(result)));
     lines.append(kResult).append(text).append("\n");
   }
   append(lines);
@@ -111,7 +112,7 @@ void AttemptJournal::keep(const std::vector<TaskResult>& results) {
 void AttemptJournal::finish(const std::vector<std::string>& attempts) {
   std::string lines;
   for (const std::string& attempt : attempts) {
-    open_.erase(attempt);
+    unacknowledged_.erase(attempt);
     lines.append(kDone).append(attempt).append("\n");
   }
   append(lines);
@@ -132,16 +133,16 @@ void AttemptJournal::append(const std::string& lines) {
 }
 
 Status AttemptJournal::rewrite() {
-  const std::string part = path_ + ".part";
+  const std::string temp_path = path_ + ".part";
   runner::Descriptor file(
-      ::open(part.c_str(), O_CREAT | O_TRUNC | O_WRONLY | O_APPEND | O_CLOEXEC, kJournalMode));
-  std::string lines = first_line();
-  for (const auto& [attempt, text] : open_) {
+      ::open(temp_path.c_str(), O_CREAT | O_TRUNC | O_WRONLY | O_APPEND | O_CLOEXEC, kJournalMode));
+  std::string lines = journal_header();
+  for (const auto& [attempt, text] : unacknowledged_) {
     lines.append(text.empty() ? kBegan : kResult).append(text.empty() ? attempt : text) += '\n';
   }
   const bool is_written =
       ::write(file.get(), lines.data(), lines.size()) == static_cast<ssize_t>(lines.size());
-  if (!is_written || std::rename(part.c_str(), path_.c_str()) != 0) {
+  if (!is_written || std::rename(temp_path.c_str(), path_.c_str()) != 0) {
     return Status(Code::kUnavailable,
                   "cannot write " + path_ + ": " + std::string(std::strerror(errno)));
   }
@@ -163,12 +164,12 @@ constexpr size_t kReportBytesMax = 4 * 1024 * 1024;
 constexpr int kReplacedMax = 3;
 constexpr Duration kReplacedTogether = Duration::seconds(30);
 
-std::chrono::nanoseconds in_nanos(Duration duration) {
+std::chrono::nanoseconds to_chrono(Duration duration) {
   return std::chrono::nanoseconds(duration.nanos());
 }
 
 // Returns true if the error is transient.
-bool may_pass(const Status& status) { return row_of(status.code()).retry != RetrySafety::kNo; }
+bool is_transient(const Status& status) { return info_of(status.code()).retry != RetrySafety::kNo; }
 
 std::vector<std::string> attempts_of(const std::vector<TaskResult>& results) {
   std::vector<std::string> attempts;
@@ -181,14 +182,14 @@ std::vector<std::string> attempts_of(const std::vector<TaskResult>& results) {
 }  // namespace
 
 ClusterLink::ClusterLink(const client::Options& options, WorkerOffer offer, AttemptJournal journal,
-                         int wake, std::function<void(const std::string&)> log)
+                         int wake_fd, std::function<void(const std::string&)> log)
     : options_(options),
       offer_(std::move(offer)),
-      wake_(wake),
+      wake_fd_(wake_fd),
       log_(std::move(log)),
       journal_(std::move(journal)) {
   for (TaskResult& result : journal_.unreported()) {
-    held_.insert(result.attempt);
+    held_attempts_.insert(result.attempt);
     results_.push_back(std::move(result));
   }
 }
@@ -196,7 +197,7 @@ ClusterLink::ClusterLink(const client::Options& options, WorkerOffer offer, Atte
 ClusterLink::~ClusterLink() {
   {
     const std::lock_guard lock(mutex_);
-    ends_ = true;
+    is_stopping_ = true;
     changed_.notify_all();
     has_results_.notify_all();
   }
@@ -206,23 +207,23 @@ ClusterLink::~ClusterLink() {
 }
 
 Status ClusterLink::start() {
-  TaskClient calls(options_);
-  Status status = register_again(calls, 0);
-  while (!status.ok() && may_pass(status)) {
+  TaskClient client(options_);
+  Status status = register_again(client, 0);
+  while (!status.ok() && is_transient(status)) {
     log_("waiting for the cluster: " + status.message());
-    pause(kPause * 5);
-    status = register_again(calls, 0);
+    sleep_for(kPause * 5);
+    status = register_again(client, 0);
   }
   RETURN_IF_ERROR(status);
-  threads_.emplace_back([this] { take_all(); });
-  threads_.emplace_back([this] { send_all_heartbeats(); });
-  threads_.emplace_back([this] { report_all(); });
+  threads_.emplace_back([this] { lease_loop(); });
+  threads_.emplace_back([this] { heartbeat_loop(); });
+  threads_.emplace_back([this] { report_loop(); });
   return Status::success();
 }
 
 void ClusterLink::wake_up() const {
   const uint64_t one = 1;
-  (void)!write(wake_, &one, sizeof(one));
+  (void)!write(wake_fd_, &one, sizeof(one));
 }
 
 AssignmentUpdates ClusterLink::drain_updates() {
@@ -230,9 +231,9 @@ AssignmentUpdates ClusterLink::drain_updates() {
   return std::exchange(updates_, {});
 }
 
-std::vector<std::string> ClusterLink::held() const {
+std::vector<std::string> ClusterLink::held_attempts() const {
   const std::lock_guard lock(mutex_);
-  return {held_.begin(), held_.end()};
+  return {held_attempts_.begin(), held_attempts_.end()};
 }
 
 void ClusterLink::begin(const std::vector<std::string>& attempts) {
@@ -242,7 +243,7 @@ void ClusterLink::begin(const std::vector<std::string>& attempts) {
 
 void ClusterLink::report(std::vector<TaskResult> results) {
   const std::lock_guard lock(mutex_);
-  journal_.keep(results);
+  journal_.record_results(results);
   std::move(results.begin(), results.end(), std::back_inserter(results_));
   has_results_.notify_all();
 }
@@ -261,19 +262,20 @@ void ClusterLink::forget(const std::vector<std::string>& attempts) {
   const std::lock_guard lock(mutex_);
   journal_.finish(attempts);
   for (const std::string& attempt : attempts) {
-    held_.erase(attempt);
+    held_attempts_.erase(attempt);
   }
 }
 
-void ClusterLink::refuse(const std::vector<std::string>& attempts, const std::string& why) {
+void ClusterLink::reject_attempts(const std::vector<std::string>& attempts,
+                                  const std::string& reason) {
   const std::lock_guard lock(mutex_);
-  refusals_.push_back({attempts, why});
+  rejections_.push_back({attempts, reason});
   has_results_.notify_all();
 }
 
-bool ClusterLink::is_clear() const {
+bool ClusterLink::is_drained() const {
   const std::lock_guard lock(mutex_);
-  return held_.empty();
+  return held_attempts_.empty();
 }
 
 Status ClusterLink::failure() const {
@@ -283,7 +285,7 @@ Status ClusterLink::failure() const {
 
 void ClusterLink::drain() {
   const std::lock_guard lock(mutex_);
-  drains_ = true;
+  is_draining_ = true;
   changed_.notify_all();
 }
 
@@ -298,24 +300,24 @@ void ClusterLink::leave() {
   (void)TaskClient(options).leave(offer_).ok();
 }
 
-void ClusterLink::pause(Duration duration) {
+void ClusterLink::sleep_for(Duration duration) {
   std::unique_lock lock(mutex_);
-  changed_.wait_for(lock, in_nanos(duration), [this] { return ends_; });
+  changed_.wait_for(lock, to_chrono(duration), [this] { return is_stopping_; });
 }
 
-// Registers the worker and stores the new registration number in instance_. `known` is the number
-// that the cluster has rejected. If instance_ != known, another thread has already registered
-// again, and this call does nothing. Only one thread registers at a time, because the cluster would
-// treat two concurrent registrations as rival workers with the same name.
-Status ClusterLink::register_again(TaskClient& calls, uint64_t known) {
-  const std::lock_guard alone(registering_);
+// Registers the worker and stores the new registration number in instance_. `rejected_instance` is
+// the number that the cluster has rejected. If instance_ != known, another thread has already
+// registered again, and this call does nothing. Only one thread registers at a time, because the
+// cluster would treat two concurrent registrations as rival workers with the same name.
+Status ClusterLink::register_again(TaskClient& client, uint64_t rejected_instance) {
+  const std::lock_guard register_lock(register_mutex_);
   {
     const std::lock_guard lock(mutex_);
-    if (instance_ != known || has_left_) {
+    if (instance_ != rejected_instance || has_left_) {
       return Status::success();
     }
   }
-  const Result<uint64_t> instance = calls.register_worker(offer_);
+  const Result<uint64_t> instance = client.register_worker(offer_);
   RETURN_IF_ERROR(instance);
   std::unique_lock lock(mutex_);
   instance_ = *instance;
@@ -332,15 +334,15 @@ Status ClusterLink::register_again(TaskClient& calls, uint64_t known) {
 // the lease cannot have expired, so another registration must have replaced ours. One such
 // registration may come from an earlier process of this worker, so we give up only after
 // kReplacedMax of them in quick succession.
-bool ClusterLink::was_replaced() {
+bool ClusterLink::record_replacement() {
   const std::lock_guard lock(mutex_);
   const Instant now = runner::ProcessPool::now();
-  if (now - heard_at_ > offer_.lease / 2) {
+  if (now - last_heartbeat_at_ > offer_.lease / 2) {
     return false;
   }
-  replaced_ = now - replaced_at_ > kReplacedTogether ? 1 : replaced_ + 1;
+  replacement_count_ = now - replaced_at_ > kReplacedTogether ? 1 : replacement_count_ + 1;
   replaced_at_ = now;
-  if (replaced_ < kReplacedMax) {
+  if (replacement_count_ < kReplacedMax) {
     return false;
   }
   failure_ =
@@ -352,43 +354,44 @@ bool ClusterLink::was_replaced() {
 
 // Handles the status of a call, and registers again if the cluster no longer knows the worker.
 // Returns true if the caller can continue without a pause.
-bool ClusterLink::handle_failure(TaskClient& calls, uint64_t instance, const Status& status) {
+bool ClusterLink::handle_failure(TaskClient& client, uint64_t instance, const Status& status) {
   if (status.ok()) {
     const std::lock_guard lock(mutex_);
-    if (std::exchange(is_away_, false)) {
+    if (std::exchange(is_cluster_unreachable_, false)) {
       log_("the cluster responds again");
     }
     return true;
   }
   const bool is_forgotten = status.code() == Code::kNotFound || status.code() == Code::kLeaseLost;
-  if (is_forgotten && !(status.code() == Code::kLeaseLost && was_replaced()) &&
-      register_again(calls, instance).ok()) {
+  if (is_forgotten && !(status.code() == Code::kLeaseLost && record_replacement()) &&
+      register_again(client, instance).ok()) {
     return true;
   }
   const std::lock_guard lock(mutex_);
-  if (!may_pass(status) && !is_forgotten) {
+  if (!is_transient(status) && !is_forgotten) {
     failure_ = status;
     wake_up();
-  } else if (!std::exchange(is_away_, true)) {
+  } else if (!std::exchange(is_cluster_unreachable_, true)) {
     log_("the cluster does not respond; tasks keep running: " + status.message());
   }
   return false;
 }
 
-void ClusterLink::take_all() {
-  TaskClient calls(options_, [this] {
+void ClusterLink::lease_loop() {
+  TaskClient client(options_, [this] {
     const std::lock_guard lock(mutex_);
-    return ends_ || drains_;
+    return is_stopping_ || is_draining_;
   });
   uint64_t number = 0;
   uint64_t instance = 0;
-  // The number of the last task lease received; calls.next() long-polls for later ones. If unset,
-  // the loop resynchronizes with lease_tasks(), which tells the cluster what this worker holds.
+  // The number of the last task lease received; calls.fetch_assigned() long-polls for later ones.
+  // If unset, the loop resynchronizes with lease_tasks(), which tells the cluster what this worker
+  // holds.
   std::optional<uint64_t> last;
   while (true) {
     {
       const std::lock_guard lock(mutex_);
-      if (ends_ || drains_) {
+      if (is_stopping_ || is_draining_) {
         break;
       }
       if (instance_ != instance) {
@@ -396,78 +399,79 @@ void ClusterLink::take_all() {
       }
       instance = instance_;
     }
-    Result<LeasedTasks> taken =
-        last ? calls.next(offer_, instance, *last, kTakeWait)
-             : calls.lease_tasks(offer_, instance, ++number, held(), TaskClient::LeaseMode::kAll);
-    if (!taken.ok()) {
+    Result<LeasedTasks> leased =
+        last ? client.fetch_assigned(offer_, instance, *last, kTakeWait)
+             : client.lease_tasks(offer_, instance, ++number, held_attempts(),
+                                  TaskClient::LeaseMode::kAll);
+    if (!leased.ok()) {
       last.reset();
       // If the outcome is unknown, the cluster may have leased tasks that never arrived here. Retry
       // at once: lease_tasks() sends the list of attempts that we hold, and the cluster takes back
       // any of our leases that are not on that list.
-      if (taken.status().code() != Code::kUnknownOutcome &&
-          !handle_failure(calls, instance, taken.status())) {
-        pause(kPause);
+      if (leased.status().code() != Code::kUnknownOutcome &&
+          !handle_failure(client, instance, leased.status())) {
+        sleep_for(kPause);
       }
       continue;
     }
-    (void)handle_failure(calls, instance, Status());
+    (void)handle_failure(client, instance, Status());
     // After a long poll that returned no tasks, clear `last` to resynchronize: the next iteration
     // then tells the cluster again which attempts this worker holds.
-    if (last && taken->leases.empty()) {
+    if (last && leased->leases.empty()) {
       last = std::nullopt;
     } else {
-      last = taken->last;
+      last = leased->cursor;
     }
-    accept(std::move(*taken));
+    accept_leases(std::move(*leased));
   }
-  take_no_more(++number);
+  stop_leasing(++number);
 }
 
-void ClusterLink::accept(LeasedTasks taken) {
+void ClusterLink::accept_leases(LeasedTasks leased) {
   const std::lock_guard lock(mutex_);
-  std::erase_if(taken.leases, [this](const Lease& lease) {
-    return stopped_.contains(lease.attempt) || !held_.insert(lease.attempt).second;
+  std::erase_if(leased.leases, [this](const Lease& lease) {
+    return cancelled_early_.contains(lease.attempt) || !held_attempts_.insert(lease.attempt).second;
   });
-  stopped_.clear();  // later responses no longer contain these attempts
-  if (!taken.leases.empty()) {
-    updates_.taken.push_back(std::move(taken));
+  cancelled_early_.clear();  // later responses no longer contain these attempts
+  if (!leased.leases.empty()) {
+    updates_.leased.push_back(std::move(leased));
     wake_up();
     changed_.notify_all();
   }
 }
 
 // Tells the cluster to assign no more tasks, and to take back those that have not arrived here.
-void ClusterLink::take_no_more(uint64_t number) {
-  TaskClient calls(options_, [this] { return has_ended(); });
-  while (!has_ended()) {
+void ClusterLink::stop_leasing(uint64_t number) {
+  TaskClient client(options_, [this] { return is_stopping(); });
+  while (!is_stopping()) {
     uint64_t instance = 0;
     {
       const std::lock_guard lock(mutex_);
       instance = instance_;
     }
-    const Result<LeasedTasks> taken =
-        calls.lease_tasks(offer_, instance, number++, held(), TaskClient::LeaseMode::kNone);
-    if (taken.ok() || !may_pass(taken.status())) {
+    const Result<LeasedTasks> leased = client.lease_tasks(
+        offer_, instance, number++, held_attempts(), TaskClient::LeaseMode::kNone);
+    if (leased.ok() || !is_transient(leased.status())) {
       return;
     }
-    pause(kPause);
+    sleep_for(kPause);
   }
 }
 
 // Processes the cancellations in a heartbeat response. A cancellation can arrive before the attempt
-// that it cancels. The worker then reports the attempt as lost right away, and adds it to stopped_
-// so that it does not start when it arrives.
-// REQUIRES: mutex_ is held, and `held` is sorted.
-void ClusterLink::take_orders(const verbs::HeartbeatResult& heartbeat_result,
-                              const std::vector<std::string>& held) {
+// that it cancels. The worker then reports the attempt as lost right away, and adds it to
+// cancelled_early_ so that it does not start when it arrives. REQUIRES: mutex_ is held, and `held`
+// is sorted.
+void ClusterLink::apply_stop_requests(const verbs::HeartbeatResult& heartbeat_result,
+                                      const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
-  for (const verbs::AttemptId& order : heartbeat_result.stop) {
-    const std::string attempt = text_of(order);
+  for (const verbs::AttemptId& cancelled : heartbeat_result.stop) {
+    const std::string attempt = text_of(cancelled);
     const bool is_known =
-        std::binary_search(held.begin(), held.end(), attempt) || held_.contains(attempt);
+        std::binary_search(held.begin(), held.end(), attempt) || held_attempts_.contains(attempt);
     if (is_known) {
-      updates_.stop.push_back(attempt);
-    } else if (stopped_.insert(attempt).second) {
+      updates_.cancelled.push_back(attempt);
+    } else if (cancelled_early_.insert(attempt).second) {
       unknown.push_back(attempt);
     }
   }
@@ -480,51 +484,53 @@ void ClusterLink::take_orders(const verbs::HeartbeatResult& heartbeat_result,
   }
 }
 
-void ClusterLink::send_all_heartbeats() {
-  TaskClient calls(options_);
-  const Duration usual = offer_.lease / kHeartbeatsPerLease;
+void ClusterLink::heartbeat_loop() {
+  TaskClient client(options_);
+  const Duration heartbeat_interval = offer_.lease / kHeartbeatsPerLease;
   std::unique_lock lock(mutex_);
-  while (!ends_) {
+  while (!is_stopping_) {
     const uint64_t instance = instance_;
-    const std::vector<std::string> held(held_.begin(), held_.end());
+    const std::vector<std::string> held(held_attempts_.begin(), held_attempts_.end());
     lock.unlock();
     const Result<verbs::HeartbeatResult> heartbeat_result =
-        calls.send_heartbeat(offer_, instance, held);
-    (void)handle_failure(calls, instance,
+        client.send_heartbeat(offer_, instance, held);
+    (void)handle_failure(client, instance,
                          heartbeat_result.ok() ? Status() : heartbeat_result.status());
     lock.lock();
     if (heartbeat_result.ok()) {
-      heard_at_ = runner::ProcessPool::now();
+      last_heartbeat_at_ = runner::ProcessPool::now();
     }
     if (heartbeat_result.ok()) {
-      take_orders(*heartbeat_result, held);
+      apply_stop_requests(*heartbeat_result, held);
     }
     // While the worker has tasks, it sends heartbeats more often, because the responses carry
     // cancellations. A task that arrives at an idle worker does not trigger a heartbeat at once.
     // The worker first waits for the shorter interval, within which most tasks finish.
-    if (held_.empty()) {
-      changed_.wait_for(lock, in_nanos(usual), [&] { return ends_ || !held_.empty(); });
+    if (held_attempts_.empty()) {
+      changed_.wait_for(lock, to_chrono(heartbeat_interval),
+                        [&] { return is_stopping_ || !held_attempts_.empty(); });
     }
-    if (!held_.empty()) {
-      changed_.wait_for(lock, in_nanos(std::min(usual, kBusyHeartbeatInterval)),
-                        [&] { return ends_; });
+    if (!held_attempts_.empty()) {
+      changed_.wait_for(lock, to_chrono(std::min(heartbeat_interval, kBusyHeartbeatInterval)),
+                        [&] { return is_stopping_; });
     }
   }
 }
 
-void ClusterLink::report_all() {
-  TaskClient calls(options_);
+void ClusterLink::report_loop() {
+  TaskClient client(options_);
   std::unique_lock lock(mutex_);
   while (true) {
-    has_results_.wait(lock, [this] { return ends_ || !results_.empty() || !refusals_.empty(); });
-    if (ends_) {
+    has_results_.wait(lock,
+                      [this] { return is_stopping_ || !results_.empty() || !rejections_.empty(); });
+    if (is_stopping_) {
       return;  // unsent results remain in the journal
     }
-    if (!refusals_.empty()) {
-      const RejectedAttempts refusal = std::move(refusals_.front());
-      refusals_.pop_front();
+    if (!rejections_.empty()) {
+      const RejectedAttempts rejection = std::move(rejections_.front());
+      rejections_.pop_front();
       lock.unlock();
-      give_back(calls, refusal);
+      return_attempts(client, rejection);
       lock.lock();
       continue;
     }
@@ -536,42 +542,42 @@ void ClusterLink::report_all() {
       results_.pop_front();
     }
     lock.unlock();
-    send(calls, batch);
+    send(client, batch);
     lock.lock();
     wake_up();
   }
 }
 
-void ClusterLink::give_back(TaskClient& calls, const RejectedAttempts& refusal) {
-  log_("returning tasks to the cluster: " + refusal.why);
-  Status status = calls.give_back(offer_.pool, refusal.attempts, refusal.why);
-  while (!status.ok() && may_pass(status) && !has_ended()) {
-    pause(kPause);
-    status = calls.give_back(offer_.pool, refusal.attempts, refusal.why);
+void ClusterLink::return_attempts(TaskClient& client, const RejectedAttempts& rejection) {
+  log_("returning tasks to the cluster: " + rejection.reason);
+  Status status = client.return_attempts(offer_.pool, rejection.attempts, rejection.reason);
+  while (!status.ok() && is_transient(status) && !is_stopping()) {
+    sleep_for(kPause);
+    status = client.return_attempts(offer_.pool, rejection.attempts, rejection.reason);
   }
-  forget(refusal.attempts);
+  forget(rejection.attempts);
 }
 
-bool ClusterLink::has_ended() const {
+bool ClusterLink::is_stopping() const {
   const std::lock_guard lock(mutex_);
-  return ends_;
+  return is_stopping_;
 }
 
 // Retries until the cluster acknowledges the results or rejects them permanently.
-void ClusterLink::send(TaskClient& calls, const std::vector<TaskResult>& results) {
-  Status status = calls.report(offer_.pool, results);
-  while (!status.ok() && may_pass(status)) {
-    (void)handle_failure(calls, 0, status);
-    pause(kPause);
-    if (has_ended()) {
+void ClusterLink::send(TaskClient& client, const std::vector<TaskResult>& results) {
+  Status status = client.report(offer_.pool, results);
+  while (!status.ok() && is_transient(status)) {
+    (void)handle_failure(client, 0, status);
+    sleep_for(kPause);
+    if (is_stopping()) {
       return;
     }
-    status = calls.report(offer_.pool, results);
+    status = client.report(offer_.pool, results);
   }
   // The cluster rejected the batch. Send each result separately, so that only the bad one is lost.
   if (!status.ok() && results.size() > 1) {
     for (const TaskResult& result : results) {
-      send(calls, {result});
+      send(client, {result});
     }
     return;
   }

@@ -49,12 +49,12 @@ class AttemptJournal {
   [[nodiscard]] std::vector<TaskResult> unreported() const;
 
   void begin(const std::vector<std::string>& attempts);
-  void keep(const std::vector<TaskResult>& results);
+  void record_results(const std::vector<TaskResult>& results);
   void finish(const std::vector<std::string>& attempts);
 
  private:
   AttemptJournal() = default;
-  void take_line(std::string_view line);
+  void replay_line(std::string_view line);
   void append(const std::string& lines);
   [[nodiscard]] Status rewrite();
 
@@ -62,19 +62,19 @@ class AttemptJournal {
   runner::Descriptor file_;
   uint64_t size_ = 0;
   // The unacknowledged attempts. The value is the result as JSON, or empty while the attempt runs.
-  std::map<std::string, std::string> open_;
+  std::map<std::string, std::string> unacknowledged_;
 };
 
 struct AssignmentUpdates {
-  std::vector<LeasedTasks> taken;
-  std::vector<std::string> stop;  // attempts that the cluster has cancelled
+  std::vector<LeasedTasks> leased;
+  std::vector<std::string> cancelled;  // attempts that the cluster has cancelled
 };
 
 class ClusterLink {
  public:
   // `log` prints one line for the operator. It is called from several threads.
-  ClusterLink(const client::Options& options, WorkerOffer offer, AttemptJournal journal, int wake,
-              std::function<void(const std::string&)> log);
+  ClusterLink(const client::Options& options, WorkerOffer offer, AttemptJournal journal,
+              int wake_fd, std::function<void(const std::string&)> log);
   ~ClusterLink();
   ClusterLink(const ClusterLink&) = delete;
   ClusterLink& operator=(const ClusterLink&) = delete;
@@ -90,12 +90,12 @@ class ClusterLink {
   void confirm_stop(const std::vector<std::string>& attempts);
   // Hands attempts back to the cluster because this machine cannot run them. The cluster then stops
   // sending this worker tasks from the same runs.
-  void refuse(const std::vector<std::string>& attempts, const std::string& why);
+  void reject_attempts(const std::vector<std::string>& attempts, const std::string& reason);
 
   // Stops leasing new tasks.
   void drain();
   // Returns true if the worker has no tasks and all its results are acknowledged.
-  [[nodiscard]] bool is_clear() const;
+  [[nodiscard]] bool is_drained() const;
   // Returns the error that forces the worker to exit, or success.
   [[nodiscard]] Status failure() const;
   // Removes the worker from the cluster, which reassigns its remaining tasks.
@@ -104,52 +104,52 @@ class ClusterLink {
  private:
   struct RejectedAttempts {
     std::vector<std::string> attempts;
-    std::string why;
+    std::string reason;
   };
 
-  void take_all();
-  void accept(LeasedTasks taken);
-  void take_no_more(uint64_t number);
-  void take_orders(const verbs::HeartbeatResult& heartbeat_result,
-                   const std::vector<std::string>& held);
-  void send_all_heartbeats();
-  void report_all();
-  [[nodiscard]] Status register_again(TaskClient& calls, uint64_t known);
-  [[nodiscard]] bool handle_failure(TaskClient& calls, uint64_t instance, const Status& status);
-  [[nodiscard]] bool was_replaced();
-  void pause(Duration duration);
-  [[nodiscard]] bool has_ended() const;
-  void send(TaskClient& calls, const std::vector<TaskResult>& results);
-  void give_back(TaskClient& calls, const RejectedAttempts& refusal);
+  void lease_loop();
+  void accept_leases(LeasedTasks leased);
+  void stop_leasing(uint64_t number);
+  void apply_stop_requests(const verbs::HeartbeatResult& heartbeat_result,
+                           const std::vector<std::string>& held);
+  void heartbeat_loop();
+  void report_loop();
+  [[nodiscard]] Status register_again(TaskClient& client, uint64_t rejected_instance);
+  [[nodiscard]] bool handle_failure(TaskClient& client, uint64_t instance, const Status& status);
+  [[nodiscard]] bool record_replacement();
+  void sleep_for(Duration duration);
+  [[nodiscard]] bool is_stopping() const;
+  void send(TaskClient& client, const std::vector<TaskResult>& results);
+  void return_attempts(TaskClient& client, const RejectedAttempts& rejection);
   void forget(const std::vector<std::string>& attempts);
   void wake_up() const;
-  [[nodiscard]] std::vector<std::string> held() const;
+  [[nodiscard]] std::vector<std::string> held_attempts() const;
 
   const client::Options options_;
   const WorkerOffer offer_;
-  const int wake_;
+  const int wake_fd_;
   const std::function<void(const std::string&)> log_;
 
-  std::mutex registering_;               // acquired before mutex_
+  std::mutex register_mutex_;            // acquired before mutex_
   mutable std::mutex mutex_;             // guards everything below
   std::condition_variable changed_;      // signalled on new tasks, drain and shutdown
   std::condition_variable has_results_;  // signalled on results, refusals and shutdown
   AttemptJournal journal_;
   AssignmentUpdates updates_;
-  std::set<std::string> held_;  // attempts that are leased and not yet acknowledged
+  std::set<std::string> held_attempts_;  // attempts that are leased and not yet acknowledged
   // Attempts whose cancellation reached this worker before their assignment did. The worker must
   // not start them.
-  std::set<std::string> stopped_;
+  std::set<std::string> cancelled_early_;
   std::deque<TaskResult> results_;
-  std::deque<RejectedAttempts> refusals_;
+  std::deque<RejectedAttempts> rejections_;
   uint64_t instance_ = 0;
-  Instant heard_at_;     // time of the last successful heartbeat
-  Instant replaced_at_;  // when another process last took this worker's name
-  int replaced_ = 0;     // how often another process has recently taken this worker's name
-  bool drains_ = false;
+  Instant last_heartbeat_at_;  // time of the last successful heartbeat
+  Instant replaced_at_;        // when another process last took this worker's name
+  int replacement_count_ = 0;  // how often another process has recently taken this worker's name
+  bool is_draining_ = false;
   bool has_left_ = false;  // leave() was called, so the worker must not register again
-  bool ends_ = false;
-  bool is_away_ = false;  // the cluster does not respond
+  bool is_stopping_ = false;
+  bool is_cluster_unreachable_ = false;  // the cluster does not respond
   Status failure_;
   std::vector<std::thread> threads_;
 };

@@ -154,7 +154,7 @@ class ClusterLinkTest : public ::testing::Test {
     node_.plan("next", R"({"last":9,"tasks":[)" + tasks + "]}");
     std::vector<std::string> passed;
     EXPECT_TRUE(comes([&] {
-      for (const LeasedTasks& taken : link_->drain_updates().taken) {
+      for (const LeasedTasks& taken : link_->drain_updates().leased) {
         for (const Lease& each : taken.leases) {
           passed.push_back(each.attempt);
         }
@@ -164,7 +164,7 @@ class ClusterLinkTest : public ::testing::Test {
     return passed;
   }
   bool becomes_clear() const {
-    return comes([this] { return link_->is_clear(); });
+    return comes([this] { return link_->is_drained(); });
   }
 
   using Attempts = std::vector<std::string>;
@@ -197,7 +197,7 @@ TEST_F(ClusterLinkTest, a_worker_resends_a_task_result_until_it_is_acknowledged)
   node_.plan("report", ToyNode::kLost);
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
-  EXPECT_FALSE(link_->is_clear());
+  EXPECT_FALSE(link_->is_drained());
   link_->report({{.attempt = "3-1-7"}});
   EXPECT_TRUE(becomes_clear());
   EXPECT_EQ(node_.heard("report", 2), R"({"results":[{"attempt":"3-1-7","verdict":"passed"}]})");
@@ -225,7 +225,7 @@ TEST_F(ClusterLinkTest, a_superseded_attempt_is_stopped) {
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
   node_.plan("beat", R"({"stop":["3-1-7"]})");
-  EXPECT_TRUE(comes([this] { return link_->drain_updates().stop == Attempts{"3-1-7"}; }));
+  EXPECT_TRUE(comes([this] { return link_->drain_updates().cancelled == Attempts{"3-1-7"}; }));
 }
 
 TEST_F(ClusterLinkTest, a_worker_that_the_cluster_has_forgotten_registers_again) {
@@ -244,12 +244,12 @@ TEST_F(ClusterLinkTest, a_draining_worker_reports_its_leases_and_accepts_no_new_
 
 TEST_F(ClusterLinkTest, tasks_that_cannot_run_here_are_given_back_with_the_reason) {
   ASSERT_EQ(start(), Status());
-  link_->refuse(lease({"3-1-7"}), "no /src");
+  link_->reject_attempts(lease({"3-1-7"}), "no /src");
   EXPECT_EQ(node_.heard("return"), R"({"attempts":["3-1-7"],"unfit":true,"reason":"no /src"})");
 }
 
 TEST_F(ClusterLinkTest, the_results_of_an_earlier_process_are_reported) {
-  AttemptJournal::open(path_)->keep(
+  AttemptJournal::open(path_)->record_results(
       {{.attempt = "3-1-7", .outcome = runner::Outcome::kFailed, .code = 2}});
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(node_.heard("report"),

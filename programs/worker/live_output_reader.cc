@@ -18,15 +18,17 @@ constexpr std::string_view kCutEnd = " bytes left out ...]\n";
 // may have printed similar lines itself. For the real marker, N plus the size of the text around
 // the marker equals `size`, the size of the original output. If the output was truncated twice, no
 // marker passes this check, and the first marker is returned.
-std::string_view find_cut(std::string_view kept, uint64_t size) {
+std::string_view find_truncation_marker(std::string_view stored_output, uint64_t size) {
   std::string_view first;
-  for (size_t at = kept.find(kCutBegin); at < kept.size(); at = kept.find(kCutBegin, at + 1)) {
+  for (size_t at = stored_output.find(kCutBegin); at < stored_output.size();
+       at = stored_output.find(kCutBegin, at + 1)) {
     const size_t number = at + kCutBegin.size();
-    const size_t end = kept.find(kCutEnd, number);
+    const size_t end = stored_output.find(kCutEnd, number);
     uint64_t missing = 0;
-    if (end < kept.size() && read_whole(kept.substr(number, end - number), missing)) {
-      const std::string_view line = kept.substr(at, end + kCutEnd.size() - at);
-      if (kept.size() - line.size() + missing == size) {
+    if (end < stored_output.size() &&
+        parse_whole_number(stored_output.substr(number, end - number), missing)) {
+      const std::string_view line = stored_output.substr(at, end + kCutEnd.size() - at);
+      if (stored_output.size() - line.size() + missing == size) {
         return line;
       }
       if (first.empty()) {
@@ -39,22 +41,23 @@ std::string_view find_cut(std::string_view kept, uint64_t size) {
 
 }  // namespace
 
-RemainingOutput rest_of_output(std::string_view kept, uint64_t size, uint64_t from) {
-  std::string_view cut;
-  if (kept.size() != size) {
-    cut = find_cut(kept, size);
+RemainingOutput remaining_output(std::string_view stored_output, uint64_t size, uint64_t from) {
+  std::string_view marker;
+  if (stored_output.size() != size) {
+    marker = find_truncation_marker(stored_output, size);
   }
-  if (cut.empty()) {
-    return {std::string(kept.substr(std::min<uint64_t>(from, kept.size())))};
+  if (marker.empty()) {
+    return {std::string(stored_output.substr(std::min<uint64_t>(from, stored_output.size())))};
   }
-  const std::string_view head = kept.substr(0, static_cast<size_t>(cut.data() - kept.data()));
-  std::string_view tail = kept.substr(head.size() + cut.size());
+  const std::string_view head =
+      stored_output.substr(0, static_cast<size_t>(marker.data() - stored_output.data()));
+  std::string_view tail = stored_output.substr(head.size() + marker.size());
   const uint64_t tail_begin = size - std::min<uint64_t>(size, tail.size());
   RemainingOutput rest = {std::string(head.substr(std::min<uint64_t>(from, head.size())))};
   from = std::max<uint64_t>(from, head.size());
   if (from < tail_begin) {
-    rest.missing = tail_begin - from;
-    rest.text.append(kCutBegin).append(std::to_string(rest.missing)).append(kCutEnd);
+    rest.missing_bytes = tail_begin - from;
+    rest.text.append(kCutBegin).append(std::to_string(rest.missing_bytes)).append(kCutEnd);
   } else {
     tail.remove_prefix(std::min<uint64_t>(from - tail_begin, tail.size()));
   }
@@ -62,24 +65,26 @@ RemainingOutput rest_of_output(std::string_view kept, uint64_t size, uint64_t fr
   return rest;
 }
 
-void OutputDemuxer::add(std::string_view bytes, const runner::OnOutput& on_output) {
+void OutputDemuxer::feed(std::string_view bytes, const runner::OnOutput& on_output) {
   while (!bytes.empty()) {
-    if (left_ > 0) {
-      const std::string_view part = bytes.substr(0, std::min<uint64_t>(left_, bytes.size()));
+    if (frame_bytes_left_ > 0) {
+      const std::string_view part =
+          bytes.substr(0, std::min<uint64_t>(frame_bytes_left_, bytes.size()));
       on_output(stream_, part);
-      left_ -= part.size();
+      frame_bytes_left_ -= part.size();
       bytes.remove_prefix(part.size());
       continue;
     }
-    const size_t missing = std::min(kHeadBytes - head_.size(), bytes.size());
-    head_.append(bytes.substr(0, missing));
+    const size_t missing = std::min(kHeadBytes - header_.size(), bytes.size());
+    header_.append(bytes.substr(0, missing));
     bytes.remove_prefix(missing);
-    if (head_.size() == kHeadBytes) {
-      stream_ = head_[0] == '\2' ? runner::StdStreamKind::kErrors : runner::StdStreamKind::kOutput;
+    if (header_.size() == kHeadBytes) {
+      stream_ =
+          header_[0] == '\2' ? runner::StdStreamKind::kErrors : runner::StdStreamKind::kOutput;
       for (size_t at = kHeadBytes; at > 1; --at) {
-        left_ = (left_ << 8U) | static_cast<uint8_t>(head_[at - 1]);
+        frame_bytes_left_ = (frame_bytes_left_ << 8U) | static_cast<uint8_t>(header_[at - 1]);
       }
-      head_.clear();
+      header_.clear();
     }
   }
 }
@@ -89,10 +94,10 @@ LiveOutputReader::ReadStatus LiveOutputReader::read(const std::string& address,
   if (attempt != attempt_) {
     attempt_ = attempt;
     position_ = size_ = 0;
-    frames_ = {};
+    demuxer_ = {};
   }
   const Result<PskStream> worker =
-      PskStream::connect(address, run_of(attempt), key_, kOutputSilenceMax);
+      PskStream::connect(address, run_number_of(attempt), key_, kOutputSilenceMax);
   // kNotFound means that the worker is up but does not know the run's key. It forgets the key when
   // it removes the run's output.
   if (!worker.ok()) {
@@ -104,26 +109,26 @@ LiveOutputReader::ReadStatus LiveOutputReader::read(const std::string& address,
   if (!worker->send("output " + attempt + " " + std::to_string(position_))) {
     return ReadStatus::kSilent;
   }
-  const Result<std::string> answer = worker->receive();
-  if (!answer.ok() || *answer != "ok") {
-    if (!answer.ok()) {
+  const Result<std::string> response = worker->receive();
+  if (!response.ok() || *response != "ok") {
+    if (!response.ok()) {
       return ReadStatus::kSilent;
     }
     return ReadStatus::kNotThere;
   }
   while (true) {
-    const Result<std::string> piece = worker->receive();
-    if (!piece.ok()) {
+    const Result<std::string> chunk = worker->receive();
+    if (!chunk.ok()) {
       return ReadStatus::kSilent;
     }
-    if (piece->empty()) {
+    if (chunk->empty()) {
       return ReadStatus::kWhole;
     }
-    position_ += piece->size();
+    position_ += chunk->size();
     if (has_frames_) {
-      frames_.add(*piece, on_output_);
+      demuxer_.feed(*chunk, on_output_);
     } else {
-      on_output_(runner::StdStreamKind::kOutput, *piece);
+      on_output_(runner::StdStreamKind::kOutput, *chunk);
     }
   }
 }

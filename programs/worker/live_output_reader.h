@@ -17,11 +17,11 @@ namespace quorate::worker {
 class OutputDemuxer {
  public:
   // Parses the next chunk of output. The chunk may end in the middle of a frame.
-  void add(std::string_view bytes, const runner::OnOutput& on_output);
+  void feed(std::string_view bytes, const runner::OnOutput& on_output);
 
  private:
-  std::string head_;   // the part of a header received so far
-  uint64_t left_ = 0;  // bytes remaining in the current frame
+  std::string header_;             // the part of a header received so far
+  uint64_t frame_bytes_left_ = 0;  // bytes remaining in the current frame
   runner::StdStreamKind stream_ = runner::StdStreamKind::kOutput;
 };
 
@@ -29,7 +29,7 @@ class LiveOutputReader {
  public:
   // `key` is the run's secret (RunPayload::key), which authenticates the connection to the worker.
   // `has_frames` says that the output is split into stdout and stderr frames, and must equal
-  // TaskPayload::separates_errors of the task.
+  // TaskPayload::separates_stderr of the task.
   LiveOutputReader(std::string key, bool has_frames, runner::OnOutput on_output)
       : key_(std::move(key)),
         has_frames_(has_frames),
@@ -60,17 +60,18 @@ class LiveOutputReader {
   std::string attempt_;
   uint64_t position_ = 0;  // offset in the worker's file, including frame headers
   uint64_t size_ = 0;
-  OutputDemuxer frames_;
+  OutputDemuxer demuxer_;
 };
 
 // A task's output from a given offset on. It comes from the copy that the cluster stores,
 // which omits the middle of a long output.
 struct RemainingOutput {
-  std::string text;      // contains a marker line where bytes are missing
-  uint64_t missing = 0;  // number of bytes that the cluster's copy lacks
+  std::string text;            // contains a marker line where bytes are missing
+  uint64_t missing_bytes = 0;  // number of bytes that the cluster's copy lacks
 };
-// Returns a task's output from byte `from` on. `kept` is the cluster's copy, in which a marker line
-// replaces the middle of a long output. `size` is the size of the original output.
-[[nodiscard]] RemainingOutput rest_of_output(std::string_view kept, uint64_t size, uint64_t from);
+// Returns a task's output from byte `from` on. `stored_output` is the cluster's copy, in which a
+// marker line replaces the middle of a long output. `size` is the size of the original output.
+[[nodiscard]] RemainingOutput remaining_output(std::string_view stored_output, uint64_t size,
+                                               uint64_t from);
 
 }  // namespace quorate::worker

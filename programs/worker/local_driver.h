@@ -27,27 +27,28 @@ struct DriverOptions {
   std::string folder;  // for temporary files of the run
   // The command that starts pytest; unset for other tools. With pytest, the list of tests is not
   // known in advance: the pytest processes discover the tests during the run.
-  std::optional<runner::LaunchSpec> pytest;
-  bool whole = false;    // each pytest process imports all test files before it runs a test
-  bool divides = false;  // the tests of a file may run in different processes
+  std::optional<runner::LaunchSpec> pytest_command;
+  bool imports_all_files =
+      false;                  // each pytest process imports all test files before it runs a test
+  bool splits_files = false;  // the tests of a file may run in different processes
   // Called with the test files that pytest has found. It must add them to the run.
   std::function<void(const std::vector<std::string>&)> on_files;
-  bool is_plain = false;  // the user has asked for a single, ordinary pytest process
+  bool is_single_process = false;  // the user has asked for a single, ordinary pytest process
 };
 
 struct DriverResult {
   TestExitCode exit = TestExitCode::kPassed;
-  Instant began;
+  Instant started_at;
   Duration duration;
   // True if the run was not cut short by a signal, the deadline or an error. `exit` then reflects
-  // the results of the tests (see exit_of()).
-  bool has_ended = false;
+  // the results of the tests (see exit_code_for()).
+  bool ran_to_completion = false;
 };
 
 // Returns the exit code of a run that was not interrupted.
-[[nodiscard]] TestExitCode exit_of(const runner::RunProgressView& run);
+[[nodiscard]] TestExitCode exit_code_for(const runner::RunProgressView& run);
 
-[[nodiscard]] DriverResult drive(runner::LocalRun& run, Terminal& terminal,
-                                 const DriverOptions& options);
+[[nodiscard]] DriverResult run_local_tests(runner::LocalRun& run, Terminal& terminal,
+                                           const DriverOptions& options);
 
 }  // namespace quorate::worker

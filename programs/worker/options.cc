@@ -64,7 +64,7 @@ Status usage_error(std::string_view flag, std::string_view expected) {
 
 Status read_count(std::string_view flag, const std::string& text, uint32_t max, uint32_t& count) {
   uint32_t number = 0;
-  if (!read_whole(text, number) || number > max) {
+  if (!parse_whole_number(text, number) || number > max) {
     return usage_error(flag, "a number up to " + std::to_string(max));
   }
   count = number;
@@ -72,7 +72,7 @@ Status read_count(std::string_view flag, const std::string& text, uint32_t max, 
 }
 
 // Parses "90s", "1500ms", "5m" or "2h". A plain number means seconds.
-Status read_time(std::string_view flag, std::string_view text, Duration& duration) {
+Status parse_duration_flag(std::string_view flag, std::string_view text, Duration& duration) {
   constexpr std::pair<std::string_view, int64_t> kUnits[] = {
       {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}};
   int64_t unit = 1'000;
@@ -84,7 +84,7 @@ Status read_time(std::string_view flag, std::string_view text, Duration& duratio
     }
   }
   uint32_t count = 0;
-  if (!read_whole(text, count) || count == 0) {
+  if (!parse_whole_number(text, count) || count == 0) {
     return usage_error(flag, "a duration such as 1500ms, 30s or 10m");
   }
   duration = Duration::millis(count * unit);
@@ -95,8 +95,10 @@ Status read_shard(const std::string& text, TestOptions& options) {
   const size_t slash = text.find('/');
   uint32_t index = 0;
   uint32_t count = 0;
-  if (slash == std::string::npos || !read_whole(std::string_view(text).substr(0, slash), index) ||
-      !read_whole(std::string_view(text).substr(slash + 1), count) || index == 0 || index > count) {
+  if (slash == std::string::npos ||
+      !parse_whole_number(std::string_view(text).substr(0, slash), index) ||
+      !parse_whole_number(std::string_view(text).substr(slash + 1), count) || index == 0 ||
+      index > count) {
     return usage_error("--shard", "I/N with I from 1 to N, for example 2/5");
   }
   options.shard = index - 1;
@@ -104,26 +106,26 @@ Status read_shard(const std::string& text, TestOptions& options) {
   return Status::success();
 }
 
-Status apply(std::string_view flag, const std::string& value, TestOptions& options) {
-  const std::pair<std::string_view, std::string*> texts[] = {
-      {"--junit", &options.junit},
-      {"--json", &options.json},
-      {"--html", &options.html},
+Status apply_flag(std::string_view flag, const std::string& value, TestOptions& options) {
+  const std::pair<std::string_view, std::string*> string_flags[] = {
+      {"--junit", &options.junit_path},
+      {"--json", &options.json_path},
+      {"--html", &options.html_path},
       {"--python", &options.python},
       {"--node", &options.nodes},
       {"--pool", &options.pool},
       {"--resource-spec-file", &options.resource_file}};
-  for (const auto& [name, text] : texts) {
+  for (const auto& [name, text] : string_flags) {
     if (name == flag) {
       *text = value;
       return Status::success();
     }
   }
   const std::pair<std::string_view, bool*> switches[] = {{"--last-failed", &options.last_failed},
-                                                         {"--alone", &options.alone},
+                                                         {"--alone", &options.isolates_tests},
                                                          {"--local", &options.local},
                                                          {"--lazy", &options.lazy},
-                                                         {"--divide", &options.divides}};
+                                                         {"--divide", &options.splits_files}};
   for (const auto& [name, is_on] : switches) {
     if (name == flag) {
       *is_on = true;
@@ -131,8 +133,8 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
     }
   }
   if (flag == "--collect") {
-    options.collect.push_back(value);
-    if (!runner::is_inner_glob(value) || value.find('\n') != std::string::npos) {
+    options.collect_globs.push_back(value);
+    if (!runner::is_confined_glob(value) || value.find('\n') != std::string::npos) {
       return usage_error(flag, "a pattern for files below the current folder");
     }
     return Status();
@@ -159,7 +161,8 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
   if (flag == "--shard") {
     return read_shard(value, options);
   }
-  return read_time(flag, value, flag == "--timeout" ? options.time_limit : options.deadline);
+  return parse_duration_flag(flag, value,
+                             flag == "--timeout" ? options.time_limit : options.deadline);
 }
 
 bool is_last_failed(const std::string& word) {
@@ -174,9 +177,9 @@ bool is_short_with_value(const std::string& tool, const std::string& word) {
 }
 
 const cli::FlagSpec* find_flag(std::string_view name) {
-  for (const auto& [alias, meant] : kAliases) {
+  for (const auto& [alias, canonical_name] : kAliases) {
     if (alias == name) {
-      name = meant;
+      name = canonical_name;
     }
   }
   const auto found = std::find_if(std::begin(kFlags), std::end(kFlags),
@@ -190,9 +193,9 @@ Result<TestOptions> parse_test_options(const std::string& tool,
                                        const std::vector<std::string>& words) {
   TestOptions options;
   options.tool = tool;
-  options.slots = runner::processors();
-  options.given = {tool};
-  std::copy_if(words.begin(), words.end(), std::back_inserter(options.given),
+  options.slots = runner::usable_cpu_count();
+  options.original_args = {tool};
+  std::copy_if(words.begin(), words.end(), std::back_inserter(options.original_args),
                [](const std::string& word) { return !is_last_failed(word); });
   for (size_t at = 0; at < words.size(); ++at) {
     const std::string& word = words[at];
@@ -228,11 +231,11 @@ Result<TestOptions> parse_test_options(const std::string& tool,
     } else if (flag->value.empty() && value) {
       return Status(Code::kInvalidArgument, name + " takes no value");
     }
-    RETURN_IF_ERROR(apply(flag->name, value.value_or(""), options));
+    RETURN_IF_ERROR(apply_flag(flag->name, value.value_or(""), options));
     // --slots is the number of concurrent tests. With 0 or 1, pytest runs as one ordinary process.
     // The exception is "-n 1", which starts one worker process, as it does with pytest-xdist.
     if (flag->name == "--slots") {
-      options.is_plain = value == "0" || (value == "1" && name != "-n");
+      options.is_single_process = value == "0" || (value == "1" && name != "-n");
     }
   }
   return options;
@@ -251,7 +254,7 @@ std::string nodes_of(const TestOptions& options) {
   return nodes;
 }
 
-Result<std::optional<client::Options>> cluster_of(const TestOptions& options) {
+Result<std::optional<client::Options>> cluster_options(const TestOptions& options) {
   cli::Arguments arguments;
   arguments.flags["--node"] = nodes_of(options);
   if (arguments.flags["--node"].empty()) {
@@ -262,11 +265,11 @@ Result<std::optional<client::Options>> cluster_of(const TestOptions& options) {
   return std::optional(std::move(*client));
 }
 
-Result<client::Options> cluster_of_run(TestOptions options, const runner::PastRun& run) {
+Result<client::Options> cluster_options_for_run(TestOptions options, const runner::PastRun& run) {
   if (options.nodes.empty()) {
     options.nodes = run.nodes;
   }
-  Result<std::optional<client::Options>> cluster = cluster_of(options);
+  Result<std::optional<client::Options>> cluster = cluster_options(options);
   RETURN_IF_ERROR(cluster);
   if (!*cluster) {
     return Status(Code::kInvalidArgument, "no cluster is specified: use --node HOST:PORT");
@@ -274,15 +277,15 @@ Result<client::Options> cluster_of_run(TestOptions options, const runner::PastRu
   return std::move(**cluster);
 }
 
-std::string cluster_suite(const std::string& suite) {
+std::string cluster_suite_name(const std::string& suite) {
   std::error_code error;
-  const fs::path here = fs::current_path(error);
+  const fs::path current_dir = fs::current_path(error);
   // A suite should have the same name wherever the project is checked out, so make the build path
   // relative. "ctest /home/me/web/build" and "ctest /src/web/build" both become "web: ctest build".
   const size_t space = suite.find(' ');
-  std::string name = here.filename().string() + ": " + suite.substr(0, space);
+  std::string name = current_dir.filename().string() + ": " + suite.substr(0, space);
   if (space != std::string::npos) {
-    name += " " + fs::path(suite.substr(space + 1)).lexically_relative(here).string();
+    name += " " + fs::path(suite.substr(space + 1)).lexically_relative(current_dir).string();
   }
   constexpr size_t kNameBytesMax = 255;
   return name.substr(0, kNameBytesMax);

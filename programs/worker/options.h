@@ -17,12 +17,12 @@
 namespace quorate::worker {
 
 struct TestOptions {
-  std::string tool;                // "ctest", "gtest", "pytest", "list", or an adapter
-  std::vector<std::string> words;  // arguments for the tool
-  std::vector<std::string> given;  // tool and arguments as typed, without --last-failed
+  std::string tool;                        // "ctest", "gtest", "pytest", "list", or an adapter
+  std::vector<std::string> words;          // arguments for the tool
+  std::vector<std::string> original_args;  // tool and arguments as typed, without --last-failed
   uint32_t slots = 1;
-  bool has_slots = false;  // `slots` was set on the command line
-  bool is_plain = false;   // run all tests in a single, ordinary pytest process
+  bool has_slots = false;          // `slots` was set on the command line
+  bool is_single_process = false;  // run all tests in a single, ordinary pytest process
   uint32_t retries = 0;
   size_t failures_max = 0;  // zero: run everything
   Duration time_limit;      // default limit per test; zero: none
@@ -31,19 +31,19 @@ struct TestOptions {
   uint32_t shards = 1;
   bool last_failed = false;
   // If set, only these tests run. Used for reruns; there is no flag for it.
-  std::optional<std::vector<std::string>> only;
+  std::optional<std::vector<std::string>> only_tests;
   // When `quorate test rerun` resumes an interrupted run, these are the results of that run so far.
-  std::vector<runner::PastResult> earlier;
-  bool alone = false;
+  std::vector<runner::PastResult> earlier_results;
+  bool isolates_tests = false;
   bool lazy = false;
-  bool divides = false;
+  bool splits_files = false;
   std::string python;
   std::string resource_file;
-  std::string junit;
-  std::string json;
-  std::string html;
-  std::vector<std::string> collect;  // --collect: globs of the files to download from workers
-  std::string nodes;                 // --node: addresses of the cluster that runs the tests
+  std::string junit_path;
+  std::string json_path;
+  std::string html_path;
+  std::vector<std::string> collect_globs;  // --collect: globs of the files to download from workers
+  std::string nodes;                       // --node: addresses of the cluster that runs the tests
   std::string pool = "default";
   bool local = false;  // run on this machine even if QUORATE_NODES is set
 };
@@ -55,13 +55,13 @@ struct TestOptions {
 [[nodiscard]] std::string nodes_of(const TestOptions& options);
 // Returns the client options for the cluster in --node or QUORATE_NODES, or nullopt for a local
 // run.
-[[nodiscard]] Result<std::optional<client::Options>> cluster_of(const TestOptions& options);
+[[nodiscard]] Result<std::optional<client::Options>> cluster_options(const TestOptions& options);
 // Returns the client options for the cluster that executed the earlier test run `run`. --node
 // overrides the recorded addresses. Fails if no cluster is known.
-[[nodiscard]] Result<client::Options> cluster_of_run(TestOptions options,
-                                                     const runner::PastRun& run);
+[[nodiscard]] Result<client::Options> cluster_options_for_run(TestOptions options,
+                                                              const runner::PastRun& run);
 // Returns the name under which the cluster stores the history of a suite. It does not depend on
 // where the project is checked out, so a team shares one history.
-[[nodiscard]] std::string cluster_suite(const std::string& suite);
+[[nodiscard]] std::string cluster_suite_name(const std::string& suite);
 
 }  // namespace quorate::worker

@@ -16,7 +16,7 @@ TEST(test_options, known_flags_are_consumed_and_the_rest_is_passed_on) {
   EXPECT_EQ(options->slots, 4U);
   EXPECT_EQ(options->retries, 2U);
   EXPECT_EQ(options->failures_max, 1U);
-  EXPECT_EQ(options->junit, "r.xml");
+  EXPECT_EQ(options->junit_path, "r.xml");
   EXPECT_EQ(options->time_limit, Duration::millis(1'500));
 }
 
@@ -37,7 +37,7 @@ TEST(test_options, the_last_failed_flag_is_not_saved_with_the_command_line) {
   const Result<TestOptions> options = parse_test_options("ctest", {"b", "--lf", "-j2"});
   ASSERT_TRUE(options.ok());
   EXPECT_TRUE(options->last_failed);
-  EXPECT_EQ(options->given, (std::vector<std::string>{"ctest", "b", "-j2"}));
+  EXPECT_EQ(options->original_args, (std::vector<std::string>{"ctest", "b", "-j2"}));
 }
 
 }  // namespace

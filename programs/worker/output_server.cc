@@ -33,7 +33,7 @@ constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
 
 }  // namespace
 
-void PytestSessions::begin(const std::string& run, const std::string& key, int wake) {
+void PytestSessions::begin(const std::string& run, const std::string& key, int wake_fd) {
   const std::lock_guard lock(mutex_);
   if (sessions_.size() >= kSessionsMax && !sessions_.contains(run)) {
     sessions_.erase(std::min_element(
@@ -47,8 +47,8 @@ void PytestSessions::begin(const std::string& run, const std::string& key, int w
     session = {};
   }
   session.key = key;
-  session.number = ++begun_;
-  session.wake = wake;
+  session.number = ++last_sequence_;
+  session.wake_fd = wake_fd;
 }
 
 void PytestSessions::add_error(const std::string& run, const std::string& text) {
@@ -66,15 +66,15 @@ void PytestSessions::add_log(const std::string& run, const std::string& log) {
     return;
   }
   found->second.logs += log + " ";
-  make_room();
+  evict_oldest();
 }
 
-void PytestSessions::keep(const std::string& run, const std::string& name, std::string text) {
+void PytestSessions::store_text(const std::string& run, const std::string& name, std::string text) {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   if (found != sessions_.end() && text.size() <= kSessionLogBytesMax) {
     found->second.texts[name] = std::move(text);
-    make_room();
+    evict_oldest();
   }
 }
 
@@ -93,7 +93,7 @@ std::string PytestSessions::extract_text(const std::string& run, const std::stri
 
 // Drops the results (`logs` and `texts`) of the oldest sessions, until the remaining results fit
 // into kAllLogBytesMax. The limit is needed because a killed client never fetches its results.
-void PytestSessions::make_room() {
+void PytestSessions::evict_oldest() {
   std::map<uint64_t, Session*, std::greater<>> newest_first;
   for (auto& [name, session] : sessions_) {
     newest_first[session.number] = &session;
@@ -111,16 +111,16 @@ void PytestSessions::make_room() {
   }
 }
 
-bool PytestSessions::must_end(const std::string& run) const {
+bool PytestSessions::is_end_requested(const std::string& run) const {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
-  return found != sessions_.end() && found->second.must_end;
+  return found != sessions_.end() && found->second.is_end_requested;
 }
 
-void PytestSessions::finish_others(const std::set<std::string>& living) {
+void PytestSessions::finish_all_except(const std::set<std::string>& live_runs) {
   const std::lock_guard lock(mutex_);
   for (auto& [run, session] : sessions_) {
-    session.must_end = session.must_end && living.contains(run);
+    session.is_end_requested = session.is_end_requested && live_runs.contains(run);
   }
   changed_.notify_all();
 }
@@ -147,20 +147,21 @@ std::string PytestSessions::end(const std::string& run) {
     return "";
   }
   if (!is_closed_) {
-    found->second.must_end = true;
+    found->second.is_end_requested = true;
     const uint64_t one = 1;
-    (void)!write(found->second.wake, &one, sizeof(one));
+    (void)!write(found->second.wake_fd, &one, sizeof(one));
   }
   changed_.wait_for(lock, kExitTimeout, [&] {
     const auto session = sessions_.find(run);
-    return is_closed_ || session == sessions_.end() || !session->second.must_end;
+    return is_closed_ || session == sessions_.end() || !session->second.is_end_requested;
   });
   const auto session = sessions_.find(run);
   if (session == sessions_.end()) {
     return "";
   }
-  const std::string late = session->second.must_end ? "pytest did not end in time\n" : "";
-  return std::exchange(session->second.logs, {}) + "\n" + late + session->second.errors;
+  const std::string timeout_message =
+      session->second.is_end_requested ? "pytest did not end in time\n" : "";
+  return std::exchange(session->second.logs, {}) + "\n" + timeout_message + session->second.errors;
 }
 
 namespace {
@@ -202,7 +203,7 @@ Addresses resolve(const std::string& address, int type) {
 }
 
 // Returns the local host and port of a socket.
-std::pair<std::string, std::string> name_of(int socket) {
+std::pair<std::string, std::string> local_address_of(int socket) {
   sockaddr_storage address = {};
   socklen_t size = sizeof(address);
   std::array<char, NI_MAXHOST> host = {};
@@ -225,14 +226,14 @@ bool is_number(std::string_view text) {
 
 }  // namespace
 
-std::string own_host_towards(const std::string& node) {
+std::string local_host_for_peer(const std::string& node) {
   const Addresses found = resolve(node, SOCK_DGRAM);
   for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
     // Connecting a UDP socket sends nothing; it only selects the route.
     const runner::Descriptor probe(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
     if (probe.is_open() && connect(probe.get(), each->ai_addr, each->ai_addrlen) == 0) {
-      return name_of(probe.get()).first;
+      return local_address_of(probe.get()).first;
     }
   }
   return "127.0.0.1";
@@ -250,7 +251,7 @@ Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& add
     (void)setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
     if (bind(listener.get(), each->ai_addr, each->ai_addrlen) == 0 &&
         listen(listener.get(), kReadersMax) == 0) {
-      const std::string port = name_of(listener.get()).second;
+      const std::string port = local_address_of(listener.get()).second;
       const std::string host = address.substr(0, address.rfind(':'));
       return std::unique_ptr<OutputServer>(
           new OutputServer(std::move(listener), host + ":" + port, outputs, inputs, sessions));
@@ -267,24 +268,24 @@ OutputServer::OutputServer(runner::Descriptor listener, std::string address, Out
       outputs_(outputs),
       inputs_(inputs),
       sessions_(sessions),
-      keyed_([this](const std::string& run) { return key_of(run); }),
-      thread_([this] { accept_all(); }) {}
+      psk_server_([this](const std::string& run) { return key_of(run); }),
+      thread_([this] { accept_loop(); }) {}
 
 OutputServer::~OutputServer() {
-  ends_ = true;
+  is_stopping_ = true;
   thread_.join();
   const Instant until = runner::ProcessPool::now() + kForRest;
   // The connection threads are detached and use this object, so wait for all of them.
   while (threads_ > 0) {
-    gives_up_ = runner::ProcessPool::now() >= until;
+    is_aborting_ = runner::ProcessPool::now() >= until;
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
 }
 
-void OutputServer::accept_all() {
-  while (!ends_) {
-    pollfd wait = {listener_.get(), POLLIN, 0};
-    if (poll(&wait, 1, kPollTimeoutMillis) <= 0) {
+void OutputServer::accept_loop() {
+  while (!is_stopping_) {
+    pollfd poll_fd = {listener_.get(), POLLIN, 0};
+    if (poll(&poll_fd, 1, kPollTimeoutMillis) <= 0) {
       continue;
     }
     runner::Descriptor connection(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
@@ -305,12 +306,13 @@ void OutputServer::accept_all() {
 // its connection becomes the oldest.
 uint64_t OutputServer::add_unauthenticated(int socket) {
   const std::lock_guard lock(mutex_);
-  if (strangers_.size() >= kStrangersMax) {
-    (void)shutdown(strangers_.begin()->second.get(), SHUT_RDWR);
-    strangers_.erase(strangers_.begin());
+  if (unauthenticated_.size() >= kStrangersMax) {
+    (void)shutdown(unauthenticated_.begin()->second.get(), SHUT_RDWR);
+    unauthenticated_.erase(unauthenticated_.begin());
   }
-  strangers_.emplace(++connections_, runner::Descriptor(fcntl(socket, F_DUPFD_CLOEXEC, 0)));
-  return connections_;
+  unauthenticated_.emplace(++connection_count_,
+                           runner::Descriptor(fcntl(socket, F_DUPFD_CLOEXEC, 0)));
+  return connection_count_;
 }
 
 std::string OutputServer::key_of(const std::string& run) const {
@@ -331,10 +333,10 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
     (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketTimeout, sizeof(kSocketTimeout));
   }
-  const Result<PskStream> client = keyed_.accept(std::move(connection));
+  const Result<PskStream> client = psk_server_.accept(std::move(connection));
   {
     const std::lock_guard lock(mutex_);
-    strangers_.erase(number);
+    unauthenticated_.erase(number);
   }
   if (!client.ok()) {
     return;
@@ -346,7 +348,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
 }
 
 void OutputServer::serve(const PskStream& client) {
-  while (!ends_) {
+  while (!is_stopping_) {
     const Result<std::string> request = client.receive();
     if (!request.ok()) {
       return;
@@ -366,28 +368,29 @@ void OutputServer::serve(const PskStream& client) {
 Result<std::string> OutputServer::respond(const std::string& run, std::string_view request) {
   if (request.starts_with(kList)) {
     const Result<std::vector<std::string>> missing =
-        inputs_.take_list(run, request.substr(kList.size()));
+        inputs_.accept_manifest(run, request.substr(kList.size()));
     RETURN_IF_ERROR(missing);
-    std::string answer = "ok";
+    std::string response = "ok";
     for (const std::string& digest : *missing) {
-      answer += " " + digest;
+      response += " " + digest;
     }
-    return answer;
+    return response;
   }
   if (request.starts_with(kContentsRequest)) {
-    RETURN_IF_ERROR(inputs_.take_contents(run, request.substr(kContentsRequest.size())));
+    RETURN_IF_ERROR(inputs_.accept_contents(run, request.substr(kContentsRequest.size())));
     return std::string("ok");
   }
   if (request.starts_with(kMade) && request.size() > kMade.size()) {
-    const std::vector<std::string> lines = runner::lines_of(request.substr(kMade.size()));
-    const Result<FileManifest> made =
-        inputs_.find_made(run, lines.front(), {lines.begin() + 1, lines.end()});
-    RETURN_IF_ERROR(made);
-    return to_json(*made);
+    const std::vector<std::string> lines = runner::split_lines(request.substr(kMade.size()));
+    const Result<FileManifest> artifacts =
+        inputs_.find_artifacts(run, lines.front(), {lines.begin() + 1, lines.end()});
+    RETURN_IF_ERROR(artifacts);
+    return to_json(*artifacts);
   }
   const size_t path = request.find(' ', kRead.size());
-  if (uint64_t offset = 0; request.starts_with(kRead) && path != std::string_view::npos &&
-                           read_whole(request.substr(kRead.size(), path - kRead.size()), offset)) {
+  if (uint64_t offset = 0;
+      request.starts_with(kRead) && path != std::string_view::npos &&
+      parse_whole_number(request.substr(kRead.size(), path - kRead.size()), offset)) {
     return std::string(kPieceMark) +
            inputs_.read(run, std::string(request.substr(path + 1)), offset);
   }
@@ -406,31 +409,32 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
 // "3-17-4711 0". A client may only read the output of the run whose secret key it has presented.
 void OutputServer::send_output(const PskStream& client, std::string_view request) {
   const size_t space = std::min(request.find(' '), request.size());
-  const std::string batch = runner::batch_of(std::string(request.substr(0, space)));
+  const std::string batch = runner::batch_id_of(std::string(request.substr(0, space)));
   uint64_t from = 0;
-  const bool is_valid = batch.starts_with(client.run() + "-") &&
-                        is_number(std::string_view(batch).substr(client.run().size() + 1)) &&
-                        read_whole(request.substr(std::min(space + 1, request.size())), from);
+  const bool is_valid =
+      batch.starts_with(client.run() + "-") &&
+      is_number(std::string_view(batch).substr(client.run().size() + 1)) &&
+      parse_whole_number(request.substr(std::min(space + 1, request.size())), from);
   const std::string key = is_valid ? key_of(client.run()) : "";
-  std::optional<OutputStore::OutputChunk> piece;
+  std::optional<OutputStore::OutputChunk> chunk;
   if (is_valid) {
-    piece = outputs_.read(batch, key, from);
+    chunk = outputs_.read(batch, key, from);
   }
-  if (!client.send(piece ? "ok" : "none") || !piece) {
+  if (!client.send(chunk ? "ok" : "none") || !chunk) {
     return;
   }
   const uint64_t begin = from;
-  bool is_whole = false;
-  for (; piece && !is_whole && !gives_up_; piece = outputs_.read(batch, key, from)) {
-    from += piece->bytes.size();
-    is_whole = piece->is_last;
-    if (piece->bytes.empty() ? client.has_gone() : !client.send(piece->bytes)) {
+  bool is_complete = false;
+  for (; chunk && !is_complete && !is_aborting_; chunk = outputs_.read(batch, key, from)) {
+    from += chunk->bytes.size();
+    is_complete = chunk->is_last;
+    if (chunk->bytes.empty() ? client.is_peer_closed() : !client.send(chunk->bytes)) {
       return;
     }
   }
   // An empty message tells the client that the output is complete. It is also sent if the task
-  // ended without writing anything, in which case there is no file and `piece` is unset.
-  if (is_whole || (!piece && from == begin)) {
+  // ended without writing anything, in which case there is no file and `chunk` is unset.
+  if (is_complete || (!chunk && from == begin)) {
     (void)client.send("");
   }
 }

@@ -30,31 +30,32 @@ namespace quorate::worker {
 // before it reports the outcome of the run.
 //
 // A session also stores texts for the client that are too long to send through the cluster (see
-// keep()). This feature is not limited to pytest runs.
+// store_text()). This feature is not limited to pytest runs.
 class PytestSessions {
  public:
   // ---- for the thread that runs the tasks ----
-  // Opens the session of the run with the number `run` and the secret key `key`. `wake` is an
+  // Opens the session of the run with the number `run` and the secret key `key`. `wake_fd` is an
   // eventfd that is signalled when a client asks to end the session.
-  void begin(const std::string& run, const std::string& key, int wake);
+  void begin(const std::string& run, const std::string& key, int wake_fd);
   void add_error(const std::string& run, const std::string& text);
   // Stores `text` under `name` until the run's client fetches it. An oversized text is dropped.
-  void keep(const std::string& run, const std::string& name, std::string text);
+  void store_text(const std::string& run, const std::string& name, std::string text);
   // Stores the session log that a pytest process sends when it exits (see PytestController). The
   // client needs the log to verify the teardown of that process. If the run's logs would exceed
   // their size limit, the log is dropped, and the client reruns the tests of that process.
   void add_log(const std::string& run, const std::string& log);
-  [[nodiscard]] bool must_end(const std::string& run) const;
-  // `living` lists the runs that still have pytest processes. Marks the sessions of all other runs
-  // as finished, and wakes the threads that wait for those sessions in end().
-  void finish_others(const std::set<std::string>& living);
+  [[nodiscard]] bool is_end_requested(const std::string& run) const;
+  // `live_runs` lists the runs that still have pytest processes. Marks the sessions of all other
+  // runs as finished, and wakes the threads that wait for those sessions in end().
+  void finish_all_except(const std::set<std::string>& live_runs);
   // Called on shutdown. Pending and future calls of end() return immediately.
   void close();
 
   // ---- for the connection threads ----
   // Returns the run's secret key, or "" if the run has no session on this worker.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Removes and returns the text that keep() stored under `name`. Returns "" if there is none.
+  // Removes and returns the text that store_text() stored under `name`. Returns "" if there is
+  // none.
   [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
   // Asks the run's pytest processes to exit and waits for them. The first line of the result has
   // their session logs (see add_log()), each followed by a space. The other lines are errors.
@@ -67,16 +68,16 @@ class PytestSessions {
     std::string logs;
     std::map<std::string, std::string> texts;
     uint64_t number = 0;  // sequence number of the last begin(); the lowest is evicted first
-    int wake = -1;
-    bool must_end = false;
+    int wake_fd = -1;
+    bool is_end_requested = false;
   };
 
-  void make_room();
+  void evict_oldest();
 
   mutable std::mutex mutex_;  // guards everything below
   std::condition_variable changed_;
   std::map<std::string, Session> sessions_;  // by run
-  uint64_t begun_ = 0;
+  uint64_t last_sequence_ = 0;
   bool is_closed_ = false;
 };
 
@@ -95,7 +96,7 @@ class OutputServer {
  private:
   OutputServer(runner::Descriptor listener, std::string address, OutputStore& outputs,
                UploadedInputs& inputs, PytestSessions& sessions);
-  void accept_all();
+  void accept_loop();
   [[nodiscard]] uint64_t add_unauthenticated(int socket);
   void serve(runner::Descriptor connection, uint64_t number);
   void serve(const PskStream& client);
@@ -108,20 +109,20 @@ class OutputServer {
   OutputStore& outputs_;
   UploadedInputs& inputs_;
   PytestSessions& sessions_;
-  const PskServer keyed_;
-  std::atomic<bool> ends_ = false;
-  std::atomic<bool> gives_up_ = false;
+  const PskServer psk_server_;
+  std::atomic<bool> is_stopping_ = false;
+  std::atomic<bool> is_aborting_ = false;
   std::atomic<int> threads_ = 0;
   std::atomic<int> readers_ = 0;  // connections that are authenticated
   std::mutex mutex_;              // guards the two fields below
   // A dup() of each connection that has not completed the TLS handshake, oldest first. The copy
   // lets the accepting thread shut down the oldest connection when there are too many.
-  std::map<uint64_t, runner::Descriptor> strangers_;
-  uint64_t connections_ = 0;
+  std::map<uint64_t, runner::Descriptor> unauthenticated_;
+  uint64_t connection_count_ = 0;
   std::thread thread_;
 };
 
 // Returns this machine's address on the interface that leads to `node` (host:port).
-[[nodiscard]] std::string own_host_towards(const std::string& node);
+[[nodiscard]] std::string local_host_for_peer(const std::string& node);
 
 }  // namespace quorate::worker

@@ -25,19 +25,19 @@ constexpr int kOnlyForOwner = 0600;
 
 }  // namespace
 
-std::string frame_head(runner::StdStreamKind stream, size_t size) {
-  std::string head(1, stream == runner::StdStreamKind::kOutput ? '\1' : '\2');
+std::string frame_header(runner::StdStreamKind stream, size_t size) {
+  std::string header(1, stream == runner::StdStreamKind::kOutput ? '\1' : '\2');
   for (unsigned shift = 0; shift < 32; shift += 8) {
-    head += static_cast<char>((size >> shift) & 0xFFU);
+    header += static_cast<char>((size >> shift) & 0xFFU);
   }
-  return head;
+  return header;
 }
 
 OutputStore::OutputStore(std::string folder, uint64_t bytes_max)
     : folder_(std::move(folder)), bytes_max_(bytes_max) {
   std::error_code error;
   fs::create_directories(folder_, error);
-  make_room();
+  enforce_size_limit();
 }
 
 std::string OutputStore::path_of(const std::string& batch, const std::string& key) const {
@@ -46,54 +46,54 @@ std::string OutputStore::path_of(const std::string& batch, const std::string& ke
 
 void OutputStore::open(const std::string& batch, const std::string& key, bool has_frames) {
   const std::lock_guard lock(mutex_);
-  open_.emplace(batch, OpenOutput{.path = path_of(batch, key), .has_frames = has_frames});
+  open_outputs_.emplace(batch, OpenOutput{.path = path_of(batch, key), .has_frames = has_frames});
 }
 
 void OutputStore::write(const std::string& batch, runner::StdStreamKind stream,
                         std::string_view bytes) {
   const std::lock_guard lock(mutex_);
-  const auto found = open_.find(batch);
-  if (found == open_.end()) {
+  const auto found = open_outputs_.find(batch);
+  if (found == open_outputs_.end()) {
     return;
   }
   OpenOutput& output = found->second;
   output.written += bytes.size();
-  output.is_cut = output.is_cut || output.size + bytes.size() > bytes_max_ / kShare;
-  if (output.is_cut) {
+  output.is_truncated = output.is_truncated || output.size + bytes.size() > bytes_max_ / kShare;
+  if (output.is_truncated) {
     return;
   }
   if (!output.file.is_open()) {  // created lazily: most tests write nothing
     output.file = runner::Descriptor(
         ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOnlyForOwner));
   }
-  std::string piece;
+  std::string chunk;
   if (output.has_frames) {
-    piece = frame_head(stream, bytes.size());
+    chunk = frame_header(stream, bytes.size());
   }
-  piece += bytes;
-  if (::write(output.file.get(), piece.data(), piece.size()) !=
-      static_cast<ssize_t>(piece.size())) {
-    output.is_cut = true;  // the disk is full; remove the partial frame
+  chunk += bytes;
+  if (::write(output.file.get(), chunk.data(), chunk.size()) !=
+      static_cast<ssize_t>(chunk.size())) {
+    output.is_truncated = true;  // the disk is full; remove the partial frame
     (void)!::ftruncate(output.file.get(), static_cast<off_t>(output.size));
     return;
   }
-  output.size += piece.size();
+  output.size += chunk.size();
   changed_.notify_all();
 }
 
 void OutputStore::close(const std::string& batch) {
   {
     const std::lock_guard lock(mutex_);
-    const auto found = open_.find(batch);
-    if (found == open_.end()) {
+    const auto found = open_outputs_.find(batch);
+    if (found == open_outputs_.end()) {
       return;
     }
-    closed_bytes_ += found->second.size;
-    open_.erase(found);
+    bytes_since_cleanup_ += found->second.size;
+    open_outputs_.erase(found);
     changed_.notify_all();
   }
-  if (closed_bytes_ > bytes_max_ / kScansPerCapacity) {
-    make_room();
+  if (bytes_since_cleanup_ > bytes_max_ / kScansPerCapacity) {
+    enforce_size_limit();
   }
 }
 
@@ -104,8 +104,8 @@ std::string OutputStore::key_of(const std::string& run) const {
   const std::string begin = run + "-";
   {
     const std::lock_guard lock(mutex_);
-    const auto found = open_.lower_bound(begin);
-    if (found != open_.end() && found->first.starts_with(begin)) {
+    const auto found = open_outputs_.lower_bound(begin);
+    if (found != open_outputs_.end() && found->first.starts_with(begin)) {
       return found->second.path.substr(found->second.path.rfind('.') + 1);
     }
   }
@@ -121,8 +121,8 @@ std::string OutputStore::key_of(const std::string& run) const {
 
 uint64_t OutputStore::size(const std::string& batch) const {
   const std::lock_guard lock(mutex_);
-  const auto found = open_.find(batch);
-  if (found == open_.end()) {
+  const auto found = open_outputs_.find(batch);
+  if (found == open_outputs_.end()) {
     return 0;
   }
   return found->second.written;
@@ -131,46 +131,47 @@ uint64_t OutputStore::size(const std::string& batch) const {
 std::optional<OutputStore::OutputChunk> OutputStore::read(const std::string& batch,
                                                           const std::string& key, uint64_t from) {
   const std::string path = path_of(batch, key);
-  OutputChunk piece;
+  OutputChunk chunk;
   {
     std::unique_lock lock(mutex_);
     const auto is_waiting = [&] {
-      const auto found = open_.find(batch);
-      return found != open_.end() && found->second.path == path && found->second.size <= from;
+      const auto found = open_outputs_.find(batch);
+      return found != open_outputs_.end() && found->second.path == path &&
+             found->second.size <= from;
     };
     changed_.wait_for(lock, kWaitMax, [&] { return !is_waiting(); });
-    const auto found = open_.find(batch);
-    if (found != open_.end() && found->second.path != path) {
+    const auto found = open_outputs_.find(batch);
+    if (found != open_outputs_.end() && found->second.path != path) {
       return std::nullopt;  // wrong key
     }
-    piece.is_last = found == open_.end();
+    chunk.is_last = found == open_outputs_.end();
     if (is_waiting()) {
-      return piece;
+      return chunk;
     }
   }
   const runner::Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
   if (!file.is_open()) {
     return std::nullopt;
   }
-  piece.bytes.resize(kPieceBytes);
+  chunk.bytes.resize(kPieceBytes);
   const ssize_t count =
-      pread(file.get(), piece.bytes.data(), piece.bytes.size(), static_cast<off_t>(from));
-  piece.bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
-  piece.is_last = piece.is_last && piece.bytes.size() < kPieceBytes;
-  return piece;
+      pread(file.get(), chunk.bytes.data(), chunk.bytes.size(), static_cast<off_t>(from));
+  chunk.bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
+  chunk.is_last = chunk.is_last && chunk.bytes.size() < kPieceBytes;
+  return chunk;
 }
 
-void OutputStore::make_room() {
-  closed_bytes_ = 0;
+void OutputStore::enforce_size_limit() {
+  bytes_since_cleanup_ = 0;
   remove_oldest(folder_, bytes_max_);
 }
 
 namespace fs = std::filesystem;
 
 void remove_oldest(const std::string& folder, uint64_t bytes_max,
-                   const std::set<std::string>& used) {
+                   const std::set<std::string>& in_use) {
   struct OutputFileInfo {
-    fs::file_time_type changed;
+    fs::file_time_type modified_at;
     uint64_t size;
     fs::path path;
   };
@@ -180,12 +181,13 @@ void remove_oldest(const std::string& folder, uint64_t bytes_max,
   for (const auto& entry : fs::directory_iterator(folder, error)) {
     const uint64_t size = entry.file_size(error);
     total += size;
-    if (!used.contains(entry.path().stem())) {
+    if (!in_use.contains(entry.path().stem())) {
       files.push_back({entry.last_write_time(error), size, entry.path()});
     }
   }
-  std::sort(files.begin(), files.end(),
-            [](const OutputFileInfo& a, const OutputFileInfo& b) { return a.changed < b.changed; });
+  std::sort(files.begin(), files.end(), [](const OutputFileInfo& a, const OutputFileInfo& b) {
+    return a.modified_at < b.modified_at;
+  });
   for (const OutputFileInfo& file : files) {
     if (total <= bytes_max) {
       break;

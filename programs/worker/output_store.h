@@ -27,8 +27,8 @@ class OutputStore {
 
   // Starts recording the output of a batch of tasks that run in one process. `batch` is its ID,
   // such as "3-4711". `key` is the secret that a client needs to read the output. With
-  // `has_frames`, each write is prefixed with frame_head(), so that the reader can separate stdout
-  // from stderr.
+  // `has_frames`, each write is prefixed with frame_header(), so that the reader can separate
+  // stdout from stderr.
   void open(const std::string& batch, const std::string& key, bool has_frames);
   void write(const std::string& batch, runner::StdStreamKind stream, std::string_view bytes);
   void close(const std::string& batch);
@@ -55,27 +55,27 @@ class OutputStore {
     uint64_t size = 0;     // size of the file
     // Set once a write was dropped (size limit or full disk). All later writes are then dropped
     // too, so that the file has no gap.
-    bool is_cut = false;
+    bool is_truncated = false;
   };
 
   [[nodiscard]] std::string path_of(const std::string& batch, const std::string& key) const;
-  void make_room();
+  void enforce_size_limit();
 
   const std::string folder_;
   const uint64_t bytes_max_;
-  uint64_t closed_bytes_ = 0;  // bytes added since the last make_room()
-  mutable std::mutex mutex_;   // guards everything below
+  uint64_t bytes_since_cleanup_ = 0;  // bytes added since the last enforce_size_limit()
+  mutable std::mutex mutex_;          // guards everything below
   std::condition_variable changed_;
-  std::map<std::string, OpenOutput> open_;
+  std::map<std::string, OpenOutput> open_outputs_;
 };
 
 // Returns a 5-byte frame header: 1 for stdout or 2 for stderr, then the size in little-endian
 // order.
-[[nodiscard]] std::string frame_head(runner::StdStreamKind stream, size_t size);
+[[nodiscard]] std::string frame_header(runner::StdStreamKind stream, size_t size);
 
 // Removes the least recently modified files of `folder` until the rest total at most `bytes_max`.
-// `used` lists the files that must be kept, by name without the extension.
+// `in_use` lists the files that must be kept, by name without the extension.
 void remove_oldest(const std::string& folder, uint64_t bytes_max,
-                   const std::set<std::string>& used = {});
+                   const std::set<std::string>& in_use = {});
 
 }  // namespace quorate::worker

@@ -18,12 +18,12 @@ namespace quorate::worker {
 
 namespace json = boost::json;
 using runner::array_of;
+using runner::bool_of;
 using runner::LaunchSpec;
 using runner::number_of;
+using runner::strings_of;
 using runner::TestSpec;
 using runner::text_of;
-using runner::texts_of;
-using runner::truth_of;
 using runner::VerdictRules;
 
 namespace {
@@ -48,14 +48,14 @@ void put(json::object& object, std::string_view name, const std::vector<uint32_t
   }
 }
 
-void put(json::object& object, std::string_view name, bool truth) {
-  if (truth) {
+void put(json::object& object, std::string_view name, bool flag) {
+  if (flag) {
     object[name] = true;
   }
 }
 
-void put(json::object& object, std::string_view name, uint32_t number, uint32_t usual) {
-  if (number != usual) {
+void put(json::object& object, std::string_view name, uint32_t number, uint32_t default_value) {
+  if (number != default_value) {
     object[name] = number;
   }
 }
@@ -87,11 +87,11 @@ json::object rules_object(const VerdictRules& rules) {
   if (rules.skip_code >= 0) {
     object["skip_code"] = rules.skip_code;
   }
-  put(object, "pass", rules.pass);
-  put(object, "fail", rules.fail);
-  put(object, "skip", rules.skip);
-  put(object, "limit_starts", rules.limit_starts);
-  put(object, "limit_after_start_ms", rules.limit_after_start);
+  put(object, "pass", rules.pass_patterns);
+  put(object, "fail", rules.fail_patterns);
+  put(object, "skip", rules.skip_patterns);
+  put(object, "limit_starts", rules.timeout_restart_patterns);
+  put(object, "limit_after_start_ms", rules.timeout_after_match);
   return object;
 }
 
@@ -99,7 +99,7 @@ void put_command(json::object& object, const LaunchSpec& command) {
   put(object, "command", command.words);
   put(object, "folder", command.folder);
   put(object, "environment", environment_object(command.environment));
-  put(object, "modify", command.modifications);
+  put(object, "modify", command.environment_modifications);
   put(object, "required_files", command.required_files);
   if (!command.input.empty()) {
     client::put_bytes(object, "input", command.input);
@@ -107,7 +107,7 @@ void put_command(json::object& object, const LaunchSpec& command) {
   put(object, "time_limit_ms", command.time_limit);
   put(object, "rules", rules_object(command.rules));
   put(object, "adapter", command.adapter);
-  put(object, "reports", command.reports);
+  put(object, "reports", command.report_glob);
 }
 
 json::object test_object(const TestSpec& test) {
@@ -116,11 +116,11 @@ json::object test_object(const TestSpec& test) {
   put(object, "slots", test.slots, 1);
   put(object, "serial", test.is_serial);
   put(object, "locks", test.locks);
-  put(object, "after", test.after);
-  put(object, "needs", test.needs);
-  put(object, "cleans_up", test.cleans_up);
-  put(object, "expected_ms", test.expected);
-  put(object, "refusal", test.refusal);
+  put(object, "after", test.run_after);
+  put(object, "needs", test.prerequisites);
+  put(object, "cleans_up", test.cleaned_up_setups);
+  put(object, "expected_ms", test.expected_duration);
+  put(object, "refusal", test.unrunnable_reason);
   put(object, "disabled", test.is_disabled);
   return object;
 }
@@ -144,13 +144,13 @@ json::array resources_array(const std::vector<runner::RequirementGroup>& groups)
 // reject the payload instead of misreading it.
 constexpr uint32_t kPayloadFormat = 1;
 
-uint32_t count_of(const json::object& object, std::string_view name, uint32_t usual) {
+uint32_t count_of(const json::object& object, std::string_view name, uint32_t default_value) {
   const json::value* const value = object.if_contains(name);
   if (value != nullptr && value->is_int64() && value->get_int64() >= 0 &&
       value->get_int64() <= UINT32_MAX) {
     return static_cast<uint32_t>(value->get_int64());
   }
-  return usual;
+  return default_value;
 }
 
 bool is_string(const json::value& value) { return value.is_string(); }
@@ -158,16 +158,16 @@ bool is_string(const json::value& value) { return value.is_string(); }
 bool is_text(const json::value& value) {
   return value.is_string() && value.get_string().find('\0') == json::string::npos;
 }
-bool is_truth(const json::value& value) { return value.is_bool(); }
-bool is_part(const json::value& value) { return value.is_object(); }
+bool is_boolean(const json::value& value) { return value.is_bool(); }
+bool is_json_object(const json::value& value) { return value.is_object(); }
 bool is_count(const json::value& value) { return value.is_int64() && value.get_int64() >= 0; }
 bool is_small_count(const json::value& value) {
   return is_count(value) && value.get_int64() <= INT32_MAX;
 }
-bool are_texts(const json::value& value) {
+bool is_text_array(const json::value& value) {
   return value.is_array() && std::ranges::all_of(value.get_array(), is_text);
 }
-bool is_command(const json::value& value) { return is_text(value) || are_texts(value); }
+bool is_command(const json::value& value) { return is_text(value) || is_text_array(value); }
 bool is_bytes(const json::value& value) {
   return value.is_string() && base64_decode(std::string_view(value.get_string())).has_value();
 }
@@ -177,30 +177,31 @@ bool is_environment(const json::value& value) {
                   variable.key().find_first_of(json::string_view("=\0", 2)) == json::string::npos;
          });
 }
-bool are_counts(const json::value& value) {
+bool is_count_array(const json::value& value) {
   return value.is_array() && std::ranges::all_of(value.get_array(), is_small_count);
 }
-bool are_parts(const json::value& value) {
-  return value.is_array() && std::ranges::all_of(value.get_array(), is_part);
+bool is_object_array(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_json_object);
 }
-bool are_lists_of_parts(const json::value& value) {
-  return value.is_array() && std::ranges::all_of(value.get_array(), are_parts);
+bool is_array_of_object_arrays(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_object_array);
 }
 
 struct JsonObjectSchema;
 
 // The type that one or more JSON fields must have. `names` lists the fields, separated by spaces.
-// `fits` checks a value, and `expected` describes the type in error messages.
+// `matches` checks a value, and `expected` describes the type in error messages.
 struct FieldTypeRule {
   std::string_view names;
-  bool (*fits)(const json::value&);
+  bool (*matches)(const json::value&);
   std::string_view expected;
-  const JsonObjectSchema* inner = nullptr;  // the schema of objects nested in the value, if any
+  const JsonObjectSchema* nested_schema =
+      nullptr;  // the schema of objects nested in the value, if any
 };
 
-// The fields that a JSON object may have: those in `shapes`, plus all fields of the schema `base`.
+// The fields that a JSON object may have: those in `rules`, plus all fields of the schema `base`.
 struct JsonObjectSchema {
-  std::span<const FieldTypeRule> shapes;
+  std::span<const FieldTypeRule> rules;
   const JsonObjectSchema* base = nullptr;
 };
 
@@ -208,10 +209,10 @@ constexpr FieldTypeRule kEnvironment = {
     "environment", is_environment,
     "an object of strings; NUL bytes are not allowed, and names must not contain '='"};
 constexpr FieldTypeRule kRuleShapes[] = {
-    {"will_fail", is_truth, "true or false"},
+    {"will_fail", is_boolean, "true or false"},
     {"skip_code", is_small_count, "a whole number"},
     {"limit_after_start_ms", is_count, "a whole number"},
-    {"pass fail skip limit_starts", are_texts, "a list of strings"}};
+    {"pass fail skip limit_starts", is_text_array, "a list of strings"}};
 constexpr JsonObjectSchema kRuleSchema = {kRuleShapes};
 constexpr FieldTypeRule kCommandShapes[] = {
     {"command", is_command, "a string or a list of strings, without NUL"},
@@ -219,17 +220,17 @@ constexpr FieldTypeRule kCommandShapes[] = {
     {"input", is_string, "a string"},
     {"input_base64", is_bytes, "base64"},
     kEnvironment,
-    {"modify required_files", are_texts, "a list of strings"},
+    {"modify required_files", is_text_array, "a list of strings"},
     {"time_limit_ms", is_count, "a whole number"},
-    {"rules", is_part, "an object", &kRuleSchema}};
+    {"rules", is_json_object, "an object", &kRuleSchema}};
 constexpr JsonObjectSchema kCommandSchema = {kCommandShapes};
 constexpr FieldTypeRule kTestShapes[] = {
     {"name refusal", is_string, "a string"},
     {"slots", is_small_count, "a whole number"},
     {"expected_ms", is_count, "a whole number"},
-    {"serial disabled", is_truth, "true or false"},
-    {"locks", are_texts, "a list of strings"},
-    {"after needs cleans_up", are_counts, "a list of whole numbers"}};
+    {"serial disabled", is_boolean, "true or false"},
+    {"locks", is_text_array, "a list of strings"},
+    {"after needs cleans_up", is_count_array, "a list of whole numbers"}};
 constexpr JsonObjectSchema kTestSchema = {kTestShapes, &kCommandSchema};
 constexpr FieldTypeRule kResourceShapes[] = {{"type", is_text, "a string without NUL"},
                                              {"slots", is_small_count, "a whole number"}};
@@ -238,36 +239,36 @@ constexpr FieldTypeRule kPayloadShapes[] = {
     {"file", is_text, "a string without NUL"},
     {"case test", is_string, "a string"},
     {"format slots retries", is_small_count, "a whole number"},
-    {"listed separate_errors", is_truth, "true or false"},
-    {"program", is_part, "an object", &kCommandSchema},
-    {"group", are_parts, "a list of objects", &kTestSchema},
-    {"resources", are_lists_of_parts, "a list of lists of objects", &kResourceSchema}};
+    {"listed separate_errors", is_boolean, "true or false"},
+    {"program", is_json_object, "an object", &kCommandSchema},
+    {"group", is_object_array, "a list of objects", &kTestSchema},
+    {"resources", is_array_of_object_arrays, "a list of lists of objects", &kResourceSchema}};
 constexpr JsonObjectSchema kPayloadSchema = {kPayloadShapes, &kCommandSchema};
 constexpr FieldTypeRule kSetupShapes[] = {{"command folder", is_text, "a string without NUL"},
-                                          {"lock keep", are_texts, "a list of strings"}};
+                                          {"lock keep", is_text_array, "a list of strings"}};
 constexpr JsonObjectSchema kSetupSchema = {kSetupShapes};
 constexpr FieldTypeRule kSharedShapes[] = {
     {"folder marker key", is_text, "a string without NUL"},
     kEnvironment,
-    {"pytest", are_texts, "a list of strings"},
+    {"pytest", is_text_array, "a list of strings"},
     {"format", is_small_count, "a whole number"},
     {"pytest_time_limit_millis", is_count, "a whole number"},
-    {"pytest_whole drop_output_of_successes", is_truth, "true or false"},
-    {"setup", is_part, "an object", &kSetupSchema}};
+    {"pytest_whole drop_output_of_successes", is_boolean, "true or false"},
+    {"setup", is_json_object, "an object", &kSetupSchema}};
 constexpr JsonObjectSchema kSharedSchema = {kSharedShapes};
 
-const FieldTypeRule* find_shape(const JsonObjectSchema& schema, const std::string& name) {
-  const auto shape = std::ranges::find_if(schema.shapes, [&name](const FieldTypeRule& each) {
+const FieldTypeRule* find_field_rule(const JsonObjectSchema& schema, const std::string& name) {
+  const auto rule = std::ranges::find_if(schema.rules, [&name](const FieldTypeRule& each) {
     return name.find(' ') == name.npos &&
            (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
   });
-  if (shape != schema.shapes.end()) {
-    return &*shape;
+  if (rule != schema.rules.end()) {
+    return &*rule;
   }
   if (schema.base == nullptr) {
     return nullptr;
   }
-  return find_shape(*schema.base, name);
+  return find_field_rule(*schema.base, name);
 }
 
 // Checks an object, or all objects in nested lists, against `schema`. An error message starts with
@@ -282,16 +283,16 @@ Status check_schema(const json::value& value, const JsonObjectSchema& schema) {
   const json::object& object = value.get_object();
   for (const json::key_value_pair& field : object) {
     const std::string name(field.key());
-    const FieldTypeRule* const shape = find_shape(schema, name);
-    if (shape == nullptr) {
+    const FieldTypeRule* const rule = find_field_rule(schema, name);
+    if (rule == nullptr) {
       return Status(Code::kInvalidArgument, "has the unknown field \"" + name + "\"");
     }
-    if (!shape->fits(field.value())) {
+    if (!rule->matches(field.value())) {
       return Status(Code::kInvalidArgument,
-                    "is wrong: \"" + name + "\" must be " + std::string(shape->expected));
+                    "is wrong: \"" + name + "\" must be " + std::string(rule->expected));
     }
-    if (shape->inner != nullptr) {
-      RETURN_IF_ERROR(check_schema(field.value(), *shape->inner));
+    if (rule->nested_schema != nullptr) {
+      RETURN_IF_ERROR(check_schema(field.value(), *rule->nested_schema));
     }
   }
   if (object.contains("input") && object.contains("input_base64")) {
@@ -302,22 +303,22 @@ Status check_schema(const json::value& value, const JsonObjectSchema& schema) {
 
 // Parses and validates an object. Unknown, repeated or mistyped fields are errors at any depth:
 // ignoring one could run the command in the wrong directory or without an argument.
-Result<json::object> parse_object(std::string_view text, const std::string& what,
+Result<json::object> parse_object(std::string_view text, const std::string& object_name,
                                   const JsonObjectSchema& schema) {
-  const auto wrong = [&what](const std::string& why) {
-    return Status(Code::kInvalidArgument, what + " " + why);
+  const auto make_error = [&object_name](const std::string& reason) {
+    return Status(Code::kInvalidArgument, object_name + " " + reason);
   };
   Result<json::object> object = client::parse_user_object(text);
   if (!object.ok()) {
-    return wrong(object.status().message());
+    return make_error(object.status().message());
   }
   if (const uint32_t format = count_of(*object, "format", 1); format > kPayloadFormat) {
-    return wrong("has format " + std::to_string(format) + ", and this worker reads format " +
-                 std::to_string(kPayloadFormat) + ": upgrade the worker");
+    return make_error("has format " + std::to_string(format) + ", and this worker reads format " +
+                      std::to_string(kPayloadFormat) + ": upgrade the worker");
   }
   json::value value = std::move(*object);
   if (const Status status = check_schema(value, schema); !status.ok()) {
-    return wrong(status.message());
+    return make_error(status.message());
   }
   return std::move(value.get_object());
 }
@@ -346,15 +347,15 @@ VerdictRules read_rules(const json::object& command) {
     return rules;
   }
   const json::object& object = value->get_object();
-  rules.will_fail = truth_of(object, "will_fail");
+  rules.will_fail = bool_of(object, "will_fail");
   if (object.contains("skip_code")) {
     rules.skip_code = static_cast<int>(count_of(object, "skip_code", 0));
   }
-  rules.pass = texts_of(array_of(object, "pass"));
-  rules.fail = texts_of(array_of(object, "fail"));
-  rules.skip = texts_of(array_of(object, "skip"));
-  rules.limit_starts = texts_of(array_of(object, "limit_starts"));
-  rules.limit_after_start = duration_of(object, "limit_after_start_ms");
+  rules.pass_patterns = strings_of(array_of(object, "pass"));
+  rules.fail_patterns = strings_of(array_of(object, "fail"));
+  rules.skip_patterns = strings_of(array_of(object, "skip"));
+  rules.timeout_restart_patterns = strings_of(array_of(object, "limit_starts"));
+  rules.timeout_after_match = duration_of(object, "limit_after_start_ms");
   return rules;
 }
 
@@ -362,25 +363,25 @@ LaunchSpec read_command(const json::object& object) {
   LaunchSpec command;
   const std::string script = text_of(object, "command");
   if (script.empty()) {
-    command.words = texts_of(array_of(object, "command"));
+    command.words = strings_of(array_of(object, "command"));
   } else {
     command.words = std::vector<std::string>{"sh", "-c", script};
   }
   command.folder = text_of(object, "folder");
   command.environment = environment_lines(object);
-  command.modifications = texts_of(array_of(object, "modify"));
-  command.required_files = texts_of(array_of(object, "required_files"));
+  command.environment_modifications = strings_of(array_of(object, "modify"));
+  command.required_files = strings_of(array_of(object, "required_files"));
   command.input = client::get_bytes(object, "input");
   command.time_limit = duration_of(object, "time_limit_ms");
   command.rules = read_rules(object);
   command.adapter = text_of(object, "adapter");
-  command.reports = text_of(object, "reports");
+  command.report_glob = text_of(object, "reports");
   return command;
 }
 
 // A task may run several tests (TaskPayload::group). Reads the dependencies of one such test, which
 // are indexes into that list.
-std::vector<uint32_t> read_items(const json::object& object, std::string_view name) {
+std::vector<uint32_t> read_indexes(const json::object& object, std::string_view name) {
   std::vector<uint32_t> items;
   for (const json::value& each : array_of(object, name)) {
     items.push_back(static_cast<uint32_t>(each.get_int64()));
@@ -389,16 +390,16 @@ std::vector<uint32_t> read_items(const json::object& object, std::string_view na
 }
 
 Status check_test(const TestSpec& test, size_t group_size) {
-  const auto wrong = [&test](const std::string& why) {
-    return Status(Code::kInvalidArgument, "the test \"" + test.name + "\" of the task " + why);
+  const auto make_error = [&test](const std::string& reason) {
+    return Status(Code::kInvalidArgument, "the test \"" + test.name + "\" of the task " + reason);
   };
-  for (const auto* const others : {&test.after, &test.needs, &test.cleans_up}) {
+  for (const auto* const others : {&test.run_after, &test.prerequisites, &test.cleaned_up_setups}) {
     if (std::ranges::any_of(*others, [group_size](uint32_t at) { return at >= group_size; })) {
-      return wrong("refers to a test that is not in its group");
+      return make_error("refers to a test that is not in its group");
     }
   }
-  if (test.command.words.empty() && test.refusal.empty()) {
-    return wrong("has no \"command\"");
+  if (test.command.words.empty() && test.unrunnable_reason.empty()) {
+    return make_error("has no \"command\"");
   }
   return Status::success();
 }
@@ -408,14 +409,14 @@ TestSpec read_test(const json::object& object) {
   test.name = text_of(object, "name");
   test.command = read_command(object);
   test.slots = count_of(object, "slots", 1);
-  test.is_serial = truth_of(object, "serial");
-  test.locks = texts_of(array_of(object, "locks"));
-  test.after = read_items(object, "after");
-  test.needs = read_items(object, "needs");
-  test.cleans_up = read_items(object, "cleans_up");
-  test.expected = duration_of(object, "expected_ms");
-  test.refusal = text_of(object, "refusal");
-  test.is_disabled = truth_of(object, "disabled");
+  test.is_serial = bool_of(object, "serial");
+  test.locks = strings_of(array_of(object, "locks"));
+  test.run_after = read_indexes(object, "after");
+  test.prerequisites = read_indexes(object, "needs");
+  test.cleaned_up_setups = read_indexes(object, "cleans_up");
+  test.expected_duration = duration_of(object, "expected_ms");
+  test.unrunnable_reason = text_of(object, "refusal");
+  test.is_disabled = bool_of(object, "disabled");
   return test;
 }
 
@@ -442,7 +443,7 @@ std::string to_json(const TaskPayload& payload) {
   put(object, "case", payload.case_name);
   put(object, "file", payload.file);
   put(object, "test", payload.test);
-  put(object, "listed", payload.is_listed);
+  put(object, "listed", payload.was_collected);
   if (!payload.group.empty()) {
     json::array group;
     for (const TestSpec& test : payload.group) {
@@ -455,11 +456,11 @@ std::string to_json(const TaskPayload& payload) {
   if (!payload.resources.empty()) {
     object["resources"] = resources_array(payload.resources);
   }
-  put(object, "separate_errors", payload.separates_errors);
+  put(object, "separate_errors", payload.separates_stderr);
   return json::serialize(object);
 }
 
-Result<TaskPayload> read_payload(std::string_view text) {
+Result<TaskPayload> parse_task_payload(std::string_view text) {
   const Result<json::object> object = parse_object(text, "the payload of the task", kPayloadSchema);
   RETURN_IF_ERROR(object);
   TaskPayload payload;
@@ -471,7 +472,7 @@ Result<TaskPayload> read_payload(std::string_view text) {
   payload.case_name = text_of(*object, "case");
   payload.file = text_of(*object, "file");
   payload.test = text_of(*object, "test");
-  payload.is_listed = truth_of(*object, "listed");
+  payload.was_collected = bool_of(*object, "listed");
   const json::array& group = array_of(*object, "group");
   for (const json::value& each : group) {
     payload.group.push_back(read_test(each.get_object()));
@@ -480,7 +481,7 @@ Result<TaskPayload> read_payload(std::string_view text) {
   payload.slots = count_of(*object, "slots", 1);
   payload.retries = count_of(*object, "retries", 0);
   payload.resources = read_resources(*object);
-  payload.separates_errors = truth_of(*object, "separate_errors");
+  payload.separates_stderr = bool_of(*object, "separate_errors");
   if (payload.command.words.empty() && payload.program.words.empty() && payload.file.empty() &&
       payload.group.empty()) {
     return Status(Code::kInvalidArgument,
@@ -490,48 +491,48 @@ Result<TaskPayload> read_payload(std::string_view text) {
   return payload;
 }
 
-std::string to_json(const RunPayload& shared) {
+std::string to_json(const RunPayload& run_payload) {
   json::object object;
-  put(object, "folder", shared.folder);
-  put(object, "environment", environment_object(shared.environment));
-  put(object, "pytest", shared.pytest);
-  put(object, "pytest_whole", shared.pytest_whole);
-  if (shared.pytest_time_limit != Duration()) {
-    object["pytest_time_limit_millis"] = shared.pytest_time_limit.millis();
+  put(object, "folder", run_payload.folder);
+  put(object, "environment", environment_object(run_payload.environment));
+  put(object, "pytest", run_payload.pytest_command);
+  put(object, "pytest_whole", run_payload.pytest_imports_all_files);
+  if (run_payload.pytest_time_limit != Duration()) {
+    object["pytest_time_limit_millis"] = run_payload.pytest_time_limit.millis();
   }
-  put(object, "marker", shared.marker);
-  put(object, "key", shared.key);
-  put(object, "drop_output_of_successes", shared.drops_output_of_successes);
+  put(object, "marker", run_payload.shared_folder_marker);
+  put(object, "key", run_payload.key);
+  put(object, "drop_output_of_successes", run_payload.drops_output_of_successes);
   json::object setup;
-  put(setup, "command", shared.setup.command);
-  put(setup, "folder", shared.setup.folder);
-  put(setup, "lock", shared.setup.locks);
-  put(setup, "keep", shared.setup.keeps);
+  put(setup, "command", run_payload.setup.command);
+  put(setup, "folder", run_payload.setup.folder);
+  put(setup, "lock", run_payload.setup.lock_files);
+  put(setup, "keep", run_payload.setup.cached_outputs);
   put(object, "setup", std::move(setup));
   return json::serialize(object);
 }
 
-Result<RunPayload> read_shared(std::string_view text) {
-  RunPayload shared;
+Result<RunPayload> parse_run_payload(std::string_view text) {
+  RunPayload run_payload;
   if (text.empty()) {
-    return shared;
+    return run_payload;
   }
   const Result<json::object> object =
       parse_object(text, "the shared part of the run", kSharedSchema);
   RETURN_IF_ERROR(object);
-  shared.folder = text_of(*object, "folder");
-  shared.environment = environment_lines(*object);
-  shared.pytest = texts_of(array_of(*object, "pytest"));
-  shared.pytest_whole = truth_of(*object, "pytest_whole");
-  shared.pytest_time_limit = Duration::millis(
+  run_payload.folder = text_of(*object, "folder");
+  run_payload.environment = environment_lines(*object);
+  run_payload.pytest_command = strings_of(array_of(*object, "pytest"));
+  run_payload.pytest_imports_all_files = bool_of(*object, "pytest_whole");
+  run_payload.pytest_time_limit = Duration::millis(
       static_cast<int64_t>(runner::number_of(*object, "pytest_time_limit_millis")));
-  shared.marker = text_of(*object, "marker");
-  shared.key = text_of(*object, "key");
-  shared.drops_output_of_successes = truth_of(*object, "drop_output_of_successes");
+  run_payload.shared_folder_marker = text_of(*object, "marker");
+  run_payload.key = text_of(*object, "key");
+  run_payload.drops_output_of_successes = bool_of(*object, "drop_output_of_successes");
   const json::object& setup = runner::object_of(*object, "setup");
-  shared.setup = {text_of(setup, "command"), text_of(setup, "folder"),
-                  texts_of(array_of(setup, "lock")), texts_of(array_of(setup, "keep"))};
-  return shared;
+  run_payload.setup = {text_of(setup, "command"), text_of(setup, "folder"),
+                       strings_of(array_of(setup, "lock")), strings_of(array_of(setup, "keep"))};
+  return run_payload;
 }
 
 namespace {
@@ -543,24 +544,25 @@ constexpr std::string_view kOfThisMachine[] = {
     "LINES",          "COLUMNS",  "INVOCATION_ID", "SSH_",     "DBUS_",    "XDG_RUNTIME_DIR",
     "XDG_SESSION_ID", "WAYLAND_", "SYSTEMD_",      "JOURNAL_", "QUORATE_", "MAKEFLAGS"};
 
-bool belongs_here(std::string_view name) {
+bool is_machine_specific(std::string_view name) {
   return std::any_of(
       std::begin(kOfThisMachine), std::end(kOfThisMachine), [name](std::string_view each) {
         return each == name || (each.size() > 1 && each.ends_with('_') && name.starts_with(each));
       });
 }
 
-bool is_named(std::string_view name, std::string_view names) {
+bool is_in_name_list(std::string_view name, std::string_view names) {
   return ("," + std::string(names) + ",").find("," + std::string(name) + ",") != std::string::npos;
 }
 
 }  // namespace
 
-std::vector<std::string> environment_to_send(std::string_view which) {
+std::vector<std::string> environment_to_send(std::string_view selection) {
   std::vector<std::string> lines;
   for (const auto& [name, value] : runner::inherited_environment()) {
-    const bool is_wanted =
-        which == "all" ? !belongs_here(name) : which != "none" && is_named(name, which);
+    const bool is_wanted = selection == "all"
+                               ? !is_machine_specific(name)
+                               : selection != "none" && is_in_name_list(name, selection);
     if (is_wanted && is_utf8(name) && is_utf8(value)) {
       lines.push_back(name + "=" + value);
     }
@@ -585,12 +587,12 @@ json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_ma
   const runner::AttemptReport& report = attempt.report;
   json::object object = {{"outcome", static_cast<uint32_t>(report.outcome)},
                          {"micros", report.duration.micros()},
-                         {"started", (attempt.started - Instant()).micros()},
+                         {"started", (attempt.started_at - Instant()).micros()},
                          {"slot", attempt.slot}};
   const std::pair<const char*, std::string_view> texts[] = {{"message", report.message},
                                                             {"detail", report.detail},
                                                             {"output", report.output},
-                                                            {"place", report.place}};
+                                                            {"place", report.location}};
   for (const auto& [name, text] : texts) {
     if (!text.empty()) {
       put_bytes(object, name, text.substr(0, text_bytes_max));
@@ -611,14 +613,15 @@ runner::Attempt read_attempt(const json::object& object) {
   attempt.report.message = get_bytes(object, "message");
   attempt.report.detail = get_bytes(object, "detail");
   attempt.report.output = get_bytes(object, "output");
-  attempt.report.place = get_bytes(object, "place");
+  attempt.report.location = get_bytes(object, "place");
   attempt.slot = static_cast<uint32_t>(std::max(0.0, number_of(object, "slot")));
-  attempt.started =
+  attempt.started_at =
       Instant() + Duration::micros(static_cast<int64_t>(number_of(object, "started")));
   return attempt;
 }
 
-std::string lines_of(std::span<const runner::TestResultRecord> records, size_t text_bytes_max) {
+std::string to_json_lines(std::span<const runner::TestResultRecord> records,
+                          size_t text_bytes_max) {
   std::string text;
   for (const runner::TestResultRecord& record : records) {
     json::array attempts;
@@ -632,19 +635,19 @@ std::string lines_of(std::span<const runner::TestResultRecord> records, size_t t
   return text;
 }
 
-bool is_bad(const runner::TestResultRecord& record) {
+bool is_failed_or_unfinished(const runner::TestResultRecord& record) {
   return !record.is_done || record.has_failed();
 }
 
 void drop_long_texts(std::vector<runner::TestResultRecord>& records) {
   size_t failures = 0;
   for (runner::TestResultRecord& record : records) {
-    if (is_bad(record) && ++failures <= kExplainedMax) {
+    if (is_failed_or_unfinished(record) && ++failures <= kExplainedMax) {
       continue;
     }
     for (runner::Attempt& attempt : record.attempts) {
       attempt.report.message = attempt.report.detail = attempt.report.output = "";
-      attempt.report.place.clear();
+      attempt.report.location.clear();
     }
   }
 }
@@ -654,7 +657,7 @@ runner::TestResultRecord summary_of(std::span<const runner::TestResultRecord> re
   runner::TestResultRecord summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
                                           std::to_string(records.size() - 1) + " more tests",
                                       std::vector<runner::Attempt>(1), true};
-  if (std::any_of(records.begin(), records.end(), is_bad)) {
+  if (std::any_of(records.begin(), records.end(), is_failed_or_unfinished)) {
     summary.attempts[0].report.outcome = runner::Outcome::kFailed;
   }
   return summary;
@@ -665,28 +668,29 @@ runner::TestResultRecord summary_of(std::span<const runner::TestResultRecord> re
 // Encodes test records, shrinking them in steps until they fit into a task result. Step 1 truncates
 // messages and outputs. Step 2 keeps these texts only for the first failed tests. Step 3 moves the
 // failed tests to the front, and replaces a growing tail of the list with one summary record. If
-// the records had to be shrunk, the optional `whole` receives their full text.
-std::string pack_records(std::vector<runner::TestResultRecord> records, std::string* whole) {
-  std::string lines = lines_of(records, SIZE_MAX);
-  std::optional<std::string> packed = pack_whole(lines);
+// the records had to be shrunk, the optional `full_records` receives their full text.
+std::string pack_records(std::vector<runner::TestResultRecord> records, std::string* full_records) {
+  std::string lines = to_json_lines(records, SIZE_MAX);
+  std::optional<std::string> packed = pack_untruncated(lines);
   if (packed) {
     return *packed;
   }
-  if (whole != nullptr) {
-    *whole = std::move(lines);
+  if (full_records != nullptr) {
+    *full_records = std::move(lines);
   }
   for (size_t max = kPackedBytesMax / 8; !packed && max >= kShortTextBytes; max /= 4) {
-    packed = pack_whole(std::string(kPartial) + lines_of(records, max));
+    packed = pack_untruncated(std::string(kPartial) + to_json_lines(records, max));
   }
   drop_long_texts(records);
   if (!packed) {
-    packed = pack_whole(std::string(kPartial) + lines_of(records, kShortTextBytes));
+    packed = pack_untruncated(std::string(kPartial) + to_json_lines(records, kShortTextBytes));
   }
-  std::stable_partition(records.begin(), records.end(), is_bad);
+  std::stable_partition(records.begin(), records.end(), is_failed_or_unfinished);
   const std::span<const runner::TestResultRecord> all = records;
   for (size_t count = all.size() * 3 / 4; !packed; count = count * 3 / 4) {
-    packed = pack_whole(std::string(kPartial) + lines_of(all.first(count), kShortTextBytes) +
-                        lines_of(std::vector{summary_of(all.subspan(count))}, kShortTextBytes));
+    packed = pack_untruncated(
+        std::string(kPartial) + to_json_lines(all.first(count), kShortTextBytes) +
+        to_json_lines(std::vector{summary_of(all.subspan(count))}, kShortTextBytes));
   }
   return *packed;
 }
@@ -712,7 +716,7 @@ std::vector<runner::TestResultRecord> unpack_records(std::string_view packed) {
         record.attempts.push_back(read_attempt(each.get_object()));
       }
     }
-    record.is_done = runner::truth_of(value.get_object(), "done") && !record.attempts.empty();
+    record.is_done = runner::bool_of(value.get_object(), "done") && !record.attempts.empty();
   }
   return records;
 }

@@ -28,10 +28,10 @@ struct TaskPayload {
   // The GoogleTest program that contains the test. If a worker leases several tests of this program
   // at once, it runs them in a single process.
   runner::LaunchSpec program;
-  std::string case_name;   // name of the test in that program
-  std::string file;        // a pytest file
-  std::string test;        // a test in that file; empty: all of them
-  bool is_listed = false;  // the client imported `file` without an error
+  std::string case_name;       // name of the test in that program
+  std::string file;            // a pytest file
+  std::string test;            // a test in that file; empty: all of them
+  bool was_collected = false;  // the client imported `file` without an error
   // Tests that share fixtures and so must run on one machine. Their results are encoded in the
   // task's output.
   std::vector<runner::TestSpec> group;
@@ -40,7 +40,7 @@ struct TaskPayload {
   // applies to each failed test of the task, and to a failed tool command such as `go test`.
   uint32_t retries = 0;
   std::vector<runner::RequirementGroup> resources;  // CTest's RESOURCE_GROUPS
-  bool separates_errors = false;                    // keep stderr separate from stdout
+  bool separates_stderr = false;                    // keep stderr separate from stdout
 
   // Returns true if the task produces several results, or an unknown number of them.
   [[nodiscard]] bool has_many_results() const {
@@ -54,31 +54,31 @@ struct SetupCommand {
   std::string folder;
   // Dependency lock files, such as package-lock.json. As long as they are unchanged, the worker can
   // restore the command's output files from its cache instead of running the command again.
-  std::vector<std::string> locks;
+  std::vector<std::string> lock_files;
   // The outputs of the setup command that the worker caches, such as "node_modules". These file or
   // directory names match at any depth below `folder`.
-  std::vector<std::string> keeps;
+  std::vector<std::string> cached_outputs;
 };
 
 struct RunPayload {
-  std::string folder;                    // default working directory
-  std::vector<std::string> environment;  // "NAME=value", added to the worker's environment
-  std::vector<std::string> pytest;       // the command that starts a pytest worker
+  std::string folder;                       // default working directory
+  std::vector<std::string> environment;     // "NAME=value", added to the worker's environment
+  std::vector<std::string> pytest_command;  // the command that starts a pytest worker
   // If true, each pytest process imports all test files before it runs a test.
-  bool pytest_whole = false;
+  bool pytest_imports_all_files = false;
   Duration pytest_time_limit;  // per test, even if a task has several
   // The path of a temporary file on the machine that submits the tests. If a worker finds this
   // file, both share a filesystem, so the project's files need not be uploaded to that worker.
-  std::string marker;
+  std::string shared_folder_marker;
   std::string key;  // pre-shared key for PskStream connections
   bool drops_output_of_successes = false;
   SetupCommand setup = {};
 };
 
 [[nodiscard]] std::string to_json(const TaskPayload& payload);
-[[nodiscard]] Result<TaskPayload> read_payload(std::string_view text);
-[[nodiscard]] std::string to_json(const RunPayload& shared);
-[[nodiscard]] Result<RunPayload> read_shared(std::string_view text);
+[[nodiscard]] Result<TaskPayload> parse_task_payload(std::string_view text);
+[[nodiscard]] std::string to_json(const RunPayload& run_payload);
+[[nodiscard]] Result<RunPayload> parse_run_payload(std::string_view text);
 
 // Encodes the results of a task with several tests, for use as the task's output. Start times are
 // relative to the start of the task. If the encoding exceeds the size limit of a task result,
@@ -86,13 +86,13 @@ struct RunPayload {
 // passed tests first. Whenever anything is left out, `*whole` receives the complete results as JSON
 // lines.
 [[nodiscard]] std::string pack_records(std::vector<runner::TestResultRecord> records,
-                                       std::string* whole = nullptr);
+                                       std::string* full_records = nullptr);
 [[nodiscard]] bool is_partial(std::string_view packed);
 [[nodiscard]] std::vector<runner::TestResultRecord> unpack_records(std::string_view packed);
 
-// Returns the client's environment variables to forward to its tasks, as "NAME=value". `which` is
-// "all", "none" or a comma-separated list. "all" omits cluster credentials and variables specific
-// to this machine or login session.
-[[nodiscard]] std::vector<std::string> environment_to_send(std::string_view which);
+// Returns the client's environment variables to forward to its tasks, as "NAME=value". `selection`
+// is "all", "none" or a comma-separated list. "all" omits cluster credentials and variables
+// specific to this machine or login session.
+[[nodiscard]] std::vector<std::string> environment_to_send(std::string_view selection);
 
 }  // namespace quorate::worker

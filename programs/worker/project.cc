@@ -26,7 +26,7 @@ constexpr uint64_t kBytesMax = uint64_t{8} << 30U;
 constexpr std::string_view kMarker =
     ".quorate-";  // the name of each SharedFolderProbe file starts with this
 
-bool is_part_of_build(const fs::path& path) {
+bool is_needed_build_file(const fs::path& path) {
   const std::string extension = path.extension().string();
   return extension != ".o" && extension != ".a" && extension != ".obj";
 }
@@ -38,9 +38,9 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
   fs::directory_iterator at(folder, fs::directory_options::skip_permission_denied, error);
   for (; !error && at != fs::directory_iterator(); at.increment(error)) {
     const std::string name = at->path().filename().string();
-    std::error_code gone;
-    const bool is_folder = at->is_directory(gone) && !at->is_symlink(gone);
-    if (!is_folder && (!is_build || is_part_of_build(at->path()))) {
+    std::error_code ignored_error;
+    const bool is_folder = at->is_directory(ignored_error) && !at->is_symlink(ignored_error);
+    if (!is_folder && (!is_build || is_needed_build_file(at->path()))) {
       paths.insert(at->path().string());
     } else if (is_folder && name != ".git" && !(is_build && name == "CMakeFiles")) {
       RETURN_IF_ERROR(add_tree(at->path(), is_build, paths));
@@ -54,13 +54,13 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
 }
 
 // Returns the files that git does not ignore, or nothing if `folder` is not in a work tree.
-std::set<std::string> files_of_git(const fs::path& folder, bool only_tracked = false) {
+std::set<std::string> list_git_files(const fs::path& folder, bool only_tracked = false) {
   runner::LaunchSpec command;
   command.words = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
                    folder.string(), only_tracked ? "--cached" : "--cached --others"};
-  const Result<runner::CapturedOutput> listed = runner::capture(command);
+  const Result<runner::CapturedOutput> listed = runner::run_and_capture(command);
   std::set<std::string> paths;
-  if (!listed.ok() || listed->ending.exit_code != 0) {
+  if (!listed.ok() || listed->process_exit.exit_code != 0) {
     return paths;
   }
   const std::string& names = listed->output;
@@ -70,26 +70,27 @@ std::set<std::string> files_of_git(const fs::path& folder, bool only_tracked = f
     paths.insert(path.string());
     std::error_code error;
     if (!fs::is_symlink(path, error) && fs::exists(path / ".git", error)) {  // a submodule
-      paths.merge(files_of_git(path, only_tracked));
+      paths.merge(list_git_files(path, only_tracked));
     }
     at = end + 1;
   }
   return paths;
 }
 
-bool has_file_at(const std::set<std::string>& paths, const std::string& place) {
-  const auto inner = paths.lower_bound(place + "/");
-  return paths.contains(place) || (inner != paths.end() && inner->starts_with(place + "/"));
+bool has_file_at(const std::set<std::string>& paths, const std::string& generated_folder) {
+  const auto first_child = paths.lower_bound(generated_folder + "/");
+  return paths.contains(generated_folder) ||
+         (first_child != paths.end() && first_child->starts_with(generated_folder + "/"));
 }
 
-// Cuts `path` off after the first component below `top` that is listed in `names`. Returns "" if
-// there is no such component. For example, with the name "node_modules", "/p/node_modules/a.js"
+// Cuts `path` off after the first component below `root_dir` that is listed in `names`. Returns ""
+// if there is no such component. For example, with the name "node_modules", "/p/node_modules/a.js"
 // becomes "/p/node_modules".
-std::string place_named(const std::vector<std::string>& names, const std::string& top,
-                        const std::string& path) {
+std::string cut_after_component(const std::vector<std::string>& names, const std::string& root_dir,
+                                const std::string& path) {
   size_t end = std::string::npos;
   for (const std::string& name : names) {
-    const size_t at = (path + "/").find("/" + name + "/", top.size());
+    const size_t at = (path + "/").find("/" + name + "/", root_dir.size());
     if (at != std::string::npos) {
       end = std::min(end, at + 1 + name.size());
     }
@@ -101,49 +102,51 @@ std::string place_named(const std::vector<std::string>& names, const std::string
 }
 
 // Returns true for installed packages, caches, and the files of editors and test tools.
-bool is_made_by_tools(const fs::directory_entry& entry) {
+bool is_tool_generated(const fs::directory_entry& entry) {
   constexpr std::string_view kNames[] = {
       ".DS_Store", ".coverage", ".git",    ".gradle",     ".hypothesis", ".idea",       ".nox",
       ".tox",      ".venv",     ".vscode", "__pycache__", "htmlcov",     "node_modules"};
   constexpr std::string_view kSigns[] = {"CACHEDIR.TAG", "conda-meta", "lcov.info", "pyvenv.cfg"};
   const std::string name = entry.path().filename().string();
-  std::error_code gone;
+  std::error_code ignored_error;
   return std::ranges::count(kNames, name) > 0 || name.starts_with(kMarker) ||
          name.starts_with(".coverage.") || name.ends_with(".swp") || name.ends_with("~") ||
-         (entry.is_directory(gone) && std::ranges::any_of(kSigns, [&](std::string_view sign) {
-            return fs::exists(entry.path() / sign, gone);
+         (entry.is_directory(ignored_error) &&
+          std::ranges::any_of(kSigns, [&](std::string_view marker) {
+            return fs::exists(entry.path() / marker, ignored_error);
           }));
 }
 
-bool is_chosen(const std::vector<std::string>& globs, const std::string& folder,
-               const fs::path& path) {
+bool matches_any_glob(const std::vector<std::string>& globs, const std::string& folder,
+                      const fs::path& path) {
   return std::ranges::any_of(globs, [&](const std::string& glob) {
     return runner::matches_glob(glob, path.lexically_relative(folder).string());
   });
 }
 
 // Returns the files that tests could read on this machine, including those that git ignores.
-Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectParts& parts) {
+Result<std::vector<std::string>> list_local_files(const fs::path& root_dir,
+                                                  const ProjectParts& parts) {
   std::vector<std::string> files;
   // Avoid recursive_directory_iterator, which stops if another program removes a directory.
-  for (std::vector<fs::path> folders = {top}; !folders.empty();) {
+  for (std::vector<fs::path> folders = {root_dir}; !folders.empty();) {
     std::error_code error;
     fs::directory_iterator at(folders.back(), fs::directory_options::skip_permission_denied, error);
     folders.pop_back();
     for (; !error && at != fs::end(at); at.increment(error)) {
-      std::error_code gone;
-      if (is_made_by_tools(*at) || at->path() == parts.build_tree || !at->exists(gone)) {
+      std::error_code ignored_error;
+      if (is_tool_generated(*at) || at->path() == parts.build_tree || !at->exists(ignored_error)) {
         continue;
       }
-      if (at->is_symlink(gone) || at->is_regular_file(gone)) {
+      if (at->is_symlink(ignored_error) || at->is_regular_file(ignored_error)) {
         files.push_back(at->path().string());
-      } else if (at->is_directory(gone)) {
+      } else if (at->is_directory(ignored_error)) {
         folders.push_back(at->path());
       }
     }
     if (error && error != std::errc::no_such_file_or_directory) {
       return Status(Code::kUnavailable,
-                    "cannot list the files of " + top.string() + ": " + error.message());
+                    "cannot list the files of " + root_dir.string() + ": " + error.message());
     }
   }
   return files;
@@ -151,7 +154,7 @@ Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectPar
 
 // Returns an error that lists git-ignored `files` and asks the user to say in quorate-test.json
 // whether workers need them.
-Status ask_about(const std::vector<std::string>& files) {
+Status undecided_files_error(const std::vector<std::string>& files) {
   constexpr size_t kNamesMax = 8;
   std::map<std::string, std::vector<std::string>> by_folder;
   for (const std::string& file : files) {
@@ -181,40 +184,43 @@ Status ask_about(const std::vector<std::string>& files) {
 // it under "send", or if its path suggests that it belongs to the tests. Files listed under "omit"
 // and outputs of the setup command are skipped. Any other file causes an error that asks the user
 // to decide.
-Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
+Status add_ignored_files(const std::vector<std::string>& files, const std::string& root_dir,
                          const ProjectParts& parts, std::set<std::string>& paths) {
   const IgnoredFilePolicy& ignored = parts.ignored;
-  std::vector<std::string> open;
+  std::vector<std::string> undecided;
   for (const std::string& file : files) {
     if (paths.contains(file)) {
       continue;
     }
-    const std::string inner = file.substr(top.size()) + "/";
-    const auto has = [&inner](std::string_view text) { return inner.find(text) != inner.npos; };
+    const std::string relative_path = file.substr(root_dir.size()) + "/";
+    const auto has = [&relative_path](std::string_view text) {
+      return relative_path.find(text) != relative_path.npos;
+    };
     const bool is_set_up =
-        fs::path(place_named(parts.left_out, top, file)).parent_path() == parts.setup_folder &&
-        !parts.left_out.empty();
-    std::error_code gone;
-    if (is_chosen(ignored.to_send, ignored.folder, file) ||
-        (!has("/.") && !is_set_up && std::ranges::any_of(parts.test_paths, has))) {
+        fs::path(cut_after_component(parts.generated_folders, root_dir, file)).parent_path() ==
+            parts.setup_folder &&
+        !parts.generated_folders.empty();
+    std::error_code ignored_error;
+    if (matches_any_glob(ignored.to_send, ignored.folder, file) ||
+        (!has("/.") && !is_set_up && std::ranges::any_of(parts.test_path_fragments, has))) {
       paths.insert(file);
-    } else if (!is_set_up && !is_chosen(ignored.to_omit, ignored.folder, file) &&
-               fs::exists(file, gone)) {
-      open.push_back(file.substr(top.size() + 1));
+    } else if (!is_set_up && !matches_any_glob(ignored.to_omit, ignored.folder, file) &&
+               fs::exists(file, ignored_error)) {
+      undecided.push_back(file.substr(root_dir.size() + 1));
     }
   }
-  if (open.empty()) {
+  if (undecided.empty()) {
     return Status();
   }
-  return ask_about(open);
+  return undecided_files_error(undecided);
 }
 
-Status add_test_files(const fs::path& top, const ProjectParts& parts,
+Status add_test_files(const fs::path& root_dir, const ProjectParts& parts,
                       std::set<std::string>& paths) {
   std::error_code error;
   for (const std::string& file : parts.test_files) {
     const std::string path = fs::weakly_canonical(file, error).string();
-    if (!path.starts_with(top.string() + "/")) {
+    if (!path.starts_with(root_dir.string() + "/")) {
       return Status(Code::kInvalidArgument, "the test file " + file + " is outside of the project");
     }
     paths.insert(path);
@@ -225,24 +231,26 @@ Status add_test_files(const fs::path& top, const ProjectParts& parts,
 // Fails if a symbolic link points to a file that is not uploaded to the workers. The link would be
 // broken there, and any tests behind it would be skipped silently. Links to installed packages,
 // programs and build outputs are allowed.
-Status check_links(const std::set<std::string>& paths, const std::string& top,
+Status check_links(const std::set<std::string>& paths, const std::string& root_dir,
                    const ProjectParts& parts) {
   for (const std::string& path : paths) {
     std::error_code error;
-    if (!fs::is_symlink(path, error) || !place_named({"node_modules"}, top, path).empty()) {
+    if (!fs::is_symlink(path, error) ||
+        !cut_after_component({"node_modules"}, root_dir, path).empty()) {
       continue;
     }
     const std::string target = fs::canonical(path, error).string();
-    if (error || (has_file_at(paths, target) && !top.starts_with(target + "/"))) {
+    if (error || (has_file_at(paths, target) && !root_dir.starts_with(target + "/"))) {
       continue;
     }
-    const bool is_inside = target.starts_with(top + "/");
-    const bool is_made = is_inside && !place_named(parts.left_out, top, target).empty();
+    const bool is_inside = target.starts_with(root_dir + "/");
+    const bool is_generated =
+        is_inside && !cut_after_component(parts.generated_folders, root_dir, target).empty();
     const bool is_program =
         !is_inside && fs::is_regular_file(target, error) && access(target.c_str(), X_OK) == 0;
     const bool is_built = !parts.build_tree.empty() && (path.starts_with(parts.build_tree + "/") ||
                                                         target.starts_with(parts.build_tree + "/"));
-    if (!is_made && !is_program && !is_built && !fs::is_empty(target, error)) {
+    if (!is_generated && !is_program && !is_built && !fs::is_empty(target, error)) {
       return Status(Code::kInvalidArgument,
                     "the link " + path + " leads to " + target + ", which is not sent to workers");
     }
@@ -266,12 +274,12 @@ SharedFolderProbe::~SharedFolderProbe() {
   fs::remove(path_, error);
 }
 
-ManifestFile describe(const std::string& path) {
+ManifestFile make_manifest_file(const std::string& path) {
   std::error_code error;
   ManifestFile file;
   file.path = path;
   if (fs::is_symlink(path, error)) {
-    file.link = fs::read_symlink(path, error).string();
+    file.link_target = fs::read_symlink(path, error).string();
     return file;
   }
   const uintmax_t size = fs::file_size(path, error);
@@ -289,61 +297,62 @@ ManifestFile describe(const std::string& path) {
 Result<FileManifest> list_project(const ProjectParts& parts) {
   const std::string& root = parts.root;
   std::error_code error;
-  const fs::path here = fs::current_path(error);
-  const bool is_higher =
-      !root.empty() && here.string().starts_with(root + "/") && !files_of_git(root).empty();
-  const fs::path top = is_higher ? fs::path(root) : here;
+  const fs::path current_dir = fs::current_path(error);
+  const bool root_is_ancestor = !root.empty() && current_dir.string().starts_with(root + "/") &&
+                                !list_git_files(root).empty();
+  const fs::path root_dir = root_is_ancestor ? fs::path(root) : current_dir;
   // Scan the directory first, and get git's file list second. A file that git does not list counts
   // as ignored, so in the opposite order a file created in between would be misclassified.
-  const Result<std::vector<std::string>> own = own_files(top, parts);
-  RETURN_IF_ERROR(own);
-  std::set<std::string> paths = files_of_git(top);
+  const Result<std::vector<std::string>> local_files = list_local_files(root_dir, parts);
+  RETURN_IF_ERROR(local_files);
+  std::set<std::string> paths = list_git_files(root_dir);
   if (paths.empty()) {
-    RETURN_IF_ERROR(add_tree(here, false, paths));
+    RETURN_IF_ERROR(add_tree(current_dir, false, paths));
   }
-  if (!parts.left_out.empty()) {
-    const std::set<std::string> tracked = files_of_git(top, true);
+  if (!parts.generated_folders.empty()) {
+    const std::set<std::string> tracked = list_git_files(root_dir, true);
     std::erase_if(paths, [&](const std::string& path) {
-      const std::string place = place_named(parts.left_out, top.string(), path);
-      return !place.empty() && !has_file_at(tracked, place);
+      const std::string generated_folder =
+          cut_after_component(parts.generated_folders, root_dir.string(), path);
+      return !generated_folder.empty() && !has_file_at(tracked, generated_folder);
     });
   }
-  RETURN_IF_ERROR(add_test_files(top, parts, paths));
-  for (const std::string& file : parts.needed) {
-    paths.insert((here / file).lexically_normal().string());
+  RETURN_IF_ERROR(add_test_files(root_dir, parts, paths));
+  for (const std::string& file : parts.required_files) {
+    paths.insert((current_dir / file).lexically_normal().string());
   }
-  FileManifest bundle;
-  bundle.roots = {top.string()};
+  FileManifest manifest;
+  manifest.roots = {root_dir.string()};
   if (!parts.build_tree.empty()) {
     const fs::path build = fs::weakly_canonical(parts.build_tree, error);
     RETURN_IF_ERROR(add_tree(build, true, paths));
-    if (!build.string().starts_with(here.string() + "/") && build != here) {
-      bundle.roots.push_back(build.string());
+    if (!build.string().starts_with(current_dir.string() + "/") && build != current_dir) {
+      manifest.roots.push_back(build.string());
     }
   }
-  const Status decided = add_ignored_files(*own, top.string(), parts, paths);
-  RETURN_IF_ERROR(check_links(paths, top.string(), parts));
-  RETURN_IF_ERROR(decided);
+  const Status status = add_ignored_files(*local_files, root_dir.string(), parts, paths);
+  RETURN_IF_ERROR(check_links(paths, root_dir.string(), parts));
+  RETURN_IF_ERROR(status);
   uint64_t bytes = 0;
   for (const std::string& path : paths) {
     const bool is_outside =
-        std::none_of(bundle.roots.begin(), bundle.roots.end(),
+        std::none_of(manifest.roots.begin(), manifest.roots.end(),
                      [&path](const std::string& each) { return path.starts_with(each + "/"); });
     const bool is_marker = fs::path(path).filename().string().starts_with(kMarker);
     if (is_outside || is_marker ||
         !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
       continue;  // git also lists deleted files and submodule directories
     }
-    ManifestFile file = describe(path);
+    ManifestFile file = make_manifest_file(path);
     bytes += file.size;
     if (bytes > kBytesMax) {
       return Status(Code::kTooLarge, "the project has more than 8 GiB of files");
     }
-    if (!file.link.empty() || !file.digest.empty()) {
-      bundle.files.push_back(std::move(file));
+    if (!file.link_target.empty() || !file.digest.empty()) {
+      manifest.files.push_back(std::move(file));
     }
   }
-  return bundle;
+  return manifest;
 }
 
 namespace {
@@ -356,7 +365,7 @@ constexpr std::string_view kProjectLists[] = {"test", "lock", "keep", "send", "o
 // A known package manager: its lock file, its install command and the directory that it creates.
 struct PackageManagerSpec {
   std::string_view tools;
-  const char* lock;
+  const char* lock_file;
   const char* manifest;
   const char* command;
   const char* folder;
@@ -383,7 +392,7 @@ bool has_file(const fs::path& folder, std::string_view name) {
 
 // Returns the current directory and its parents up to the repository root. Outside a repository,
 // returns only the current directory.
-std::vector<fs::path> folders_of_repository() {
+std::vector<fs::path> folders_up_to_repo_root() {
   std::error_code error;
   std::vector<fs::path> folders = {fs::current_path(error)};
   while (!has_file(folders.back(), ".git") && folders.back().has_relative_path()) {
@@ -393,32 +402,33 @@ std::vector<fs::path> folders_of_repository() {
   return folders;
 }
 
-Status wrong_project(const fs::path& folder, const std::string& what) {
-  return Status(Code::kInvalidArgument, (folder / kProjectFile).string() + ": " + what);
+Status project_error(const fs::path& folder, const std::string& message) {
+  return Status(Code::kInvalidArgument, (folder / kProjectFile).string() + ": " + message);
 }
 
 Result<boost::json::object> read_project_file(const fs::path& folder) {
-  const Result<std::string> text = runner::read_text(folder / kProjectFile);
+  const Result<std::string> text = runner::read_text_file(folder / kProjectFile);
   RETURN_IF_ERROR(text);
-  const boost::json::object fields = runner::object_from(*text);
+  const boost::json::object fields = runner::parse_object_or_empty(*text);
   if (fields.empty()) {
-    return wrong_project(folder, "expected a JSON object with 'test', 'setup', 'send' or 'omit'");
+    return project_error(folder, "expected a JSON object with 'test', 'setup', 'send' or 'omit'");
   }
   for (const auto& [name, value] : fields) {
-    const std::vector<std::string> texts = runner::texts_of(value);
+    const std::vector<std::string> texts = runner::strings_of(value);
     const bool is_list = value.is_array() && texts.size() == value.get_array().size();
     const auto is_wrong_file = [is_name = name == "keep"](const std::string& each) {
-      return !runner::is_inner_glob(each) ||
+      return !runner::is_confined_glob(each) ||
              each.find_first_of(is_name ? "\n/*?[" : "\n") != std::string::npos;
     };
-    if (name == "setup" ? !value.is_string() : !is_list || !runner::is_among(name, kProjectLists)) {
-      return wrong_project(folder,
+    if (name == "setup" ? !value.is_string()
+                        : !is_list || !runner::is_one_of(name, kProjectLists)) {
+      return project_error(folder,
                            std::string(name) +
                                " is unknown or has an invalid value; setup must be a string, and "
                                "test, lock, keep, send and omit must be lists of strings");
     }
     if (name != "test" && std::any_of(texts.begin(), texts.end(), is_wrong_file)) {
-      return wrong_project(folder,
+      return project_error(folder,
                            "'lock', 'send' and 'omit' must list paths below this folder; 'keep' "
                            "must list names without slashes or wildcards");
     }
@@ -433,16 +443,16 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
     const Result<boost::json::object> fields = read_project_file(folder);
     RETURN_IF_ERROR(fields);
     const SetupCommand setup = {runner::text_of(*fields, "setup"), folder,
-                                runner::texts_of(runner::array_of(*fields, "lock")),
-                                runner::texts_of(runner::array_of(*fields, "keep"))};
-    if (setup.locks.empty() != setup.keeps.empty() ||
-        (setup.command.empty() && !setup.locks.empty())) {
-      return wrong_project(
+                                runner::strings_of(runner::array_of(*fields, "lock")),
+                                runner::strings_of(runner::array_of(*fields, "keep"))};
+    if (setup.lock_files.empty() != setup.cached_outputs.empty() ||
+        (setup.command.empty() && !setup.lock_files.empty())) {
+      return project_error(
           folder, "the fields 'lock' and 'keep' must be used together, and require 'setup'");
     }
-    for (const std::string& lock : setup.locks) {
-      if (!has_file(folder, lock)) {
-        return wrong_project(folder, "the lock file " + lock + " does not exist");
+    for (const std::string& lock_file : setup.lock_files) {
+      if (!has_file(folder, lock_file)) {
+        return project_error(folder, "the lock file " + lock_file + " does not exist");
       }
     }
     if (fields->contains("setup")) {
@@ -450,12 +460,12 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
     }
   }
   for (const PackageManagerSpec& each : kInstallers) {
-    const bool is_of_tool =
+    const bool matches_tool =
         (" " + std::string(each.tools) + " ").find(" " + tool + " ") != std::string::npos;
-    if (is_of_tool && has_file(folder, each.lock) && has_file(folder, each.manifest) &&
+    if (matches_tool && has_file(folder, each.lock_file) && has_file(folder, each.manifest) &&
         has_file(folder, each.folder)) {
       return std::optional(
-          SetupCommand{each.command, folder, {each.lock, each.manifest}, {each.folder}});
+          SetupCommand{each.command, folder, {each.lock_file, each.manifest}, {each.folder}});
     }
   }
   return std::optional<SetupCommand>();
@@ -465,8 +475,8 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
 // script does anything besides calling Jest or Vitest, such as running a linter, because
 // `quorate test` would skip that step.
 Result<std::vector<std::string>> recognise_script() {
-  const Result<std::string> text = runner::read_text("package.json");
-  const boost::json::object package = runner::object_from(text.ok() ? *text : "");
+  const Result<std::string> text = runner::read_text_file("package.json");
+  const boost::json::object package = runner::parse_object_or_empty(text.ok() ? *text : "");
   const boost::json::object& scripts = runner::object_of(package, "scripts");
   const std::string script = runner::text_of(scripts, "test");
   std::istringstream stream(script);
@@ -496,18 +506,18 @@ Result<Project> find_project(const std::string& tool) {
   const runner::ToolAdapter* const adapter = runner::find_adapter(tool);
   Project project;
   bool has_setup = false;
-  for (const fs::path& folder : folders_of_repository()) {
+  for (const fs::path& folder : folders_up_to_repo_root()) {
     const auto is_here = [&folder](std::string_view name) { return has_file(folder, name); };
     if (project.root.empty() ||
         (adapter != nullptr &&
-         std::any_of(adapter->roots.begin(), adapter->roots.end(), is_here))) {
+         std::any_of(adapter->root_markers.begin(), adapter->root_markers.end(), is_here))) {
       project.root = folder;
     }
     if (project.ignored.folder.empty() && is_here(kProjectFile)) {
       const Result<boost::json::object> fields = read_project_file(folder);
       RETURN_IF_ERROR(fields);
-      project.ignored = {folder, runner::texts_of(runner::array_of(*fields, "send")),
-                         runner::texts_of(runner::array_of(*fields, "omit"))};
+      project.ignored = {folder, runner::strings_of(runner::array_of(*fields, "send")),
+                         runner::strings_of(runner::array_of(*fields, "omit"))};
     }
     if (has_setup) {
       continue;
@@ -528,7 +538,7 @@ Result<std::vector<std::string>> recognise_project() {
     const Result<boost::json::object> fields = read_project_file(".");
     RETURN_IF_ERROR(fields);
     if (fields->contains("test")) {
-      return runner::texts_of(runner::array_of(*fields, "test"));
+      return runner::strings_of(runner::array_of(*fields, "test"));
     }
   }
   Result<std::vector<std::string>> words = recognise_script();

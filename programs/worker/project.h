@@ -37,22 +37,22 @@ struct IgnoredFilePolicy {
 };
 
 struct ProjectParts {
-  std::string build_tree;           // if set, this tree is sent too, without object files
-  std::vector<std::string> needed;  // files to send even if git ignores them
+  std::string build_tree;                   // if set, this tree is sent too, without object files
+  std::vector<std::string> required_files;  // files to send even if git ignores them
   // The project's top directory. If it is a parent of the current directory and inside a git work
   // tree, all files below it are listed, not only those below the current directory.
   std::string root;
   // Names of directories that the setup command creates on workers, such as "node_modules". Such a
   // directory is not sent unless git tracks files in it.
-  std::vector<std::string> left_out;
+  std::vector<std::string> generated_folders;
   // The directory in which the setup command runs. Only its direct children with a name in
-  // `left_out` are assumed to be output of that command. A deeper directory with such a name may
-  // hold user files.
+  // `generated_folders` are assumed to be output of that command. A deeper directory with such a
+  // name may hold user files.
   std::string setup_folder;
   IgnoredFilePolicy ignored;
   std::vector<std::string> test_files;  // always sent
   // Git-ignored files are sent if their path contains one of these fragments, such as "/tests/".
-  std::vector<std::string_view> test_paths;
+  std::vector<std::string_view> test_path_fragments;
 };
 
 // Lists the files to send to workers: those below the current directory that git does not ignore
@@ -61,8 +61,8 @@ struct ProjectParts {
 [[nodiscard]] Result<FileManifest> list_project(const ProjectParts& parts);
 
 // Describes one file for the list that is sent to workers (FileManifest). If the file no longer
-// exists, the fields `link` and `digest` are both empty.
-[[nodiscard]] ManifestFile describe(const std::string& path);
+// exists, the fields `link_target` and `digest` are both empty.
+[[nodiscard]] ManifestFile make_manifest_file(const std::string& path);
 
 struct Project {
   std::string root;    // top directory of the files that workers need

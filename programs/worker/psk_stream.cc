@@ -24,25 +24,25 @@ constexpr const char* kCipher = "TLS_AES_128_GCM_SHA256";
 // State of a handshake, passed to the callbacks below as OpenSSL application data.
 struct PskHandshakeState {
   std::string run;
-  std::string key;                                                       // client only
-  const std::function<std::string(const std::string&)>* find = nullptr;  // server only
+  std::string key;                                                           // client only
+  const std::function<std::string(const std::string&)>* find_key = nullptr;  // server only
 };
 
 constexpr SSL_psk_client_cb_func kTellKey = [](SSL* tls, const char*, char* run, unsigned run_max,
                                                unsigned char* key, unsigned key_max) -> unsigned {
-  const auto* const own = static_cast<const PskHandshakeState*>(SSL_get_app_data(tls));
-  if (own->run.size() >= run_max || own->key.size() > key_max) {
+  const auto* const handshake = static_cast<const PskHandshakeState*>(SSL_get_app_data(tls));
+  if (handshake->run.size() >= run_max || handshake->key.size() > key_max) {
     return 0;
   }
-  std::copy_n(own->run.c_str(), own->run.size() + 1, run);
-  std::copy(own->key.begin(), own->key.end(), key);
-  return static_cast<unsigned>(own->key.size());
+  std::copy_n(handshake->run.c_str(), handshake->run.size() + 1, run);
+  std::copy(handshake->key.begin(), handshake->key.end(), key);
+  return static_cast<unsigned>(handshake->key.size());
 };
 
-unsigned ask_for_key(SSL* tls, const char* run, unsigned char* key, unsigned key_max) {
-  auto* const own = static_cast<PskHandshakeState*>(SSL_get_app_data(tls));
-  own->run = run;
-  const std::string found = (*own->find)(own->run);
+unsigned server_psk_callback(SSL* tls, const char* run, unsigned char* key, unsigned key_max) {
+  auto* const handshake = static_cast<PskHandshakeState*>(SSL_get_app_data(tls));
+  handshake->run = run;
+  const std::string found = (*handshake->find_key)(handshake->run);
   if (found.size() > key_max) {
     return 0;
   }
@@ -58,8 +58,8 @@ std::shared_ptr<SSL_CTX> make_context(const SSL_METHOD* method) {
   return context;
 }
 
-Status unreachable(const std::string& address, const std::string& why) {
-  return Status(Code::kUnavailable, "cannot connect to " + address + ": " + why);
+Status unreachable_error(const std::string& address, const std::string& reason) {
+  return Status(Code::kUnavailable, "cannot connect to " + address + ": " + reason);
 }
 
 void set_socket_timeout(int socket, Duration timeout) {
@@ -71,17 +71,18 @@ void set_socket_timeout(int socket, Duration timeout) {
   (void)setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 }
 
-// A connected socket. While `hangup` is held, another thread can abort blocking calls on the socket
-// (see SocketCanceller).
+// A connected socket. While `cancel_registration` is held, another thread can abort blocking calls
+// on the socket (see SocketCanceller).
 struct ConnectedSocket {
   runner::Descriptor socket;
-  std::shared_ptr<void> hangup;
+  std::shared_ptr<void> cancel_registration;
 };
 
-// `address` is host:port, with an IPv6 address in brackets. `announce` receives each socket before
-// connect() blocks, so that another thread can abort the attempt.
-Result<ConnectedSocket> connect_to(const std::string& address, Duration timeout,
-                                   const std::function<std::shared_ptr<void>(int)>& announce) {
+// `address` is host:port, with an IPv6 address in brackets. `register_socket` receives each socket
+// before connect() blocks, so that another thread can abort the attempt.
+Result<ConnectedSocket> connect_to(
+    const std::string& address, Duration timeout,
+    const std::function<std::shared_ptr<void>(int)>& register_socket) {
   const size_t colon = std::min(address.rfind(':'), address.size());
   std::string host = address.substr(0, colon);
   if (host.starts_with("[") && host.ends_with("]")) {
@@ -92,26 +93,26 @@ Result<ConnectedSocket> connect_to(const std::string& address, Duration timeout,
   addrinfo* found = nullptr;
   const std::string port = address.substr(std::min(colon + 1, address.size()));
   if (const int error = getaddrinfo(host.c_str(), port.c_str(), &hints, &found); error != 0) {
-    return unreachable(address, gai_strerror(error));
+    return unreachable_error(address, gai_strerror(error));
   }
-  const std::unique_ptr<addrinfo, void (*)(addrinfo*)> all(found, freeaddrinfo);
+  const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);
   int error = 0;
   for (const addrinfo* each = found; each != nullptr; each = each->ai_next) {
-    runner::Descriptor made(
+    runner::Descriptor new_socket(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
-    set_socket_timeout(made.get(), timeout);
-    std::shared_ptr<void> hangup = announce(made.get());
-    if (connect(made.get(), each->ai_addr, each->ai_addrlen) == 0) {
-      return ConnectedSocket{std::move(made), std::move(hangup)};
+    set_socket_timeout(new_socket.get(), timeout);
+    std::shared_ptr<void> registration = register_socket(new_socket.get());
+    if (connect(new_socket.get(), each->ai_addr, each->ai_addrlen) == 0) {
+      return ConnectedSocket{std::move(new_socket), std::move(registration)};
     }
     error = errno;
   }
-  return unreachable(address, std::strerror(error));
+  return unreachable_error(address, std::strerror(error));
 }
 
 }  // namespace
 
-std::string run_of(std::string_view attempt) {
+std::string run_number_of(std::string_view attempt) {
   return std::string(attempt.substr(0, attempt.find('-')));
 }
 
@@ -120,9 +121,9 @@ PskStream::PskStream(runner::Descriptor socket, SSL_CTX* context)
   SSL_set_fd(tls_.get(), socket_.get());
 }
 
-void SocketCanceller::hang_up() {
+void SocketCanceller::cancel_all() {
   const std::lock_guard lock(mutex_);
-  has_ended_ = true;
+  is_cancelled_ = true;
   for (const int socket : sockets_) {
     (void)shutdown(socket, SHUT_RDWR);
   }
@@ -131,7 +132,7 @@ void SocketCanceller::hang_up() {
 std::shared_ptr<void> SocketCanceller::add(int socket) {
   const std::lock_guard lock(mutex_);
   sockets_.insert(socket);
-  if (has_ended_) {
+  if (is_cancelled_) {
     (void)shutdown(socket, SHUT_RDWR);
   }
   return {this, [this, socket](void*) {
@@ -142,20 +143,20 @@ std::shared_ptr<void> SocketCanceller::add(int socket) {
 
 Result<PskStream> PskStream::connect(const std::string& address, const std::string& run,
                                      const std::string& key, Duration timeout,
-                                     SocketCanceller* hangup) {
-  Result<ConnectedSocket> made = connect_to(address, timeout, [hangup](int socket) {
-    return hangup == nullptr ? nullptr : hangup->add(socket);
+                                     SocketCanceller* canceller) {
+  Result<ConnectedSocket> connected = connect_to(address, timeout, [canceller](int socket) {
+    return canceller == nullptr ? nullptr : canceller->add(socket);
   });
-  RETURN_IF_ERROR(made);
+  RETURN_IF_ERROR(connected);
   const std::shared_ptr<SSL_CTX> context = make_context(TLS_client_method());
   SSL_CTX_set_psk_client_callback(context.get(), kTellKey);
   // Verification is on but no CA is loaded, so any certificate is rejected. A server can therefore
   // authenticate only with the pre-shared key.
   SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);
-  PskStream stream(std::move(made->socket), context.get());
-  stream.hangup_ = std::move(made->hangup);
-  PskHandshakeState own = {run, key};
-  SSL_set_app_data(stream.tls_.get(), &own);
+  PskStream stream(std::move(connected->socket), context.get());
+  stream.cancel_registration_ = std::move(connected->cancel_registration);
+  PskHandshakeState handshake = {run, key};
+  SSL_set_app_data(stream.tls_.get(), &handshake);
   if (SSL_connect(stream.tls_.get()) != 1) {
     return Status(Code::kNotFound,
                   address + " failed the TLS handshake: it may not have this run's secret key");
@@ -166,18 +167,18 @@ Result<PskStream> PskStream::connect(const std::string& address, const std::stri
 
 PskServer::PskServer(std::function<std::string(const std::string&)> find_key)
     : find_key_(std::move(find_key)), context_(make_context(TLS_server_method())) {
-  SSL_CTX_set_psk_server_callback(context_.get(), ask_for_key);
+  SSL_CTX_set_psk_server_callback(context_.get(), server_psk_callback);
 }
 
 Result<PskStream> PskServer::accept(runner::Descriptor socket) const {
   PskStream stream(std::move(socket), context_.get());
-  PskHandshakeState own = {.run = {}, .key = {}, .find = &find_key_};
-  SSL_set_app_data(stream.tls_.get(), &own);
+  PskHandshakeState handshake = {.run = {}, .key = {}, .find_key = &find_key_};
+  SSL_set_app_data(stream.tls_.get(), &handshake);
   if (SSL_accept(stream.tls_.get()) != 1) {
     return Status(Code::kUnauthenticated,
                   "TLS handshake failed: the client may not have the secret key of a known run");
   }
-  stream.run_ = std::move(own.run);
+  stream.run_ = std::move(handshake.run);
   return stream;
 }
 
@@ -191,11 +192,11 @@ bool PskStream::send(std::string_view message) const {
 }
 
 Result<std::string> PskStream::receive() const {
-  std::array<char, kSizeBytes> head = {};
-  RETURN_IF_ERROR(read(head.data(), head.size()));
+  std::array<char, kSizeBytes> header = {};
+  RETURN_IF_ERROR(read(header.data(), header.size()));
   size_t size = 0;
   for (size_t at = kSizeBytes; at > 0; --at) {
-    size = (size << 8U) | static_cast<uint8_t>(head[at - 1]);
+    size = (size << 8U) | static_cast<uint8_t>(header[at - 1]);
   }
   if (size > kFrameBytesMax) {
     return Status(Code::kInvalidArgument, "the message is too long");
@@ -205,7 +206,7 @@ Result<std::string> PskStream::receive() const {
   return message;
 }
 
-Result<std::string> PskStream::ask(std::string_view request) const {
+Result<std::string> PskStream::call(std::string_view request) const {
   constexpr std::string_view kRefused = "error ";
   if (!send(request)) {
     return Status(Code::kUnavailable, "the connection was lost");
@@ -233,7 +234,7 @@ Status PskStream::read(char* bytes, size_t size) const {
   return Status::success();
 }
 
-bool PskStream::has_gone() const {
+bool PskStream::is_peer_closed() const {
   // The caller guarantees that the peer has no more messages to send, so readable data can only be
   // TLS's close_notify alert. Both data and end of file therefore mean that the peer has closed the
   // connection.

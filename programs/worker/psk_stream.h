@@ -45,35 +45,36 @@ inline constexpr std::string_view kDefectText = "defect";
 class SocketCanceller {
  public:
   // Shuts down all current and future connections that use this object.
-  void hang_up();
+  void cancel_all();
 
  private:
   friend class PskStream;
-  // Registers a socket for hang_up() to shut down, until the returned handle is destroyed.
+  // Registers a socket for cancel_all() to shut down, until the returned handle is destroyed.
   [[nodiscard]] std::shared_ptr<void> add(int socket);
 
   std::mutex mutex_;  // guards everything below
   std::set<int> sockets_;
-  bool has_ended_ = false;
+  bool is_cancelled_ = false;
 };
 
 class PskStream {
  public:
   // Connects to the worker at `address` (host:port). The run number `run` is sent as the PSK
   // identity, by which the worker looks up its copy of `key`. Each blocking call fails after
-  // `timeout`, or when another thread calls hangup->hang_up(). `hangup` must outlive the stream.
+  // `timeout`, or when another thread calls hangup->cancel_all(). `canceller` must outlive the
+  // stream.
   [[nodiscard]] static Result<PskStream> connect(const std::string& address, const std::string& run,
                                                  const std::string& key, Duration timeout,
-                                                 SocketCanceller* hangup = nullptr);
+                                                 SocketCanceller* canceller = nullptr);
   // Returns false if the connection is lost.
   [[nodiscard]] bool send(std::string_view message) const;
   // Returns kUnavailable if the connection is closed, and kTimeout if nothing arrives in time.
   [[nodiscard]] Result<std::string> receive() const;
   // Sends a request and returns the response. An "error" response becomes a Status.
-  [[nodiscard]] Result<std::string> ask(std::string_view request) const;
+  [[nodiscard]] Result<std::string> call(std::string_view request) const;
   // Returns true if the peer has closed the connection.
   // REQUIRES: no further message is expected from the peer.
-  [[nodiscard]] bool has_gone() const;
+  [[nodiscard]] bool is_peer_closed() const;
   [[nodiscard]] const std::string& run() const { return run_; }
 
  private:
@@ -87,8 +88,8 @@ class PskStream {
   std::string run_;
   runner::Descriptor socket_;
   // Registers socket_ with a SocketCanceller. Declared after socket_ so that it is destroyed first;
-  // otherwise hang_up() could shut down a descriptor number that has been reused.
-  std::shared_ptr<void> hangup_;
+  // otherwise cancel_all() could shut down a descriptor number that has been reused.
+  std::shared_ptr<void> cancel_registration_;
   std::unique_ptr<SSL, SslDeleter> tls_;
 };
 
@@ -105,6 +106,6 @@ class PskServer {
 };
 
 // Returns the run number of an attempt ID: "3" for "3-17-4711".
-[[nodiscard]] std::string run_of(std::string_view attempt);
+[[nodiscard]] std::string run_number_of(std::string_view attempt);
 
 }  // namespace quorate::worker

@@ -26,10 +26,10 @@ class PytestController {
   struct Options {
     runner::LaunchSpec command;
     runner::PytestOptions pytest;
-    bool is_remote = false;  // the tests run on a cluster
-    bool divides = false;    // the tests of a file may run in different processes
+    bool is_remote = false;     // the tests run on a cluster
+    bool splits_files = false;  // the tests of a file may run in different processes
     Instant deadline = Instant::never();
-    bool is_plain =
+    bool is_single_process =
         false;  // only prepare a run in a single pytest process (runner::SingleProcessFallback)
   };
 
@@ -52,7 +52,7 @@ class PytestController {
 
   // Valid after open(): the environment variable ("NAME=value") that passes the prepared pytest
   // configuration to each worker process.
-  [[nodiscard]] const std::string& variable() const { return variable_; }
+  [[nodiscard]] const std::string& env_variable() const { return env_variable_; }
   // Valid after open(): the directory of the project's pytest configuration, or "".
   [[nodiscard]] const std::string& root() const { return root_; }
   // Valid after close(). Set if pytest exited with an error although no test failed, for example
@@ -60,7 +60,7 @@ class PytestController {
   [[nodiscard]] const std::optional<runner::AttemptReport>& failure() const { return failure_; }
 
  private:
-  [[nodiscard]] runner::ProcessPoolOptions machine_options();
+  [[nodiscard]] runner::ProcessPoolOptions pool_options();
   void handle_event(const runner::ProcessEvent& event);
   void write_results(const runner::TestLedger& ledger);
   void wait(const std::function<bool()>& is_done);
@@ -69,52 +69,52 @@ class PytestController {
   const Options options_;
   runner::SignalDescriptors& signals_;
   ProgressDisplay& display_;
-  std::string variable_;
+  std::string env_variable_;
   std::string root_;
   std::string logs_;
   std::string output_;
   std::optional<std::vector<std::string>> unconfirmed_;
-  std::optional<TestExitCode> stopped_;  // set by a signal, the deadline or a full disk
-  std::optional<runner::ProcessEvent> ended_;
+  std::optional<TestExitCode> stop_code_;  // set by a signal, the deadline or a full disk
+  std::optional<runner::ProcessEvent> exit_event_;
   std::optional<runner::AttemptReport> failure_;
-  runner::ProcessPool machine_;
+  runner::ProcessPool pool_;
 };
 
 // Collects the tests of a project file by file in one local pytest process, so that the cluster can
 // run the tests of one file while the next is being imported.
 class PytestLister {
  public:
-  // Starts the process. `machine`, `options` and `store` must outlive the lister.
-  PytestLister(runner::ProcessPool& machine, const runner::LaunchSpec& command,
+  // Starts the process. `pool`, `options` and `store` must outlive the lister.
+  PytestLister(runner::ProcessPool& pool, const runner::LaunchSpec& command,
                const TestOptions& options, const runner::HistoryStore& store);
 
   void handle_event(const runner::ProcessEvent& event);
 
   // These two functions return what was found since the last call: the tasks to submit, and the
   // results that arose while collecting, such as an import error.
-  [[nodiscard]] std::vector<FleetTask> take_tasks() { return std::exchange(tasks_, {}); }
-  [[nodiscard]] std::vector<std::pair<std::string, runner::AttemptReport>> take_results() {
+  [[nodiscard]] std::vector<FleetTask> drain_tasks() { return std::exchange(tasks_, {}); }
+  [[nodiscard]] std::vector<std::pair<std::string, runner::AttemptReport>> drain_results() {
     return std::exchange(results_, {});
   }
   [[nodiscard]] bool has_files() const { return has_files_; }
-  [[nodiscard]] size_t files() const { return files_.size(); }
+  [[nodiscard]] size_t file_count() const { return files_.size(); }
   [[nodiscard]] size_t files_done() const { return next_ - (is_listing_ ? 1 : 0); }
   // Returns the files whose tests are not known yet.
-  [[nodiscard]] std::vector<std::string> rest() const {
+  [[nodiscard]] std::vector<std::string> remaining_files() const {
     return {files_.begin() + static_cast<ptrdiff_t>(files_done()), files_.end()};
   }
-  [[nodiscard]] bool is_over() const {
+  [[nodiscard]] bool is_finished() const {
     return has_ended_ || (has_files_ && next_ == files_.size() && !is_listing_);
   }
   // Says how the pytest process exited, if it did so before it had collected all tests.
   [[nodiscard]] const std::optional<runner::ProcessEvent>& failure() const { return failure_; }
 
  private:
-  void take_files(const std::vector<std::string>& files);
-  void take_tests(const runner::ProcessEvent& event);
-  void ask();
+  void handle_files_found(const std::vector<std::string>& files);
+  void handle_tests_found(const runner::ProcessEvent& event);
+  void collect_next_file();
 
-  runner::ProcessPool& machine_;
+  runner::ProcessPool& pool_;
   const runner::LaunchSpec command_;
   const TestOptions& options_;
   const runner::HistoryStore& store_;
@@ -124,7 +124,7 @@ class PytestLister {
   bool has_files_ = false;
   bool has_ended_ = false;
   // Errors and skips that pytest reported while collecting the current file.
-  std::vector<std::pair<std::string, runner::AttemptReport>> problems_;
+  std::vector<std::pair<std::string, runner::AttemptReport>> collection_reports_;
   std::vector<FleetTask> tasks_;
   std::vector<std::pair<std::string, runner::AttemptReport>> results_;
   std::optional<runner::ProcessEvent> failure_;

@@ -40,7 +40,7 @@ std::optional<std::string> compress(std::string_view text) {
   return packed;
 }
 
-std::string without_middle(std::string_view text, size_t size) {
+std::string truncate_middle(std::string_view text, size_t size) {
   const size_t head = size / 4;
   const size_t tail = size - head;
   return std::string(text.substr(0, head)) + "\n[... " + std::to_string(text.size() - size) +
@@ -49,7 +49,7 @@ std::string without_middle(std::string_view text, size_t size) {
 
 }  // namespace
 
-std::optional<std::string> pack_whole(std::string_view text) {
+std::optional<std::string> pack_untruncated(std::string_view text) {
   if (text.size() <= kPlainBytesMax && !text.starts_with(kGzipMark)) {
     return std::string(text);
   }
@@ -60,12 +60,12 @@ std::optional<std::string> pack_whole(std::string_view text) {
 }
 
 std::string pack(std::string_view text) {
-  std::optional<std::string> packed = pack_whole(text);
+  std::optional<std::string> packed = pack_untruncated(text);
   // Shorten the text until it fits. The loop terminates, because a text of half the size limit fits
   // even if it is incompressible.
   for (size_t size = std::min(text.size(), kUnpackedBytesMax); !packed;) {
     size = std::max(size / 2, kPackedBytesMax / 2);
-    packed = compress(without_middle(text, size));
+    packed = compress(truncate_middle(text, size));
   }
   return *packed;
 }
@@ -99,7 +99,7 @@ namespace {
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
 // Returns true for a source location such as "file.cc:12".
-bool is_place(std::string_view text) {
+bool is_source_location(std::string_view text) {
   const size_t colon = text.rfind(':');
   return colon != std::string_view::npos && colon > 0 && colon + 1 < text.size() &&
          std::all_of(text.begin() + static_cast<long>(colon) + 1, text.end(), is_digit) &&
@@ -108,10 +108,10 @@ bool is_place(std::string_view text) {
 
 }  // namespace
 
-std::string message_of(const runner::AttemptReport& report) {
+std::string format_message(const runner::AttemptReport& report) {
   std::string first = report.message;
   std::replace(first.begin(), first.end(), '\n', ' ');
-  std::string text = report.place + (report.place.empty() ? "" : ": ") + first;
+  std::string text = report.location + (report.location.empty() ? "" : ": ") + first;
   if (!report.detail.empty()) {
     text += "\n" + report.detail;
   }
@@ -125,15 +125,16 @@ std::string message_of(const runner::AttemptReport& report) {
   return text;
 }
 
-void read_message(std::string_view text, runner::AttemptReport& report) {
+void parse_message(std::string_view text, runner::AttemptReport& report) {
   const size_t end = std::min(text.find('\n'), text.size());
   std::string_view first = text.substr(0, end);
   report.detail = text.substr(std::min(end + 1, text.size()));
   const size_t space = first.find(": ");
-  const std::string_view place = space == std::string_view::npos ? first : first.substr(0, space);
-  if (is_place(place)) {
-    report.place = place;
-    first.remove_prefix(std::min(place.size() + 2, first.size()));
+  const std::string_view location =
+      space == std::string_view::npos ? first : first.substr(0, space);
+  if (is_source_location(location)) {
+    report.location = location;
+    first.remove_prefix(std::min(location.size() + 2, first.size()));
   }
   report.message = first;
 }

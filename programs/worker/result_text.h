@@ -20,7 +20,7 @@ inline constexpr size_t kPackedBytesMax = 64 * 1024;
 // even after compression.
 [[nodiscard]] std::string pack(std::string_view text);
 // Like pack(), but returns nullopt instead of dropping a part of the text.
-[[nodiscard]] std::optional<std::string> pack_whole(std::string_view text);
+[[nodiscard]] std::optional<std::string> pack_untruncated(std::string_view text);
 // Decodes the result of pack(). Returns at most 16 MiB, even for malicious input.
 [[nodiscard]] std::string unpack(std::string_view packed);
 
@@ -28,8 +28,8 @@ inline constexpr size_t kMessageBytesMax = 4 * 1024;
 
 // Formats a report as a human-readable message. The first line has the form "file.cc:12: message",
 // and Report::detail follows on the next lines.
-[[nodiscard]] std::string message_of(const runner::AttemptReport& report);
-// The inverse of message_of(): sets place, message and detail.
-void read_message(std::string_view text, runner::AttemptReport& report);
+[[nodiscard]] std::string format_message(const runner::AttemptReport& report);
+// The inverse of format_message(): sets place, message and detail.
+void parse_message(std::string_view text, runner::AttemptReport& report);
 
 }  // namespace quorate::worker

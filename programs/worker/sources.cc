@@ -40,9 +40,9 @@ constexpr std::pair<std::string_view, bool> kSelection[] = {{"-R", true},
                                                             {"-FC", true},
                                                             {"--output-on-failure", false}};
 
-std::string build_tree(const std::string& given) {
-  if (!given.empty()) {
-    return given;
+std::string resolve_build_tree(const std::string& argument) {
+  if (!argument.empty()) {
+    return argument;
   }
   if (fs::exists("CTestTestfile.cmake")) {
     return ".";
@@ -67,14 +67,14 @@ Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
       ctest.folder = word;
     }
   }
-  ctest.folder = build_tree(ctest.folder);
+  ctest.folder = resolve_build_tree(ctest.folder);
   if (!fs::exists(fs::path(ctest.folder) / "CTestTestfile.cmake")) {
     return Status(Code::kInvalidArgument,
                   ctest.folder + " is not the build tree of a CMake project with tests");
   }
   ctest.resource_file = options.resource_file;
   ctest.time_limit = options.time_limit;
-  ctest.alone = options.alone;
+  ctest.isolates_tests = options.isolates_tests;
   return ctest;
 }
 
@@ -88,41 +88,41 @@ Result<DiscoveredTests> find_programs(const TestOptions& options, const std::str
   }
   programs.folder = folder;
   programs.time_limit = options.time_limit;
-  programs.alone = options.alone;
-  return runner::find_gtest(programs);
+  programs.isolates_tests = options.isolates_tests;
+  return runner::discover_gtest_tests(programs);
 }
 
-Result<DiscoveredTests> find_list(const TestOptions& options) {
+Result<DiscoveredTests> load_test_list(const TestOptions& options) {
   if (options.words.size() != 1) {
     return Status(Code::kInvalidArgument,
                   "'quorate test list' needs one file, with one command per line");
   }
-  const Result<std::string> text = runner::read_text(options.words[0]);
+  const Result<std::string> text = runner::read_text_file(options.words[0]);
   if (!text.ok()) {
     return Status(Code::kInvalidArgument, text.status().message());
   }
-  const Result<DiscoveredTests> found = runner::read_list(*text, options.time_limit);
+  const Result<DiscoveredTests> found = runner::parse_test_list(*text, options.time_limit);
   if (!found.ok()) {
-    return found.status().saying(options.words[0] + ", " + found.status().message());
+    return found.status().with_message(options.words[0] + ", " + found.status().message());
   }
   return found;
 }
 
 Result<DiscoveredTests> find_suites(const runner::ToolAdapter& adapter, const TestOptions& options,
-                                    uint32_t parts) {
+                                    uint32_t shard_count) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
                                               ": use that tool's timeout, or --deadline");
   }
   constexpr std::string_view kPoolsOfVitest[] = {"forks", "threads", "vmForks", "vmThreads"};
-  if (options.tool == "vitest" && runner::is_among(options.pool, kPoolsOfVitest)) {
+  if (options.tool == "vitest" && runner::is_one_of(options.pool, kPoolsOfVitest)) {
     return Status(
         Code::kInvalidArgument,
         "--pool selects a Quorate worker pool; to pass --pool to vitest, put it after --");
   }
   std::set<std::string> groups;
-  if (has_chosen_groups(options)) {
-    for (const std::string& name : *options.only) {
+  if (can_select_groups(options)) {
+    for (const std::string& name : *options.only_tests) {
       groups.insert(name.substr(0, name.find("::")));
     }
   }
@@ -131,7 +131,7 @@ Result<DiscoveredTests> find_suites(const runner::ToolAdapter& adapter, const Te
                        fs::current_path(error),
                        options.has_slots ? options.slots : 0,
                        options.retries == 0 ? options.failures_max : 0,
-                       parts,
+                       shard_count,
                        {groups.begin(), groups.end()}});
 }
 
@@ -143,10 +143,10 @@ std::vector<std::string> pytest_program(const TestOptions& options) {
   }
   // In a uv project with no active virtual environment, use .venv's pytest, as `uv run` does.
   std::error_code error;
-  const fs::path own = fs::current_path(error) / ".venv/bin/pytest";
-  const bool is_of_uv = fs::exists("uv.lock", error) && fs::exists(own, error) &&
-                        std::getenv("VIRTUAL_ENV") == nullptr;
-  return {is_of_uv ? own.string() : "pytest"};
+  const fs::path venv_pytest = fs::current_path(error) / ".venv/bin/pytest";
+  const bool is_uv_project = fs::exists("uv.lock", error) && fs::exists(venv_pytest, error) &&
+                             std::getenv("VIRTUAL_ENV") == nullptr;
+  return {is_uv_project ? venv_pytest.string() : "pytest"};
 }
 
 std::string file_of(std::string_view test) { return std::string(test.substr(0, test.find("::"))); }
@@ -155,61 +155,62 @@ using Tests = std::vector<std::pair<std::string, const TestHistory*>>;
 
 // Splits a file's tests, as known from earlier runs, into parts whose expected duration is at most
 // `max`. The last part is defined as all tests that are in no other part, so it includes new tests.
-std::vector<FileShard> divide(const std::string& file, const Tests& tests, Duration max) {
-  std::vector<FileShard> parts = {{file, {}, false, {}, 0, {}}};
+std::vector<FileShard> split_file(const std::string& file, const Tests& tests, Duration max) {
+  std::vector<FileShard> shards = {{file, {}, false, {}, 0, {}}};
   std::set<std::string> groups;
   for (const auto& [name, history] : tests) {
-    if (parts.back().expected > Duration() && parts.back().expected + history->mean > max) {
-      parts.push_back({file, {}, false, {}, 0, {}});
+    if (shards.back().expected_duration > Duration() &&
+        shards.back().expected_duration + history->mean_duration > max) {
+      shards.push_back({file, {}, false, {}, 0, {}});
     }
-    FileShard& part = parts.back();
-    part.names.push_back(name);
-    part.expected = part.expected + history->mean;
-    ++part.tests;
+    FileShard& shard = shards.back();
+    shard.names.push_back(name);
+    shard.expected_duration = shard.expected_duration + history->mean_duration;
+    ++shard.test_count;
     groups.insert(history->group);
   }
   groups.erase("");
   // Do not split a file that uses xdist_group markers, because the tests of such a group must not
   // run concurrently.
   if (!groups.empty()) {
-    FileShard whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
-    for (const FileShard& part : parts) {
-      whole.expected = whole.expected + part.expected;
+    FileShard whole_file = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
+    for (const FileShard& shard : shards) {
+      whole_file.expected_duration = whole_file.expected_duration + shard.expected_duration;
     }
-    return {whole};
+    return {whole_file};
   }
-  FileShard& last = parts.back();
+  FileShard& last = shards.back();
   last.names.clear();
-  for (size_t at = 0; at + 1 < parts.size(); ++at) {
-    last.names.insert(last.names.end(), parts[at].names.begin(), parts[at].names.end());
+  for (size_t at = 0; at + 1 < shards.size(); ++at) {
+    last.names.insert(last.names.end(), shards[at].names.begin(), shards[at].names.end());
   }
-  last.without_names = !last.names.empty();
-  return parts;
+  last.excludes_names = !last.names.empty();
+  return shards;
 }
 
-// Groups the test names in `only` by file, and returns one FileShard per file. A name without "::"
-// selects a whole file.
-std::vector<FileShard> chosen_parts(const std::vector<std::string>& files,
-                                    const std::vector<std::string>& only) {
-  std::map<std::string, FileShard> parts;
-  for (const std::string& name : only) {
+// Groups the test names in `only_tests` by file, and returns one FileShard per file. A name without
+// "::" selects a whole file.
+std::vector<FileShard> selected_shards(const std::vector<std::string>& files,
+                                       const std::vector<std::string>& only_tests) {
+  std::map<std::string, FileShard> shards;
+  for (const std::string& name : only_tests) {
     const std::string file = file_of(name);
     if (std::find(files.begin(), files.end(), file) == files.end()) {
       continue;
     }
-    FileShard& part = parts[file];
-    part.file = file;
+    FileShard& shard = shards[file];
+    shard.file = file;
     if (name != file) {
-      part.names.push_back(name);
+      shard.names.push_back(name);
     }
   }
   std::vector<FileShard> all;
-  for (auto& [file, part] : parts) {
-    if (std::find(only.begin(), only.end(), file) != only.end()) {
-      part.names.clear();
+  for (auto& [file, shard] : shards) {
+    if (std::find(only_tests.begin(), only_tests.end(), file) != only_tests.end()) {
+      shard.names.clear();
     }
-    part.tests = part.names.size();
-    all.push_back(std::move(part));
+    shard.test_count = shard.names.size();
+    all.push_back(std::move(shard));
   }
   return all;
 }
@@ -217,29 +218,30 @@ std::vector<FileShard> chosen_parts(const std::vector<std::string>& files,
 }  // namespace
 
 Result<DiscoveredTests> find_tests(const TestOptions& options, const std::string& folder,
-                                   uint32_t parts) {
+                                   uint32_t shard_count) {
   if (const runner::ToolAdapter* const adapter = runner::find_adapter(options.tool)) {
-    return find_suites(*adapter, options, parts);
+    return find_suites(*adapter, options, shard_count);
   }
   if (options.tool == "gtest") {
     return find_programs(options, folder);
   }
   if (options.tool == "list") {
-    return find_list(options);
+    return load_test_list(options);
   }
   const Result<runner::CtestOptions> ctest = ctest_options(options);
   RETURN_IF_ERROR(ctest);
-  return runner::find_ctest(*ctest);
+  return runner::discover_ctest_tests(*ctest);
 }
 
-bool has_chosen_groups(const TestOptions& options) {
+bool can_select_groups(const TestOptions& options) {
   // When failures are rerun, `options.only` lists their names. A failure of the whole command is
   // recorded under a name such as "go test ...", which does not say which packages or files failed.
   // If the list has such a name, all packages or files must run again.
   const auto is_command = [&options](const std::string& name) {
     return (name + " ").starts_with(options.tool + " ");
   };
-  return options.only && std::none_of(options.only->begin(), options.only->end(), is_command);
+  return options.only_tests &&
+         std::none_of(options.only_tests->begin(), options.only_tests->end(), is_command);
 }
 
 std::string build_tree_of(const TestOptions& options) {
@@ -251,46 +253,46 @@ std::string build_tree_of(const TestOptions& options) {
   return fs::weakly_canonical(ctest.ok() ? ctest->folder : "", error).string();
 }
 
-std::string suite_of(const TestOptions& options) {
+std::string suite_name_of(const TestOptions& options) {
   if (options.tool == "ctest") {
     return "ctest " + build_tree_of(options);
   }
   return options.tool;
 }
 
-void prepare(DiscoveredTests& found, const TestOptions& options,
-             const runner::HistoryStore& store) {
-  const std::string suite = suite_of(options);
-  std::vector<bool> wanted(found.tests.size(), true);
-  if (options.only) {
-    const std::set<std::string> names(options.only->begin(), options.only->end());
+void select_and_estimate(DiscoveredTests& found, const TestOptions& options,
+                         const runner::HistoryStore& store) {
+  const std::string suite = suite_name_of(options);
+  std::vector<bool> is_selected(found.tests.size(), true);
+  if (options.only_tests) {
+    const std::set<std::string> names(options.only_tests->begin(), options.only_tests->end());
     for (size_t at = 0; at < found.tests.size(); ++at) {
       const std::string& name = found.tests[at].name;
-      const auto inner = names.lower_bound(name + "::");
+      const auto child = names.lower_bound(name + "::");
       // Keep a test if it was selected by name. Keep a suite if it contains a selected test
       // ("SUITE::TEST"). For a tool such as go, keep everything, because the code that drives the
       // tool (its ToolAdapter) has already applied the selection.
-      wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
-                   (!found.tests[at].command.adapter.empty() && inner != names.end() &&
-                    inner->starts_with(name + "::"));
+      is_selected[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
+                        (!found.tests[at].command.adapter.empty() && child != names.end() &&
+                         child->starts_with(name + "::"));
     }
   } else if (options.shards > 1) {
-    wanted = runner::shard_of(found.tests, options.shard, options.shards);
+    is_selected = runner::shard_membership(found.tests, options.shard, options.shards);
   }
-  found.tests = runner::select(std::move(found.tests), std::move(wanted));
+  found.tests = runner::select_tests(std::move(found.tests), std::move(is_selected));
   for (runner::TestSpec& test : found.tests) {
     const TestHistory* const history = store.find(suite, test.name);
     if (history != nullptr) {
-      test.expected = history->mean;
+      test.expected_duration = history->mean_duration;
     }
     const auto& known = store.tests_of(suite);
     // The history records the tests of a suite as "SUITE::TEST". The suite's expected duration
     // includes the durations of all those tests.
-    for (auto inner = known.lower_bound(test.name + "::");
-         !test.command.adapter.empty() && inner != known.end() &&
-         inner->first.starts_with(test.name + "::");
-         ++inner) {
-      test.expected = test.expected + inner->second.mean;
+    for (auto child = known.lower_bound(test.name + "::");
+         !test.command.adapter.empty() && child != known.end() &&
+         child->first.starts_with(test.name + "::");
+         ++child) {
+      test.expected_duration = test.expected_duration + child->second.mean_duration;
     }
   }
 }
@@ -307,13 +309,13 @@ Result<runner::LaunchSpec> pytest_command(const TestOptions& options, const std:
   }
   runner::LaunchSpec command;
   command.words =
-      runner::joined(runner::joined(pytest_program(options), {"-p", name}), options.words);
+      runner::concat(runner::concat(pytest_program(options), {"-p", name}), options.words);
   command.time_limit = options.time_limit;
   return command;
 }
 
-Result<DiscoveredTests> plan_plain_pytest(const TestOptions& options,
-                                          const runner::SingleProcessFallback& plain) {
+Result<DiscoveredTests> plan_single_process_pytest(const TestOptions& options,
+                                                   const runner::SingleProcessFallback& fallback) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument,
                   "--timeout does not work when all tests run in a single pytest process: use "
@@ -326,9 +328,9 @@ Result<DiscoveredTests> plan_plain_pytest(const TestOptions& options,
   std::error_code error;
   runner::TestSpec suite = runner::make_suite(
       runner::kPytestAdapter, std::string(runner::kPytestSession),
-      {.words = {}, .folder = fs::current_path(error)}, runner::joined(words, options.words));
-  suite.command.reports = runner::kReportFile;
-  suite.command.environment = {plain.variable};
+      {.words = {}, .folder = fs::current_path(error)}, runner::concat(words, options.words));
+  suite.command.report_glob = runner::kReportFile;
+  suite.command.environment = {fallback.env_variable};
   DiscoveredTests found;
   found.tests.push_back(std::move(suite));
   return found;
@@ -348,22 +350,22 @@ std::vector<std::string> files_of_shard(std::vector<std::string> files,
 
 std::vector<FileShard> plan_files(const std::vector<std::string>& files, const TestOptions& options,
                                   const runner::HistoryStore& store) {
-  if (options.only) {
-    return chosen_parts(files, *options.only);
+  if (options.only_tests) {
+    return selected_shards(files, *options.only_tests);
   }
   std::map<std::string, Tests> known;
   Duration total;
-  for (const auto& [name, history] : store.tests_of(suite_of(options))) {
+  for (const auto& [name, history] : store.tests_of(suite_name_of(options))) {
     known[file_of(name)].emplace_back(name, &history);
-    total = total + history.mean;
+    total = total + history.mean_duration;
   }
-  const Duration max = options.divides ? total / (kSharesPerSlot * options.slots) : total;
-  std::vector<FileShard> parts;
+  const Duration max = options.splits_files ? total / (kSharesPerSlot * options.slots) : total;
+  std::vector<FileShard> shards;
   for (const std::string& file : files_of_shard(files, options)) {
-    const std::vector<FileShard> more = divide(file, known[file], max);
-    parts.insert(parts.end(), more.begin(), more.end());
+    const std::vector<FileShard> file_shards = split_file(file, known[file], max);
+    shards.insert(shards.end(), file_shards.begin(), file_shards.end());
   }
-  return parts;
+  return shards;
 }
 
 }  // namespace quorate::worker

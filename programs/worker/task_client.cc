@@ -38,14 +38,14 @@ std::optional<runner::Outcome> outcome_of(Verdict verdict) {
 
 // Rounds a very short duration up to 1 ms. The API uses whole milliseconds, and would interpret
 // zero as "unknown".
-Duration at_least_a_milli(Duration duration) {
+Duration round_up_to_1ms(Duration duration) {
   if (duration == Duration()) {
     return duration;
   }
   return std::max(duration, Duration::millis(1));
 }
 
-std::optional<Duration> unless_zero(Duration duration) {
+std::optional<Duration> nullopt_if_zero(Duration duration) {
   if (duration == Duration()) {
     return std::nullopt;
   }
@@ -54,7 +54,7 @@ std::optional<Duration> unless_zero(Duration duration) {
 
 // Parses an attempt ID. An invalid ID, as from a corrupt line of the worker's journal, yields the
 // attempt 0-0-0. That is harmless, because the cluster has no such attempt.
-verbs::AttemptId attempt_named(const std::string& word) {
+verbs::AttemptId parse_attempt_id(const std::string& word) {
   const Result<verbs::AttemptId> attempt = verbs::AttemptId::parse(word);
   if (!attempt.ok()) {
     return verbs::AttemptId();
@@ -62,20 +62,20 @@ verbs::AttemptId attempt_named(const std::string& word) {
   return *attempt;
 }
 
-std::vector<verbs::AttemptId> attempts_named(const std::vector<std::string>& words) {
+std::vector<verbs::AttemptId> parse_attempt_ids(const std::vector<std::string>& words) {
   std::vector<verbs::AttemptId> attempts;
-  std::ranges::transform(words, std::back_inserter(attempts), attempt_named);
+  std::ranges::transform(words, std::back_inserter(attempts), parse_attempt_id);
   return attempts;
 }
 
-std::string word_of(const verbs::AttemptId& attempt) {
+std::string format_attempt_id(const verbs::AttemptId& attempt) {
   if (attempt == verbs::AttemptId()) {
     return "";
   }
   return text_of(attempt);
 }
 
-std::vector<verbs::ResourceAmount> declared_slots(const NamedResourceCounts& slots) {
+std::vector<verbs::ResourceAmount> to_api_slots(const NamedResourceCounts& slots) {
   std::vector<verbs::ResourceAmount> all;
   for (const auto& [name, count] : slots) {
     all.push_back({name, count});
@@ -83,36 +83,36 @@ std::vector<verbs::ResourceAmount> declared_slots(const NamedResourceCounts& slo
   return all;
 }
 
-verbs::Submit::Task declared_task(const NewTask& task) {
-  verbs::Submit::Task given = {.name = task.name,
-                               .payload = task.payload,
-                               .family = task.family,
-                               .cpu = task.cpu,
-                               .memory = task.memory,
-                               .slots = declared_slots(task.slots),
-                               .locks = {task.locks.begin(), task.locks.end()},
-                               .labels = {task.labels.begin(), task.labels.end()},
-                               .alone = task.is_alone,
-                               .expected = at_least_a_milli(task.expected),
-                               .time_limit = at_least_a_milli(task.time_limit),
-                               .retries = task.retries};
-  for (const runner::TaskPosition other : task.after) {
-    given.after.emplace_back(other);
+verbs::Submit::Task to_api_task(const NewTask& task) {
+  verbs::Submit::Task api_task = {.name = task.name,
+                                  .payload = task.payload,
+                                  .family = task.family,
+                                  .cpu = task.cpu,
+                                  .memory = task.memory,
+                                  .slots = to_api_slots(task.slots),
+                                  .locks = {task.locks.begin(), task.locks.end()},
+                                  .labels = {task.labels.begin(), task.labels.end()},
+                                  .alone = task.is_exclusive,
+                                  .expected = round_up_to_1ms(task.expected_duration),
+                                  .time_limit = round_up_to_1ms(task.time_limit),
+                                  .retries = task.retries};
+  for (const runner::TaskPosition other : task.dependencies) {
+    api_task.after.emplace_back(other);
   }
-  return given;
+  return api_task;
 }
 
 Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& response) {
   RETURN_IF_ERROR(response);
-  LeasedTasks taken = {.leases = {}, .shared = {}, .last = response->last.value()};
+  LeasedTasks leased = {.leases = {}, .run_payloads = {}, .cursor = response->last.value()};
   for (const verbs::LeasedTask& lease : response->tasks) {
-    taken.leases.push_back({text_of(lease.attempt), std::string(lease.name),
-                            std::string(lease.payload), lease.tries, lease.time_limit});
+    leased.leases.push_back({text_of(lease.attempt), std::string(lease.name),
+                             std::string(lease.payload), lease.tries, lease.time_limit});
   }
   for (const verbs::LeaseResult::Run& run : response->runs) {
-    taken.shared[std::to_string(run.run.value())] = run.shared;
+    leased.run_payloads[std::to_string(run.run.value())] = run.shared;
   }
-  return taken;
+  return leased;
 }
 
 // Returns nullopt if the attempt has no result because it was cancelled or is still running.
@@ -125,7 +125,7 @@ std::optional<runner::AttemptReport> report_from(const verbs::TaskResult& result
   report.outcome = outcome.value_or(runner::Outcome::kFailed);
   report.duration = result.duration;
   report.code = static_cast<uint32_t>(result.code);
-  read_message(result.message, report);
+  parse_message(result.message, report);
   if (result.verdict == Verdict::kNotRun && report.message.empty()) {
     report.message = "not run, because a task that it depends on has failed";
   } else if (result.verdict == Verdict::kLost && report.message.empty()) {
@@ -136,24 +136,24 @@ std::optional<runner::AttemptReport> report_from(const verbs::TaskResult& result
 }
 
 client::Options with_timeouts(client::Options options, Duration try_timeout) {
-  options.try_timeout = try_timeout;
+  options.attempt_timeout = try_timeout;
   return options;
 }
 
 }  // namespace
 
-verbs::TaskResult declared(const TaskResult& result) {
-  return {.attempt = attempt_named(result.attempt),
+verbs::TaskResult to_api_result(const TaskResult& result) {
+  return {.attempt = parse_attempt_id(result.attempt),
           .verdict = verdict_of(result.outcome),
-          .duration = at_least_a_milli(result.duration),
+          .duration = round_up_to_1ms(result.duration),
           .code = std::min<uint32_t>(result.code, UINT8_MAX),
           .message = result.message,
           .output = result.output,
           .output_size = result.output_size};
 }
 
-TaskResult owned(const verbs::TaskResult& result) {
-  return {.attempt = word_of(result.attempt),
+TaskResult from_api_result(const verbs::TaskResult& result) {
+  return {.attempt = format_attempt_id(result.attempt),
           .outcome = outcome_of(result.verdict).value_or(runner::Outcome::kLost),
           .duration = result.duration,
           .code = static_cast<uint32_t>(result.code),
@@ -162,7 +162,7 @@ TaskResult owned(const verbs::TaskResult& result) {
           .output_size = result.output_size};
 }
 
-TaskUpdate update_of(const verbs::TaskView& task) {
+TaskUpdate to_task_update(const verbs::TaskView& task) {
   TaskUpdate update;
   update.task = task.task.value();
   update.name = task.name;
@@ -174,7 +174,7 @@ TaskUpdate update_of(const verbs::TaskView& task) {
     update.state = TaskUpdate::State::kWaiting;
   }
   update.worker = task.worker;
-  update.attempt = word_of(task.result.attempt);
+  update.attempt_id = format_attempt_id(task.result.attempt);
   update.is_flaky = task.flaky;
   update.output_size = task.result.output_size;
   if (update.state == TaskUpdate::State::kEnded) {
@@ -187,113 +187,115 @@ TaskUpdate update_of(const verbs::TaskView& task) {
     if (report && is_failure(report->outcome) && report->outcome != runner::Outcome::kLost &&
         !other.superseded) {
       update.failures.push_back({*report, 0, Instant() - (task.started_at - other.started_at),
-                                 std::string(other.worker), word_of(other.result.attempt)});
+                                 std::string(other.worker),
+                                 format_attempt_id(other.result.attempt)});
     }
   }
   return update;
 }
 
-TaskClient::TaskClient(const client::Options& options, std::function<bool()> is_over)
+TaskClient::TaskClient(const client::Options& options, std::function<bool()> should_abort)
     : options_(options),
       client_(with_timeouts(options, kTryTimeout)),
-      is_over_(std::move(is_over)) {}
+      should_abort_(std::move(should_abort)) {}
 
 // Sends a request to the task service. By default, the request may be retried, because the service
 // detects duplicates. The requests LeaseTasks and Register are not idempotent, so their callers
-// override that default with `how`.
+// override that default with `request`.
 template <class V>
-client::ResponseOrError<V> TaskClient::ask(const V& verb, client::HttpRequest how) {
-  how.is_over = is_over_;
-  return client::ask(client_, verb, std::move(how));
+client::ResponseOrError<V> TaskClient::call(const V& verb, client::HttpRequest request) {
+  request.is_cancelled = should_abort_;
+  return client::call_verb(client_, verb, std::move(request));
 }
 
 // Sends `verb` as a long poll, on a separate connection whose timeouts are longer than `wait`.
 template <class V>
-client::ResponseOrError<V> TaskClient::wait(const V& verb, Duration wait) {
-  if (!waiting_ || waited_ < wait) {
+client::ResponseOrError<V> TaskClient::long_poll(const V& verb, Duration wait) {
+  if (!long_poll_client_ || long_poll_wait_max_ < wait) {
     client::Options options = with_timeouts(options_, wait + kTransitTimeMax);
     options.timeout = wait + kTransitTimeMax * 2;
-    waiting_ = std::make_unique<client::HttpClient>(std::move(options));
-    waited_ = wait;
+    long_poll_client_ = std::make_unique<client::HttpClient>(std::move(options));
+    long_poll_wait_max_ = wait;
   }
-  const client::HttpRequest how = {
-      .idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
+  const client::HttpRequest request = {
+      .idempotent = true, .is_read_only = true, .is_blocking = true, .is_cancelled = should_abort_};
   client::ResponseOrError<V> response =
-      client::ask(*waiting_, verb, how, client::waiting_for(wait));
+      client::call_verb(*long_poll_client_, verb, request, client::wait_field(wait));
   // After a failure, send the next poll to another node. The node that failed may be hanging with
   // its connections still open.
   if (!response.ok()) {
-    waiting_.reset();
+    long_poll_client_.reset();
     std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());
   }
   return response;
 }
 
 Result<uint64_t> TaskClient::register_worker(const WorkerOffer& offer) {
-  const auto response = ask(verbs::Register{.worker = offer.name,
-                                            .pool = offer.pool,
-                                            .cpu = offer.cpu,
-                                            .memory = offer.memory,
-                                            .slots = declared_slots(offer.slots),
-                                            .labels = {offer.labels.begin(), offer.labels.end()},
-                                            .lease = offer.lease,
-                                            .address = offer.address},
-                            client::with_key());
+  const auto response = call(verbs::Register{.worker = offer.name,
+                                             .pool = offer.pool,
+                                             .cpu = offer.cpu,
+                                             .memory = offer.memory,
+                                             .slots = to_api_slots(offer.slots),
+                                             .labels = {offer.labels.begin(), offer.labels.end()},
+                                             .lease = offer.lease,
+                                             .address = offer.address},
+                             client::with_idempotency_key());
   RETURN_IF_ERROR(response);
   return response->instance.value();
 }
 
 Result<LeasedTasks> TaskClient::lease_tasks(const WorkerOffer& offer, uint64_t instance,
                                             uint64_t number, const std::vector<std::string>& held,
-                                            LeaseMode want) {
+                                            LeaseMode mode) {
   // This many tasks fit into one response, even with the largest payloads.
   constexpr uint64_t kTasksMax = 256;
-  return leases_of(ask(verbs::LeaseTasks{.worker = offer.name,
-                                         .pool = offer.pool,
-                                         .instance = Sequence(instance),
-                                         .number = number,
-                                         .limit = want == LeaseMode::kNone ? 0 : kTasksMax,
-                                         .held = attempts_named(held),
-                                         .push = want == LeaseMode::kAll},
-                       {.idempotent = false}));
+  return leases_of(call(verbs::LeaseTasks{.worker = offer.name,
+                                          .pool = offer.pool,
+                                          .instance = Sequence(instance),
+                                          .number = number,
+                                          .limit = mode == LeaseMode::kNone ? 0 : kTasksMax,
+                                          .held = parse_attempt_ids(held),
+                                          .push = mode == LeaseMode::kAll},
+                        {.idempotent = false}));
 }
 
-Result<LeasedTasks> TaskClient::next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
-                                     Duration wait) {
-  return leases_of(this->wait(
-      verbs::FetchAssigned{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
+Result<LeasedTasks> TaskClient::fetch_assigned(const WorkerOffer& offer, uint64_t instance,
+                                               uint64_t cursor, Duration wait) {
+  return leases_of(this->long_poll(
+      verbs::FetchAssigned{offer.name, offer.pool, Sequence(instance), Sequence(cursor)}, wait));
 }
 
 Result<verbs::HeartbeatResult> TaskClient::send_heartbeat(const WorkerOffer& offer,
                                                           uint64_t instance,
                                                           const std::vector<std::string>& held) {
   const auto response =
-      ask(verbs::Heartbeat{offer.name, offer.pool, Sequence(instance), attempts_named(held)});
+      call(verbs::Heartbeat{offer.name, offer.pool, Sequence(instance), parse_attempt_ids(held)});
   RETURN_IF_ERROR(response);
   return verbs::HeartbeatResult(*response);
 }
 
 Status TaskClient::report(const std::string& pool, const std::vector<TaskResult>& results) {
   verbs::Report report = {.pool = pool};
-  std::ranges::transform(results, std::back_inserter(report.results), declared);
-  return ask(report);
+  std::ranges::transform(results, std::back_inserter(report.results), to_api_result);
+  return call(report);
 }
 
-Status TaskClient::give_back(const std::string& pool, const std::vector<std::string>& attempts,
-                             const std::string& why_unfit) {
-  std::string_view reason = std::string_view(why_unfit).substr(0, kReasonBytesMax);
+Status TaskClient::return_attempts(const std::string& pool,
+                                   const std::vector<std::string>& attempts,
+                                   const std::string& unfit_reason) {
+  std::string_view reason = std::string_view(unfit_reason).substr(0, kReasonBytesMax);
   for (int cuts = 0; cuts < 3 && !is_utf8(reason); ++cuts) {
     reason.remove_suffix(1);  // the cut may have split a UTF-8 character
   }
-  return ask(verbs::ReturnTasks{
+  return call(verbs::ReturnTasks{
       .pool = pool,
-      .attempts = attempts_named(attempts),
-      .unfit = !why_unfit.empty(),
+      .attempts = parse_attempt_ids(attempts),
+      .unfit = !unfit_reason.empty(),
       .reason = is_utf8(reason) ? reason : "the worker's error message is not valid UTF-8"});
 }
 
 Status TaskClient::leave(const WorkerOffer& offer) {
-  return ask(verbs::Leave{offer.name, offer.pool});
+  return call(verbs::Leave{offer.name, offer.pool});
 }
 
 Status TaskClient::submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
@@ -302,49 +304,49 @@ Status TaskClient::submit(const NewRun& run, uint64_t first, const std::vector<N
                           .pool = run.pool,
                           .first = first,
                           .last = is_last,
-                          .plan = {.failures_max = run.failures_max,
-                                   .time_limit = unless_zero(run.time_limit),
-                                   .retries = run.retries,
-                                   .keep = unless_zero(run.keep),
-                                   .suite = run.suite,
-                                   .shared = run.shared}};
-  std::ranges::transform(tasks, std::back_inserter(submit.tasks), declared_task);
-  return ask(submit);
+                          .settings = {.failures_max = run.failures_max,
+                                       .time_limit = nullopt_if_zero(run.time_limit),
+                                       .retries = run.retries,
+                                       .keep = nullopt_if_zero(run.retention),
+                                       .suite = run.suite,
+                                       .shared = run.run_payload}};
+  std::ranges::transform(tasks, std::back_inserter(submit.tasks), to_api_task);
+  return call(submit);
 }
 
-Status TaskClient::limit(const NewRun& run, Duration time_limit) {
-  return ask(verbs::Configure{run.name, run.pool, {.time_limit = time_limit}});
+Status TaskClient::set_time_limit(const NewRun& run, Duration time_limit) {
+  return call(verbs::Configure{run.name, run.pool, {.time_limit = time_limit}});
 }
 
 Status TaskClient::cancel(const NewRun& run, const std::string& reason) {
-  return ask(verbs::Cancel{.run = run.name, .pool = run.pool, .reason = reason});
+  return call(verbs::Cancel{.run = run.name, .pool = run.pool, .reason = reason});
 }
 
-Result<RunEvents> TaskClient::events(const NewRun& run, uint64_t after, Duration wait) {
-  return follow(run, false, after, wait);
+Result<RunEvents> TaskClient::events(const NewRun& run, uint64_t cursor, Duration wait) {
+  return poll_events(run, false, cursor, wait);
 }
 
-Result<RunEvents> TaskClient::ends(const NewRun& run, uint64_t after, Duration wait) {
-  return follow(run, true, after, wait);
+Result<RunEvents> TaskClient::end_events(const NewRun& run, uint64_t cursor, Duration wait) {
+  return poll_events(run, true, cursor, wait);
 }
 
-Result<RunEvents> TaskClient::follow(const NewRun& run, bool only_ends, uint64_t after,
-                                     Duration wait) {
+Result<RunEvents> TaskClient::poll_events(const NewRun& run, bool only_ended, uint64_t cursor,
+                                          Duration wait) {
   const auto page =
-      this->wait(verbs::ListEvents{run.name, run.pool, Sequence(after), only_ends}, wait);
+      this->long_poll(verbs::ListEvents{run.name, run.pool, Sequence(cursor), only_ended}, wait);
   RETURN_IF_ERROR(page);
-  RunEvents events = {.tasks = {}, .addresses = {}, .last = after, .has_ended = page->ended};
+  RunEvents events = {.tasks = {}, .addresses = {}, .cursor = cursor, .has_ended = page->ended};
   for (const verbs::TaskView& task : page->tasks) {
-    events.tasks.push_back(update_of(task));
+    events.tasks.push_back(to_task_update(task));
     events.addresses.emplace_back(task.address);
-    events.last = std::max(events.last, task.sequence.value());
+    events.cursor = std::max(events.cursor, task.sequence.value());
   }
   return events;
 }
 
-Result<client::DecodedResponse<verbs::TaskView>> TaskClient::look_up(const NewRun& run,
-                                                                     runner::TaskPosition task) {
-  const auto page = ask(verbs::ListResults{
+Result<client::DecodedResponse<verbs::TaskView>> TaskClient::get_task(const NewRun& run,
+                                                                      runner::TaskPosition task) {
+  const auto page = call(verbs::ListResults{
       .run = run.name, .pool = run.pool, .details = true, .after = task - 1, .limit = 1});
   RETURN_IF_ERROR(page);
   if (page->tasks.empty()) {
@@ -354,40 +356,40 @@ Result<client::DecodedResponse<verbs::TaskView>> TaskClient::look_up(const NewRu
 }
 
 Result<TaskUpdate> TaskClient::details(const NewRun& run, runner::TaskPosition task) {
-  const auto found = look_up(run, task);
+  const auto found = get_task(run, task);
   RETURN_IF_ERROR(found);
-  return update_of(*found);
+  return to_task_update(*found);
 }
 
 Result<std::string> TaskClient::address_of_output(const NewRun& run, runner::TaskPosition task) {
-  const auto found = look_up(run, task);
+  const auto found = get_task(run, task);
   RETURN_IF_ERROR(found);
   return std::string(found->address);
 }
 
 Result<std::vector<runner::WorkerState>> TaskClient::workers(const std::string& pool) {
-  const auto page = ask(verbs::ListWorkers{.pool = pool, .limit = kPageItems});
+  const auto page = call(verbs::ListWorkers{.pool = pool, .limit = kPageItems});
   RETURN_IF_ERROR(page);
   std::vector<runner::WorkerState> workers;
   for (const verbs::WorkerView& each : page->workers) {
     runner::WorkerState& worker = workers.emplace_back();
     worker.name = each.name;
     worker.slots = static_cast<uint32_t>(each.cpu);
-    worker.busy = static_cast<uint32_t>(each.cpu_used);
+    worker.busy_slots = static_cast<uint32_t>(each.cpu_used);
     worker.address = each.address;
   }
   return workers;
 }
 
-Result<client::DecodedResponse<verbs::RunView>> TaskClient::info(const NewRun& run) {
-  return ask(verbs::Info{run.name, run.pool});
+Result<client::DecodedResponse<verbs::RunView>> TaskClient::run_info(const NewRun& run) {
+  return call(verbs::Info{run.name, run.pool});
 }
 
 Result<verbs::AuditPage> TaskClient::audit(const NewRun& run) {
   verbs::AuditPage all;
   do {
-    const uint64_t after = all.tasks.empty() ? 0 : all.tasks.back().task.value();
-    const auto page = ask(verbs::Audit{run.name, run.pool, after, kPageItems});
+    const uint64_t cursor = all.tasks.empty() ? 0 : all.tasks.back().task.value();
+    const auto page = call(verbs::Audit{run.name, run.pool, cursor, kPageItems});
     RETURN_IF_ERROR(page);
     all.tasks.insert(all.tasks.end(), page->tasks.begin(), page->tasks.end());
     all = {page->state, page->submitted, page->ended, std::move(all.tasks),
@@ -400,7 +402,7 @@ Status TaskClient::history(const std::string& pool, const std::string& suite, bo
                            const SeeTest& see) {
   std::string after;
   do {  // The loop follows the cursor `next`, because an empty page need not be the last one.
-    const auto page = ask(verbs::History{suite, pool, flaky, after, kPageItems});
+    const auto page = call(verbs::History{suite, pool, flaky, after, kPageItems});
     RETURN_IF_ERROR(page);
     std::ranges::for_each(page->tests, see);
     after = page->next;
@@ -410,13 +412,13 @@ Status TaskClient::history(const std::string& pool, const std::string& suite, bo
 
 namespace {
 
-Status wrong_amount(std::string_view flag, std::string_view expected) {
+Status amount_error(std::string_view flag, std::string_view expected) {
   return Status(Code::kInvalidArgument, std::string(flag) + " must be " + std::string(expected));
 }
 
 }  // namespace
 
-Result<uint64_t> read_bytes(std::string_view text, std::string_view flag) {
+Result<uint64_t> parse_byte_size(std::string_view text, std::string_view flag) {
   constexpr std::pair<std::string_view, uint64_t> kUnits[] = {
       {"k", uint64_t{1} << 10U}, {"m", uint64_t{1} << 20U}, {"g", uint64_t{1} << 30U}};
   uint64_t unit = 1;
@@ -428,13 +430,13 @@ Result<uint64_t> read_bytes(std::string_view text, std::string_view flag) {
     }
   }
   uint64_t count = 0;
-  if (!read_whole(text, count) || count > static_cast<uint64_t>(INT64_MAX) / unit) {
-    return wrong_amount(flag, "a size such as 512m or 16g");
+  if (!parse_whole_number(text, count) || count > static_cast<uint64_t>(INT64_MAX) / unit) {
+    return amount_error(flag, "a size such as 512m or 16g");
   }
   return count * unit;
 }
 
-std::vector<std::string> read_names(std::string_view text) {
+std::vector<std::string> split_comma_list(std::string_view text) {
   std::vector<std::string> names;
   while (!text.empty()) {
     const size_t end = std::min(text.find(','), text.size());
@@ -446,21 +448,21 @@ std::vector<std::string> read_names(std::string_view text) {
   return names;
 }
 
-Result<ResourceAmounts> read_amounts(std::string_view text, std::string_view flag) {
+Result<ResourceAmounts> parse_resource_amounts(std::string_view text, std::string_view flag) {
   ResourceAmounts amounts;
-  for (const std::string& each : read_names(text)) {
+  for (const std::string& each : split_comma_list(text)) {
     const size_t equals = std::min(each.find('='), each.size());
     const std::string name = each.substr(0, equals);
     const std::string value = equals == each.size() ? "1" : each.substr(equals + 1);
     if (name == "memory" || name == "mem") {
-      const Result<uint64_t> bytes = read_bytes(value, flag);
+      const Result<uint64_t> bytes = parse_byte_size(value, flag);
       RETURN_IF_ERROR(bytes);
       amounts.memory = *bytes;
       continue;
     }
     uint64_t count = 0;
-    if (name.empty() || !read_whole(std::string_view(value), count) || count == 0) {
-      return wrong_amount(flag, "a list such as cpu=2,memory=4g,gpu=1");
+    if (name.empty() || !parse_whole_number(std::string_view(value), count) || count == 0) {
+      return amount_error(flag, "a list such as cpu=2,memory=4g,gpu=1");
     }
     (name == "cpu" ? amounts.cpu : amounts.slots[name]) = count;
   }

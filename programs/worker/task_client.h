@@ -46,15 +46,15 @@ struct Lease {
   std::string attempt;  // The attempt ID has the form RUN-TASK-TOKEN, such as "3-17-4711".
   std::string name;
   std::string payload;
-  uint64_t tries = 0;  // number of earlier attempts
+  uint64_t earlier_attempts = 0;  // number of earlier attempts
   Duration time_limit = {};
 };
 
 struct LeasedTasks {
   std::vector<Lease> leases;
   // The settings that all tasks of a run share (JSON, see payload.h), keyed by run number.
-  std::map<std::string, std::string> shared;
-  uint64_t last = 0;  // cursor to pass to next()
+  std::map<std::string, std::string> run_payloads;
+  uint64_t cursor = 0;  // cursor to pass to next()
 };
 
 struct TaskResult {
@@ -68,7 +68,7 @@ struct TaskResult {
   // The complete list of this task's test results. It is set only if `output` had room for just a
   // shortened list (see pack_records()). This field is not sent to the cluster; the client fetches
   // it from the worker.
-  std::string whole_records = {};
+  std::string full_records = {};
 };
 
 struct NewTask {
@@ -80,9 +80,9 @@ struct NewTask {
   NamedResourceCounts slots = {};
   std::vector<std::string> locks = {};
   std::vector<std::string> labels = {};
-  bool is_alone = false;
-  std::vector<runner::TaskPosition> after = {};
-  Duration expected = {};
+  bool is_exclusive = false;
+  std::vector<runner::TaskPosition> dependencies = {};
+  Duration expected_duration = {};
   Duration time_limit = {};
   std::optional<uint64_t> retries = {};  // overrides the setting of the run
 };
@@ -92,32 +92,32 @@ struct NewRun {
   std::string name;
   std::string pool = "default";
   std::string suite = {};
-  std::string shared = {};
+  std::string run_payload = {};
   uint64_t retries = 0;
   uint64_t failures_max = 0;
   Duration time_limit = {};
-  Duration keep = {};
+  Duration retention = {};
 };
 
 struct RunEvents {
   std::vector<runner::TaskUpdate> tasks;
   std::vector<std::string> addresses;  // worker address for each element of `tasks`
-  uint64_t last = 0;                   // cursor for the next call
+  uint64_t cursor = 0;                 // cursor for the next call
   bool has_ended = false;
 };
 
 // These functions convert a result to and from the type that the task service's API uses. The value
-// that declared() returns holds string views into `result`, which must outlive it.
-[[nodiscard]] verbs::TaskResult declared(const TaskResult& result);
-[[nodiscard]] TaskResult owned(const verbs::TaskResult& result);
+// that to_api_result() returns holds string views into `result`, which must outlive it.
+[[nodiscard]] verbs::TaskResult to_api_result(const TaskResult& result);
+[[nodiscard]] TaskResult from_api_result(const verbs::TaskResult& result);
 // Converts the cluster's view of a task to the type that runner::RemoteRunTracker consumes.
-[[nodiscard]] runner::TaskUpdate update_of(const verbs::TaskView& task);
+[[nodiscard]] runner::TaskUpdate to_task_update(const verbs::TaskView& task);
 
 class TaskClient {
  public:
-  // `is_over` lets you abort a blocking call, for example on Ctrl-C. A waiting call polls
-  // is_over(), and fails as soon as the result is true.
-  explicit TaskClient(const client::Options& options, std::function<bool()> is_over = {});
+  // `should_abort` lets you abort a blocking call, for example on Ctrl-C. A waiting call polls
+  // is_cancelled(), and fails as soon as the result is true.
+  explicit TaskClient(const client::Options& options, std::function<bool()> should_abort = {});
 
   // ---- workers ----
   // Registers the worker and returns an instance number, which identifies this registration in
@@ -136,20 +136,21 @@ class TaskClient {
   [[nodiscard]] Result<LeasedTasks> lease_tasks(const WorkerOffer& offer, uint64_t instance,
                                                 uint64_t number,
                                                 const std::vector<std::string>& held,
-                                                LeaseMode want);
-  // Long-polls for newly assigned tasks for up to `wait`. `after` is the cursor LeasedTasks::last
+                                                LeaseMode mode);
+  // Long-polls for newly assigned tasks for up to `wait`. `cursor` is the cursor LeasedTasks::last
   // from the previous call of lease_tasks() or next().
-  [[nodiscard]] Result<LeasedTasks> next(const WorkerOffer& offer, uint64_t instance,
-                                         uint64_t after, Duration wait);
+  [[nodiscard]] Result<LeasedTasks> fetch_assigned(const WorkerOffer& offer, uint64_t instance,
+                                                   uint64_t cursor, Duration wait);
   [[nodiscard]] Result<verbs::HeartbeatResult> send_heartbeat(const WorkerOffer& offer,
                                                               uint64_t instance,
                                                               const std::vector<std::string>& held);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
   // Hands attempts back to the cluster without a result, so that their tasks can be reassigned. If
-  // the worker cannot run such tasks at all (for example, pytest does not start), `why_unfit` gives
-  // the reason. The cluster then sends this worker no more tasks from the same runs.
-  [[nodiscard]] Status give_back(const std::string& pool, const std::vector<std::string>& attempts,
-                                 const std::string& why_unfit);
+  // the worker cannot run such tasks at all (for example, pytest does not start), `unfit_reason`
+  // gives the reason. The cluster then sends this worker no more tasks from the same runs.
+  [[nodiscard]] Status return_attempts(const std::string& pool,
+                                       const std::vector<std::string>& attempts,
+                                       const std::string& unfit_reason);
   [[nodiscard]] Status leave(const WorkerOffer& offer);
 
   // ---- clients ----
@@ -158,17 +159,17 @@ class TaskClient {
   [[nodiscard]] Status submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
                               bool is_last);
   // Sets the time limit after which the cluster cancels the run, measured from its creation.
-  [[nodiscard]] Status limit(const NewRun& run, Duration time_limit);
+  [[nodiscard]] Status set_time_limit(const NewRun& run, Duration time_limit);
   [[nodiscard]] Status cancel(const NewRun& run, const std::string& reason);
-  [[nodiscard]] Result<RunEvents> events(const NewRun& run, uint64_t after, Duration wait);
+  [[nodiscard]] Result<RunEvents> events(const NewRun& run, uint64_t cursor, Duration wait);
   // Like events(), but only for tasks that have ended.
-  [[nodiscard]] Result<RunEvents> ends(const NewRun& run, uint64_t after, Duration wait);
+  [[nodiscard]] Result<RunEvents> end_events(const NewRun& run, uint64_t cursor, Duration wait);
   // Returns the task with its output and its other attempts, such as those that failed earlier.
   [[nodiscard]] Result<runner::TaskUpdate> details(const NewRun& run, runner::TaskPosition task);
   // Returns the address that serves the task's complete output, or "" if its worker is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
-  [[nodiscard]] Result<client::DecodedResponse<verbs::RunView>> info(const NewRun& run);
+  [[nodiscard]] Result<client::DecodedResponse<verbs::RunView>> run_info(const NewRun& run);
   // Returns, for every task, the log indexes of its final lease and of its verdict. They let a
   // client verify that each result was counted exactly once. Fetches as many pages as needed.
   [[nodiscard]] Result<verbs::AuditPage> audit(const NewRun& run);
@@ -178,21 +179,21 @@ class TaskClient {
 
  private:
   template <class V>
-  [[nodiscard]] client::ResponseOrError<V> ask(const V& verb,
-                                               client::HttpRequest how = {.idempotent = true});
+  [[nodiscard]] client::ResponseOrError<V> call(const V& verb,
+                                                client::HttpRequest request = {.idempotent = true});
   template <class V>
-  [[nodiscard]] client::ResponseOrError<V> wait(const V& verb, Duration wait);
-  [[nodiscard]] Result<client::DecodedResponse<verbs::TaskView>> look_up(const NewRun& run,
-                                                                         runner::TaskPosition task);
-  [[nodiscard]] Result<RunEvents> follow(const NewRun& run, bool only_ends, uint64_t after,
-                                         Duration wait);
+  [[nodiscard]] client::ResponseOrError<V> long_poll(const V& verb, Duration wait);
+  [[nodiscard]] Result<client::DecodedResponse<verbs::TaskView>> get_task(
+      const NewRun& run, runner::TaskPosition task);
+  [[nodiscard]] Result<RunEvents> poll_events(const NewRun& run, bool only_ended, uint64_t cursor,
+                                              Duration wait);
 
   client::Options options_;
   client::HttpClient client_;
-  // A separate client for long polls. Its timeouts allow for a wait of up to `waited_`.
-  std::unique_ptr<client::HttpClient> waiting_;
-  Duration waited_;
-  const std::function<bool()> is_over_;
+  // A separate client for long polls. Its timeouts allow for a wait of up to `long_poll_wait_max_`.
+  std::unique_ptr<client::HttpClient> long_poll_client_;
+  Duration long_poll_wait_max_;
+  const std::function<bool()> should_abort_;
 };
 
 // A list of resources as given on the command line: "cpu=2,memory=4g,gpu=1".
@@ -204,13 +205,14 @@ struct ResourceAmounts {
 
 // Parses a resource list such as "cpu=2,memory=4g". `flag` is the name of the command-line option,
 // for error messages.
-[[nodiscard]] Result<ResourceAmounts> read_amounts(std::string_view text, std::string_view flag);
+[[nodiscard]] Result<ResourceAmounts> parse_resource_amounts(std::string_view text,
+                                                             std::string_view flag);
 // Parses a size such as "512m" or "16g" into bytes.
-[[nodiscard]] Result<uint64_t> read_bytes(std::string_view text, std::string_view flag);
+[[nodiscard]] Result<uint64_t> parse_byte_size(std::string_view text, std::string_view flag);
 // The valid range for lease durations and task time limits.
 inline constexpr cli::DurationLimits kTaskSpan = {.min = Duration::millis(1),
                                                   .max = Duration::seconds(int64_t{365} * 86'400)};
 // Splits a comma-separated list and drops empty items.
-[[nodiscard]] std::vector<std::string> read_names(std::string_view text);
+[[nodiscard]] std::vector<std::string> split_comma_list(std::string_view text);
 
 }  // namespace quorate::worker

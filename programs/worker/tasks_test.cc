@@ -31,7 +31,7 @@ runner::LaunchSpec full_command() {
   command.words = {"./a b", "ü"};
   command.folder = "/src";
   command.environment = {"A=1", "B=x=y"};
-  command.modifications = {"PATH=path_list_append:/x"};
+  command.environment_modifications = {"PATH=path_list_append:/x"};
   command.required_files = {"data"};
   command.input = "a\xff";
   command.time_limit = Duration::millis(1'500);
@@ -44,7 +44,7 @@ TEST(payload, round_trips_through_its_encoding) {
   payload.command = payload.program = full_command();
   payload.case_name = "Suite.name";
   payload.resources = {{{"gpu", 2}, {"net", 1}}, {}};
-  payload.separates_errors = true;
+  payload.separates_stderr = true;
   payload.slots = 3;
   payload.retries = 2;
   runner::TestSpec test;
@@ -53,41 +53,41 @@ TEST(payload, round_trips_through_its_encoding) {
   test.slots = 2;
   test.is_serial = true;
   test.locks = {"l"};
-  test.needs = {1};
+  test.prerequisites = {1};
   payload.group = {test, test};
-  payload.group[1].needs = {};
-  payload.group[1].cleans_up = {0};
-  const Result<TaskPayload> read = read_payload(to_json(payload));
+  payload.group[1].prerequisites = {};
+  payload.group[1].cleaned_up_setups = {0};
+  const Result<TaskPayload> read = parse_task_payload(to_json(payload));
   ASSERT_TRUE(read.ok()) << read.status().message();
   EXPECT_EQ(read->command, payload.command);
   EXPECT_EQ(read->program, payload.program);
   EXPECT_EQ(read->group[0].command, test.command);
-  EXPECT_EQ(read->group[0].needs, test.needs);
-  EXPECT_EQ(read->group[1].cleans_up, payload.group[1].cleans_up);
+  EXPECT_EQ(read->group[0].prerequisites, test.prerequisites);
+  EXPECT_EQ(read->group[1].cleaned_up_setups, payload.group[1].cleaned_up_setups);
   EXPECT_EQ(to_json(*read), to_json(payload));
 }
 
 TEST(payload, a_handwritten_payload_is_accepted) {
-  const Result<TaskPayload> shell = read_payload(R"({"command": "make check | tail"})");
+  const Result<TaskPayload> shell = parse_task_payload(R"({"command": "make check | tail"})");
   ASSERT_TRUE(shell.ok());
   EXPECT_EQ(shell->command.words, (std::vector<std::string>{"sh", "-c", "make check | tail"}));
   EXPECT_FALSE(shell->has_many_results());
   for (const char* text : {"", "make", "[]", "{}", R"({"command": 7})", R"({"program": {}})"}) {
-    EXPECT_FALSE(read_payload(text).ok()) << text;
+    EXPECT_FALSE(parse_task_payload(text).ok()) << text;
   }
   for (const std::string field :
        {R"("foldr": "/tmp")", R"("folder": 7)", R"("environment": {"N": 5})", R"("format": 2)",
         R"("command": ["rm", 5])", R"("input_base64": "?")", R"("time_limit_ms": "5s")",
         R"("command": "a\u0000b")", R"("folder": "/\u0000b")", R"("environment": {"A=B": "c"})",
         R"("input": "a", "input_base64": "Yg==")"}) {
-    EXPECT_FALSE(read_payload(R"({"file": "a", )" + field + "}").ok()) << field;
-    EXPECT_FALSE(read_shared("{" + field + "}").ok()) << field;
+    EXPECT_FALSE(parse_task_payload(R"({"file": "a", )" + field + "}").ok()) << field;
+    EXPECT_FALSE(parse_run_payload("{" + field + "}").ok()) << field;
   }
 }
 
 TEST(payload, nested_and_repeated_fields_are_checked) {
   const auto with = [](const std::string& field) {
-    return read_payload(R"({"command": "true", )" + field + "}");
+    return parse_task_payload(R"({"command": "true", )" + field + "}");
   };
   EXPECT_TRUE(with(R"("group": [{"name": "a", "command": ["a"], "needs": [0]}])").ok());
   for (const std::string field :
@@ -100,7 +100,7 @@ TEST(payload, nested_and_repeated_fields_are_checked) {
         R"("resources": [[{"type": "gpu", "slots": "2"}]])", R"("slots": 4294967297)"}) {
     EXPECT_FALSE(with(field).ok()) << field;
   }
-  EXPECT_FALSE(read_shared(R"({"setup": {"command": ["make"]}})").ok());
+  EXPECT_FALSE(parse_run_payload(R"({"setup": {"command": ["make"]}})").ok());
 }
 
 TEST(packed_output, long_output_is_compressed_or_truncated_and_short_output_stays_plain) {
@@ -178,30 +178,30 @@ TEST(records, a_test_may_write_any_bytes) {
 
 TEST(failure_message, a_failure_message_round_trips_with_its_location_and_details) {
   runner::AttemptReport report;
-  report.place = "a_test.cc:12";
+  report.location = "a_test.cc:12";
   report.message = "expected 1, found 2";
   report.detail = "  line 1\n  line 2";
-  EXPECT_EQ(message_of(report), "a_test.cc:12: expected 1, found 2\n  line 1\n  line 2");
+  EXPECT_EQ(format_message(report), "a_test.cc:12: expected 1, found 2\n  line 1\n  line 2");
   runner::AttemptReport read;
-  read_message(message_of(report), read);
-  EXPECT_EQ(read.place, report.place);
+  parse_message(format_message(report), read);
+  EXPECT_EQ(read.location, report.location);
   EXPECT_EQ(read.message, report.message);
   EXPECT_EQ(read.detail, report.detail);
   runner::AttemptReport plain;
-  read_message("exit code 3: no such file:7", plain);
-  EXPECT_EQ(plain.place, "");
+  parse_message("exit code 3: no such file:7", plain);
+  EXPECT_EQ(plain.location, "");
   EXPECT_EQ(plain.message, "exit code 3: no such file:7");
   report.detail = std::string(5'000, 'x').replace(4'000, 2, "ü");
-  EXPECT_LE(message_of(report).size(), kMessageBytesMax);
+  EXPECT_LE(format_message(report).size(), kMessageBytesMax);
 }
 
 template <class T>
 client::DecodedResponse<T> read_json(const std::string& text) {
-  return *client::received<T>(client::parse_body(text, "the test"));
+  return *client::decode_response<T>(client::parse_body(text, "the test"));
 }
 
 runner::TaskUpdate task_in(const std::string& text) {
-  return update_of(read_json<verbs::TaskView>(text));
+  return to_task_update(read_json<verbs::TaskView>(text));
 }
 
 TEST(task_results, a_flaky_task_is_decoded_with_its_attempts_on_other_workers) {
@@ -215,7 +215,7 @@ TEST(task_results, a_flaky_task_is_decoded_with_its_attempts_on_other_workers) {
   EXPECT_EQ(update.report->duration, Duration::millis(12));
   ASSERT_EQ(update.failures.size(), 1U) << "neither a lost worker nor a late result is a failure";
   EXPECT_EQ(update.failures[0].worker, "a");
-  EXPECT_EQ(update.failures[0].report.place, "x.cc:1");
+  EXPECT_EQ(update.failures[0].report.location, "x.cc:1");
   EXPECT_FALSE(task_in(R"({"state": "ended", "verdict": "cancelled"})").report);
   EXPECT_TRUE(is_failure(task_in(R"({"state": "ended", "verdict": "not_run"})").report->outcome));
 }
@@ -229,8 +229,8 @@ TEST(task_results, a_task_result_round_trips_through_json) {
   result.message = "why";
   result.output = std::string("\x1f\x8b\0", 3);
   result.output_size = 1U << 31U;
-  const TaskResult read =
-      owned(read_json<verbs::TaskResult>(client::json_of(client::RequestFields(declared(result)))));
+  const TaskResult read = from_api_result(
+      read_json<verbs::TaskResult>(client::json_of(client::RequestFields(to_api_result(result)))));
   EXPECT_EQ(read.attempt, result.attempt);
   EXPECT_EQ(read.outcome, result.outcome);
   EXPECT_EQ(read.duration, Duration::millis(1)) << "zero would mean that nothing is known";
@@ -246,10 +246,10 @@ TEST(frames, stdout_and_stderr_are_separated_however_the_bytes_are_chunked) {
     std::string errors;
     OutputDemuxer frames;
     for (size_t at = 0; at < bytes.size(); at += piece) {
-      frames.add(std::string_view(bytes).substr(at, piece),
-                 [&](runner::StdStreamKind stream, std::string_view part) {
-                   (stream == runner::StdStreamKind::kOutput ? out : errors) += part;
-                 });
+      frames.feed(std::string_view(bytes).substr(at, piece),
+                  [&](runner::StdStreamKind stream, std::string_view part) {
+                    (stream == runner::StdStreamKind::kOutput ? out : errors) += part;
+                  });
     }
     EXPECT_EQ(out, "out!");
     EXPECT_EQ(errors, "er");
@@ -271,31 +271,32 @@ TEST(rest_of_output, task_output_resumes_at_the_offset_that_the_client_has_alrea
     output.add(whole);
     const std::string kept = unpack(pack(output.text()));
     for (uint64_t from = 0; from <= whole.size(); from += 500) {
-      const RemainingOutput rest = rest_of_output(kept, whole.size(), from);
-      const std::string gap = "\n[... " + std::to_string(rest.missing) + " bytes left out ...]\n";
-      const size_t at = rest.missing == 0 ? rest.text.size() : rest.text.rfind(gap);
+      const RemainingOutput rest = remaining_output(kept, whole.size(), from);
+      const std::string gap =
+          "\n[... " + std::to_string(rest.missing_bytes) + " bytes left out ...]\n";
+      const size_t at = rest.missing_bytes == 0 ? rest.text.size() : rest.text.rfind(gap);
       ASSERT_LE(at, rest.text.size()) << from;
       EXPECT_EQ(rest.text.substr(0, at), whole.substr(from, at)) << from;
-      const size_t end = rest.missing == 0 ? at : at + gap.size();
-      EXPECT_EQ(rest.text.substr(end), whole.substr(from + at + rest.missing)) << from;
-      EXPECT_LT(rest.missing, whole.size() > 64'000 ? whole.size() - 32'000 : 1) << from;
+      const size_t end = rest.missing_bytes == 0 ? at : at + gap.size();
+      EXPECT_EQ(rest.text.substr(end), whole.substr(from + at + rest.missing_bytes)) << from;
+      EXPECT_LT(rest.missing_bytes, whole.size() > 64'000 ? whole.size() - 32'000 : 1) << from;
     }
   }
 }
 
 TEST(bundle, a_file_list_of_a_newer_format_is_refused) {
-  EXPECT_TRUE(read_bundle(to_json(FileManifest())).ok());
-  EXPECT_TRUE(read_bundle(R"({"format": 1, "roots": [], "files": []})").ok());
-  const Result<FileManifest> newer = read_bundle(R"({"format": 2, "roots": [], "files": []})");
+  EXPECT_TRUE(parse_manifest(to_json(FileManifest())).ok());
+  EXPECT_TRUE(parse_manifest(R"({"format": 1, "roots": [], "files": []})").ok());
+  const Result<FileManifest> newer = parse_manifest(R"({"format": 2, "roots": [], "files": []})");
   ASSERT_FALSE(newer.ok());
   EXPECT_NE(newer.status().message().find("upgrade the worker"), std::string::npos);
 }
 
 // Editors and builds may replace files while the project is being listed.
 TEST(project_files, a_deleted_file_does_not_count_towards_the_size) {
-  const ManifestFile gone = describe("/no/such/file");
+  const ManifestFile gone = make_manifest_file("/no/such/file");
   EXPECT_EQ(gone.size, 0u);
-  EXPECT_TRUE(gone.link.empty() && gone.digest.empty()) << "list_project() leaves it out";
+  EXPECT_TRUE(gone.link_target.empty() && gone.digest.empty()) << "list_project() leaves it out";
 }
 
 TEST(project_files, a_folder_that_vanishes_does_not_hide_other_folders) {
@@ -329,9 +330,9 @@ TEST(file_sender, a_suspended_worker_does_not_block_file_transfers_to_other_work
   const testing::LoopbackListener suspended;
   const testing::LoopbackListener awake;
   FileSender sender("key", [] { return Result<FileManifest>(FileManifest()); });
-  sender.serve(suspended.address, "3-1-50");
+  sender.start_upload(suspended.address, "3-1-50");
   const runner::Descriptor first(accept4(suspended.socket, nullptr, nullptr, SOCK_CLOEXEC));
-  sender.serve(awake.address, "3-2-50");
+  sender.start_upload(awake.address, "3-2-50");
   const Result<PskStream> client =
       server.accept(runner::Descriptor(accept4(awake.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
@@ -344,7 +345,7 @@ TEST(file_sender, closing_file_transfers_waits_only_seconds_for_a_suspended_work
   const runner::SignalDescriptors signals;  // blocks SIGPIPE, as in `quorate test`
   const testing::LoopbackListener suspended;
   FileSender sender("key", [] { return Result<FileManifest>(FileManifest()); });
-  sender.serve(suspended.address, "3-1-50");
+  sender.start_upload(suspended.address, "3-1-50");
   const auto began = std::chrono::steady_clock::now();
   EXPECT_TRUE(sender.end_sessions().errors.empty());
   EXPECT_LT(std::chrono::steady_clock::now() - began, std::chrono::seconds(20));
@@ -363,7 +364,7 @@ TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
     return Result<FileManifest>(
         FileManifest{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
-  sender.serve(worker.address, "3-1-50");
+  sender.start_upload(worker.address, "3-1-50");
   const Result<PskStream> client =
       server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
@@ -388,7 +389,7 @@ TEST(file_sender, rescans_the_files_after_a_worker_has_refused_one) {
     return Result<FileManifest>(
         FileManifest{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
-  sender.serve(worker.address, "3-1-50");
+  sender.start_upload(worker.address, "3-1-50");
   for (const std::string digest : {"digest1", "digest2"}) {
     const Result<PskStream> client =
         server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));

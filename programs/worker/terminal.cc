@@ -54,26 +54,28 @@ runner::TerminalInfo Terminal::info() const {
   return info;
 }
 
-void Terminal::draw(std::string_view text, const std::string& area) {
-  if (text.empty() && area == last_) {
+void Terminal::draw(std::string_view text, const std::string& status_area) {
+  if (text.empty() && status_area == last_) {
     return;
   }
   std::string frame;
-  if (lines_ > 0) {
+  if (status_height_ > 0) {
     // Erase the status lines drawn last time: move to their start, and clear the rest of the
     // screen.
-    frame += "\r" + (lines_ > 1 ? "\x1b[" + std::to_string(lines_ - 1) + "A" : "") + "\x1b[J";
+    frame += "\r" + (status_height_ > 1 ? "\x1b[" + std::to_string(status_height_ - 1) + "A" : "") +
+             "\x1b[J";
   }
-  frame.append(text).append(area);
-  if (lines_ > 0 || !area.empty()) {
+  frame.append(text).append(status_area);
+  if (status_height_ > 0 || !status_area.empty()) {
     frame.insert(0, kFrameBegin).append(kFrameEnd);
   }
   write_all(descriptor_, frame);
-  last_ = area;
-  if (area.empty()) {
-    lines_ = 0;
+  last_ = status_area;
+  if (status_area.empty()) {
+    status_height_ = 0;
   } else {
-    lines_ = 1 + static_cast<size_t>(std::count(area.begin(), area.end(), '\n'));
+    status_height_ =
+        1 + static_cast<size_t>(std::count(status_area.begin(), status_area.end(), '\n'));
   }
 }
 
@@ -94,7 +96,7 @@ ProgressDisplay::ProgressDisplay(const runner::RunProgressView& run, Terminal& t
 
 void ProgressDisplay::open() {
   is_open_ = true;
-  terminal_.draw(screen_.opening() + (tty_.is_terminal ? "\n" : ""), "");
+  terminal_.draw(screen_.opening_line() + (tty_.is_terminal ? "\n" : ""), "");
 }
 
 void ProgressDisplay::show(Instant now, const std::vector<runner::RecordId>& tests,
@@ -104,7 +106,7 @@ void ProgressDisplay::show(Instant now, const std::vector<runner::RecordId>& tes
   }
   if (!tty_.is_terminal) {
     if (now >= next_) {
-      text += screen_.progress(now);
+      text += screen_.progress_line(now);
       next_ = now + kReportEvery;
     }
     terminal_.draw(text, "");
@@ -113,7 +115,7 @@ void ProgressDisplay::show(Instant now, const std::vector<runner::RecordId>& tes
   if (now >= next_ || !text.empty()) {
     const runner::TerminalInfo info = terminal_.info();
     screen_.resize(info.width, info.height);
-    terminal_.draw(text, is_open_ ? screen_.area(now) : "");
+    terminal_.draw(text, is_open_ ? screen_.status_area(now) : "");
     next_ = now + kFrame;
   }
 }

@@ -27,11 +27,11 @@ class Terminal {
   [[nodiscard]] runner::TerminalInfo info() const;
   // Prints `text` above the status area and redraws the area, with a single write.
   // REQUIRES: `text` is empty or ends with a newline.
-  void draw(std::string_view text, const std::string& area);
+  void draw(std::string_view text, const std::string& status_area);
 
  private:
   const int descriptor_;
-  size_t lines_ = 0;  // height of the status area on the screen
+  size_t status_height_ = 0;  // height of the status area on the screen
   std::string last_;
 };
 

@@ -42,11 +42,11 @@ std::string padded(std::string text, size_t width) {
 
 void print(const PastResult& result, bool with_output) {
   std::cout << padded(result.is_flaky ? "flaky" : result.outcome, 18)
-            << padded(result.has_run() ? runner::in_words(result.duration) : "", 12) << result.test
+            << padded(result.has_run() ? runner::humanize(result.duration) : "", 12) << result.test
             << "\n";
   const std::string& text = result.output.empty() ? result.detail : result.output;
   if (with_output && result.has_failed()) {
-    for (const std::string& line : runner::lines_of(text)) {
+    for (const std::string& line : runner::split_lines(text)) {
       std::cout << "    " << line << "\n";
     }
   }
@@ -61,7 +61,7 @@ Result<TestExitCode> show_results(const runner::HistoryStore& store,
   std::string view;
   for (const std::string& word : words) {
     uint32_t number = 0;
-    if (read_whole(word, number)) {
+    if (parse_whole_number(word, number)) {
       id = word;
     } else if (word == "--failed" || word == "--flaky" || word == "--slowest" || word == "--json") {
       view = word;
@@ -72,7 +72,7 @@ Result<TestExitCode> show_results(const runner::HistoryStore& store,
                         word);
     }
   }
-  const Result<runner::PastRun> run = store.run(id);
+  const Result<runner::PastRun> run = store.load_run(id);
   RETURN_IF_ERROR(run);
   if (view == "--json") {  // print the path; DuckDB and jq can read the file directly
     std::cout << store.path_of_results(run->id) << "\n";
@@ -108,15 +108,16 @@ Result<TestExitCode> show_flaky(const runner::HistoryStore& store, const TestOpt
     uint64_t flakes = 0;
     uint64_t runs = 1;
   };
-  const Result<std::optional<client::Options>> cluster = cluster_of(options);
-  RETURN_IF_ERROR(cluster);
+  const Result<std::optional<client::Options>> client_options = cluster_options(options);
+  RETURN_IF_ERROR(client_options);
   std::vector<FlakyTest> tests;
   for (const std::string& suite : store.suites()) {
-    if (*cluster) {
+    if (*client_options) {
       const auto add = [&tests](const verbs::TestHistoryView& test) {
         tests.push_back({std::string(test.name), test.flakes, std::max<uint64_t>(test.runs, 1)});
       };
-      RETURN_IF_ERROR(TaskClient(**cluster).history(options.pool, cluster_suite(suite), true, add));
+      RETURN_IF_ERROR(
+          TaskClient(**client_options).history(options.pool, cluster_suite_name(suite), true, add));
       continue;
     }
     for (const auto& [name, history] : store.tests_of(suite)) {
@@ -217,7 +218,7 @@ int exit_code_of(const Result<TestExitCode>& result) {
 }
 
 int fail_without_tests(const TestOptions& options) {
-  return fail(TestExitCode::kUsage, options.shards > 1 && !options.only
+  return fail(TestExitCode::kUsage, options.shards > 1 && !options.only_tests
                                         ? "shard " + std::to_string(options.shard + 1) + "/" +
                                               std::to_string(options.shards) +
                                               " has no test; use fewer shards"
@@ -281,7 +282,7 @@ runner::TestResultRecord record_of(const runner::PastResult& result) {
     }
   }
   report.duration = result.duration;
-  report.place = result.place;
+  report.location = result.location;
   report.message = result.message;
   report.detail = result.detail;
   report.output = result.output;
@@ -296,13 +297,14 @@ runner::TestResultRecord record_of(const runner::PastResult& result) {
 // For `quorate test rerun`: copies the results of the interrupted run into `records`, except for
 // tests that have a newer result. Prints the failures among the copied results, and returns true if
 // there are no such failures.
-bool recall(const TestOptions& options, std::vector<runner::TestResultRecord>& records) {
+bool merge_earlier_results(const TestOptions& options,
+                           std::vector<runner::TestResultRecord>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
     newer[records[at].name] = at;
   }
   bool has_passed = true;
-  for (const runner::PastResult& result : options.earlier) {
+  for (const runner::PastResult& result : options.earlier_results) {
     const auto same = newer.find(result.test);
     if (!result.has_run() || (same != newer.end() && records[same->second].is_done)) {
       continue;
@@ -316,71 +318,74 @@ bool recall(const TestOptions& options, std::vector<runner::TestResultRecord>& r
   return has_passed;
 }
 
-runner::RunMetadata facts_of(const TestOptions& options, const HistoryStore& store) {
-  runner::RunMetadata facts;
-  facts.id = store.next_run();
-  facts.command = "quorate test";
-  for (const std::string& word : options.given) {
-    facts.command += " " + word;
+runner::RunMetadata run_metadata_of(const TestOptions& options, const HistoryStore& store) {
+  runner::RunMetadata metadata;
+  metadata.id = store.next_run_id();
+  metadata.command = "quorate test";
+  for (const std::string& word : options.original_args) {
+    metadata.command += " " + word;
   }
-  facts.machine = runner::host_name();
-  facts.date = now_as_text();
-  return facts;
+  metadata.machine = runner::host_name();
+  metadata.date = now_as_text();
+  return metadata;
 }
 
 // Writes the requested reports and returns the exit code.
-int publish(const TestOptions& options, const runner::RunMetadata& facts,
-            const std::vector<runner::TestResultRecord>& records, TestExitCode exit) {
+int write_reports(const TestOptions& options, const runner::RunMetadata& metadata,
+                  const std::vector<runner::TestResultRecord>& records, TestExitCode exit) {
   const auto write = [&](const std::string& path, const auto& format) {
-    return path.empty() || write_report(path, format(facts, records));
+    return path.empty() || write_report(path, format(metadata, records));
   };
   // All reports are written even if one fails.
-  bool written = write(options.json, runner::json_lines);
-  written &= write(options.junit, runner::junit_xml);
-  written &= write(options.html, runner::html_page);
+  bool written = write(options.json_path, runner::json_lines);
+  written &= write(options.junit_path, runner::junit_xml);
+  written &= write(options.html_path, runner::html_page);
   return static_cast<int>(exit == TestExitCode::kPassed && !written ? TestExitCode::kInfrastructure
                                                                     : exit);
 }
 
-int finish(const runner::RunProgressView& run, const DriverResult& driven,
+int finish(const runner::RunProgressView& run, const DriverResult& driver_result,
            const TestOptions& options, HistoryStore& store, const FleetRunResult& fleet = {}) {
-  runner::RunMetadata facts = facts_of(options, store);
+  runner::RunMetadata metadata = run_metadata_of(options, store);
   if (!fleet.name.empty()) {
-    facts.machine = "the pool " + options.pool;
+    metadata.machine = "the pool " + options.pool;
   }
-  facts.slots = run.slots();
-  facts.began = driven.began;
-  facts.duration = driven.duration;
+  metadata.slots = run.slots();
+  metadata.started_at = driver_result.started_at;
+  metadata.duration = driver_result.duration;
   std::vector<runner::TestResultRecord> records = run.ledger().records();
   // The history of test durations and outcomes only helps later runs. So if it cannot be saved,
   // print the error but do not change the exit code.
-  const Status learned = store.learn(suite_of(options), records);
-  const bool has_passed_before = recall(options, records);
-  const bool seems_passed = std::ranges::all_of(records, [](const runner::TestResultRecord& each) {
-    return each.is_done && !each.has_failed();
-  });
-  if (options.tool == "pytest" && driven.exit != TestExitCode::kPassed && seems_passed) {
+  const Status history_status = store.record_results(suite_name_of(options), records);
+  const bool earlier_results_passed = merge_earlier_results(options, records);
+  const bool all_records_passed = std::ranges::all_of(
+      records,
+      [](const runner::TestResultRecord& each) { return each.is_done && !each.has_failed(); });
+  if (options.tool == "pytest" && driver_result.exit != TestExitCode::kPassed &&
+      all_records_passed) {
     // All tests passed, but pytest did not finish its end-of-session checks. Add a "not run" entry
     // for the session, so that the report and `quorate test rerun` treat the run as incomplete.
     records.push_back({std::string(runner::kPytestSession), {}, false});
   }
-  const Status kept = store.add_run({facts.id,
-                                     options.given,
-                                     facts.date,
-                                     runner::counts_in_words(run.ledger()),
-                                     {},
-                                     fleet.name,
-                                     options.pool,
-                                     fleet.key,
-                                     fleet.name.empty() ? "" : nodes_of(options)},
-                                    runner::json_lines(facts, records));
-  for (const Status& each : {learned, kept}) {
+  const Status save_status = store.add_run({metadata.id,
+                                            options.original_args,
+                                            metadata.date,
+                                            runner::format_counts(run.ledger()),
+                                            {},
+                                            fleet.name,
+                                            options.pool,
+                                            fleet.key,
+                                            fleet.name.empty() ? "" : nodes_of(options)},
+                                           runner::json_lines(metadata, records));
+  for (const Status& each : {history_status, save_status}) {
     if (!each.ok()) {
       std::cerr << "quorate: " << each.message() << "\n";
     }
   }
-  const bool is_spoiled = driven.exit == TestExitCode::kPassed && !has_passed_before;
-  return publish(options, facts, records, is_spoiled ? TestExitCode::kFailed : driven.exit);
+  const bool has_only_earlier_failures =
+      driver_result.exit == TestExitCode::kPassed && !earlier_results_passed;
+  return write_reports(options, metadata, records,
+                       has_only_earlier_failures ? TestExitCode::kFailed : driver_result.exit);
 }
 
 // Runs the tests on the workers of a cluster.
@@ -391,77 +396,81 @@ int run_on_fleet(const TestOptions& options, HistoryStore& store, FleetOptions f
   }
   fleet.project = std::move(*project);
   runner::RemoteRunTracker tracker;
-  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
-  const FleetRunResult run = drive_fleet(tracker, terminal, fleet);
-  if (fleet.pytest && runner::find_plain_run(fleet.folder)) {
-    return static_cast<int>(run.driven.exit);
+  Terminal terminal(options.json_path == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const FleetRunResult run = run_fleet_tests(tracker, terminal, fleet);
+  if (fleet.pytest && runner::find_single_process_fallback(fleet.folder)) {
+    return static_cast<int>(run.driver_result.exit);
   }
   const bool has_tests = !tracker.ledger().records().empty();
-  const bool was_stopped = run.driven.exit == TestExitCode::kInterrupted && has_tests;
+  const bool was_stopped = run.driver_result.exit == TestExitCode::kInterrupted && has_tests;
   const bool has_begun =
-      run.driven.exit != TestExitCode::kUsage && (!run.name.empty() || was_stopped);
-  if (run.driven.has_ended && run.driven.exit == TestExitCode::kUsage) {
+      run.driver_result.exit != TestExitCode::kUsage && (!run.name.empty() || was_stopped);
+  if (run.driver_result.ran_to_completion && run.driver_result.exit == TestExitCode::kUsage) {
     return fail_without_tests(options);
   }
   if (has_begun) {
-    return finish(tracker, run.driven, options, store, run);
+    return finish(tracker, run.driver_result, options, store, run);
   }
-  return static_cast<int>(run.driven.exit);
+  return static_cast<int>(run.driver_result.exit);
 }
 
 int run_pytest(const TestOptions& options, HistoryStore& store, const std::string& folder,
-               const std::optional<client::Options>& cluster) {
+               const std::optional<client::Options>& client_options) {
   const Result<runner::LaunchSpec> command = pytest_command(options, folder);
   if (!command.ok()) {
     return fail(command.status());
   }
-  if (cluster) {
-    return run_on_fleet(options, store, {*cluster, options, store, folder, nullptr, *command});
+  if (client_options) {
+    return run_on_fleet(options, store,
+                        {*client_options, options, store, folder, nullptr, *command});
   }
   runner::LocalRun run({options.slots, options.retries, options.failures_max, *command}, {});
-  DriverOptions drive_options = {options.deadline, folder, *command,        !options.lazy,
-                                 options.divides,  {},     options.is_plain};
-  drive_options.on_files = [&](const std::vector<std::string>& files) {
-    for (runner::FileShard& part : plan_files(files, options, store)) {
-      run.add_file(std::move(part));
+  DriverOptions driver_options = {
+      options.deadline,         folder, *command, !options.lazy, options.splits_files, {},
+      options.is_single_process};
+  driver_options.on_files = [&](const std::vector<std::string>& files) {
+    for (runner::FileShard& shard : plan_files(files, options, store)) {
+      run.add_file(std::move(shard));
     }
   };
-  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
-  const DriverResult driven = drive(run, terminal, drive_options);
-  if (runner::find_plain_run(folder)) {
-    return static_cast<int>(driven.exit);
+  Terminal terminal(options.json_path == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const DriverResult driver_result = run_local_tests(run, terminal, driver_options);
+  if (runner::find_single_process_fallback(folder)) {
+    return static_cast<int>(driver_result.exit);
   }
-  const bool has_begun = driven.has_ended || (driven.exit != TestExitCode::kUsage &&
-                                              driven.exit != TestExitCode::kInfrastructure);
+  const bool has_begun =
+      driver_result.ran_to_completion || (driver_result.exit != TestExitCode::kUsage &&
+                                          driver_result.exit != TestExitCode::kInfrastructure);
   const bool has_results = !run.ledger().records().empty();
-  if (driven.has_ended && !has_results) {
+  if (driver_result.ran_to_completion && !has_results) {
     return fail_without_tests(options);
   }
   if (has_begun && has_results) {
-    return finish(run, driven, options, store);
+    return finish(run, driver_result, options, store);
   }
-  return static_cast<int>(driven.exit);
+  return static_cast<int>(driver_result.exit);
 }
 
 // Returns the number of commands ("suites") into which a tool such as go or jest should split its
 // tests. With --shard, the number must be the same on all shards.
-uint32_t count_parts(const TestOptions& options, const std::optional<client::Options>& cluster) {
+uint32_t suite_shard_count(const TestOptions& options,
+                           const std::optional<client::Options>& client_options) {
   constexpr uint32_t kPartsPerWorker = 2;
-  if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
-    return options.only ? 1 : options.shards;
+  if (options.shards > 1 || !client_options || runner::find_adapter(options.tool) == nullptr) {
+    return options.only_tests ? 1 : options.shards;
   }
   const Result<std::vector<runner::WorkerState>> workers =
-      TaskClient(*cluster).workers(options.pool);
+      TaskClient(*client_options).workers(options.pool);
   return kPartsPerWorker *
          std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
 }
 
-int run_found(const TestOptions& options, HistoryStore& store, const std::string& folder,
-              const std::optional<client::Options>& cluster,
-              const std::optional<runner::SingleProcessFallback>& plain) {
-  Result<DiscoveredTests> found = plain
-                                      ? plan_plain_pytest(options, *plain)
-                                      : find_tests(options, folder, count_parts(options, cluster));
+int run_discovered(const TestOptions& options, HistoryStore& store, const std::string& folder,
+                   const std::optional<client::Options>& client_options,
+                   const std::optional<runner::SingleProcessFallback>& fallback) {
+  Result<DiscoveredTests> found =
+      fallback ? plan_single_process_pytest(options, *fallback)
+               : find_tests(options, folder, suite_shard_count(options, client_options));
   if (!found.ok()) {
     return fail(found.status());
   }
@@ -471,11 +480,11 @@ int run_found(const TestOptions& options, HistoryStore& store, const std::string
   if (found->tests.empty()) {
     return fail(TestExitCode::kUsage, options.tool + " found no tests");
   }
-  prepare(*found, options, store);
-  if (cluster) {
+  select_and_estimate(*found, options, store);
+  if (client_options) {
     return run_on_fleet(
         options, store,
-        {*cluster, options, store, folder, &*found, {}, {}, plain ? plain->root : ""});
+        {*client_options, options, store, folder, &*found, {}, {}, fallback ? fallback->root : ""});
   }
   runner::LocalRun run({options.slots, options.retries, options.failures_max, {}},
                        std::move(found->resources));
@@ -485,17 +494,17 @@ int run_found(const TestOptions& options, HistoryStore& store, const std::string
   for (runner::TestSpec& test : found->tests) {
     run.add_test(std::move(test));
   }
-  const Status begun = run.begin();
-  if (!begun.ok()) {
-    return fail(begun);
+  const Status status = run.begin();
+  if (!status.ok()) {
+    return fail(status);
   }
-  Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
-  const DriverResult driven =
-      drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
-  if (driven.has_ended && driven.exit == TestExitCode::kUsage) {
+  Terminal terminal(options.json_path == "-" ? STDERR_FILENO : STDOUT_FILENO);
+  const DriverResult driver_result =
+      run_local_tests(run, terminal, {options.deadline, folder, {}, false, false, {}});
+  if (driver_result.ran_to_completion && driver_result.exit == TestExitCode::kUsage) {
     return fail_without_tests(options);
   }
-  return finish(run, driven, options, store);
+  return finish(run, driver_result, options, store);
 }
 
 int run_tool(const TestOptions& options, HistoryStore& store) {
@@ -503,100 +512,101 @@ int run_tool(const TestOptions& options, HistoryStore& store) {
   if (scratch.path().empty()) {
     return fail(TestExitCode::kInfrastructure, "cannot make a temporary folder");
   }
-  const Result<std::optional<client::Options>> cluster = cluster_of(options);
-  if (!cluster.ok()) {
-    return fail(cluster.status());
+  const Result<std::optional<client::Options>> client_options = cluster_options(options);
+  if (!client_options.ok()) {
+    return fail(client_options.status());
   }
   if (options.tool != "pytest") {
-    return run_found(options, store, scratch.path(), *cluster, std::nullopt);
+    return run_discovered(options, store, scratch.path(), *client_options, std::nullopt);
   }
-  const int code = run_pytest(options, store, scratch.path(), *cluster);
-  const std::optional<runner::SingleProcessFallback> plain = runner::find_plain_run(scratch.path());
-  if (!plain || code == static_cast<int>(TestExitCode::kInterrupted) ||
+  const int code = run_pytest(options, store, scratch.path(), *client_options);
+  const std::optional<runner::SingleProcessFallback> fallback =
+      runner::find_single_process_fallback(scratch.path());
+  if (!fallback || code == static_cast<int>(TestExitCode::kInterrupted) ||
       code == static_cast<int>(TestExitCode::kDeadline)) {
     return code;
   }
-  if (!plain->reason.empty()) {
-    std::cerr << "quorate: all tests run in a single pytest process, because " << plain->reason
+  if (!fallback->reason.empty()) {
+    std::cerr << "quorate: all tests run in a single pytest process, because " << fallback->reason
               << "\n";
   }
   // Fall back to a single pytest process. Run all tests even if only some were selected, because a
   // session-level failure may show only then.
   TestOptions all = options;
-  all.only.reset();
-  all.earlier.clear();
-  return run_found(all, store, scratch.path(), *cluster, plain);
+  all.only_tests.reset();
+  all.earlier_results.clear();
+  return run_discovered(all, store, scratch.path(), *client_options, fallback);
 }
 
 // ---- reruns -------------------------------------------------------------------------------------
 
 // Prepares a rerun: restricts `options` to the tests of run `id` for which `is_wanted` is true.
-Status choose(const HistoryStore& store, const std::string& id,
-              bool (*is_wanted)(const runner::PastResult&), TestOptions& options) {
-  const Result<runner::PastRun> past = store.run(id);
+Status select_for_rerun(const HistoryStore& store, const std::string& id,
+                        bool (*is_wanted)(const runner::PastResult&), TestOptions& options) {
+  const Result<runner::PastRun> past = store.load_run(id);
   RETURN_IF_ERROR(past);
-  options.only.emplace();
+  options.only_tests.emplace();
   for (const runner::PastResult& result : past->results) {
     if (is_wanted(result)) {
-      options.only->push_back(result.test);
+      options.only_tests->push_back(result.test);
     }
   }
   // A rerun selects tests by name. But some pytest results, such as a failed session fixture,
   // belong to no test or file. If such a result is wanted, all tests run again.
-  const auto is_of_session = [](const std::string& name) {
+  const auto is_session_result = [](const std::string& name) {
     const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
     return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");
   };
   if (options.tool == "pytest" &&
-      std::any_of(options.only->begin(), options.only->end(), is_of_session)) {
-    options.only.reset();
+      std::any_of(options.only_tests->begin(), options.only_tests->end(), is_session_result)) {
+    options.only_tests.reset();
     options.last_failed = false;
   }
   return Status::success();
 }
 
-Status choose_failed(const HistoryStore& store, const std::string& id, TestOptions& options) {
-  return choose(
+Status select_failed(const HistoryStore& store, const std::string& id, TestOptions& options) {
+  return select_for_rerun(
       store, id, [](const runner::PastResult& result) { return result.has_failed(); }, options);
 }
 
-int run_chosen(TestOptions options, HistoryStore& store) {
-  if (options.last_failed && !options.only) {
-    const Status chosen = choose_failed(store, "", options);
-    if (!chosen.ok()) {
-      return fail(chosen);
+int run_selected(TestOptions options, HistoryStore& store) {
+  if (options.last_failed && !options.only_tests) {
+    const Status status = select_failed(store, "", options);
+    if (!status.ok()) {
+      return fail(status);
     }
   }
-  if (options.only && options.only->empty()) {
-    (options.json == "-" ? std::cerr : std::cout)
+  if (options.only_tests && options.only_tests->empty()) {
+    (options.json_path == "-" ? std::cerr : std::cout)
         << (options.last_failed ? "No test failed in that run.\n"
                                 : "Nothing to rerun: every test of that run has a result.\n");
     std::vector<runner::TestResultRecord> records;
     const TestExitCode exit =
-        recall(options, records) ? TestExitCode::kPassed : TestExitCode::kFailed;
+        merge_earlier_results(options, records) ? TestExitCode::kPassed : TestExitCode::kFailed;
     if (options.last_failed) {
       return static_cast<int>(exit);
     }
-    return publish(options, facts_of(options, store), records, exit);
+    return write_reports(options, run_metadata_of(options, store), records, exit);
   }
   const int code = run_tool(options, store);
   const runner::ToolAdapter* const adapter = runner::find_adapter(options.tool);
-  if (code != 0 || adapter == nullptr || !adapter->hides_failures || !has_chosen_groups(options)) {
+  if (code != 0 || adapter == nullptr || !adapter->hides_failures || !can_select_groups(options)) {
     return code;
   }
   std::cerr << "quorate: the selected tests pass now. Running all tests, since " << options.tool
             << " may also have had errors outside of individual tests.\n";
-  options.only.reset();
+  options.only_tests.reset();
   options.last_failed = false;
   return run_tool(options, store);
 }
 
 // Repeats the command of an earlier run. `words` are an optional run number and additional flags.
-int run_again(HistoryStore& store, const Words& words, bool only_failed) {
+int rerun(HistoryStore& store, const Words& words, bool only_failed) {
   uint32_t number = 0;
-  const bool has_number = !words.empty() && read_whole(words[0], number);
+  const bool has_number = !words.empty() && parse_whole_number(words[0], number);
   const std::string id = has_number ? words[0] : "";
-  const Result<runner::PastRun> run = store.run(id);
+  const Result<runner::PastRun> run = store.load_run(id);
   if (!run.ok()) {
     return fail(run.status());
   }
@@ -612,48 +622,48 @@ int run_again(HistoryStore& store, const Words& words, bool only_failed) {
       !std::ranges::all_of(run->results, &runner::PastResult::has_run)) {
     std::cerr << "quorate: all tests run again, since pytest was stopped before it had finished "
                  "its end-of-session checks.\n";
-    return run_chosen(*options, store);
+    return run_selected(*options, store);
   }
   if (!only_failed) {
-    options->earlier = run->results;
+    options->earlier_results = run->results;
   }
-  Status chosen;
+  Status status;
   if (only_failed) {
-    chosen = choose_failed(store, id, *options);
+    status = select_failed(store, id, *options);
   } else {
-    chosen = choose(
+    status = select_for_rerun(
         store, id, [](const runner::PastResult& result) { return !result.has_run(); }, *options);
   }
-  if (!chosen.ok()) {
-    return fail(chosen);
+  if (!status.ok()) {
+    return fail(status);
   }
-  return run_chosen(*options, store);
+  return run_selected(*options, store);
 }
 
 // ---- choosing the tool --------------------------------------------------------------------------
 
-int run_named(HistoryStore& store, const std::string& tool, const Words& words) {
+int run_named_tool(HistoryStore& store, const std::string& tool, const Words& words) {
   std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
   for (const runner::ToolAdapter* const adapter : runner::adapters()) {
     if (adapter->plan != nullptr) {
       names.push_back(adapter->name);
     }
   }
-  if (!runner::is_among(tool, names)) {
+  if (!runner::is_one_of(tool, names)) {
     names.insert(names.end(), {"results", "rerun", "flaky", "audit", "output"});
-    const std::string_view meant = closest(tool, names);
+    const std::string_view suggestion = closest_match(tool, names);
     return fail(TestExitCode::kUsage,
                 "no such command: test " + tool +
-                    (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
+                    (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"));
   }
   const Result<TestOptions> options = parse_test_options(tool, words);
   if (!options.ok()) {
     return fail(options.status());
   }
-  return run_chosen(*options, store);
+  return run_selected(*options, store);
 }
 
-int run_recognised(HistoryStore& store, Words flags) {
+int run_detected_tool(HistoryStore& store, Words flags) {
   const Result<Words> found = recognise_project();
   if (!found.ok()) {
     return fail(found.status());
@@ -664,11 +674,11 @@ int run_recognised(HistoryStore& store, Words flags) {
                  "Name the tool, for example: quorate test pytest\n";
     return static_cast<int>(TestExitCode::kUsage);
   }
-  const Result<TestOptions> own = parse_test_options(found->front(), flags);
-  if (own.ok() && !own->words.empty()) {
-    return fail(
-        TestExitCode::kUsage,
-        "name the test tool, as in 'quorate test TOOL', before the argument " + own->words.front());
+  const Result<TestOptions> parsed_options = parse_test_options(found->front(), flags);
+  if (parsed_options.ok() && !parsed_options->words.empty()) {
+    return fail(TestExitCode::kUsage,
+                "name the test tool, as in 'quorate test TOOL', before the argument " +
+                    parsed_options->words.front());
   }
   std::cerr << "quorate: running 'quorate test";
   for (const std::string& word : *found) {
@@ -676,7 +686,7 @@ int run_recognised(HistoryStore& store, Words flags) {
   }
   std::cerr << "'\n";
   flags.insert(flags.end(), found->begin() + 1, found->end());
-  return run_named(store, found->front(), flags);
+  return run_named_tool(store, found->front(), flags);
 }
 
 int run_test_command(const Words& words) {
@@ -685,15 +695,15 @@ int run_test_command(const Words& words) {
     std::cout << test_help();
     return static_cast<int>(TestExitCode::kPassed);
   }
-  HistoryStore store(HistoryStore::user_cache(), fs::current_path().string());
+  HistoryStore store(HistoryStore::user_cache_folder(), fs::current_path().string());
   if (words.empty() ||
       (words[0].starts_with("-") && words[0] != "--last-failed" && words[0] != "--lf")) {
-    return run_recognised(store, words);
+    return run_detected_tool(store, words);
   }
   const Words rest(words.begin() + 1, words.end());
   const std::string& tool = words[0];
   if (tool == "--last-failed" || tool == "--lf" || tool == "rerun") {
-    return run_again(store, rest, tool != "rerun");
+    return rerun(store, rest, tool != "rerun");
   }
   if (tool == "flaky" || tool == "audit" || tool == "output") {
     const Result<TestOptions> options = parse_test_options(tool, rest);
@@ -711,7 +721,7 @@ int run_test_command(const Words& words) {
   if (tool == "results") {
     return exit_code_of(show_results(store, rest));
   }
-  return run_named(store, tool, rest);
+  return run_named_tool(store, tool, rest);
 }
 
 }  // namespace

@@ -39,26 +39,27 @@ namespace quorate::worker {
 // environment variable with a unique value.
 class OrphanKiller {
  public:
-  // `mark` is the environment variable ("NAME=value") that identifies this worker's processes.
-  // REQUIRES: the process is still single-threaded, because this function forks.
-  [[nodiscard]] static Result<OrphanKiller> start(const std::string& mark);
+  // `env_marker` is the environment variable ("NAME=value") that identifies this worker's
+  // processes. REQUIRES: the process is still single-threaded, because this function forks.
+  [[nodiscard]] static Result<OrphanKiller> start(const std::string& env_marker);
 
  private:
-  explicit OrphanKiller(runner::Descriptor lifeline) : lifeline_(std::move(lifeline)) {}
+  explicit OrphanKiller(runner::Descriptor liveness_pipe)
+      : liveness_pipe_(std::move(liveness_pipe)) {}
 
-  runner::Descriptor lifeline_;  // write end of a pipe; closing it wakes the guard
+  runner::Descriptor liveness_pipe_;  // write end of a pipe; closing it wakes the guard
 };
 
-Result<OrphanKiller> OrphanKiller::start(const std::string& mark) {
-  Result<runner::Pipe> lifeline = runner::make_pipe();
-  RETURN_IF_ERROR(lifeline);
+Result<OrphanKiller> OrphanKiller::start(const std::string& env_marker) {
+  Result<runner::Pipe> liveness_pipe = runner::make_pipe();
+  RETURN_IF_ERROR(liveness_pipe);
   const pid_t process = fork();
   if (process < 0) {
     return Status(Code::kUnavailable,
                   std::string("cannot start a process: ") + std::strerror(errno));
   }
   if (process > 0) {
-    return OrphanKiller(std::move(lifeline->write));
+    return OrphanKiller(std::move(liveness_pipe->write));
   }
   // Start a new session, so that signals which a terminal or supervisor sends to the worker's
   // process group do not reach the guard.
@@ -69,13 +70,13 @@ Result<OrphanKiller> OrphanKiller::start(const std::string& mark) {
   }
   // This guard process was forked from the worker. Close all inherited descriptors, or the guard
   // would keep the worker's output pipes open and its file locks held.
-  const auto kept = static_cast<unsigned>(lifeline->read.get());
-  close_range(0, kept - 1, 0);
-  close_range(kept + 1, ~0U, 0);
+  const auto kept_fd = static_cast<unsigned>(liveness_pipe->read.get());
+  close_range(0, kept_fd - 1, 0);
+  close_range(kept_fd + 1, ~0U, 0);
   char byte = 0;
-  while (read(lifeline->read.get(), &byte, 1) < 0 && errno == EINTR) {
+  while (read(liveness_pipe->read.get(), &byte, 1) < 0 && errno == EINTR) {
   }
-  runner::end_marked(mark);
+  runner::kill_all_with_marker(env_marker);
   _exit(0);
 }
 
@@ -152,7 +153,7 @@ done
 rm -rf "$notes"
 )sh";
 
-std::string one_per_line(const std::vector<std::string>& texts) {
+std::string join_lines(const std::vector<std::string>& texts) {
   std::string lines;
   for (const std::string& text : texts) {
     lines += text + "\n";
@@ -164,14 +165,14 @@ std::string one_per_line(const std::vector<std::string>& texts) {
 
 // Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
 // of the worker, which need not exist yet.
-runner::LaunchSpec setup_command(const RunPayload& shared,
+runner::LaunchSpec setup_command(const RunPayload& run_payload,
                                  const UploadedInputs::LookupResult& files,
                                  const std::string& cache) {
-  const SetupCommand& setup = shared.setup;
-  const auto place = std::find_if(
-      files.places.begin(), files.places.end(),
+  const SetupCommand& setup = run_payload.setup;
+  const auto mount = std::find_if(
+      files.mounts.begin(), files.mounts.end(),
       [&](const MountPoint& each) { return (setup.folder + "/").starts_with(each.path + "/"); });
-  const std::string top = place == files.places.end() ? setup.folder : place->path;
+  const std::string mount_root = mount == files.mounts.end() ? setup.folder : mount->path;
   runner::LaunchSpec command;
   // The directory is part of the cache key, because a Python virtual environment embeds its own
   // path.
@@ -180,13 +181,13 @@ runner::LaunchSpec setup_command(const RunPayload& shared,
                    kSetupScript,
                    "set-up",
                    cache,
-                   own_path(files.places, top),
-                   own_path(files.places, setup.folder),
-                   one_per_line({top, setup.folder, setup.command}),
-                   one_per_line(setup.locks)};
-  command.words = runner::joined(runner::joined(command.words, files.words),
+                   to_host_path(files.mounts, mount_root),
+                   to_host_path(files.mounts, setup.folder),
+                   join_lines({mount_root, setup.folder, setup.command}),
+                   join_lines(setup.lock_files)};
+  command.words = runner::concat(runner::concat(command.words, files.command_prefix),
                                  {setup.folder, "sh", "-c", setup.command});
-  command.environment = shared.environment;
+  command.environment = run_payload.environment;
   command.time_limit = kSetupTimeout;
   return command;
 }
@@ -215,12 +216,12 @@ constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
 // Tasks that are waiting for the client's files or for the setup command.
 struct WaitingBatch {
-  RunPayload shared;
+  RunPayload run_payload;
   std::vector<Lease> leases;
 };
 
 struct ActiveBatch {
-  std::unique_ptr<AssignedBatch> job;
+  std::unique_ptr<AssignedBatch> batch;
   // The files that the client has uploaded. `files.words` is the command prefix that enters their
   // mount namespace. The prefix is empty if the worker shares the client's filesystem.
   UploadedInputs::LookupResult files;
@@ -235,10 +236,10 @@ struct ActiveSetup {
   std::optional<runner::AttemptReport> report = {};  // set when the command has ended
 };
 
-// Records which job a process belongs to. `batch` identifies the job. Each job numbers its own
+// Records which job a process belongs to. `batch_id` identifies the job. Each job numbers its own
 // processes, so `number` differs from the process's worker-wide ID.
 struct ProcessOwner {
-  std::string batch;
+  std::string batch_id;
   uint32_t number = 0;
   uint32_t slot = 0;
   // False once the process has exited. Do not signal `slot` then: another process may be using it.
@@ -264,30 +265,30 @@ struct WorkerStores {
 class Worker {
  public:
   Worker(const WorkerOptions& options, const runner::SignalDescriptors& signals,
-         const WorkerStores& files, AttemptJournal journal, const std::string& mark)
+         const WorkerStores& stores, AttemptJournal journal, const std::string& env_marker)
       : options_(options),
-        outputs_(files.outputs),
-        inputs_(files.inputs),
-        sessions_(files.sessions),
+        outputs_(stores.outputs),
+        inputs_(stores.inputs),
+        sessions_(stores.sessions),
         signals_(signals),
         resources_(options.resources),
-        wake_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
-        machine_(machine_options(mark), [this](const ProcessEvent& event) { take_event(event); }),
-        link_(options.client, options.offer, std::move(journal), wake_.get(), options.log) {}
+        wake_fd_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
+        pool_(pool_options(env_marker), [this](const ProcessEvent& event) { handle_event(event); }),
+        link_(options.client, options.offer, std::move(journal), wake_fd_.get(), options.log) {}
 
   Status run() {
     RETURN_IF_ERROR(link_.start());
-    while (!drains_ || !link_.is_clear() || !pytests_.empty()) {
-      machine_.turn(next_wakeup());
+    while (!is_draining_ || !link_.is_drained() || !pytest_slots_.empty()) {
+      pool_.run_once(next_wakeup());
       handle_updates();
-      start_waiting();
-      for (auto& [batch, active] : jobs_) {
+      start_waiting_batches();
+      for (auto& [batch, active] : batches_) {
         advance(active);
       }
-      machine_.end_fixtures(TeardownScope::kNotOfSession);
-      end_jobs();
+      pool_.tear_down_fixtures(TeardownScope::kNotOfSession);
+      finish_batches();
       end_idle_pytest();
-      take_signals();
+      handle_signals();
       RETURN_IF_ERROR(link_.failure());
     }
     link_.leave();
@@ -299,37 +300,38 @@ class Worker {
   Worker& operator=(const Worker&) = delete;
 
  private:
-  [[nodiscard]] runner::ProcessPoolOptions machine_options(const std::string& mark) {
-    runner::ProcessPoolOptions machine;
-    machine.environment = runner::inherited_environment();
+  [[nodiscard]] runner::ProcessPoolOptions pool_options(const std::string& env_marker) {
+    runner::ProcessPoolOptions pool_options;
+    pool_options.environment = runner::inherited_environment();
     for (const char* const secret : {"QUORATE_TOKEN", "QUORATE_USER", "QUORATE_PASSWORD"}) {
-      machine.environment.erase(secret);  // tasks must not get the worker's credentials
+      pool_options.environment.erase(secret);  // tasks must not get the worker's credentials
     }
     // Only the client's environment may configure pytest, not the worker's.
     for (const char* const name : {"ADDOPTS", "PLUGINS", "DISABLE_PLUGIN_AUTOLOAD"}) {
-      machine.environment.erase(std::string("PYTEST_") + name);
+      pool_options.environment.erase(std::string("PYTEST_") + name);
     }
-    machine.environment[mark.substr(0, mark.find('='))] = mark.substr(mark.find('=') + 1);
-    machine.folder = options_.folder;
-    machine.signals = &signals_;
-    machine.pytest.folder = options_.folder;
-    machine.pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
+    pool_options.environment[env_marker.substr(0, env_marker.find('='))] =
+        env_marker.substr(env_marker.find('=') + 1);
+    pool_options.folder = options_.folder;
+    pool_options.signals = &signals_;
+    pool_options.pytest.folder = options_.folder;
+    pool_options.pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
     // Kill daemons that tasks leave behind; they would accumulate on a long-running worker.
-    machine.ends_daemons = true;
-    machine.wake = wake_.get();
-    machine.on_output = [this](uint32_t process, runner::StdStreamKind stream,
-                               std::string_view bytes) {
+    pool_options.kills_daemons = true;
+    pool_options.wake_fd = wake_fd_.get();
+    pool_options.on_output = [this](uint32_t process, runner::StdStreamKind stream,
+                                    std::string_view bytes) {
       const auto found = processes_.find(process);
       if (found != processes_.end()) {
-        outputs_.write(found->second.batch, stream, bytes);
+        outputs_.write(found->second.batch_id, stream, bytes);
       }
     };
-    return machine;
+    return pool_options;
   }
 
   [[nodiscard]] Instant next_wakeup() const {
     Instant next = ProcessPool::now() + (waiting_.empty() ? kPollIntervalMax : kFilePollInterval);
-    for (const auto& [batch, active] : jobs_) {
+    for (const auto& [batch, active] : batches_) {
       next = std::min(next, active.kill_at);
     }
     return next;
@@ -339,38 +341,39 @@ class Worker {
 
   void handle_updates() {
     uint64_t count = 0;
-    (void)!read(wake_.get(), &count, sizeof(count));
+    (void)!read(wake_fd_.get(), &count, sizeof(count));
     AssignmentUpdates updates = link_.drain_updates();
-    for (LeasedTasks& taken : updates.taken) {
+    for (LeasedTasks& leased : updates.leased) {
       std::map<std::string, std::vector<Lease>> batches;
-      for (Lease& lease : taken.leases) {
-        batches[runner::batch_of(lease.attempt)].push_back(std::move(lease));
+      for (Lease& lease : leased.leases) {
+        batches[runner::batch_id_of(lease.attempt)].push_back(std::move(lease));
       }
       for (auto& [batch, leases] : batches) {
-        start_job(taken.shared[batch.substr(0, batch.find('-'))], std::move(leases));
+        start_batch(leased.run_payloads[batch.substr(0, batch.find('-'))], std::move(leases));
       }
     }
-    for (const std::string& attempt : updates.stop) {
+    for (const std::string& attempt : updates.cancelled) {
       stop(attempt);
     }
   }
 
-  void start_job(const std::string& shared_text, std::vector<Lease> leases) {
-    const Result<RunPayload> shared = read_shared(shared_text);
+  void start_batch(const std::string& run_payload_json, std::vector<Lease> leases) {
+    const Result<RunPayload> run_payload = parse_run_payload(run_payload_json);
     std::error_code error;
-    if (!shared.ok()) {
-      refuse(leases, shared.status().message());
-    } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
+    if (!run_payload.ok()) {
+      fail_leases(leases, run_payload.status().message());
+    } else if (run_payload->shared_folder_marker.empty() ||
+               fs::exists(run_payload->shared_folder_marker, error)) {
       // The client creates a marker file. If this worker sees it, both share a filesystem, and no
       // upload is needed. The same is assumed if the client created no marker.
-      start_job(*shared, std::move(leases), {});
+      start_batch(*run_payload, std::move(leases), {});
     } else {
-      waiting_.push_back({*shared, std::move(leases)});
+      waiting_.push_back({*run_payload, std::move(leases)});
     }
   }
 
-  void refuse(const std::vector<Lease>& leases, const std::string& why) {
-    link_.refuse(attempts_of(leases), why);
+  void fail_leases(const std::vector<Lease>& leases, const std::string& reason) {
+    link_.reject_attempts(attempts_of(leases), reason);
   }
 
   [[nodiscard]] static std::vector<std::string> attempts_of(const std::vector<Lease>& leases) {
@@ -381,49 +384,52 @@ class Worker {
     return attempts;
   }
 
-  void start_waiting() {
-    std::vector<WaitingBatch> still;
+  void start_waiting_batches() {
+    std::vector<WaitingBatch> still_waiting;
     for (WaitingBatch& each : std::exchange(waiting_, {})) {
-      const std::string run = run_of(each.leases.front().attempt);
-      UploadedInputs::LookupResult files = inputs_.find(run, each.shared.key);
+      const std::string run = run_number_of(each.leases.front().attempt);
+      UploadedInputs::LookupResult files = inputs_.find(run, each.run_payload.key);
       const bool is_ready = files.state == UploadedInputs::State::kReady;
-      if (is_ready && (files.is_set_up || each.shared.setup.command.empty())) {
-        start_job(each.shared, std::move(each.leases), std::move(files));
+      if (is_ready && (files.is_set_up || each.run_payload.setup.command.empty())) {
+        start_batch(each.run_payload, std::move(each.leases), std::move(files));
       } else if (is_ready) {
-        if (const std::optional<runner::AttemptReport> failure = set_up(run, each.shared, files)) {
-          leave_run(each.shared, attempts_of(each.leases), *failure);
+        if (const std::optional<runner::AttemptReport> failure =
+                run_setup(run, each.run_payload, files)) {
+          withdraw_from_run(each.run_payload, attempts_of(each.leases), *failure);
         } else {
-          still.push_back(std::move(each));
+          still_waiting.push_back(std::move(each));
         }
       } else if (files.state == UploadedInputs::State::kFailed) {
-        refuse(each.leases, files.error);
-      } else if (files.silence > kSilenceMax) {
-        refuse(each.leases,
-               "timed out waiting for the client to send the files of " + each.shared.folder);
+        fail_leases(each.leases, files.error);
+      } else if (files.idle_time > kSilenceMax) {
+        fail_leases(each.leases, "timed out waiting for the client to send the files of " +
+                                     each.run_payload.folder);
       } else {
-        still.push_back(std::move(each));
+        still_waiting.push_back(std::move(each));
       }
     }
-    waiting_ = std::move(still);
-    end_setups();
+    waiting_ = std::move(still_waiting);
+    discard_unused_setups();
   }
 
   // Starts the run's setup command on the first call. Returns a report only if the command failed.
-  std::optional<runner::AttemptReport> set_up(const std::string& run, const RunPayload& shared,
-                                              const UploadedInputs::LookupResult& files) {
+  std::optional<runner::AttemptReport> run_setup(const std::string& run,
+                                                 const RunPayload& run_payload,
+                                                 const UploadedInputs::LookupResult& files) {
     const auto [setup, is_new] =
-        setups_.try_emplace(run, ActiveSetup{last_process_ + 1, free_slot()});
+        setups_.try_emplace(run, ActiveSetup{last_process_id_ + 1, find_free_slot()});
     if (is_new) {
       TestProcessSpec process;
-      process.id = ++last_process_;
+      process.id = ++last_process_id_;
       process.slot = setup->second.slot;
       process.names = {"set-up"};
-      process.command = setup_command(shared, files, options_.folder + "/setups");
-      machine_.start(process);
+      process.command = setup_command(run_payload, files, options_.folder + "/setups");
+      pool_.start(process);
     }
     std::optional<runner::AttemptReport> report = setup->second.report;
     if (report && is_failure(report->outcome)) {
-      report->message = "the set-up '" + shared.setup.command + "' has failed: " + report->message;
+      report->message =
+          "the set-up '" + run_payload.setup.command + "' has failed: " + report->message;
       return report;
     }
     if (report) {
@@ -433,59 +439,59 @@ class Worker {
   }
 
   // Discards each setup command that no task is waiting for. Kills the command if it still runs.
-  void end_setups() {
+  void discard_unused_setups() {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
       const bool is_wanted = std::any_of(waiting_.begin(), waiting_.end(), [&](const auto& job) {
-        return run_of(job.leases.front().attempt) == each.first;
+        return run_number_of(job.leases.front().attempt) == each.first;
       });
       if (!is_wanted && !setup.report) {
-        machine_.signal(setup.slot, SIGKILL);
+        pool_.signal(setup.slot, SIGKILL);
       }
       return !is_wanted;
     });
   }
 
   // Withdraws this worker from a test run that it cannot execute. The cluster then gives `attempts`
-  // and the run's later tasks to other workers. `defect` describes the error. This worker stores
-  // `defect.output` for the client to fetch.
-  void leave_run(const RunPayload& shared, const std::vector<std::string>& attempts,
-                 const runner::AttemptReport& defect) {
+  // and the run's later tasks to other workers. `machine_error` describes the error. This worker
+  // stores `machine_error.output` for the client to fetch.
+  void withdraw_from_run(const RunPayload& run_payload, const std::vector<std::string>& attempts,
+                         const runner::AttemptReport& machine_error) {
     if (!attempts.empty()) {
-      const std::string run = run_of(attempts.front());
-      sessions_.begin(run, shared.key, wake_.get());
-      sessions_.keep(run, std::string(kDefectText), defect.output);
-      link_.refuse(attempts, defect.message);
+      const std::string run = run_number_of(attempts.front());
+      sessions_.begin(run, run_payload.key, wake_fd_.get());
+      sessions_.store_text(run, std::string(kDefectText), machine_error.output);
+      link_.reject_attempts(attempts, machine_error.message);
     }
   }
 
-  void start_job(const RunPayload& shared, std::vector<Lease> leases,
-                 UploadedInputs::LookupResult files) {
+  void start_batch(const RunPayload& run_payload, std::vector<Lease> leases,
+                   UploadedInputs::LookupResult files) {
     link_.begin(attempts_of(leases));
     ActiveBatch active;
     active.files = std::move(files);
-    active.job = std::make_unique<AssignedBatch>(
-        shared, std::move(leases),
+    active.batch = std::make_unique<AssignedBatch>(
+        run_payload, std::move(leases),
         std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
-    outputs_.open(active.job->batch(), shared.key, active.job->separates_errors());
-    const std::string batch = active.job->batch();
-    jobs_.insert_or_assign(batch, std::move(active));
+    outputs_.open(active.batch->batch_id(), run_payload.key, active.batch->separates_stderr());
+    const std::string batch = active.batch->batch_id();
+    batches_.insert_or_assign(batch, std::move(active));
   }
 
   void advance(ActiveBatch& active) {
-    AssignedBatch& job = *active.job;
-    if (job.defect()) {
-      leave_run(job.shared(), job.give_up(), *job.defect());
+    AssignedBatch& job = *active.batch;
+    if (job.machine_error()) {
+      withdraw_from_run(job.run_payload(), job.abandon_unfinished(), *job.machine_error());
     }
-    if (!job.resources().empty() && active.resources.empty() && !job.is_over()) {
-      if (!resources_.can_hold(job.resources())) {
-        job.refuse("this worker does not have enough resources for RESOURCE_GROUPS");
+    if (!job.resources().empty() && active.resources.empty() && !job.is_finished()) {
+      if (!resources_.can_ever_satisfy(job.resources())) {
+        job.fail_all("this worker does not have enough resources for RESOURCE_GROUPS");
       }
-      auto taken = resources_.allocate(job.resources());
-      if (!taken && !job.is_over()) {
+      auto allocations = resources_.allocate(job.resources());
+      if (!allocations && !job.is_finished()) {
         return;  // other jobs hold the resources; a later call tries again
       }
-      active.resources = taken.value_or(std::vector<runner::GroupAllocation>());
+      active.resources = allocations.value_or(std::vector<runner::GroupAllocation>());
     }
     while (std::optional<TestProcessSpec> process = job.next_process()) {
       if (!active.resources.empty()) {
@@ -493,21 +499,22 @@ class Worker {
         process->command.environment.insert(process->command.environment.end(), lines.begin(),
                                             lines.end());
       }
-      if (!active.files.words.empty()) {
-        enter_view(active.files.words, process->command);
-        process->own_folder = own_path(active.files.places, process->folder);
+      if (!active.files.command_prefix.empty()) {
+        wrap_in_namespace(active.files.command_prefix, process->command);
+        process->host_folder = to_host_path(active.files.mounts, process->folder);
       }
       start(job, std::move(*process));
     }
-    for (const uint32_t number : job.take_released()) {
-      release(job.batch(), number);
+    for (const uint32_t number : job.drain_released_processes()) {
+      release(job.batch_id(), number);
     }
     std::vector<TaskResult> results =
-        job.take_results(ProcessPool::now(), outputs_.size(job.batch()));
+        job.drain_results(ProcessPool::now(), outputs_.size(job.batch_id()));
     for (TaskResult& result : results) {
-      if (!result.whole_records.empty()) {
-        sessions_.begin(job.run_number(), job.shared().key, wake_.get());
-        sessions_.keep(job.run_number(), result.attempt, std::exchange(result.whole_records, {}));
+      if (!result.full_records.empty()) {
+        sessions_.begin(job.run_number(), job.run_payload().key, wake_fd_.get());
+        sessions_.store_text(job.run_number(), result.attempt,
+                             std::exchange(result.full_records, {}));
       }
     }
     if (!results.empty()) {
@@ -518,8 +525,9 @@ class Worker {
   // Wraps the command so that it runs in the mount namespace that contains the client's files.
   // Clears `command.folder` and `command.required_files`, because the process launcher
   // (ProcessPool) would look for those paths outside the namespace, where they do not exist.
-  static void enter_view(const std::vector<std::string>& enter, runner::LaunchSpec& command) {
-    std::vector<std::string> words = enter;
+  static void wrap_in_namespace(const std::vector<std::string>& nsenter_prefix,
+                                runner::LaunchSpec& command) {
+    std::vector<std::string> words = nsenter_prefix;
     words.push_back(std::exchange(command.folder, ""));
     words.insert(words.end(), command.words.begin(), command.words.end());
     command.words = std::move(words);
@@ -527,88 +535,89 @@ class Worker {
   }
 
   void start(const AssignedBatch& job, TestProcessSpec process) {
-    const uint32_t number = std::exchange(process.id, ++last_process_);
+    const uint32_t number = std::exchange(process.id, ++last_process_id_);
     const bool is_pytest = process.kind == runner::ProcessKind::kPytest;
     if (is_pytest) {
       process.slot = pytest_slot(job.run_number());
     } else {
-      process.slot = free_slot();
+      process.slot = find_free_slot();
     }
     process.command.environment.push_back("QUORATE_SLOT=" + std::to_string(process.slot));
-    if (is_pytest && !machine_.has_process(process.slot)) {
-      sessions_.begin(job.run_number(), job.shared().key, wake_.get());
+    if (is_pytest && !pool_.has_process(process.slot)) {
+      sessions_.begin(job.run_number(), job.run_payload().key, wake_fd_.get());
       runner::PytestOptions pytest;
       pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
-      pytest.run = std::string(kRunOfPytest) + job.run_number();
+      pytest.run_id = std::string(kRunOfPytest) + job.run_number();
       pytest.folder = options_.folder;
-      pytest.whole = job.shared().pytest_whole;
-      machine_.open_pytest(process.slot, process.command, pytest);
+      pytest.imports_all_files = job.run_payload().pytest_imports_all_files;
+      pool_.start_pytest(process.slot, process.command, pytest);
     }
-    processes_[process.id] = {job.batch(), number, process.slot, true};
-    machine_.start(process);
+    processes_[process.id] = {job.batch_id(), number, process.slot, true};
+    pool_.start(process);
   }
 
   // Returns the lowest slot number that no running process of this worker has. A test receives the
   // number in QUORATE_SLOT and can use it to pick a port that no concurrent test uses.
-  [[nodiscard]] uint32_t free_slot() const {
+  [[nodiscard]] uint32_t find_free_slot() const {
     uint32_t slot = 0;
-    while (machine_.has_process(slot) || pytests_.contains(slot)) {
+    while (pool_.has_process(slot) || pytest_slots_.contains(slot)) {
       ++slot;
     }
     return slot;
   }
 
   [[nodiscard]] uint32_t pytest_slot(const std::string& run) {
-    for (auto& [slot, pytest] : pytests_) {
-      if (!pytest.is_busy && !pytest.is_ending && pytest.run == run && machine_.has_process(slot)) {
+    for (auto& [slot, pytest] : pytest_slots_) {
+      if (!pytest.is_busy && !pytest.is_ending && pytest.run == run && pool_.has_process(slot)) {
         pytest.is_busy = true;
         return slot;
       }
     }
-    const uint32_t slot = free_slot();
-    pytests_[slot] = {run, true, false, {}};
+    const uint32_t slot = find_free_slot();
+    pytest_slots_[slot] = {run, true, false, {}};
     return slot;
   }
 
-  void take_event(ProcessEvent event) {
+  void handle_event(ProcessEvent event) {
     // Store the report of a setup command that has ended. Only the first such report counts.
     for (auto& [run, setup] : setups_) {
       const bool is_end =
           event.type == ProcessEvent::Type::kResult || event.type == ProcessEvent::Type::kEnded;
-      if (setup.process == event.process && is_end && !setup.report) {
+      if (setup.process == event.process_id && is_end && !setup.report) {
         setup.report = event.report;
       }
     }
-    const auto found = processes_.find(event.process);
-    const auto job = found == processes_.end() ? jobs_.end() : jobs_.find(found->second.batch);
+    const auto found = processes_.find(event.process_id);
+    const auto job =
+        found == processes_.end() ? batches_.end() : batches_.find(found->second.batch_id);
     // An event without a job may come from a pytest process that is tearing down its session.
-    if (job == jobs_.end()) {
+    if (job == batches_.end()) {
       if (event.report.group.starts_with(kRunOfPytest)) {
-        take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);
+        handle_session_event(event.report.group.substr(kRunOfPytest.size()), event);
       }
       return;
     }
     const uint32_t slot = found->second.slot;
-    event.process = found->second.number;
-    const bool is_over = event.type == ProcessEvent::Type::kEnded ||
-                         event.type == ProcessEvent::Type::kComplete ||
-                         event.type == ProcessEvent::Type::kReturned;
-    found->second.is_running = !is_over;
-    if (is_over && pytests_.contains(slot)) {
-      pytests_[slot].is_busy = false;
-      pytests_[slot].idle_since = event.at;
+    event.process_id = found->second.number;
+    const bool has_ended = event.type == ProcessEvent::Type::kEnded ||
+                           event.type == ProcessEvent::Type::kComplete ||
+                           event.type == ProcessEvent::Type::kReturned;
+    found->second.is_running = !has_ended;
+    if (has_ended && pytest_slots_.contains(slot)) {
+      pytest_slots_[slot].is_busy = false;
+      pytest_slots_[slot].idle_since = event.at;
     }
-    job->second.job->handle(event);
+    job->second.batch->handle(event);
   }
 
-  void take_event_of_session(const std::string& run, const ProcessEvent& event) {
+  void handle_session_event(const std::string& run, const ProcessEvent& event) {
     if (event.type == ProcessEvent::Type::kLog) {
       sessions_.add_log(run, event.name);
       return;
     }
-    const std::optional<runner::AttemptReport> failure = event.type == ProcessEvent::Type::kResult
-                                                             ? event.report
-                                                             : runner::failure_of_session(event);
+    const std::optional<runner::AttemptReport> failure =
+        event.type == ProcessEvent::Type::kResult ? event.report
+                                                  : runner::session_failure_report(event);
     if (failure) {
       sessions_.add_error(
           run, failure->message + " (on " + options_.offer.name + ")\n" + failure->output);
@@ -617,59 +626,60 @@ class Worker {
 
   void release(const std::string& batch, uint32_t number) {
     for (const auto& [id, process] : processes_) {
-      if (process.batch == batch && process.number == number) {
-        machine_.release(id);
+      if (process.batch_id == batch && process.number == number) {
+        pool_.kill_descendants(id);
       }
     }
   }
 
-  void end_jobs() {
-    for (auto at = jobs_.begin(); at != jobs_.end();) {
-      if (!at->second.job->is_over()) {
+  void finish_batches() {
+    for (auto at = batches_.begin(); at != batches_.end();) {
+      if (!at->second.batch->is_finished()) {
         ++at;
         continue;
       }
       outputs_.close(at->first);
       resources_.release(at->second.resources);
       std::erase_if(processes_, [&](const auto& each) {
-        if (each.second.batch == at->first) {
-          machine_.release(each.first);
+        if (each.second.batch_id == at->first) {
+          pool_.kill_descendants(each.first);
           return true;
         }
         return false;
       });
-      link_.confirm_stop(at->second.job->forgotten());
-      at = jobs_.erase(at);
+      link_.confirm_stop(at->second.batch->cancelled_attempts());
+      at = batches_.erase(at);
     }
     std::set<std::string> busy;
-    for (const auto& [batch, active] : jobs_) {
-      busy.insert(active.job->run_number());
+    for (const auto& [batch, active] : batches_) {
+      busy.insert(active.batch->run_number());
     }
-    inputs_.forget_unused(busy);
+    inputs_.remove_unused(busy);
   }
 
   // Asks idle pytest processes to exit, and kills those whose session teardown takes too long.
   void end_idle_pytest() {
     const Instant now = ProcessPool::now();
-    const bool is_last = drains_ && link_.is_clear();
-    std::set<std::string> living;
-    for (auto at = pytests_.begin(); at != pytests_.end();) {
+    const bool is_last = is_draining_ && link_.is_drained();
+    std::set<std::string> live_runs;
+    for (auto at = pytest_slots_.begin(); at != pytest_slots_.end();) {
       PytestSlot& pytest = at->second;
-      const bool is_gone = !machine_.has_process(at->first);
+      const bool is_gone = !pool_.has_process(at->first);
       if (!is_gone && !pytest.is_busy && !pytest.is_ending &&
-          (now - pytest.idle_since > kPytestIdleMax || is_last || sessions_.must_end(pytest.run))) {
-        machine_.quit(at->first);
+          (now - pytest.idle_since > kPytestIdleMax || is_last ||
+           sessions_.is_end_requested(pytest.run))) {
+        pool_.quit_pytest(at->first);
         pytest.is_ending = true;
         pytest.idle_since = now;
       } else if (!is_gone && pytest.is_ending && now - pytest.idle_since > kPytestExitTimeout) {
-        machine_.signal(at->first, SIGKILL);
+        pool_.signal(at->first, SIGKILL);
       }
       if (!is_gone) {
-        living.insert(pytest.run);
+        live_runs.insert(pytest.run);
       }
-      at = is_gone ? pytests_.erase(at) : std::next(at);
+      at = is_gone ? pytest_slots_.erase(at) : std::next(at);
     }
-    sessions_.finish_others(living);
+    sessions_.finish_all_except(live_runs);
   }
 
   // ---- cancellation and signals -----------------------------------------------------------------
@@ -684,43 +694,43 @@ class Worker {
       }
     }
     std::erase_if(waiting_, [](const WaitingBatch& each) { return each.leases.empty(); });
-    const auto found = jobs_.find(runner::batch_of(attempt));
-    if (found == jobs_.end() || !found->second.job->forget(attempt) ||
+    const auto found = batches_.find(runner::batch_id_of(attempt));
+    if (found == batches_.end() || !found->second.batch->cancel_attempt(attempt) ||
         found->second.kill_at != Instant::never()) {
       return;
     }
-    found->second.job->interrupt();
+    found->second.batch->interrupt();
     found->second.kill_at = ProcessPool::now() + kGrace;
     signal(found->first, SIGINT);
   }
 
   void signal(const std::string& batch, int number) {
     for (const auto& [id, process] : processes_) {
-      if (process.batch == batch && process.is_running) {
-        machine_.signal(process.slot, number);
+      if (process.batch_id == batch && process.is_running) {
+        pool_.signal(process.slot, number);
       }
     }
   }
 
-  void take_signals() {
+  void handle_signals() {
     const Instant now = ProcessPool::now();
-    for (auto& [batch, active] : jobs_) {
+    for (auto& [batch, active] : batches_) {
       if (now >= active.kill_at) {
         signal(batch, SIGKILL);
         active.kill_at = now + kGrace;
       }
     }
     for (const int number : signals_.drain()) {
-      if (std::exchange(drains_, true)) {
-        machine_.signal(SIGKILL);
+      if (std::exchange(is_draining_, true)) {
+        pool_.signal(SIGKILL);
         link_.leave();
         options_.log("killed the running tasks; the cluster will reassign them");
         _exit(128 + number);
       }
-      if (jobs_.empty()) {
+      if (batches_.empty()) {
         options_.log("stopping");
       } else {
-        options_.log("finishing " + std::to_string(jobs_.size()) +
+        options_.log("finishing " + std::to_string(batches_.size()) +
                      " running tasks; send the signal again to kill them");
       }
       link_.drain();
@@ -733,15 +743,15 @@ class Worker {
   PytestSessions& sessions_;
   const runner::SignalDescriptors& signals_;
   runner::ResourcePool resources_;
-  const runner::Descriptor wake_;
+  const runner::Descriptor wake_fd_;
   std::vector<WaitingBatch> waiting_;
-  std::map<std::string, ActiveBatch> jobs_;    // by AssignedBatch::batch()
-  std::map<std::string, ActiveSetup> setups_;  // by run number
+  std::map<std::string, ActiveBatch> batches_;  // by AssignedBatch::batch_id()
+  std::map<std::string, ActiveSetup> setups_;   // by run number
   std::map<uint32_t, ProcessOwner> processes_;
-  std::map<uint32_t, PytestSlot> pytests_;  // by slot
-  uint32_t last_process_ = 0;
-  bool drains_ = false;
-  ProcessPool machine_;
+  std::map<uint32_t, PytestSlot> pytest_slots_;  // by slot
+  uint32_t last_process_id_ = 0;
+  bool is_draining_ = false;
+  ProcessPool pool_;
   ClusterLink link_;
 };
 
@@ -759,9 +769,9 @@ Status write_plugin(const std::string& folder) {
 }  // namespace
 
 Status run_worker(WorkerOptions options) {
-  const std::string mark = std::string(kMark) + client::new_idempotency_key();
-  const Result<OrphanKiller> guard = OrphanKiller::start(mark);
-  RETURN_IF_ERROR(guard);
+  const std::string env_marker = std::string(kMark) + client::new_idempotency_key();
+  const Result<OrphanKiller> orphan_killer = OrphanKiller::start(env_marker);
+  RETURN_IF_ERROR(orphan_killer);
   const runner::SignalDescriptors
       signals;  // must precede all threads, which inherit its signal mask
   RETURN_IF_ERROR(write_plugin(options.folder));
@@ -769,10 +779,10 @@ Status run_worker(WorkerOptions options) {
   RETURN_IF_ERROR(journal);
   OutputStore outputs(options.folder + "/output", options.output_bytes_max);
   std::string listen;
-  if (options.listen.empty()) {
-    listen = own_host_towards(options.client.nodes.front()) + ":0";
+  if (options.listen_address.empty()) {
+    listen = local_host_for_peer(options.client.nodes.front()) + ":0";
   } else {
-    listen = options.listen;
+    listen = options.listen_address;
   }
   UploadedInputs inputs(options.folder + "/files", options.output_bytes_max);
   PytestSessions sessions;
@@ -780,7 +790,7 @@ Status run_worker(WorkerOptions options) {
       OutputServer::start(listen, outputs, inputs, sessions);
   RETURN_IF_ERROR(server);
   options.offer.address = (*server)->address();
-  Worker worker(options, signals, {outputs, inputs, sessions}, std::move(*journal), mark);
+  Worker worker(options, signals, {outputs, inputs, sessions}, std::move(*journal), env_marker);
   return worker.run();
 }
 

@@ -26,8 +26,8 @@ struct WorkerOptions {
   // The worker's resources by ID, such as GPU 0 and GPU 1, whereas offer.slots has only their
   // number. They are allocated to CTest tests that declare RESOURCE_GROUPS.
   runner::ResourcePool resources;
-  std::string folder;  // state directory; must not be shared with another process
-  std::string listen;  // host:port that serves task output; empty: automatic
+  std::string folder;          // state directory; must not be shared with another process
+  std::string listen_address;  // host:port that serves task output; empty: automatic
   uint64_t output_bytes_max = uint64_t{1} << 30U;
   std::function<void(const std::string&)> log;  // prints one line; must be thread-safe
 };

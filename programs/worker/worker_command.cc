@@ -78,13 +78,13 @@ Result<runner::Descriptor> lock_folder(const fs::path& folder) {
 // host name, with a suffix if necessary: the second worker on host build-3 is called build-3-2.
 Result<runner::Descriptor> choose_name(const cli::Arguments& arguments, WorkerOptions& options) {
   const fs::path all = arguments.value("--dir").value_or(state_folder().string());
-  const std::optional<std::string> given = arguments.value("--name");
-  const std::string first = given.value_or(runner::host_name());
+  const std::optional<std::string> name_flag = arguments.value("--name");
+  const std::string first = name_flag.value_or(runner::host_name());
   for (int number = 1;; ++number) {
     options.offer.name = first + (number == 1 ? "" : "-" + std::to_string(number));
     options.folder = fs::absolute(all / options.offer.name).string();
     Result<runner::Descriptor> lock = lock_folder(options.folder);
-    if (lock.ok() || given || lock.status().code() != Code::kAlreadyExists) {
+    if (lock.ok() || name_flag || lock.status().code() != Code::kAlreadyExists) {
       return lock;
     }
   }
@@ -95,13 +95,13 @@ Status read_size_flags(const cli::Arguments& arguments, WorkerOptions& options) 
       {"--memory", &options.offer.memory}, {"--keep-output", &options.output_bytes_max}};
   for (const auto& [flag, size] : sizes) {
     if (const auto text = arguments.value(flag)) {
-      const Result<uint64_t> bytes = read_bytes(*text, flag);
+      const Result<uint64_t> bytes = parse_byte_size(*text, flag);
       RETURN_IF_ERROR(bytes);
       *size = *bytes;
     }
   }
   if (const auto text = arguments.value("--lease")) {
-    const Result<Duration> lease = cli::parse_span(*text, "--lease", kTaskSpan);
+    const Result<Duration> lease = cli::parse_duration_flag(*text, "--lease", kTaskSpan);
     RETURN_IF_ERROR(lease);
     options.offer.lease = *lease;
   }
@@ -112,7 +112,7 @@ Status read_size_flags(const cli::Arguments& arguments, WorkerOptions& options) 
 // the IDs 0 and 1, each of which one test can use at a time.
 Status read_slots(const cli::Arguments& arguments, WorkerOptions& options) {
   const Result<ResourceAmounts> amounts =
-      read_amounts(arguments.value("--slots").value_or(""), "--slots");
+      parse_resource_amounts(arguments.value("--slots").value_or(""), "--slots");
   RETURN_IF_ERROR(amounts);
   for (const auto& [name, count] : amounts->slots) {
     for (uint64_t id = 0; id < count; ++id) {
@@ -120,11 +120,11 @@ Status read_slots(const cli::Arguments& arguments, WorkerOptions& options) {
     }
   }
   if (const auto path = arguments.value("--resource-spec-file")) {
-    const Result<std::string> text = runner::read_text(*path);
+    const Result<std::string> text = runner::read_text_file(*path);
     RETURN_IF_ERROR(text);
-    const Status read = runner::read_resources(*text, options.resources);
-    if (!read.ok()) {
-      return read.saying(*path + ": " + read.message());
+    const Status status = runner::read_resources(*text, options.resources);
+    if (!status.ok()) {
+      return status.with_message(*path + ": " + status.message());
     }
   }
   for (const auto& [type, total] : options.resources.totals()) {
@@ -133,15 +133,15 @@ Status read_slots(const cli::Arguments& arguments, WorkerOptions& options) {
   return Status::success();
 }
 
-Result<WorkerOptions> worker_options(const cli::CommandContext& session) {
-  const cli::Arguments& arguments = session.arguments();
+Result<WorkerOptions> worker_options(const cli::CommandContext& context) {
+  const cli::Arguments& arguments = context.arguments();
   WorkerOptions options;
-  options.client = session.client_options();
+  options.client = context.client_options();
   options.client.on_retry = {};  // Link logs an outage once, not for each call
   options.offer.pool = arguments.value("--pool").value_or("default");
-  options.offer.cpu = runner::processors();
+  options.offer.cpu = runner::usable_cpu_count();
   if (const auto text = arguments.value("--cpu")) {
-    const Result<ResourceAmounts> cpu = read_amounts("cpu=" + *text, "--cpu");
+    const Result<ResourceAmounts> cpu = parse_resource_amounts("cpu=" + *text, "--cpu");
     RETURN_IF_ERROR(cpu);
     options.offer.cpu = cpu->cpu;
   }
@@ -149,13 +149,13 @@ Result<WorkerOptions> worker_options(const cli::CommandContext& session) {
       static_cast<uint64_t>(sysconf(_SC_PHYS_PAGES)) * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
   RETURN_IF_ERROR(read_size_flags(arguments, options));
   RETURN_IF_ERROR(read_slots(arguments, options));
-  options.listen = arguments.value("--listen").value_or("");
+  options.listen_address = arguments.value("--listen").value_or("");
   return options;
 }
 
 void add_labels(const cli::Arguments& arguments, WorkerOffer& offer) {
   utsname system = {};
-  offer.labels = read_names(arguments.value("--labels").value_or(""));
+  offer.labels = split_comma_list(arguments.value("--labels").value_or(""));
   offer.labels.push_back(offer.name);
   if (uname(&system) == 0) {
     offer.labels.emplace_back("linux");
@@ -163,27 +163,27 @@ void add_labels(const cli::Arguments& arguments, WorkerOffer& offer) {
   }
 }
 
-cli::ExitCode run_worker_command(cli::CommandContext& session) {
-  Result<WorkerOptions> options = worker_options(session);
+cli::ExitCode run_worker_command(cli::CommandContext& context) {
+  Result<WorkerOptions> options = worker_options(context);
   if (!options.ok()) {
-    return session.usage_error(options.status().message());
+    return context.usage_error(options.status().message());
   }
-  const Result<runner::Descriptor> lock = choose_name(session.arguments(), *options);
+  const Result<runner::Descriptor> lock = choose_name(context.arguments(), *options);
   if (!lock.ok()) {
-    return session.fail(lock.status());
+    return context.fail(lock.status());
   }
-  add_labels(session.arguments(), options->offer);
+  add_labels(context.arguments(), options->offer);
   std::mutex mutex;
   options->log = [&](const std::string& line) {
     const std::lock_guard guard(mutex);
-    session.io().error("quorate worker " + options->offer.name + ": " + line + "\n");
+    context.io().error("quorate worker " + options->offer.name + ": " + line + "\n");
   };
   options->log("pool " + options->offer.pool + ", " + std::to_string(options->offer.cpu) +
                (options->offer.cpu == 1 ? " processor" : " processors") + ", cluster at " +
                options->client.nodes.front());
   const Status status = run_worker(*options);
   if (!status.ok()) {
-    return session.fail(status);
+    return context.fail(status);
   }
   return cli::ExitCode::kDone;
 }
@@ -197,7 +197,7 @@ namespace quorate::cli {
 std::span<const FlagSpec> worker_flags() { return worker::kWorkerFlags; }
 
 ExitCode worker_main(const std::vector<std::string>& words, ConsoleIo& io) {
-  client::hide_environment();
+  client::hide_environment_secrets();
   static constexpr Command kCommand = {"worker",
                                        "",
                                        "Run tasks of a cluster on this machine.",

@@ -45,7 +45,7 @@ void finish(AssignedBatch& job, const TestProcessSpec& process,
   ProcessEvent end = {ProcessEvent::Type::kEnded, process.id, now};
   if (!crashed.empty()) {
     job.handle({ProcessEvent::Type::kStarted, process.id, now, crashed});
-    end.ending.signal = 11;
+    end.process_exit.signal = 11;
   }
   job.handle(end);
 }
@@ -65,15 +65,15 @@ TEST(job, a_crash_in_a_batch_fails_only_the_running_test_and_the_remaining_tests
   EXPECT_EQ(first->names, (std::vector<std::string>{"s.t1", "s.t2", "s.t3"}));
   EXPECT_FALSE(job.next_process());
   finish(job, *first, {"s.t1"}, "s.t2");
-  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; 3-2-50 crashed; ");
-  EXPECT_FALSE(job.is_over());
+  EXPECT_EQ(outcomes(job.drain_results({}, 0)), "3-1-50 passed; 3-2-50 crashed; ");
+  EXPECT_FALSE(job.is_finished());
   const std::optional<TestProcessSpec> rest = job.next_process();
   ASSERT_TRUE(rest);
   EXPECT_EQ(rest->names, std::vector<std::string>{"s.t3"});
   finish(job, *rest, {"s.t3"});
-  EXPECT_TRUE(job.is_over());
-  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-3-50 passed; ");
-  EXPECT_TRUE(job.take_results({}, 0).empty()) << "each result is reported once";
+  EXPECT_TRUE(job.is_finished());
+  EXPECT_EQ(outcomes(job.drain_results({}, 0)), "3-3-50 passed; ");
+  EXPECT_TRUE(job.drain_results({}, 0).empty()) << "each result is reported once";
 }
 
 TEST(job, a_malformed_payload_fails_only_its_own_task) {
@@ -81,7 +81,7 @@ TEST(job, a_malformed_payload_fails_only_its_own_task) {
   const std::optional<TestProcessSpec> process = job.next_process();
   ASSERT_TRUE(process && process->kind == ProcessKind::kCommand);
   finish(job, *process, {""});
-  const std::vector<TaskResult> results = job.take_results({}, 7);
+  const std::vector<TaskResult> results = job.drain_results({}, 7);
   EXPECT_EQ(outcomes(results), "3-1-50 failed; 3-2-50 passed; ");
   EXPECT_EQ(results[0].message, "the payload of the task is not a JSON object");
   EXPECT_EQ(results[1].output_size, 7U);
@@ -91,7 +91,7 @@ TEST(job, a_malformed_payload_fails_only_its_own_task) {
 struct End {
   std::optional<Outcome> result;                // empty if the process reports no result
   Outcome reported_outcome = Outcome::kPassed;  // the outcome in the kEnded event
-  runner::ProcessExit ending = {};
+  runner::ProcessExit process_exit = {};
 };
 
 TaskResult result_of_first(AssignedBatch job, const End& end) {
@@ -105,19 +105,19 @@ TaskResult result_of_first(AssignedBatch job, const End& end) {
     result.report.code = 3;
     job.handle(result);
   }
-  EXPECT_TRUE(job.take_results(now, 0).empty()) << "the process has not ended";
-  EXPECT_FALSE(job.next_process() || job.is_over());
+  EXPECT_TRUE(job.drain_results(now, 0).empty()) << "the process has not ended";
+  EXPECT_FALSE(job.next_process() || job.is_finished());
   ProcessEvent ended = {ProcessEvent::Type::kEnded, id, now};
   ended.report.outcome = end.reported_outcome;
-  ended.ending = end.ending;
+  ended.process_exit = end.process_exit;
   job.handle(ended);
-  return job.take_results(now, 0).at(0);
+  return job.drain_results(now, 0).at(0);
 }
 
 TEST(job, a_command_gives_the_same_result_alone_as_in_a_batch_of_tasks) {
   std::vector<End> ends = {{}, {{}, Outcome::kFailed}, {{}, Outcome::kSkipped}};
-  ends.push_back({.result = {}, .ending = {.signal = 9}});
-  ends.push_back({.result = {}, .ending = {.timed_out = true}});
+  ends.push_back({.result = {}, .process_exit = {.signal = 9}});
+  ends.push_back({.result = {}, .process_exit = {.timed_out = true}});
   for (size_t outcome = 0; outcome < runner::kOutcomes; ++outcome) {
     ends.push_back({static_cast<Outcome>(outcome)});
   }
@@ -139,13 +139,13 @@ TEST(job, a_command_gives_the_same_result_alone_as_in_a_batch_of_tasks) {
 
 TEST(job, a_single_command_that_is_refused_or_stopped_does_not_start) {
   AssignedBatch refused({}, {lease(1, R"({"command": ["a"]})")}, {});
-  refused.refuse("no room");
+  refused.fail_all("no room");
   AssignedBatch stopped({}, {lease(1, R"({"command": ["a"]})")}, {});
   stopped.interrupt();
   for (AssignedBatch* const job : {&refused, &stopped}) {
     EXPECT_FALSE(job->next_process());
-    EXPECT_TRUE(job->is_over());
-    EXPECT_EQ(outcomes(job->take_results({}, 0)), "3-1-50 failed; ");
+    EXPECT_TRUE(job->is_finished());
+    EXPECT_EQ(outcomes(job->drain_results({}, 0)), "3-1-50 failed; ");
   }
 }
 
@@ -153,7 +153,7 @@ TEST(job, a_task_without_a_program_to_run_fails) {
   for (const char* payload : {R"({"file": "test_a.py"})", R"({"group": [{"name": "a"}]})"}) {
     AssignedBatch job({}, {lease(1, payload)}, {});
     EXPECT_FALSE(job.next_process()) << payload;
-    EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 failed; ") << payload;
+    EXPECT_EQ(outcomes(job.drain_results({}, 0)), "3-1-50 failed; ") << payload;
   }
 }
 
@@ -189,7 +189,7 @@ TEST(job, a_task_with_several_tests_fails_if_one_fails_and_reports_each_result) 
   ASSERT_TRUE(a && b);
   finish(job, *a, {""});
   finish(job, *b, {}, "");
-  const std::vector<TaskResult> results = job.take_results(Instant() + Duration::seconds(6), 0);
+  const std::vector<TaskResult> results = job.drain_results(Instant() + Duration::seconds(6), 0);
   EXPECT_EQ(outcomes(results), "3-1-50 failed; ");
   const std::vector<runner::TestResultRecord> records = unpack_records(results.at(0).output);
   ASSERT_EQ(records.size(), 3U);
@@ -199,7 +199,7 @@ TEST(job, a_task_with_several_tests_fails_if_one_fails_and_reports_each_result) 
 
 TEST(job, tests_of_pytest_are_reported_one_by_one) {
   RunPayload shared;
-  shared.pytest = {"pytest"};
+  shared.pytest_command = {"pytest"};
   AssignedBatch job(shared,
                     {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
                      lease(2, R"({"file": "t.py", "test": "t.py::gone"})")},
@@ -210,21 +210,21 @@ TEST(job, tests_of_pytest_are_reported_one_by_one) {
   job.handle({ProcessEvent::Type::kBegun, process->id, {}});
   job.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"t.py::a"}});
   job.handle({ProcessEvent::Type::kResult, process->id, {}, "t.py::a"});
-  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; ");
+  EXPECT_EQ(outcomes(job.drain_results({}, 0)), "3-1-50 passed; ");
   job.handle({ProcessEvent::Type::kComplete, process->id, {}});
-  EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-2-50 failed; ");
+  EXPECT_EQ(outcomes(job.drain_results({}, 0)), "3-2-50 failed; ");
 }
 
 TEST(job, the_result_of_a_cancelled_task_is_not_reported) {
   AssignedBatch job({}, {gtest_case(1), gtest_case(2)}, {});
   const std::optional<TestProcessSpec> process = job.next_process();
-  EXPECT_FALSE(job.forget("3-1-50")) << "the other test still counts";
-  EXPECT_TRUE(job.forget("3-2-50"));
+  EXPECT_FALSE(job.cancel_attempt("3-1-50")) << "the other test still counts";
+  EXPECT_TRUE(job.cancel_attempt("3-2-50"));
   job.interrupt();
   finish(job, *process, {}, "s.t1");
-  EXPECT_TRUE(job.is_over());
-  EXPECT_TRUE(job.take_results({}, 0).empty());
-  EXPECT_EQ(job.forgotten().size(), 2U);
+  EXPECT_TRUE(job.is_finished());
+  EXPECT_TRUE(job.drain_results({}, 0).empty());
+  EXPECT_EQ(job.cancelled_attempts().size(), 2U);
 }
 
 // ---- files --------------------------------------------------------------------------------------
@@ -250,7 +250,8 @@ TEST(journal, a_killed_worker_reports_its_finished_and_lost_tasks_after_a_restar
     ASSERT_TRUE(journal.ok());
     EXPECT_TRUE(journal->unreported().empty());
     journal->begin({"3-1-50", "3-2-50", "3-3-50"});
-    journal->keep({{.attempt = "3-1-50"}, {.attempt = "3-2-50", .outcome = Outcome::kFailed}});
+    journal->record_results(
+        {{.attempt = "3-1-50"}, {.attempt = "3-2-50", .outcome = Outcome::kFailed}});
     journal->finish({"3-1-50"});
   }
   std::ofstream(path, std::ios::app) << "done 3-2-5";  // a torn line, as after a crash
@@ -325,7 +326,7 @@ TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
   }
   EXPECT_LE(total, 1'000U);
   EXPECT_GE(total, 800U);
-  EXPECT_EQ(frame_head(runner::StdStreamKind::kErrors, 0x0102), std::string("\2\2\1\0\0", 5));
+  EXPECT_EQ(frame_header(runner::StdStreamKind::kErrors, 0x0102), std::string("\2\2\1\0\0", 5));
 }
 
 TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
@@ -335,12 +336,12 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   (void)inputs.find("7", "key");
   EXPECT_TRUE(inputs.is_wanted("7"));
   const std::string digest(64, 'a');
-  const FileManifest bundle = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
-  EXPECT_EQ(inputs.take_list("7", to_json(bundle))->size(), 1U);
+  const FileManifest manifest = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
+  EXPECT_EQ(inputs.accept_manifest("7", to_json(manifest))->size(), 1U);
   std::filesystem::remove_all(folder);  // like a full disk, this makes all writes fail
   std::string piece;
-  put_piece({digest, 0, "x"}, piece);
-  EXPECT_FALSE(inputs.take_contents("7", piece).ok());
+  append_chunk({digest, 0, "x"}, piece);
+  EXPECT_FALSE(inputs.accept_contents("7", piece).ok());
   const UploadedInputs::LookupResult found = inputs.find("7", "key");
   EXPECT_EQ(found.state, UploadedInputs::State::kFailed);
   EXPECT_EQ(found.error, "cannot store the files of the run: No such file or directory");
@@ -352,13 +353,13 @@ TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
   UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("7", "key");
   const std::string digest(64, 'a');
-  const FileManifest bundle = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
+  const FileManifest manifest = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
   std::string piece;
-  put_piece({digest, 0, "x"}, piece);
+  append_chunk({digest, 0, "x"}, piece);
   int tries = 0;
   for (; tries < 100 && inputs.is_wanted("7"); ++tries) {
-    EXPECT_EQ(inputs.take_list("7", to_json(bundle))->size(), 1U);
-    EXPECT_FALSE(inputs.take_contents("7", piece).ok());
+    EXPECT_EQ(inputs.accept_manifest("7", to_json(manifest))->size(), 1U);
+    EXPECT_FALSE(inputs.accept_contents("7", piece).ok());
   }
   EXPECT_GT(tries, 10) << "most files can be sent soon";
   EXPECT_EQ(inputs.find("7", "key").error, "/project/a.db has changed while it was sent");
@@ -369,28 +370,28 @@ TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
 class Client {
  public:
   Client(UploadedInputs& inputs, std::string run, const std::vector<std::string>& texts)
-      : inputs_(inputs), run_(std::move(run)), bundle_{{"/project"}, {}} {
+      : inputs_(inputs), run_(std::move(run)), manifest_{{"/project"}, {}} {
     const std::string path = ::testing::TempDir() + "client-" + std::to_string(getpid());
     for (const std::string& text : texts) {
       std::ofstream(path) << text;
       const std::string digest = digest_of_file(path);
-      bundle_.files.push_back({"/project/" + text, digest, text.size(), false, ""});
-      put_piece({digest, 0, text}, pieces_.emplace_back());
+      manifest_.files.push_back({"/project/" + text, digest, text.size(), false, ""});
+      append_chunk({digest, 0, text}, pieces_.emplace_back());
     }
     std::filesystem::remove(path);
   }
   // Sends the file list, and returns the number of files whose content the worker lacks.
   [[nodiscard]] size_t list() const {
-    return inputs_.take_list(run_, to_json(bundle_)).value().size();
+    return inputs_.accept_manifest(run_, to_json(manifest_)).value().size();
   }
   [[nodiscard]] Status send(size_t file) const {
-    return inputs_.take_contents(run_, pieces_[file]);
+    return inputs_.accept_contents(run_, pieces_[file]);
   }
 
  private:
   UploadedInputs& inputs_;
   const std::string run_;
-  FileManifest bundle_;
+  FileManifest manifest_;
   std::vector<std::string> pieces_;
 };
 
@@ -431,9 +432,9 @@ TEST(inputs, no_file_is_created_through_a_symlink) {
   std::filesystem::create_directories(folder / "outside");
   UploadedInputs inputs(folder / "files", 1'000);
   (void)inputs.find("1", "key");
-  const FileManifest bundle = {
+  const FileManifest manifest = {
       {"/p"}, {{"/p/l", "", 0, false, folder / "outside"}, {"/p/l/m", "", 0, false, "x"}}};
-  ASSERT_TRUE(inputs.take_list("1", to_json(bundle)).ok());
+  ASSERT_TRUE(inputs.accept_manifest("1", to_json(manifest)).ok());
   EXPECT_EQ(inputs.find("1", "key").state, UploadedInputs::State::kFailed);
   EXPECT_TRUE(std::filesystem::is_empty(folder / "outside"));
 }
@@ -455,12 +456,12 @@ TEST(inputs, a_file_that_a_power_failure_has_damaged_is_sent_again) {
   std::ofstream(contents + zeros) << std::string(9, '\0');
   UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("run", "key");
-  const FileManifest bundle{{"/p"},
-                            {{"/p/a", sound, 5, false, ""},
-                             {"/p/b", empty, 9, false, ""},
-                             {"/p/c", zeros, 9, false, ""},
-                             {"/p/d", "", 0, false, "a"}}};
-  const auto missing = inputs.take_list("run", to_json(bundle));
+  const FileManifest manifest{{"/p"},
+                              {{"/p/a", sound, 5, false, ""},
+                               {"/p/b", empty, 9, false, ""},
+                               {"/p/c", zeros, 9, false, ""},
+                               {"/p/d", "", 0, false, "a"}}};
+  const auto missing = inputs.accept_manifest("run", to_json(manifest));
   std::filesystem::remove_all(folder);
   ASSERT_TRUE(missing.ok()) << missing.status().message();
   EXPECT_EQ(std::set<std::string>(missing->begin(), missing->end()),

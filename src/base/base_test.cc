@@ -140,7 +140,7 @@ TEST(crc, hardware_and_software_crc_match_the_published_values) {
     for (char& byte : bytes) {
       byte = static_cast<char>(prng.next());
     }
-    EXPECT_EQ(crc32c(bytes), crc32c_by_table(bytes));
+    EXPECT_EQ(crc32c(bytes), crc32c_portable(bytes));
     EXPECT_EQ(crc32c(bytes.substr(size / 2), crc32c(bytes.substr(0, size / 2))), crc32c(bytes));
   }
 }
@@ -173,7 +173,7 @@ TEST(hash, each_slot_lies_in_the_range_of_its_partition) {
     EXPECT_EQ(first_slot_of(0, shares), 0u);
     EXPECT_EQ(first_slot_of(shares, shares), kSlots);
     for (uint32_t slot = 0; slot < kSlots; ++slot) {
-      const uint32_t share = share_of_slot(slot, shares);
+      const uint32_t share = partition_of_slot(slot, shares);
       ASSERT_TRUE(first_slot_of(share, shares) <= slot && slot < first_slot_of(share + 1, shares))
           << slot << " of " << shares;
     }
@@ -219,10 +219,10 @@ TEST(prng, the_same_seed_gives_the_same_run) {
 
 TEST(status, each_code_has_a_table_row_and_a_unique_name) {
   std::set<std::string_view> names;
-  for (const StatusCodeInfo& row : code_table()) {
-    EXPECT_EQ(&row_of(row.code), &row);
-    EXPECT_TRUE(names.insert(row.name).second);
-    EXPECT_EQ(code_from_number(static_cast<uint64_t>(row.code)), row.code);
+  for (const StatusCodeInfo& info : code_table()) {
+    EXPECT_EQ(&info_of(info.code), &info);
+    EXPECT_TRUE(names.insert(info.name).second);
+    EXPECT_EQ(code_from_number(static_cast<uint64_t>(info.code)), info.code);
   }
   EXPECT_EQ(code_from_number(code_table().size()), std::nullopt);
   EXPECT_EQ(Status(Code::kTimeout, "too slow").to_string(), "timeout: too slow");
@@ -230,11 +230,11 @@ TEST(status, each_code_has_a_table_row_and_a_unique_name) {
 
 TEST(status, each_reason_has_a_table_row_and_a_unique_name) {
   for (const ErrorReasonInfo& row : reason_table()) {
-    EXPECT_EQ(&row_of(row.reason), &row);
-    EXPECT_EQ(reason_named(row.name), row.reason);
-    EXPECT_EQ(Status(row.reason).saying("other words").reason(), row.reason);
+    EXPECT_EQ(&info_of(row.reason), &row);
+    EXPECT_EQ(reason_from_name(row.name), row.reason);
+    EXPECT_EQ(Status(row.reason).with_message("other words").reason(), row.reason);
   }
-  EXPECT_EQ(reason_named("of_a_later_release"), Reason::kNone);
+  EXPECT_EQ(reason_from_name("of_a_later_release"), Reason::kNone);
 }
 
 TEST(bytes, a_slice_outlives_the_buffer_it_was_cut_from) {
@@ -249,8 +249,8 @@ TEST(bytes, a_slice_outlives_the_buffer_it_was_cut_from) {
 }
 
 TEST(text, the_closest_word_is_found_if_any_is_close) {
-  EXPECT_EQ(closest("serve", {"server", "dev"}), "server");
-  EXPECT_EQ(closest("xyzzy", {"server", "dev"}), "");
+  EXPECT_EQ(closest_match("serve", {"server", "dev"}), "server");
+  EXPECT_EQ(closest_match("xyzzy", {"server", "dev"}), "");
 }
 
 TEST(text, invalid_utf8_is_detected_at_every_offset) {
@@ -273,15 +273,15 @@ TEST(text, a_scan_finds_the_first_byte_that_needs_json_escaping) {
   for (const char odd : {'\x1f', '"', '\\', '\0'}) {
     for (size_t at = 0; at < 20; ++at) {
       const std::string text = std::string(at, '\xc3') + odd + std::string(19 - at, 'x');
-      EXPECT_EQ(unescaped_run(text), at) << int{odd};
+      EXPECT_EQ(unescaped_prefix_length(text), at) << int{odd};
     }
   }
-  EXPECT_EQ(unescaped_run("whole words, and some more"), 26u);
+  EXPECT_EQ(unescaped_prefix_length("whole words, and some more"), 26u);
 }
 
 TEST(text, appending_a_long_part_reserves_spare_capacity) {
   std::string text = "begin ";
-  append_part(std::string(1 << 20, 'x'), text);
+  append_with_headroom(std::string(1 << 20, 'x'), text);
   const char* const place = text.data();
   text.append(1'000, 'y');
   EXPECT_EQ(text.data(), place);
@@ -318,10 +318,10 @@ TEST(text, an_integer_is_parsed_only_if_it_is_valid_and_in_range) {
                                                {"0x7", false}};
   for (const auto& [text, is_one] : rows) {
     uint64_t number = 0;
-    EXPECT_EQ(read_whole(text, number), is_one) << text;
+    EXPECT_EQ(parse_whole_number(text, number), is_one) << text;
   }
   int64_t below = 0;
-  EXPECT_TRUE(read_whole("-7", below));
+  EXPECT_TRUE(parse_whole_number("-7", below));
   EXPECT_EQ(below, -7);
 }
 

@@ -30,7 +30,7 @@ class Buffer {
     return buffer;
   }
 
-  Buffer(const Buffer& other) : block_(other.block_), view_(other.view_) { hold(); }
+  Buffer(const Buffer& other) : block_(other.block_), view_(other.view_) { add_ref(); }
   Buffer(Buffer&& other) noexcept
       : block_(std::exchange(other.block_, nullptr)), view_(std::exchange(other.view_, {})) {}
   Buffer& operator=(Buffer other) noexcept {
@@ -55,17 +55,17 @@ class Buffer {
 
  private:
   struct Block {
-    uint32_t owners;
+    uint32_t ref_count;
     std::string bytes;
   };
 
-  void hold() {
+  void add_ref() {
     if (block_ != nullptr) {
-      ++block_->owners;
+      ++block_->ref_count;
     }
   }
   void release() {
-    if (block_ != nullptr && --block_->owners == 0) {
+    if (block_ != nullptr && --block_->ref_count == 0) {
       delete block_;
     }
   }

@@ -9,22 +9,22 @@
 namespace quorate {
 namespace {
 
-bool covers(const Caller::Grant& grant, Caller::AccessScope place) {
+bool covers(const Caller::Grant& grant, Caller::AccessScope access_scope) {
   // A grant on a keyspace also covers its Redis databases 1 to 15, which have their own ids. Map
   // such an id back to the keyspace, with the same formula as kv::parent_keyspace().
   constexpr uint8_t kKvService = 1;
   constexpr uint64_t kExtraDatabases = 15;
   constexpr uint64_t kFirstDatabase = limits::kKeyspacesMax - kExtraDatabases + 1;
-  const uint64_t scope = place.service == kKvService && place.scope >= kFirstDatabase
-                             ? (place.scope - kFirstDatabase) / kExtraDatabases
-                             : place.scope;
-  return (grant.service == Caller::kEveryService || grant.service == place.service) &&
+  const uint64_t scope = access_scope.service == kKvService && access_scope.scope >= kFirstDatabase
+                             ? (access_scope.scope - kFirstDatabase) / kExtraDatabases
+                             : access_scope.scope;
+  return (grant.service == Caller::kEveryService || grant.service == access_scope.service) &&
          (grant.every_scope || grant.scope == scope);
 }
 
 // Returns true if every name in [begin, end) starts with `prefix`. To decide that, it compares
 // `end` with the smallest string that is larger than all strings with the prefix.
-bool within(std::string_view begin, std::string_view end, std::string_view prefix) {
+bool is_range_in_prefix(std::string_view begin, std::string_view end, std::string_view prefix) {
   if (prefix.empty()) {
     return true;
   }
@@ -51,60 +51,62 @@ bool includes(const Caller::Grant& outer, const Caller::Grant& inner) {
 
 }  // namespace
 
-bool Caller::may(uint8_t wanted, AccessScope place, std::string_view name) const {
-  uint8_t has = 0;
+bool Caller::is_allowed(uint8_t required_rights, AccessScope scope, std::string_view name) const {
+  uint8_t held_rights = 0;
   for (const Grant& grant : grants_) {
-    if (covers(grant, place) && name.starts_with(grant.prefix)) {
-      has |= grant.rights;
+    if (covers(grant, scope) && name.starts_with(grant.prefix)) {
+      held_rights |= grant.rights;
     }
   }
-  return suffices(has, wanted, place);
+  return has_required_rights(held_rights, required_rights, scope);
 }
 
-bool Caller::may_range(uint8_t wanted, AccessScope place, std::string_view begin,
-                       std::string_view end) const {
-  uint8_t has = 0;
+bool Caller::is_range_allowed(uint8_t required_rights, AccessScope scope, std::string_view begin,
+                              std::string_view end) const {
+  uint8_t held_rights = 0;
   for (const Grant& grant : grants_) {
-    if (covers(grant, place) && within(begin, end, grant.prefix)) {
-      has |= grant.rights;
+    if (covers(grant, scope) && is_range_in_prefix(begin, end, grant.prefix)) {
+      held_rights |= grant.rights;
     }
   }
-  return suffices(has, wanted, place);
+  return has_required_rights(held_rights, required_rights, scope);
 }
 
-bool Caller::suffices(uint8_t granted, uint8_t wanted, AccessScope place) const {
-  const bool is_denied = (wanted & rights::kCategories) != 0 && (wanted & denied_in(place)) != 0;
-  return !is_denied && (wanted & ~(granted | rights::kCategories)) == 0;
+bool Caller::has_required_rights(uint8_t granted, uint8_t required_rights,
+                                 AccessScope scope) const {
+  const bool is_denied = (required_rights & rights::kCategories) != 0 &&
+                         (required_rights & denied_categories(scope)) != 0;
+  return !is_denied && (required_rights & ~(granted | rights::kCategories)) == 0;
 }
 
-uint8_t Caller::denied_in(AccessScope place) const {
+uint8_t Caller::denied_categories(AccessScope scope) const {
   uint8_t denied = 0;
   for (const Grant& grant : grants_) {
-    if (covers(grant, place)) {
+    if (covers(grant, scope)) {
       denied |= grant.denied;
     }
   }
   return denied;
 }
 
-std::vector<const Caller::Grant*> Caller::grants_in(AccessScope place) const {
+std::vector<const Caller::Grant*> Caller::grants_in(AccessScope scope) const {
   std::vector<const Grant*> found;
   for (const Grant& grant : grants_) {
-    if (covers(grant, place)) {
+    if (covers(grant, scope)) {
       found.push_back(&grant);
     }
   }
   return found;
 }
 
-bool Caller::keeps_grants_of(const Caller& earlier) const {
+bool Caller::has_all_grants_of(const Caller& earlier) const {
   return this == &earlier || std::ranges::all_of(earlier.grants_, [this](const Grant& grant) {
-           return std::ranges::any_of(grants_,
-                                      [&grant](const Grant& own) { return includes(own, grant); });
+           return std::ranges::any_of(
+               grants_, [&grant](const Grant& own_grant) { return includes(own_grant, grant); });
          });
 }
 
-bool Caller::administers() const {
+bool Caller::is_cluster_admin() const {
   for (const Grant& grant : grants_) {
     if (grant.service == kEveryService && grant.prefix.empty() &&
         (grant.rights & rights::kAdmin) != 0) {

@@ -59,26 +59,28 @@ class Caller {
       : name_(std::move(name)), grants_(std::move(grants)) {}
 
   [[nodiscard]] const std::string& name() const { return name_; }
-  // Returns true if the caller has all of the `wanted` rights on `name`. Different rights may come
-  // from different grants.
-  [[nodiscard]] bool may(uint8_t wanted, AccessScope place, std::string_view name) const;
-  // Like may(), for every name n with begin <= n < end. An empty `end` means no upper bound.
-  [[nodiscard]] bool may_range(uint8_t wanted, AccessScope place, std::string_view begin,
-                               std::string_view end) const;
+  // Returns true if the caller has all of the `required_rights` rights on `name`. Different rights
+  // may come from different grants.
+  [[nodiscard]] bool is_allowed(uint8_t required_rights, AccessScope scope,
+                                std::string_view name) const;
+  // Like is_allowed(), for every name n with begin <= n < end. An empty `end` means no upper bound.
+  [[nodiscard]] bool is_range_allowed(uint8_t required_rights, AccessScope scope,
+                                      std::string_view begin, std::string_view end) const;
   // Returns the request categories, such as kDangerous, that the caller may not use in this service
   // and scope.
-  [[nodiscard]] uint8_t denied_in(AccessScope place) const;
+  [[nodiscard]] uint8_t denied_categories(AccessScope scope) const;
   [[nodiscard]] const std::vector<Grant>& grants() const { return grants_; }
   // Returns the grants that apply to this service and scope.
-  [[nodiscard]] std::vector<const Grant*> grants_in(AccessScope place) const;
+  [[nodiscard]] std::vector<const Grant*> grants_in(AccessScope scope) const;
   // True if the caller may manage the cluster itself: members, users, and everything else that
   // belongs to no single service.
-  [[nodiscard]] bool administers() const;
+  [[nodiscard]] bool is_cluster_admin() const;
   // True if this caller still has each grant that the same user had earlier, or a wider one.
-  [[nodiscard]] bool keeps_grants_of(const Caller& earlier) const;
+  [[nodiscard]] bool has_all_grants_of(const Caller& earlier) const;
 
  private:
-  [[nodiscard]] bool suffices(uint8_t granted, uint8_t wanted, AccessScope place) const;
+  [[nodiscard]] bool has_required_rights(uint8_t granted, uint8_t required_rights,
+                                         AccessScope scope) const;
 
   std::string name_;
   std::vector<Grant> grants_;

@@ -23,7 +23,7 @@ Caller ada() {
 TEST(caller, a_grant_applies_to_the_names_with_its_prefix_in_its_scope) {
   const struct {
     uint8_t wanted;
-    Caller::AccessScope place;
+    Caller::AccessScope scope;
     std::string_view name;
     bool allowed;
   } kRows[] = {
@@ -40,7 +40,7 @@ TEST(caller, a_grant_applies_to_the_names_with_its_prefix_in_its_scope) {
       {rights::kRead, {kQueue, 99}, "mail-in", false},
   };
   for (const auto& row : kRows) {
-    EXPECT_EQ(ada().may(row.wanted, row.place, row.name), row.allowed)
+    EXPECT_EQ(ada().is_allowed(row.wanted, row.scope, row.name), row.allowed)
         << int{row.wanted} << " of " << row.name;
   }
 }
@@ -57,16 +57,16 @@ TEST(caller, a_range_is_allowed_only_if_every_name_in_it_is_allowed) {
       {"\xff", "", false},
   };
   for (const auto& row : kRows) {
-    EXPECT_EQ(ada().may_range(rights::kRead, {kKv, 0}, row.begin, row.end), row.allowed)
+    EXPECT_EQ(ada().is_range_allowed(rights::kRead, {kKv, 0}, row.begin, row.end), row.allowed)
         << row.begin << " to " << row.end;
   }
-  EXPECT_TRUE(ada().may_range(rights::kRead, {kKv, 7}, "", ""));
+  EXPECT_TRUE(ada().is_range_allowed(rights::kRead, {kKv, 7}, "", ""));
 }
 
 TEST(caller, a_permission_counts_as_retained_only_if_a_new_one_fully_covers_it) {
   const auto keeps = [](Caller::Grant grant) {
     return Caller("ada", {grant})
-        .keeps_grants_of(Caller("ada", {{kKv, false, 7, "ab", rights::kRead}}));
+        .has_all_grants_of(Caller("ada", {{kKv, false, 7, "ab", rights::kRead}}));
   };
   EXPECT_TRUE(keeps({kKv, false, 7, "ab", rights::kRead}));
   EXPECT_TRUE(keeps({Caller::kEveryService, true, 0, "a", rights::kAll}));
@@ -78,11 +78,11 @@ TEST(caller, a_permission_counts_as_retained_only_if_a_new_one_fully_covers_it) 
 }
 
 TEST(caller, a_cluster_admin_needs_admin_rights_for_every_service_and_name) {
-  EXPECT_FALSE(ada().administers());
-  EXPECT_FALSE(Caller("bob", {{0, true, 0, "x", rights::kAll}}).administers());
-  EXPECT_FALSE(Caller("bob", {{kKv, true, 0, "", rights::kAll}}).administers());
-  EXPECT_FALSE(Caller("bob", {{0, true, 0, "", rights::kWrite}}).administers());
-  EXPECT_TRUE(Caller("root", {{0, true, 0, "", rights::kAll}}).administers());
+  EXPECT_FALSE(ada().is_cluster_admin());
+  EXPECT_FALSE(Caller("bob", {{0, true, 0, "x", rights::kAll}}).is_cluster_admin());
+  EXPECT_FALSE(Caller("bob", {{kKv, true, 0, "", rights::kAll}}).is_cluster_admin());
+  EXPECT_FALSE(Caller("bob", {{0, true, 0, "", rights::kWrite}}).is_cluster_admin());
+  EXPECT_TRUE(Caller("root", {{0, true, 0, "", rights::kAll}}).is_cluster_admin());
 }
 
 }  // namespace

@@ -162,10 +162,10 @@ class Reader {
   std::string_view rest() { return raw(in_.size()); }
 
   // Reads an item count. Fails if the remaining input is too short for that many items of at least
-  // `bytes_each_min` bytes each.
-  uint64_t count(size_t bytes_each_min) {
+  // `min_item_bytes` bytes each.
+  uint64_t count(size_t min_item_bytes) {
     const uint64_t n = varint();
-    if (n > in_.size() / (bytes_each_min == 0 ? 1 : bytes_each_min)) {
+    if (n > in_.size() / (min_item_bytes == 0 ? 1 : min_item_bytes)) {
       return fail();
     }
     return n;
@@ -179,7 +179,7 @@ class Reader {
   [[nodiscard]] bool ok() const { return !failed_; }
   // True if the whole input was read without an error.
   [[nodiscard]] bool done() const { return !failed_ && in_.empty(); }
-  [[nodiscard]] size_t left() const { return in_.size(); }
+  [[nodiscard]] size_t remaining() const { return in_.size(); }
 
  private:
   // REQUIRES: the input is empty, or its first byte has the continuation bit.

@@ -28,8 +28,7 @@ constexpr std::array<uint32_t, 256> make_crc32c_table() {
 constexpr auto kCrc32cTable = make_crc32c_table();
 
 #if defined(__x86_64__)
-__attribute__((target("sse4.2"))) uint32_t crc32c_by_instruction(std::string_view bytes,
-                                                                 uint32_t seed) {
+__attribute__((target("sse4.2"))) uint32_t crc32c_hardware(std::string_view bytes, uint32_t seed) {
   uint64_t crc = ~seed;
   const char* at = bytes.data();
   size_t left = bytes.size();
@@ -38,17 +37,17 @@ __attribute__((target("sse4.2"))) uint32_t crc32c_by_instruction(std::string_vie
     std::memcpy(&word, at, 8);
     crc = _mm_crc32_u64(crc, word);
   }
-  auto narrow = static_cast<uint32_t>(crc);
+  auto crc32 = static_cast<uint32_t>(crc);
   for (; left > 0; ++at, --left) {
-    narrow = _mm_crc32_u8(narrow, static_cast<uint8_t>(*at));
+    crc32 = _mm_crc32_u8(crc32, static_cast<uint8_t>(*at));
   }
-  return ~narrow;
+  return ~crc32;
 }
 #endif
 
 }  // namespace
 
-uint32_t crc32c_by_table(std::string_view bytes, uint32_t seed) {
+uint32_t crc32c_portable(std::string_view bytes, uint32_t seed) {
   uint32_t crc = ~seed;
   for (const char byte : bytes) {
     crc = kCrc32cTable[(crc ^ static_cast<uint8_t>(byte)) & 0xff] ^ (crc >> 8);
@@ -60,10 +59,10 @@ uint32_t crc32c(std::string_view bytes, uint32_t seed) {
 #if defined(__x86_64__)
   static const bool has_instruction = __builtin_cpu_supports("sse4.2") != 0;
   if (has_instruction) {
-    return crc32c_by_instruction(bytes, seed);
+    return crc32c_hardware(bytes, seed);
   }
 #endif
-  return crc32c_by_table(bytes, seed);
+  return crc32c_portable(bytes, seed);
 }
 
 }  // namespace quorate

@@ -12,6 +12,6 @@ namespace quorate {
 
 // The portable, table-based implementation. It is public so that tests can compare it with
 // crc32c().
-[[nodiscard]] uint32_t crc32c_by_table(std::string_view bytes, uint32_t seed = 0);
+[[nodiscard]] uint32_t crc32c_portable(std::string_view bytes, uint32_t seed = 0);
 
 }  // namespace quorate

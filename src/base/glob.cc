@@ -103,14 +103,15 @@ Glob::Glob(std::string_view pattern)
       continue;
     }
     const ByteSet accepted = read_element(pattern, at);
-    uint64_t carried = 0;
+    uint64_t carry = 0;
     for (size_t word = 0; word < accepted.words.size(); ++word) {
       const uint64_t bits = accepted.words[word];
-      for (uint64_t changes = bits ^ (bits << 1 | carried); changes != 0; changes &= changes - 1) {
-        const size_t byte = 64 * word + static_cast<size_t>(std::countr_zero(changes));
+      for (uint64_t range_boundaries = bits ^ (bits << 1 | carry); range_boundaries != 0;
+           range_boundaries &= range_boundaries - 1) {
+        const size_t byte = 64 * word + static_cast<size_t>(std::countr_zero(range_boundaries));
         accepts_[byte * words_ + end_ / 64] |= state;
       }
-      carried = bits >> 63;
+      carry = bits >> 63;
     }
     ++end_;
   }
@@ -135,12 +136,12 @@ bool Glob::matches(std::string_view text) const {
   states[0] = 1;
   for (const char byte : text) {
     const uint64_t* const accepts = &accepts_[static_cast<uint8_t>(byte) * words_];
-    uint64_t carried = 0;
+    uint64_t carry = 0;
     uint64_t any = 0;
     for (size_t at = 0; at < words_; ++at) {
       const uint64_t advancing = states[at] & accepts[at];
-      states[at] = (states[at] & stars_[at]) | (advancing << 1) | carried;
-      carried = advancing >> 63;
+      states[at] = (states[at] & stars_[at]) | (advancing << 1) | carry;
+      carry = advancing >> 63;
       any |= states[at];
     }
     if (any == 0) {

@@ -31,7 +31,7 @@ constexpr auto kCrc16Table = make_crc16_table();
 
 // Builds the next lookup table for the slicing-by-4 CRC algorithm. If table[n] is the CRC of the
 // byte n followed by k zero bytes, the result has the CRCs for k + 1 zero bytes.
-constexpr Table behind(const Table& table) {
+constexpr Table next_slicing_table(const Table& table) {
   Table next{};
   for (size_t n = 0; n < next.size(); ++n) {
     next[n] = static_cast<uint16_t>((table[n] << 8) ^ kCrc16Table[table[n] >> 8]);
@@ -39,9 +39,9 @@ constexpr Table behind(const Table& table) {
   return next;
 }
 
-constexpr Table kOneBehind = behind(kCrc16Table);
-constexpr Table kTwoBehind = behind(kOneBehind);
-constexpr Table kThreeBehind = behind(kTwoBehind);
+constexpr Table kOneBehind = next_slicing_table(kCrc16Table);
+constexpr Table kTwoBehind = next_slicing_table(kOneBehind);
+constexpr Table kThreeBehind = next_slicing_table(kTwoBehind);
 
 template <class Word>
 uint64_t load(const char* at) {
@@ -52,7 +52,7 @@ uint64_t load(const char* at) {
 
 // Loads up to eight bytes as a little-endian number. It uses overlapping fixed-size loads, because
 // a variable-size memcpy would cost more than the rest of a short hash.
-inline uint64_t word_at(const char* at, size_t size) {
+inline uint64_t load_partial_word(const char* at, size_t size) {
   if (size >= 4) {
     return load<uint32_t>(at) | load<uint32_t>(at + size - 4) << 8 * (size - 4);
   }
@@ -65,7 +65,7 @@ inline uint64_t word_at(const char* at, size_t size) {
 }
 
 // Multiplies to 128 bits and XORs the halves, which mixes all bits of both factors.
-uint64_t fold(uint64_t a, uint64_t b) {
+uint64_t multiply_fold(uint64_t a, uint64_t b) {
   const auto product = static_cast<unsigned __int128>(a) * b;
   return static_cast<uint64_t>(product) ^ static_cast<uint64_t>(product >> 64);
 }
@@ -99,15 +99,15 @@ uint16_t slot_of(std::string_view key) {
 uint64_t hash64(std::string_view bytes, uint64_t seed) {
   constexpr uint64_t kFirst = 0x9fb21c651e98df25;
   constexpr uint64_t kSecond = 0xa0761d6478bd642f;
-  uint64_t state = seed ^ fold(bytes.size() ^ kFirst, kSecond);
+  uint64_t state = seed ^ multiply_fold(bytes.size() ^ kFirst, kSecond);
   const char* at = bytes.data();
   size_t left = bytes.size();
   for (; left >= 16; at += 16, left -= 16) {
-    state = fold(load<uint64_t>(at) ^ kFirst ^ state, load<uint64_t>(at + 8) ^ kSecond);
+    state = multiply_fold(load<uint64_t>(at) ^ kFirst ^ state, load<uint64_t>(at + 8) ^ kSecond);
   }
-  const uint64_t first = left > 8 ? load<uint64_t>(at) : word_at(at, left);
-  const uint64_t second = left > 8 ? word_at(at + 8, left - 8) : 0;
-  return mix64(fold(first ^ kFirst ^ state, second ^ kSecond) ^ state);
+  const uint64_t first = left > 8 ? load<uint64_t>(at) : load_partial_word(at, left);
+  const uint64_t second = left > 8 ? load_partial_word(at + 8, left - 8) : 0;
+  return mix64(multiply_fold(first ^ kFirst ^ state, second ^ kSecond) ^ state);
 }
 
 KeyedHash::KeyedHash() {
@@ -123,9 +123,9 @@ KeyedHash::KeyedHash() {
 // Both factors of each multiplication depend on the secret. Otherwise an attacker could choose
 // input that makes a factor zero, and so construct collisions.
 uint64_t KeyedHash::operator()(std::string_view bytes) const {
-  uint64_t state = fold(bytes.size() ^ secret_[0], secret_[1]);
+  uint64_t state = multiply_fold(bytes.size() ^ secret_[0], secret_[1]);
   const auto absorb = [&](uint64_t first, uint64_t second) {
-    state += fold(first ^ state, second ^ secret_[2] ^ std::rotl(state, 32));
+    state += multiply_fold(first ^ state, second ^ secret_[2] ^ std::rotl(state, 32));
   };
   const char* at = bytes.data();
   size_t left = bytes.size();
@@ -135,13 +135,13 @@ uint64_t KeyedHash::operator()(std::string_view bytes) const {
   if (left > 8) {
     absorb(load<uint64_t>(at), load<uint64_t>(at + left - 8));
   } else {
-    absorb(word_at(at, left), 0);
+    absorb(load_partial_word(at, left), 0);
   }
   return mix64(state);
 }
 
 uint64_t KeyedHash::operator()(uint64_t number) const {
-  return mix64(fold(number ^ secret_[0], secret_[1]));
+  return mix64(multiply_fold(number ^ secret_[0], secret_[1]));
 }
 
 }  // namespace quorate

@@ -15,15 +15,15 @@ namespace quorate {
 
 inline constexpr uint32_t kSlots = 16384;
 
-// The hash slots are divided into `shares` contiguous, nearly equal ranges, for example one per
-// Raft group. share_of_slot() returns the range that contains a slot. first_slot_of() returns the
-// first slot of a range, or kSlots after the last range. REQUIRES: slot < kSlots and shares <=
+// The hash slots are divided into `partitions` contiguous, nearly equal ranges, for example one per
+// Raft group. partition_of_slot() returns the range that contains a slot. first_slot_of() returns
+// the first slot of a range, or kSlots after the last range. REQUIRES: slot < kSlots and shares <=
 // kSlots.
-[[nodiscard]] constexpr uint32_t share_of_slot(uint32_t slot, uint32_t shares) {
-  return static_cast<uint32_t>(uint64_t{slot} * shares / kSlots);
+[[nodiscard]] constexpr uint32_t partition_of_slot(uint32_t slot, uint32_t partitions) {
+  return static_cast<uint32_t>(uint64_t{slot} * partitions / kSlots);
 }
-[[nodiscard]] constexpr uint32_t first_slot_of(uint32_t share, uint32_t shares) {
-  return static_cast<uint32_t>((uint64_t{share} * kSlots + shares - 1) / shares);
+[[nodiscard]] constexpr uint32_t first_slot_of(uint32_t partition, uint32_t partitions) {
+  return static_cast<uint32_t>((uint64_t{partition} * kSlots + partitions - 1) / partitions);
 }
 
 // Returns the hash slot of a key. As in Redis Cluster, if the key contains a non-empty {hash tag},

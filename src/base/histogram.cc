@@ -59,13 +59,15 @@ uint64_t Histogram::quantile(uint32_t parts_per_million) const {
   const auto rank = std::max<uint64_t>(1, static_cast<uint64_t>((scaled + 999'999) / 1'000'000));
   uint64_t seen = 0;
   for (size_t bucket = 0; bucket < kBuckets; ++bucket) {
-    const uint64_t here = buckets_[bucket];
-    if (seen + here < rank) {
-      seen += here;
+    const uint64_t bucket_count = buckets_[bucket];
+    if (seen + bucket_count < rank) {
+      seen += bucket_count;
       continue;
     }
-    const auto into = static_cast<unsigned __int128>(bucket_width(bucket) - 1) * (rank - seen);
-    const uint64_t value = bucket_begin(bucket) + static_cast<uint64_t>(into / here);
+    const auto scaled_offset =
+        static_cast<unsigned __int128>(bucket_width(bucket) - 1) * (rank - seen);
+    const uint64_t value =
+        bucket_begin(bucket) + static_cast<uint64_t>(scaled_offset / bucket_count);
     return std::clamp(value, min_, max_);
   }
   ASSERT(false, "the bucket counts must add up to the total count");

@@ -27,7 +27,9 @@ class Histogram {
   static constexpr size_t kBuckets = size_t{kValueBits - kSubBits + 1} << kSubBits;
 
   void record(uint64_t value) { record_many(value, 1); }
-  void record(Duration took) { record(took.nanos() < 0 ? 0 : static_cast<uint64_t>(took.nanos())); }
+  void record(Duration elapsed) {
+    record(elapsed.nanos() < 0 ? 0 : static_cast<uint64_t>(elapsed.nanos()));
+  }
   void record_many(uint64_t value, uint64_t times) {
     if (times == 0) {
       return;
@@ -46,7 +48,7 @@ class Histogram {
   // Calls visit(smallest value of the bucket, count) for each non-empty bucket, in ascending order.
   // Passing these pairs to record_many(), for example in another process, reproduces the buckets.
   template <class Visit>
-  void each(const Visit& visit) const {
+  void for_each_bucket(const Visit& visit) const {
     for (size_t bucket = 0; bucket < kBuckets; ++bucket) {
       if (buckets_[bucket] != 0) {
         visit(bucket_begin(bucket), buckets_[bucket]);

@@ -6,13 +6,13 @@
 namespace quorate {
 namespace {
 
-bool is_name(std::string_view name) {
+bool is_valid_name(std::string_view name) {
   if (name.empty() || (name.front() >= '0' && name.front() <= '9')) {
     return false;
   }
   for (const char c : name) {
-    const bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-    if (!letter && !(c >= '0' && c <= '9') && c != '_') {
+    const bool is_letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+    if (!is_letter && !(c >= '0' && c <= '9') && c != '_') {
       return false;
     }
   }
@@ -37,10 +37,10 @@ void escape(std::string_view text, bool quote, std::string& out) {
 
 // Renders labels as `a="1",b="2"`. The result is both the key of a series and its text between the
 // braces in the output.
-std::string render(const Labels& labels) {
+std::string render_labels(const Labels& labels) {
   std::string text;
   for (const auto& [name, value] : labels) {
-    ASSERT(is_name(name), "invalid label name");
+    ASSERT(is_valid_name(name), "invalid label name");
     if (!text.empty()) {
       text += ',';
     }
@@ -53,7 +53,7 @@ std::string render(const Labels& labels) {
 }
 
 // Formats nanoseconds as seconds without floating point: 1500 -> 0.0000015.
-std::string seconds_of(uint64_t nanos) {
+std::string format_seconds(uint64_t nanos) {
   std::string text = std::to_string(nanos / 1'000'000'000);
   std::string fraction = std::to_string(nanos % 1'000'000'000);
   fraction.insert(0, 9 - fraction.size(), '0');
@@ -64,9 +64,9 @@ std::string seconds_of(uint64_t nanos) {
   return text + "." + fraction;
 }
 
-std::string number_of(uint64_t value, HistogramUnit unit) {
+std::string format_number(uint64_t value, HistogramUnit unit) {
   if (unit == HistogramUnit::kNanos) {
-    return seconds_of(value);
+    return format_seconds(value);
   }
   return std::to_string(value);
 }
@@ -101,7 +101,7 @@ Metrics::Family& Metrics::family(std::string_view name, std::string_view help, K
                                  HistogramUnit unit) {
   auto at = families_.find(name);
   if (at == families_.end()) {
-    ASSERT(is_name(name), "invalid metric name");
+    ASSERT(is_valid_name(name), "invalid metric name");
     at = families_.emplace(name, Family{kind, unit, std::string(help), {}}).first;
   }
   ASSERT(at->second.kind == kind && at->second.unit == unit,
@@ -111,33 +111,35 @@ Metrics::Family& Metrics::family(std::string_view name, std::string_view help, K
 
 Counter& Metrics::counter(std::string_view name, std::string_view help, const Labels& labels) {
   return find_or_add(family(name, help, Kind::kCounter, HistogramUnit::kPlain).series,
-                     render(labels), counters_);
+                     render_labels(labels), counters_);
 }
 
 Gauge& Metrics::gauge(std::string_view name, std::string_view help, const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kGauge, HistogramUnit::kPlain).series, render(labels),
-                     gauges_);
+  return find_or_add(family(name, help, Kind::kGauge, HistogramUnit::kPlain).series,
+                     render_labels(labels), gauges_);
 }
 
 Histogram& Metrics::histogram(std::string_view name, std::string_view help, HistogramUnit unit,
                               const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kHistogram, unit).series, render(labels),
+  return find_or_add(family(name, help, Kind::kHistogram, unit).series, render_labels(labels),
                      histograms_);
 }
 
 void Metrics::merge(const Metrics& other) {
-  for (const auto& [name, theirs] : other.families_) {
-    Family& ours = family(name, theirs.help, theirs.kind, theirs.unit);
-    for (const auto& [labels, place] : theirs.series) {
-      switch (theirs.kind) {
+  for (const auto& [name, other_family] : other.families_) {
+    Family& own_family = family(name, other_family.help, other_family.kind, other_family.unit);
+    for (const auto& [labels, series_index] : other_family.series) {
+      switch (other_family.kind) {
         case Kind::kCounter:
-          find_or_add(ours.series, labels, counters_).add(other.counters_[place].value());
+          find_or_add(own_family.series, labels, counters_)
+              .add(other.counters_[series_index].value());
           break;
         case Kind::kGauge:
-          find_or_add(ours.series, labels, gauges_).add(other.gauges_[place].value());
+          find_or_add(own_family.series, labels, gauges_).add(other.gauges_[series_index].value());
           break;
         case Kind::kHistogram:
-          find_or_add(ours.series, labels, histograms_).merge(other.histograms_[place]);
+          find_or_add(own_family.series, labels, histograms_)
+              .merge(other.histograms_[series_index]);
           break;
       }
     }
@@ -157,29 +159,31 @@ void Metrics::write_histogram(std::string_view name, std::string_view labels, Hi
     prefix = std::string(labels) + ",";
   }
   for (int bits = first; bits <= last; ++bits) {
-    write_line(bucket, prefix + "le=\"" + number_of(uint64_t{1} << bits, unit) + "\"",
+    write_line(bucket, prefix + "le=\"" + format_number(uint64_t{1} << bits, unit) + "\"",
                std::to_string(histogram.count_below_power(bits)), out);
   }
   write_line(bucket, prefix + "le=\"+Inf\"", std::to_string(histogram.count()), out);
-  write_line(std::string(name) + "_sum", labels, number_of(histogram.sum(), unit), out);
+  write_line(std::string(name) + "_sum", labels, format_number(histogram.sum(), unit), out);
   write_line(std::string(name) + "_count", labels, std::to_string(histogram.count()), out);
 }
 
-void Metrics::each(const std::function<void(const Series&)>& visit) const {
+void Metrics::for_each_series(const std::function<void(const Series&)>& visit) const {
   for (const auto& [name, family] : families_) {
-    for (const auto& [labels, place] : family.series) {
+    for (const auto& [labels, series_index] : family.series) {
       Series series{.name = name, .labels = labels, .unit = family.unit};
       switch (family.kind) {
-        case Kind::kCounter: series.counter = &counters_[place]; break;
-        case Kind::kGauge: series.gauge = &gauges_[place]; break;
-        case Kind::kHistogram: series.histogram = &histograms_[place]; break;
+        case Kind::kCounter: series.counter = &counters_[series_index]; break;
+        case Kind::kGauge: series.gauge = &gauges_[series_index]; break;
+        case Kind::kHistogram: series.histogram = &histograms_[series_index]; break;
       }
       visit(series);
     }
   }
 }
 
-std::string Metrics::shown(uint64_t value, HistogramUnit unit) { return number_of(value, unit); }
+std::string Metrics::format_value(uint64_t value, HistogramUnit unit) {
+  return format_number(value, unit);
+}
 
 void Metrics::write(std::string& out) const {
   static constexpr std::string_view kKinds[] = {"counter", "gauge", "histogram"};
@@ -189,16 +193,16 @@ void Metrics::write(std::string& out) const {
     out += "\n# TYPE " + name + " ";
     out += kKinds[static_cast<size_t>(family.kind)];
     out += '\n';
-    for (const auto& [labels, place] : family.series) {
+    for (const auto& [labels, series_index] : family.series) {
       switch (family.kind) {
         case Kind::kCounter:
-          write_line(name, labels, std::to_string(counters_[place].value()), out);
+          write_line(name, labels, std::to_string(counters_[series_index].value()), out);
           break;
         case Kind::kGauge:
-          write_line(name, labels, std::to_string(gauges_[place].value()), out);
+          write_line(name, labels, std::to_string(gauges_[series_index].value()), out);
           break;
         case Kind::kHistogram:
-          write_histogram(name, labels, family.unit, histograms_[place], out);
+          write_histogram(name, labels, family.unit, histograms_[series_index], out);
           break;
       }
     }

@@ -65,8 +65,8 @@ class Metrics {
   // labels.
   void write(std::string& out) const;
 
-  // One time series, as each() passes it to its callback. each() uses the same order as write().
-  // Exactly one of the three pointers is set.
+  // One time series, as for_each_series() passes it to its callback. for_each_series() uses the
+  // same order as write(). Exactly one of the three pointers is set.
   struct Series {
     std::string_view name;
     std::string_view labels;  // the rendered labels, without braces
@@ -75,9 +75,9 @@ class Metrics {
     const Gauge* gauge = nullptr;
     const Histogram* histogram = nullptr;
   };
-  void each(const std::function<void(const Series&)>& visit) const;
+  void for_each_series(const std::function<void(const Series&)>& visit) const;
   // Formats a value for the output. Nanoseconds are converted to seconds.
-  [[nodiscard]] static std::string shown(uint64_t value, HistogramUnit unit);
+  [[nodiscard]] static std::string format_value(uint64_t value, HistogramUnit unit);
 
  private:
   enum class Kind : uint8_t { kCounter, kGauge, kHistogram };

@@ -49,7 +49,8 @@ TEST(histogram, the_difference_from_an_earlier_copy_can_be_computed_and_exported
   }
   const Histogram since = histogram.since(earlier);
   Histogram copy;
-  since.each([&copy](uint64_t value, uint64_t times) { copy.record_many(value, times); });
+  since.for_each_bucket(
+      [&copy](uint64_t value, uint64_t times) { copy.record_many(value, times); });
   for (const uint32_t part : {10'000u, 500'000u, 990'000u}) {
     const auto wanted = static_cast<double>(later.quantile(part));
     EXPECT_NEAR(static_cast<double>(since.quantile(part)), wanted, wanted / 32 + 1);

@@ -51,7 +51,9 @@ class Prng {
     return low + static_cast<int64_t>(below(static_cast<uint64_t>(high - low) + 1));
   }
   // Returns true with probability parts / whole.
-  constexpr bool bernoulli(uint64_t parts, uint64_t whole) { return below(whole) < parts; }
+  constexpr bool bernoulli(uint64_t numerator, uint64_t denominator) {
+    return below(denominator) < numerator;
+  }
   // Returns a new generator that is seeded from this one. Give each component its own generator, so
   // that an extra draw in one component does not change the numbers that other components get.
   constexpr Prng fork() { return Prng(next()); }

@@ -78,7 +78,7 @@ constexpr std::array<ErrorReasonInfo, 15> kReasons = {{
 
 std::span<const StatusCodeInfo> code_table() { return kCodes; }
 
-const StatusCodeInfo& row_of(Code code) {
+const StatusCodeInfo& info_of(Code code) {
   const auto number = static_cast<size_t>(code);
   ASSERT(number < kCodes.size());
   ASSERT(kCodes[number].code == code, "kCodes must be in the order of the enum Code");
@@ -94,14 +94,14 @@ std::optional<Code> code_from_number(uint64_t number) {
 
 std::span<const ErrorReasonInfo> reason_table() { return kReasons; }
 
-const ErrorReasonInfo& row_of(Reason reason) {
+const ErrorReasonInfo& info_of(Reason reason) {
   const auto number = static_cast<size_t>(reason);
   ASSERT(number < kReasons.size());
   ASSERT(kReasons[number].reason == reason, "kReasons must be in the order of the enum Reason");
   return kReasons[number];
 }
 
-Reason reason_named(std::string_view name) {
+Reason reason_from_name(std::string_view name) {
   const auto row = std::ranges::find(kReasons, name, &ErrorReasonInfo::name);
   return row == kReasons.end() ? Reason::kNone : row->reason;
 }
@@ -120,12 +120,14 @@ Status::Status(Code code, const char* message)
     : code_(code), message_(message == nullptr ? "" : message) {}
 
 Status::Status(Reason reason)
-    : code_(row_of(reason).code), reason_(reason), message_(row_of(reason).message) {}
+    : code_(info_of(reason).code), reason_(reason), message_(info_of(reason).message) {}
 
-Status Status::saying(std::string message) const { return {code_, std::move(message), reason_}; }
+Status Status::with_message(std::string message) const {
+  return {code_, std::move(message), reason_};
+}
 
 std::string Status::to_string() const {
-  std::string text(row_of(code_).name);
+  std::string text(info_of(code_).name);
   if (!message_.empty()) {
     text += ": ";
     text += message_;

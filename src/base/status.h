@@ -74,9 +74,9 @@ struct StatusCodeInfo {
   Code code;
   std::string_view name;  // as it appears in JSON and in the docs
   RetrySafety retry;
-  int http;                  // HTTP status
-  std::string_view resp;     // first word of a RESP error
-  std::string_view meaning;  // one sentence for the docs
+  int http;                      // HTTP status
+  std::string_view resp;         // first word of a RESP error
+  std::string_view description;  // one sentence for the docs
 };
 
 struct ErrorReasonInfo {
@@ -88,12 +88,12 @@ struct ErrorReasonInfo {
 
 // These tables have one row for each Code or Reason, in the order of the enum values.
 [[nodiscard]] std::span<const StatusCodeInfo> code_table();
-[[nodiscard]] const StatusCodeInfo& row_of(Code code);
+[[nodiscard]] const StatusCodeInfo& info_of(Code code);
 [[nodiscard]] std::optional<Code> code_from_number(uint64_t number);
 [[nodiscard]] std::span<const ErrorReasonInfo> reason_table();
-[[nodiscard]] const ErrorReasonInfo& row_of(Reason reason);
+[[nodiscard]] const ErrorReasonInfo& info_of(Reason reason);
 // Returns kNone for an unknown name: a newer node may know more reasons than its client.
-[[nodiscard]] Reason reason_named(std::string_view name);
+[[nodiscard]] Reason reason_from_name(std::string_view name);
 [[nodiscard]] std::string_view name_of(RetrySafety retry);
 
 class [[nodiscard]] Status {
@@ -112,7 +112,7 @@ class [[nodiscard]] Status {
   [[nodiscard]] Reason reason() const { return reason_; }
   [[nodiscard]] const std::string& message() const { return message_; }
   // Returns a copy with the same code and reason, but a different message.
-  [[nodiscard]] Status saying(std::string message) const;
+  [[nodiscard]] Status with_message(std::string message) const;
   [[nodiscard]] std::string to_string() const;
   bool operator==(const Status&) const = default;
 

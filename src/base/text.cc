@@ -27,7 +27,7 @@ constexpr std::array<int8_t, 256> kBase64Values = make_base64_values();
 // `is_special` is true, or of the incomplete last word. Values can be megabytes of mostly plain
 // bytes, and this is ten times faster than checking each byte.
 template <class IsSpecial>
-size_t plain_run(std::string_view text, IsSpecial is_special) {
+size_t plain_prefix_length(std::string_view text, IsSpecial is_special) {
   size_t at = 0;
   for (uint64_t word = 0; at + sizeof(word) <= text.size(); at += sizeof(word)) {
     std::memcpy(&word, text.data() + at, sizeof(word));
@@ -41,22 +41,22 @@ size_t plain_run(std::string_view text, IsSpecial is_special) {
 constexpr uint64_t kEachByte = 0x0101010101010101;
 constexpr uint64_t kHighBits = kEachByte * 0x80;
 
-// True if one of the eight bytes is below `least`, which is at most 128.
-constexpr bool has_less(uint64_t word, uint64_t least) {
-  return ((word - kEachByte * least) & ~word & kHighBits) != 0;
+// True if one of the eight bytes is below `bound`, which is at most 128.
+constexpr bool has_byte_below(uint64_t word, uint64_t bound) {
+  return ((word - kEachByte * bound) & ~word & kHighBits) != 0;
 }
 
-bool has_escaped(uint64_t word) {
-  return has_less(word, 0x20) || has_less(word ^ kEachByte * '"', 1) ||
-         has_less(word ^ kEachByte * '\\', 1);
+bool needs_escaping(uint64_t word) {
+  return has_byte_below(word, 0x20) || has_byte_below(word ^ kEachByte * '"', 1) ||
+         has_byte_below(word ^ kEachByte * '\\', 1);
 }
 
-bool has_no_ascii(uint64_t word) { return (word & kHighBits) != 0; }
+bool has_non_ascii(uint64_t word) { return (word & kHighBits) != 0; }
 
 // Returns the length of the first UTF-8 sequence in `bytes`, or 0 if it is invalid.
 size_t utf8_length(std::string_view bytes) {
-  const auto at = [&bytes](size_t i) { return static_cast<unsigned char>(bytes[i]); };
-  const unsigned char lead = at(0);
+  const auto byte_at = [&bytes](size_t i) { return static_cast<unsigned char>(bytes[i]); };
+  const unsigned char lead = byte_at(0);
   size_t length = 0;
   if (lead < 0x80) {
     length = 1;
@@ -73,14 +73,14 @@ size_t utf8_length(std::string_view bytes) {
     return 0;
   }
   for (size_t i = 1; i < length; ++i) {
-    if ((at(i) & 0xc0) != 0x80) {
+    if ((byte_at(i) & 0xc0) != 0x80) {
       return 0;
     }
   }
   // Reject overlong encodings, surrogates and code points beyond U+10FFFF. All of them can be
   // recognized from the first two bytes.
-  const bool bad = (lead == 0xe0 && at(1) < 0xa0) || (lead == 0xed && at(1) > 0x9f) ||
-                   (lead == 0xf0 && at(1) < 0x90) || (lead == 0xf4 && at(1) > 0x8f);
+  const bool bad = (lead == 0xe0 && byte_at(1) < 0xa0) || (lead == 0xed && byte_at(1) > 0x9f) ||
+                   (lead == 0xf0 && byte_at(1) < 0x90) || (lead == 0xf4 && byte_at(1) > 0x8f);
   return bad ? 0 : length;
 }
 
@@ -105,8 +105,8 @@ bool is_unreserved(char c) {
 }  // namespace
 
 bool is_utf8(std::string_view bytes) {
-  for (bytes.remove_prefix(plain_run(bytes, has_no_ascii)); !bytes.empty();
-       bytes.remove_prefix(plain_run(bytes, has_no_ascii))) {
+  for (bytes.remove_prefix(plain_prefix_length(bytes, has_non_ascii)); !bytes.empty();
+       bytes.remove_prefix(plain_prefix_length(bytes, has_non_ascii))) {
     const size_t length = utf8_length(bytes);
     if (length == 0) {
       return false;
@@ -119,25 +119,25 @@ bool is_utf8(std::string_view bytes) {
 bool is_plain_text(std::string_view bytes) {
   constexpr size_t kFew = 64;
   // Count the bytes that JSON escapes would add: one for \n and the like, five for \u00XX.
-  size_t longer = 0;
+  size_t escape_overhead = 0;
   for (size_t at = 0; at < bytes.size();) {
-    at += plain_run(bytes.substr(at), has_escaped);
+    at += plain_prefix_length(bytes.substr(at), needs_escaping);
     for (const size_t end = std::min(at + sizeof(uint64_t), bytes.size()); at < end; ++at) {
       const auto byte = static_cast<unsigned char>(bytes[at]);
       const bool is_short =
           (byte >= '\b' && byte <= '\r' && byte != '\v') || byte == '"' || byte == '\\';
       if (is_short) {
-        ++longer;
+        ++escape_overhead;
       } else if (byte < 0x20) {
-        longer += 5;
+        escape_overhead += 5;
       }
     }
   }
-  return longer <= kFew + bytes.size() / 2 && is_utf8(bytes);
+  return escape_overhead <= kFew + bytes.size() / 2 && is_utf8(bytes);
 }
 
-size_t unescaped_run(std::string_view bytes) {
-  size_t at = plain_run(bytes, has_escaped);
+size_t unescaped_prefix_length(std::string_view bytes) {
+  size_t at = plain_prefix_length(bytes, needs_escaping);
   while (at < bytes.size() && static_cast<unsigned char>(bytes[at]) >= 0x20 && bytes[at] != '"' &&
          bytes[at] != '\\') {
     ++at;
@@ -148,18 +148,18 @@ size_t unescaped_run(std::string_view bytes) {
 std::string base64_encode(std::string_view bytes) {
   std::string text;
   text.reserve((bytes.size() + 2) / 3 * 4);
-  const auto at = [&bytes](size_t i) -> uint32_t {
+  const auto byte_at = [&bytes](size_t i) -> uint32_t {
     if (i >= bytes.size()) {
       return 0;
     }
     return static_cast<unsigned char>(bytes[i]);
   };
   for (size_t i = 0; i < bytes.size(); i += 3) {
-    const uint32_t three = at(i) << 16 | at(i + 1) << 8 | at(i + 2);
-    text += kBase64[three >> 18];
-    text += kBase64[(three >> 12) & 63];
-    text += i + 1 < bytes.size() ? kBase64[(three >> 6) & 63] : '=';
-    text += i + 2 < bytes.size() ? kBase64[three & 63] : '=';
+    const uint32_t triplet = byte_at(i) << 16 | byte_at(i + 1) << 8 | byte_at(i + 2);
+    text += kBase64[triplet >> 18];
+    text += kBase64[(triplet >> 12) & 63];
+    text += i + 1 < bytes.size() ? kBase64[(triplet >> 6) & 63] : '=';
+    text += i + 2 < bytes.size() ? kBase64[triplet & 63] : '=';
   }
   return text;
 }
@@ -173,18 +173,18 @@ std::optional<std::string> base64_decode(std::string_view text) {
   }
   std::string bytes;
   bytes.reserve(text.size() / 4 * 3 + 2);
-  uint32_t held = 0;
+  uint32_t bit_buffer = 0;
   int bits = 0;
   for (const char c : text) {
     const int value = kBase64Values[static_cast<unsigned char>(c)];
     if (value < 0) {
       return std::nullopt;
     }
-    held = (held << 6) | static_cast<uint32_t>(value);
+    bit_buffer = (bit_buffer << 6) | static_cast<uint32_t>(value);
     bits += 6;
     if (bits >= 8) {
       bits -= 8;
-      bytes += static_cast<char>((held >> bits) & 0xff);
+      bytes += static_cast<char>((bit_buffer >> bits) & 0xff);
     }
   }
   return bytes;
@@ -228,19 +228,20 @@ std::string percent_encode(std::string_view bytes) {
   return text;
 }
 
-std::string_view closest(std::string_view word, const std::vector<std::string_view>& known) {
+std::string_view closest_match(std::string_view word,
+                               const std::vector<std::string_view>& candidates) {
   std::string_view best;
   size_t best_distance = word.size() / 3 + 2;
-  for (const std::string_view candidate : known) {
+  for (const std::string_view candidate : candidates) {
     // Levenshtein distance, computed one row at a time.
     std::vector<size_t> row(candidate.size() + 1);
     std::iota(row.begin(), row.end(), size_t{0});
     for (size_t i = 0; i < word.size(); ++i) {
       size_t diagonal = row[0]++;
       for (size_t j = 0; j < candidate.size(); ++j) {
-        const size_t change = diagonal + (word[i] == candidate[j] ? 0 : 1);
+        const size_t substitution_cost = diagonal + (word[i] == candidate[j] ? 0 : 1);
         diagonal = row[j + 1];
-        row[j + 1] = std::min({row[j] + 1, row[j + 1] + 1, change});
+        row[j + 1] = std::min({row[j] + 1, row[j + 1] + 1, substitution_cost});
       }
     }
     if (row.back() < best_distance) {
@@ -251,7 +252,7 @@ std::string_view closest(std::string_view word, const std::vector<std::string_vi
   return best;
 }
 
-bool is_word(std::string_view argument, std::string_view lower_word) {
+bool equals_ignore_case(std::string_view argument, std::string_view lower_word) {
   return argument.size() == lower_word.size() &&
          std::equal(argument.begin(), argument.end(), lower_word.begin(),
                     [](char left, char right) { return lower_case_of(left) == right; });
@@ -264,11 +265,11 @@ std::string lower_case(std::string_view text) {
 }
 
 std::string upper_case(std::string_view text) {
-  std::string raised(text);
-  std::transform(raised.begin(), raised.end(), raised.begin(), [](char c) {
+  std::string upper(text);
+  std::transform(upper.begin(), upper.end(), upper.begin(), [](char c) {
     return c >= 'a' && c <= 'z' ? static_cast<char>(c - ('a' - 'A')) : c;
   });
-  return raised;
+  return upper;
 }
 
 namespace {
@@ -298,7 +299,7 @@ size_t count_json_fields(std::string_view text) {
   return colons;
 }
 
-std::string repeated_json_name(std::string_view text) {
+std::string find_duplicate_json_key(std::string_view text) {
   std::vector<std::set<std::string_view>> names;
   std::string_view last;
   for (size_t at = 0; at < text.size(); ++at) {

@@ -17,10 +17,10 @@ namespace quorate {
 // does not make them much longer. Otherwise the caller should use base64.
 [[nodiscard]] bool is_plain_text(std::string_view bytes);
 // Returns the length of the longest prefix that needs no escaping in a JSON string.
-[[nodiscard]] size_t unescaped_run(std::string_view bytes);
+[[nodiscard]] size_t unescaped_prefix_length(std::string_view bytes);
 // Appends `part` to `out`, for a caller that will append more afterwards. For a long part it
 // reserves extra capacity, so that the next small append does not reallocate and copy everything.
-inline void append_part(std::string_view part, std::string& out) {
+inline void append_with_headroom(std::string_view part, std::string& out) {
   constexpr size_t kLongBytes = 64 * 1024;
   constexpr size_t kRoomBytes = 1024;
   if (part.size() >= kLongBytes) [[unlikely]] {
@@ -41,7 +41,7 @@ inline void append_part(std::string_view part, std::string& out) {
 
 // Returns false unless the whole text is one number that fits into the type.
 template <std::integral Number>
-[[nodiscard]] bool read_whole(std::string_view text, Number& number) {
+[[nodiscard]] bool parse_whole_number(std::string_view text, Number& number) {
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
   return error == std::errc() && end == text.data() + text.size();
 }
@@ -56,12 +56,12 @@ template <std::integral Number>
 [[nodiscard]] std::string lower_case(std::string_view text);
 [[nodiscard]] std::string upper_case(std::string_view text);
 // Compares without regard to case. `lower_word` must be in lower case.
-[[nodiscard]] bool is_word(std::string_view argument, std::string_view lower_word);
+[[nodiscard]] bool equals_ignore_case(std::string_view argument, std::string_view lower_word);
 
 // Returns the known word with the smallest edit distance to `word`, or an empty string if none is
 // close enough.
-[[nodiscard]] std::string_view closest(std::string_view word,
-                                       const std::vector<std::string_view>& known);
+[[nodiscard]] std::string_view closest_match(std::string_view word,
+                                             const std::vector<std::string_view>& candidates);
 
 // Counts the fields of all objects in a JSON text. It serves to detect duplicate names: a parser
 // silently keeps only one of them, so its result has fewer fields than this count. REQUIRES: the
@@ -69,6 +69,6 @@ template <std::integral Number>
 [[nodiscard]] size_t count_json_fields(std::string_view text);
 // Returns the first field name that occurs twice in the same JSON object. The result includes the
 // quotes, so that it can go directly into an error message.
-[[nodiscard]] std::string repeated_json_name(std::string_view text);
+[[nodiscard]] std::string find_duplicate_json_key(std::string_view text);
 
 }  // namespace quorate

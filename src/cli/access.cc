@@ -63,10 +63,10 @@ Result<std::string> service_of(std::string_view role, std::string_view rest) {
                                             std::string(role) + "::" + std::string(rest));
 }
 
-Result<json::object> grant_of(std::string_view text, const std::string& scope) {
+Result<json::object> grant_to_json(std::string_view text, const std::string& scope) {
   const Result<meta::Grant> parsed = parse_grant(text, scope);
   if (!parsed.ok()) {
-    return parsed.status().saying("--grant: " + parsed.status().message());
+    return parsed.status().with_message("--grant: " + parsed.status().message());
   }
   json::object grant;
   if (parsed->service != state::ServiceId::kNode) {
@@ -95,7 +95,7 @@ Result<json::array> grants_of(const Arguments& arguments) {
     return Status(Code::kInvalidArgument, "--deny needs --grant");
   }
   for (const std::string& text : split_nodes(arguments.value("--grant").value_or(""))) {
-    Result<json::object> grant = grant_of(text, scope);
+    Result<json::object> grant = grant_to_json(text, scope);
     RETURN_IF_ERROR(grant);
     if (!denied.empty()) {
       (*grant)["deny"] = json::array(denied.begin(), denied.end());
@@ -105,7 +105,7 @@ Result<json::array> grants_of(const Arguments& arguments) {
   return grants;
 }
 
-std::string shown_grant(const json::object& grant) {
+std::string format_grant(const json::object& grant) {
   std::string out;
   for (const json::value& right : get_list(grant, "rights")) {
     if (!out.empty()) {
@@ -131,16 +131,16 @@ std::string shown_grant(const json::object& grant) {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-ExitCode finish(CommandContext& session, const Result<HttpResponse>& answer,
+ExitCode finish(CommandContext& context, const Result<HttpResponse>& response,
                 const std::string& success_text) {
-  if (!answer.ok()) {
-    return session.fail(answer.status());
+  if (!response.ok()) {
+    return context.fail(response.status());
   }
-  session.print(session.json() ? answer->body : success_text + "\n");
+  context.print(context.json() ? response->body : success_text + "\n");
   return ExitCode::kDone;
 }
 
-std::string shown_time(uint64_t millis) {
+std::string format_time(uint64_t millis) {
   const auto seconds = static_cast<std::time_t>(millis / 1'000);
   std::tm utc{};
   char text[32];
@@ -148,18 +148,18 @@ std::string shown_time(uint64_t millis) {
   return {text, std::strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc)};
 }
 
-ExitCode list(CommandContext& session, std::string_view kind) {
+ExitCode list(CommandContext& context, std::string_view kind) {
   std::string after;
   json::array all;
   while (true) {
-    client::HttpRequest call;
-    call.target =
+    client::HttpRequest request;
+    request.target =
         "/access/" + std::string(kind) + (after.empty() ? "" : "?after=" + percent_encode(after));
-    const Result<HttpResponse> answer = session.call(call);
-    if (!answer.ok()) {
-      return session.fail(answer.status());
+    const Result<HttpResponse> response = context.call(request);
+    if (!response.ok()) {
+      return context.fail(response.status());
     }
-    const json::object page = object_of(answer);
+    const json::object page = response_object(response);
     const json::array& names = get_list(page, kind);
     all.insert(all.end(), names.begin(), names.end());
     if (names.empty() || !get_flag(page, "more")) {
@@ -167,92 +167,92 @@ ExitCode list(CommandContext& session, std::string_view kind) {
     }
     after = std::string(all.back().as_object()["name"].as_string());
   }
-  if (session.json()) {
-    session.print(json::serialize(all) + "\n");
+  if (context.json()) {
+    context.print(json::serialize(all) + "\n");
     return ExitCode::kDone;
   }
   for (const json::value& each : all) {
     const json::object& object = each.as_object();
     std::string line = std::string(object.at("name").as_string());
     if (const uint64_t end = get_number(object, "expires_at_ms"); end != 0) {
-      line += "  until " + shown_time(end);
+      line += "  until " + format_time(end);
     }
     for (const json::value& grant : object.at("grants").as_array()) {
-      line += "\n    " + shown_grant(grant.as_object());
+      line += "\n    " + format_grant(grant.as_object());
     }
-    session.print(line + "\n");
+    context.print(line + "\n");
   }
   return ExitCode::kDone;
 }
 
-ExitCode remove_principal(CommandContext& session, std::string_view kind) {
-  client::HttpRequest call;
-  const std::string& name = session.arguments().words[0];
-  call.method = "DELETE";
-  call.target = "/access/" + std::string(kind) + "/" + percent_encode(name);
-  return finish(session, session.write(call), "removed " + name);
+ExitCode remove_principal(CommandContext& context, std::string_view kind) {
+  client::HttpRequest request;
+  const std::string& name = context.arguments().words[0];
+  request.method = "DELETE";
+  request.target = "/access/" + std::string(kind) + "/" + percent_encode(name);
+  return finish(context, context.write(request), "removed " + name);
 }
 
-ExitCode list_users(CommandContext& session) { return list(session, "users"); }
-ExitCode list_tokens(CommandContext& session) { return list(session, "tokens"); }
-ExitCode remove_user(CommandContext& session) { return remove_principal(session, "users"); }
-ExitCode remove_token(CommandContext& session) { return remove_principal(session, "tokens"); }
+ExitCode list_users(CommandContext& context) { return list(context, "users"); }
+ExitCode list_tokens(CommandContext& context) { return list(context, "tokens"); }
+ExitCode remove_user(CommandContext& context) { return remove_principal(context, "users"); }
+ExitCode remove_token(CommandContext& context) { return remove_principal(context, "tokens"); }
 
-ExitCode put_user(CommandContext& session) {
-  const Result<json::array> grants = grants_of(session.arguments());
+ExitCode put_user(CommandContext& context) {
+  const Result<json::array> grants = grants_of(context.arguments());
   if (!grants.ok()) {
-    session.fail(grants.status());
+    context.fail(grants.status());
     return ExitCode::kUsage;
   }
   json::object body = {{"grants", *grants}};
-  if (session.arguments().has("--password-stdin")) {
-    Result<std::string> password = session.io().read_input();
+  if (context.arguments().has("--password-stdin")) {
+    Result<std::string> password = context.io().read_input();
     if (!password.ok()) {
-      return session.fail(password.status());
+      return context.fail(password.status());
     }
     password->erase(std::min(password->find('\n'), password->size()));
     body["password"] = *password;
   }
-  client::HttpRequest call;
-  const std::string& name = session.arguments().words[0];
-  call.method = "PUT";
-  call.target = "/access/users/" + percent_encode(name);
-  call.body = json::serialize(body);
-  return finish(session, session.write(call), "ok");
+  client::HttpRequest request;
+  const std::string& name = context.arguments().words[0];
+  request.method = "PUT";
+  request.target = "/access/users/" + percent_encode(name);
+  request.body = json::serialize(body);
+  return finish(context, context.write(request), "ok");
 }
 
-ExitCode create_token(CommandContext& session) {
-  const Result<json::array> grants = grants_of(session.arguments());
+ExitCode create_token(CommandContext& context) {
+  const Result<json::array> grants = grants_of(context.arguments());
   if (!grants.ok()) {
-    session.fail(grants.status());
+    context.fail(grants.status());
     return ExitCode::kUsage;
   }
-  json::object body = {{"name", session.arguments().words[0]}, {"grants", *grants}};
-  if (const auto ttl = session.arguments().value("--ttl")) {
+  json::object body = {{"name", context.arguments().words[0]}, {"grants", *grants}};
+  if (const auto ttl = context.arguments().value("--ttl")) {
     body["ttl"] = *ttl;
   }
-  client::HttpRequest call;
-  call.method = "POST";
-  call.target = "/access/tokens";
-  call.body = json::serialize(body);
+  client::HttpRequest request;
+  request.method = "POST";
+  request.target = "/access/tokens";
+  request.body = json::serialize(body);
   // The request is not retried. If the first attempt had created the token, a second one would be
   // refused, and could not return the secret.
-  const Result<HttpResponse> answer = session.call_once(call);
-  return finish(session, answer, get_bytes(object_of(answer), "token"));
+  const Result<HttpResponse> response = context.call_once(request);
+  return finish(context, response, get_bytes(response_object(response), "token"));
 }
 
-ExitCode show_self(CommandContext& session) {
-  client::HttpRequest call;
-  call.target = "/access/self";
-  const Result<HttpResponse> answer = session.call(call);
-  if (!answer.ok() || session.json()) {
-    return finish(session, answer, "");
+ExitCode show_self(CommandContext& context) {
+  client::HttpRequest request;
+  request.target = "/access/self";
+  const Result<HttpResponse> response = context.call(request);
+  if (!response.ok() || context.json()) {
+    return finish(context, response, "");
   }
-  const std::string name = get_bytes(object_of(answer), "name");
+  const std::string name = get_bytes(response_object(response), "name");
   if (name.empty()) {
-    session.print("this cluster does not control access: everyone has all rights\n");
+    context.print("this cluster does not control access: everyone has all rights\n");
   } else {
-    session.print(name + "\n");
+    context.print(name + "\n");
   }
   return ExitCode::kDone;
 }

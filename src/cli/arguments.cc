@@ -11,7 +11,7 @@
 namespace quorate::cli {
 namespace {
 
-const FlagSpec* find(std::string_view name, std::span<const FlagSpec> flags) {
+const FlagSpec* find_flag(std::string_view name, std::span<const FlagSpec> flags) {
   for (const FlagSpec& flag : flags) {
     if (flag.name == name) {
       return &flag;
@@ -20,18 +20,18 @@ const FlagSpec* find(std::string_view name, std::span<const FlagSpec> flags) {
   return nullptr;
 }
 
-Status unknown(std::string_view name, std::span<const FlagSpec> own,
-               std::span<const FlagSpec> common) {
+Status unknown_flag_error(std::string_view name, std::span<const FlagSpec> command_flags,
+                          std::span<const FlagSpec> common) {
   std::vector<std::string_view> known;
-  for (const std::span<const FlagSpec> flags : {own, common}) {
+  for (const std::span<const FlagSpec> flags : {command_flags, common}) {
     for (const FlagSpec& flag : flags) {
       known.push_back(flag.name);
     }
   }
-  const std::string_view meant = closest(name, known);
+  const std::string_view suggestion = closest_match(name, known);
   return Status(Code::kInvalidArgument,
                 "no such flag: " + std::string(name) +
-                    (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
+                    (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"));
 }
 
 // The values of a repeated list flag are concatenated. For any other flag the last value wins, so
@@ -42,9 +42,9 @@ Status set_flag(const FlagSpec& flag, std::string_view value, Arguments& argumen
   if (value.empty()) {
     return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");
   }
-  std::string& kept = arguments.flags[std::string(flag.name)];
-  const bool adds = flag.value.ends_with(",...") && !kept.empty();
-  kept = (adds ? kept + "," : "") + std::string(value);
+  std::string& stored = arguments.flags[std::string(flag.name)];
+  const bool appends = flag.value.ends_with(",...") && !stored.empty();
+  stored = (appends ? stored + "," : "") + std::string(value);
   return Status::success();
 }
 
@@ -59,12 +59,13 @@ std::optional<std::string> Arguments::value(std::string_view flag) const {
 }
 
 Result<Arguments> parse_arguments(const std::vector<std::string>& words,
-                                  std::span<const FlagSpec> own, std::span<const FlagSpec> common) {
+                                  std::span<const FlagSpec> command_flags,
+                                  std::span<const FlagSpec> common) {
   Arguments arguments;
   for (size_t i = 0; i < words.size(); ++i) {
     const std::string& word = words[i];
     if (word == "--") {
-      arguments.split = arguments.words.size();
+      arguments.words_before_dashes = arguments.words.size();
       arguments.words.insert(arguments.words.end(), words.begin() + static_cast<long>(i) + 1,
                              words.end());
       return arguments;
@@ -84,12 +85,12 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words,
     } else {
       name = word.substr(0, equals);
     }
-    const FlagSpec* flag = find(name, own);
+    const FlagSpec* flag = find_flag(name, command_flags);
     if (flag == nullptr) {
-      flag = find(name, common);
+      flag = find_flag(name, common);
     }
     if (flag == nullptr) {
-      return unknown(name, own, common);
+      return unknown_flag_error(name, command_flags, common);
     }
     if (flag->value.empty() != (equals == std::string::npos) && flag->value.empty()) {
       return Status(Code::kInvalidArgument, name + " takes no value");
@@ -112,13 +113,13 @@ std::string describe_flags(std::span<const FlagSpec> flags) {
   for (const FlagSpec& flag : flags) {
     std::string left = "  " + std::string(flag.name);
     left.append(flag.value.empty() ? "" : " ").append(flag.value);
-    text += explained(std::move(left), flag.help, 26);
+    text += format_help_entry(std::move(left), flag.help, 26);
   }
   return text;
 }
 
-Result<Duration> parse_span(std::string_view text, std::string_view flag,
-                            const DurationLimits& limits) {
+Result<Duration> parse_duration_flag(std::string_view text, std::string_view flag,
+                                     const DurationLimits& limits) {
   // The first unit that matches the end of the text is used, so "ms" must come before "s".
   constexpr std::pair<std::string_view, int64_t> kUnits[] = {
       {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}};
@@ -126,7 +127,7 @@ Result<Duration> parse_span(std::string_view text, std::string_view flag,
       std::find_if(std::begin(kUnits), std::end(kUnits),
                    [text](const auto& each) { return text.ends_with(each.first); });
   int64_t count = 0;
-  const bool is_whole = read_whole(text.substr(0, text.size() - unit->first.size()), count);
+  const bool is_whole = parse_whole_number(text.substr(0, text.size() - unit->first.size()), count);
   if (is_whole && count > limits.max.millis() / unit->second) {
     return Status(Code::kInvalidArgument, std::string(flag) + " must be at most " +
                                               std::to_string(limits.max.millis() / 86'400'000) +

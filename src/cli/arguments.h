@@ -27,16 +27,16 @@ struct FlagSpec {
 struct Arguments {
   std::vector<std::string> words;
   std::map<std::string, std::string, std::less<>> flags;
-  std::optional<size_t> split;  // the number of words before "--", if that was given
+  std::optional<size_t> words_before_dashes;  // the number of words before "--", if that was given
 
   [[nodiscard]] bool has(std::string_view flag) const { return flags.contains(flag); }
   [[nodiscard]] std::optional<std::string> value(std::string_view flag) const;
 };
 
-// Splits `words` into flags and positional arguments. `own` has the flags of this command, and
-// `common` those that every command accepts.
+// Splits `words` into flags and positional arguments. `command_flags` has the flags of this
+// command, and `common` those that every command accepts.
 [[nodiscard]] Result<Arguments> parse_arguments(const std::vector<std::string>& words,
-                                                std::span<const FlagSpec> own,
+                                                std::span<const FlagSpec> command_flags,
                                                 std::span<const FlagSpec> common);
 [[nodiscard]] std::string describe_flags(std::span<const FlagSpec> flags);
 
@@ -46,7 +46,7 @@ struct DurationLimits {
   Duration max = Duration::seconds(int64_t{36'500} * 86'400);
 };
 // Parses "1500ms", "30s", "10m", "2h", "7d", or a number of seconds. Errors name the flag.
-[[nodiscard]] Result<Duration> parse_span(std::string_view text, std::string_view flag,
-                                          const DurationLimits& limits = {});
+[[nodiscard]] Result<Duration> parse_duration_flag(std::string_view text, std::string_view flag,
+                                                   const DurationLimits& limits = {});
 
 }  // namespace quorate::cli

@@ -21,7 +21,7 @@ using client::HttpResponse;
 
 // ---- reading the status ------------------------------------------------------------------------
 
-std::string text_at(const json::object& object, std::string_view name) {
+std::string get_text(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains({name.data(), name.size()});
   if (value == nullptr || value->is_null()) {
     return "-";
@@ -41,7 +41,7 @@ std::string text_at(const json::object& object, std::string_view name) {
   return "no";
 }
 
-std::vector<json::object> objects_at(const json::object& object, std::string_view name) {
+std::vector<json::object> get_objects(const json::object& object, std::string_view name) {
   std::vector<json::object> list;
   for (const json::value& each : get_list(object, name)) {
     if (each.is_object()) {
@@ -58,7 +58,7 @@ std::string plain_text(const json::value& value) {
   return json::serialize(value);
 }
 
-std::string numbers_at(const json::object& object, std::string_view name) {
+std::string format_numbers(const json::object& object, std::string_view name) {
   std::string text;
   for (const json::value& each : get_list(object, name)) {
     if (!text.empty()) {
@@ -70,28 +70,28 @@ std::string numbers_at(const json::object& object, std::string_view name) {
 }
 
 // Formats a count with its noun, such as "1 node" or "3 nodes".
-std::string counted(uint64_t count, const std::string& noun) {
+std::string pluralize(uint64_t count, const std::string& noun) {
   return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
 }
 
 // Returns true if the cluster is new and still waits for some of its founding nodes. Advice about
 // lost majorities or upgrades would then be misleading.
-bool awaits_founders(const json::object& status) {
-  return text_at(status, "ready_why").starts_with("the cluster has not been created yet");
+bool awaits_initial_nodes(const json::object& status) {
+  return get_text(status, "ready_why").starts_with("the cluster has not been created yet");
 }
 
 std::string summary(const json::object& status) {
-  const std::vector<json::object> groups = objects_at(status, "groups");
-  const uint64_t wanted = get_number(status, "replication");
-  uint64_t fewest = wanted;  // the fewest voters of any group but the meta group
+  const std::vector<json::object> groups = get_objects(status, "groups");
+  const uint64_t replication_factor = get_number(status, "replication");
+  uint64_t fewest = replication_factor;  // the fewest voters of any group but the meta group
   size_t led = 0;
   uint64_t lag = 0;
   size_t members = 0;
   bool all_are_up = true;
-  for (const json::object& node : objects_at(status, "nodes")) {
-    if (text_at(node, "state") != "removed") {
+  for (const json::object& node : get_objects(status, "nodes")) {
+    if (get_text(node, "state") != "removed") {
       ++members;
-      all_are_up = all_are_up && text_at(node, "alive") == "yes";
+      all_are_up = all_are_up && get_text(node, "alive") == "yes";
     }
   }
   for (const json::object& group : groups) {
@@ -101,28 +101,28 @@ std::string summary(const json::object& status) {
     if (get_number(group, "id") != 0) {
       fewest = std::min<uint64_t>(fewest, get_list(group, "voters").size());
     }
-    for (const json::object& peer : objects_at(group, "peers")) {
+    for (const json::object& peer : get_objects(group, "peers")) {
       lag = std::max(lag, get_number(peer, "lag_entries"));
     }
   }
-  const std::string ready = text_at(status, "ready");
-  std::string text = "cluster " + text_at(status, "cluster") + ": " + counted(members, "node") +
+  const std::string ready = get_text(status, "ready");
+  std::string text = "cluster " + get_text(status, "cluster") + ": " + pluralize(members, "node") +
                      ", " + std::to_string(led) + " of " + std::to_string(groups.size()) +
                      " groups have a leader";
-  text += ", " + (fewest < wanted ? std::to_string(fewest) + " of " : std::string()) +
-          counted(wanted, "replica") + " each\n";
-  text += "node " + text_at(status, "node") + " (" + text_at(status, "version") + ", up " +
-          shown_span(get_number(status, "uptime_seconds") * 1'000) + ") is " +
-          (ready == "yes" ? "ready" : "NOT READY: " + text_at(status, "ready_why")) +
+  text += ", " + (fewest < replication_factor ? std::to_string(fewest) + " of " : std::string()) +
+          pluralize(replication_factor, "replica") + " each\n";
+  text += "node " + get_text(status, "node") + " (" + get_text(status, "version") + ", up " +
+          format_duration(get_number(status, "uptime_seconds") * 1'000) + ") is " +
+          (ready == "yes" ? "ready" : "NOT READY: " + get_text(status, "ready_why")) +
           "; replicas of the groups that it leads are at most " + std::to_string(lag) +
           " entries behind\n";
   // A halted group has no leader although its nodes are up. Its own message names the remedy.
   const auto reports_halt = [](const json::object& node) {
-    return text_at(node, "ready_why").find(" is halted ") != std::string::npos;
+    return get_text(node, "ready_why").find(" is halted ") != std::string::npos;
   };
   const bool is_halted =
-      reports_halt(status) || std::ranges::any_of(objects_at(status, "nodes"), reports_halt);
-  const bool may_lack_nodes = !awaits_founders(status) && !(is_halted && all_are_up);
+      reports_halt(status) || std::ranges::any_of(get_objects(status, "nodes"), reports_halt);
+  const bool may_lack_nodes = !awaits_initial_nodes(status) && !(is_halted && all_are_up);
   if (led < groups.size() && ready != "yes" && may_lack_nodes) {
     text +=
         "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
@@ -130,8 +130,8 @@ std::string summary(const json::object& status) {
         "see 'A majority is lost for good' in "
         "docs/operations/failures.md.\n";
   }
-  if (const uint64_t damages = get_number(status, "start_damages"); damages > 0) {
-    text += "at startup, this node found " + std::to_string(damages) +
+  if (const uint64_t damage_count = get_number(status, "start_damages"); damage_count > 0) {
+    text += "at startup, this node found " + std::to_string(damage_count) +
             " corrupted sections in its log and snapshots: check its disk\n";
   }
   return text;
@@ -139,23 +139,23 @@ std::string summary(const json::object& status) {
 
 std::string round_trip_of(const json::object& node) {
   const uint64_t tenths = (get_number(node, "round_trip_us") + 50) / 100;
-  if (!node.contains("round_trip_us") || text_at(node, "alive") == "no") {
+  if (!node.contains("round_trip_us") || get_text(node, "alive") == "no") {
     return "-";
   }
   return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " ms";
 }
 
 std::string upgrade_note(const json::object& status) {
-  if (awaits_founders(status)) {
+  if (awaits_initial_nodes(status)) {
     return "A new cluster starts when all of its nodes are running.\n";
   }
-  const std::string state = text_at(status, "upgrade");
+  const std::string state = get_text(status, "upgrade");
   if (state == "unknown") {
     return "This node does not know the members of the cluster. The table lists its "
            "configuration,\n"
            "which may include removed nodes and omit added ones. Ask a node that has its data.\n";
   }
-  const std::string text = "format level " + text_at(status, "format_level") + " is active";
+  const std::string text = "format level " + get_text(status, "format_level") + " is active";
   if (state == "in_progress") {
     return text + "; an upgrade is in progress, and any node can still be downgraded\n";
   }
@@ -184,25 +184,26 @@ std::string nodes_table(const json::object& status) {
                                                  "LEADS", "HOLDS", "HTTP", "RAFT", "ZONE", "HOST",
                                                  "ROUND TRIP", "VERSION", "LEVEL"}};
   std::string reasons;
-  for (const json::object& node : objects_at(status, "nodes")) {
-    if (text_at(node, "state") == "removed") {
+  for (const json::object& node : get_objects(status, "nodes")) {
+    if (get_text(node, "state") == "removed") {
       continue;  // a removed node stays in the list only so that the cluster can reject it
     }
-    if (text_at(node, "ready") == "no" && get_number(node, "id") != get_number(status, "node")) {
+    if (get_text(node, "ready") == "no" && get_number(node, "id") != get_number(status, "node")) {
       reasons +=
-          "node " + text_at(node, "id") + " is not ready: " + text_at(node, "ready_why") + "\n";
+          "node " + get_text(node, "id") + " is not ready: " + get_text(node, "ready_why") + "\n";
     }
-    if (text_at(node, "evicted") == "yes") {
-      reasons += "node " + text_at(node, "id") +
+    if (get_text(node, "evicted") == "yes") {
+      reasons += "node " + get_text(node, "id") +
                  " was down too long, so its replicas move to other nodes; remove it if it will "
                  "not return\n";
     }
     const bool meta = get_number(node, "id") == get_number(status, "leader");
-    rows.push_back({text_at(node, "id") + (meta ? "*" : ""), text_at(node, "state"),
-                    text_at(node, "alive"), text_at(node, "ready"), text_at(node, "may_stop"),
-                    text_at(node, "leaders"), text_at(node, "replicas"), text_at(node, "http"),
-                    text_at(node, "raft"), text_at(node, "zone"), text_at(node, "host"),
-                    round_trip_of(node), text_at(node, "version"), text_at(node, "format_level")});
+    rows.push_back({get_text(node, "id") + (meta ? "*" : ""), get_text(node, "state"),
+                    get_text(node, "alive"), get_text(node, "ready"), get_text(node, "may_stop"),
+                    get_text(node, "leaders"), get_text(node, "replicas"), get_text(node, "http"),
+                    get_text(node, "raft"), get_text(node, "zone"), get_text(node, "host"),
+                    round_trip_of(node), get_text(node, "version"),
+                    get_text(node, "format_level")});
   }
   return table(rows) + "(* leads the meta group, which manages the cluster)\n" + reasons;
 }
@@ -211,53 +212,53 @@ std::string groups_table(const json::object& status) {
   std::vector<std::vector<std::string>> rows = {{"GROUP", "SLOTS", "LEADER", "TERM", "VOTERS",
                                                  "LEARNERS", "HERE", "COMMIT", "APPLIED", "MEMORY",
                                                  "LEADER UPTIME"}};
-  for (const json::object& group : objects_at(status, "groups")) {
+  for (const json::object& group : get_objects(status, "groups")) {
     const bool meta = get_number(group, "id") == 0;
-    rows.push_back({text_at(group, "id"),
+    rows.push_back({get_text(group, "id"),
                     meta ? "meta"
-                         : text_at(group, "slot_begin") + "-" +
+                         : get_text(group, "slot_begin") + "-" +
                                std::to_string(get_number(group, "slot_end") - 1),
-                    text_at(group, "leader"), text_at(group, "term"), numbers_at(group, "voters"),
-                    numbers_at(group, "learners"), text_at(group, "role"), text_at(group, "commit"),
-                    text_at(group, "applied"),
+                    get_text(group, "leader"), get_text(group, "term"),
+                    format_numbers(group, "voters"), format_numbers(group, "learners"),
+                    get_text(group, "role"), get_text(group, "commit"), get_text(group, "applied"),
                     std::to_string(get_number(group, "memory_bytes") / 1024) + " KiB",
                     group.contains("leader_uptime_seconds")
-                        ? shown_span(get_number(group, "leader_uptime_seconds") * 1'000)
+                        ? format_duration(get_number(group, "leader_uptime_seconds") * 1'000)
                         : "-"});
   }
   return table(rows);
 }
 
-bool are_all_led(const json::object& status) {
-  const std::vector<json::object> groups = objects_at(status, "groups");
+bool all_groups_have_leaders(const json::object& status) {
+  const std::vector<json::object> groups = get_objects(status, "groups");
   return std::all_of(groups.begin(), groups.end(),
                      [](const json::object& group) { return get_number(group, "leader") != 0; });
 }
 
 // ---- commands ----------------------------------------------------------------------------------
 
-ExitCode status(CommandContext& session) {
-  const Result<HttpResponse> answer = session.call({.target = "/cluster/status"});
-  if (!answer.ok()) {
-    return session.fail(answer.status());
+ExitCode status(CommandContext& context) {
+  const Result<HttpResponse> response = context.call({.target = "/cluster/status"});
+  if (!response.ok()) {
+    return context.fail(response.status());
   }
-  const json::object status = object_of(answer);
+  const json::object status = response_object(response);
   if (status.empty()) {
-    return session.fail(Status(Code::kInternal, "the response is not a cluster status"));
+    return context.fail(Status(Code::kInternal, "the response is not a cluster status"));
   }
-  if (session.json()) {
-    session.print(answer->body);
+  if (context.json()) {
+    context.print(response->body);
   } else {
-    session.print(summary(status) + upgrade_note(status) + layout_notes(status) + "\n" +
+    context.print(summary(status) + upgrade_note(status) + layout_notes(status) + "\n" +
                   nodes_table(status));
-    session.print(session.arguments().has("--groups") ? "\n" + groups_table(status) : "");
+    context.print(context.arguments().has("--groups") ? "\n" + groups_table(status) : "");
   }
-  return are_all_led(status) ? ExitCode::kDone : ExitCode::kUnavailable;
+  return all_groups_have_leaders(status) ? ExitCode::kDone : ExitCode::kUnavailable;
 }
 
 // Formats a timestamp in local time, so that users can compare it with their clock or with the web
 // console.
-std::string time_of(uint64_t millis) {
+std::string format_local_time(uint64_t millis) {
   const auto seconds = static_cast<time_t>(millis / 1'000);
   tm parts{};
   ::localtime_r(&seconds, &parts);
@@ -266,40 +267,41 @@ std::string time_of(uint64_t millis) {
 }
 
 // Prints the newest event last, as in a log.
-ExitCode events(CommandContext& session) {
-  const std::string limit = session.arguments().value("--limit").value_or("20");
-  const Result<HttpResponse> answer =
-      session.call({.target = "/cluster/events?limit=" + percent_encode(limit)});
-  return show(session, answer, [](const json::object& response_json) {
-    std::vector<json::object> list = objects_at(response_json, "events");
+ExitCode events(CommandContext& context) {
+  const std::string limit = context.arguments().value("--limit").value_or("20");
+  const Result<HttpResponse> response =
+      context.call({.target = "/cluster/events?limit=" + percent_encode(limit)});
+  return print_response(context, response, [](const json::object& response_json) {
+    std::vector<json::object> list = get_objects(response_json, "events");
     std::reverse(list.begin(), list.end());
     std::string text;
     for (const json::object& event : list) {
-      text += time_of(get_number(event, "at_ms")) + "  " + text_at(event, "title");
-      const std::string detail = text_at(event, "detail");
+      text += format_local_time(get_number(event, "at_ms")) + "  " + get_text(event, "title");
+      const std::string detail = get_text(event, "detail");
       text += (detail == "-" ? "" : " (" + detail + ")") + "\n";
     }
     return text;
   });
 }
 
-ExitCode change(CommandContext& session, client::HttpRequest call, const std::string& done) {
-  const Result<HttpResponse> answer = session.write(std::move(call));
-  if (answer.status().code() == Code::kUnknownOutcome) {
-    return session.fail(
-        Status(Code::kUnknownOutcome, answer.status().message() +
+ExitCode send_change(CommandContext& context, client::HttpRequest request,
+                     const std::string& done) {
+  const Result<HttpResponse> response = context.write(std::move(request));
+  if (response.status().code() == Code::kUnknownOutcome) {
+    return context.fail(
+        Status(Code::kUnknownOutcome, response.status().message() +
                                           "; the change may still take effect once a majority of "
                                           "the nodes is up. Check with 'quorate cluster status'"));
   }
-  return show(session, answer, [&done](const json::object& changed) {
+  return print_response(context, response, [&done](const json::object& changed) {
     const uint64_t replicas = get_number(changed, "replicas_to_move");
     const uint64_t leaders = get_number(changed, "leaders_to_move");
     std::string text = done;
     if (get_number(changed, "node") != 0) {
-      text += " (node " + text_at(changed, "node") + ")";
+      text += " (node " + get_text(changed, "node") + ")";
     }
     if (replicas + leaders > 0) {
-      text += "; " + counted(replicas, "replica") + " and " + counted(leaders, "leader") +
+      text += "; " + pluralize(replicas, "replica") + " and " + pluralize(leaders, "leader") +
               " will move: see 'quorate cluster status --groups'";
     }
     return text + "\n";
@@ -307,7 +309,7 @@ ExitCode change(CommandContext& session, client::HttpRequest call, const std::st
 }
 
 // Parses the number of a node or group. Returns kInvalidArgument if the word is not a number.
-Result<uint64_t> number_of(const std::string& word) {
+Result<uint64_t> parse_id(const std::string& word) {
   uint64_t number = 0;
   const auto [end, error] = std::from_chars(word.data(), word.data() + word.size(), number);
   if (error != std::errc() || end != word.data() + word.size()) {
@@ -316,100 +318,100 @@ Result<uint64_t> number_of(const std::string& word) {
   return number;
 }
 
-ExitCode add(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode add(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   json::object body = {{"raft", arguments.words[0]}};
   if (const auto http = arguments.value("--http")) {
     body["http"] = *http;
   }
   if (const auto weight = arguments.value("--weight")) {
-    const Result<uint64_t> number = number_of(*weight);
+    const Result<uint64_t> number = parse_id(*weight);
     if (!number.ok()) {
-      return session.usage_error(number.status().message());
+      return context.usage_error(number.status().message());
     }
     body["weight"] = *number;
   }
-  return change(session,
-                {.method = "POST", .target = "/cluster/nodes", .body = json::serialize(body)},
-                "announced");
+  return send_change(context,
+                     {.method = "POST", .target = "/cluster/nodes", .body = json::serialize(body)},
+                     "announced");
 }
 
-ExitCode remove(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
-  const Result<uint64_t> node = number_of(arguments.words[0]);
+ExitCode remove(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  const Result<uint64_t> node = parse_id(arguments.words[0]);
   if (!node.ok()) {
-    return session.usage_error(node.status().message());
+    return context.usage_error(node.status().message());
   }
-  return change(session,
-                {.method = "DELETE",
-                 .target = "/cluster/nodes/" + std::to_string(*node) +
-                           (arguments.has("--force") ? "?force=true" : "")},
-                arguments.has("--force") ? "removed" : "draining");
+  return send_change(context,
+                     {.method = "DELETE",
+                      .target = "/cluster/nodes/" + std::to_string(*node) +
+                                (arguments.has("--force") ? "?force=true" : "")},
+                     arguments.has("--force") ? "removed" : "draining");
 }
 
-ExitCode replace(CommandContext& session) {
-  const Result<uint64_t> source = number_of(session.arguments().words[0]);
-  const Result<uint64_t> target = number_of(session.arguments().words[1]);
+ExitCode replace(CommandContext& context) {
+  const Result<uint64_t> source = parse_id(context.arguments().words[0]);
+  const Result<uint64_t> target = parse_id(context.arguments().words[1]);
   if (!source.ok() || !target.ok()) {
-    return session.usage_error((source.ok() ? target : source).status().message());
+    return context.usage_error((source.ok() ? target : source).status().message());
   }
   const json::object body = {{"with", *target}};
-  return change(session,
-                {.method = "POST",
-                 .target = "/cluster/nodes/" + std::to_string(*source) + "/replace",
-                 .body = json::serialize(body)},
-                "replacing");
+  return send_change(context,
+                     {.method = "POST",
+                      .target = "/cluster/nodes/" + std::to_string(*source) + "/replace",
+                      .body = json::serialize(body)},
+                     "replacing");
 }
 
-ExitCode transfer(CommandContext& session) {
-  const Result<uint64_t> group = number_of(session.arguments().words[0]);
-  const Result<uint64_t> target = number_of(session.arguments().words[1]);
+ExitCode transfer(CommandContext& context) {
+  const Result<uint64_t> group = parse_id(context.arguments().words[0]);
+  const Result<uint64_t> target = parse_id(context.arguments().words[1]);
   if (!group.ok() || !target.ok()) {
-    return session.usage_error((group.ok() ? target : group).status().message());
+    return context.usage_error((group.ok() ? target : group).status().message());
   }
   const json::object body = {{"group", *group}, {"to", *target}};
-  return change(session,
-                {.method = "POST", .target = "/cluster/transfer", .body = json::serialize(body)},
-                "leadership handed over");
+  return send_change(
+      context, {.method = "POST", .target = "/cluster/transfer", .body = json::serialize(body)},
+      "leadership handed over");
 }
 
-ExitCode rebalance(CommandContext& session) {
-  return change(session, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
+ExitCode rebalance(CommandContext& context) {
+  return send_change(context, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
 }
 
-ExitCode upgrade(CommandContext& session) {
-  if (session.arguments().words[0] != "finalize") {
-    return session.usage_error("unknown action; use 'quorate cluster upgrade finalize'");
+ExitCode upgrade(CommandContext& context) {
+  if (context.arguments().words[0] != "finalize") {
+    return context.usage_error("unknown action; use 'quorate cluster upgrade finalize'");
   }
-  const Result<HttpResponse> answer =
-      session.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});
-  return show(session, answer, [](const json::object& response_json) {
-    return "finalized: format level " + text_at(response_json, "format_level") + " is active\n";
+  const Result<HttpResponse> response =
+      context.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});
+  return print_response(context, response, [](const json::object& response_json) {
+    return "finalized: format level " + get_text(response_json, "format_level") + " is active\n";
   });
 }
 
-ExitCode replication(CommandContext& session) {
-  const Result<uint64_t> replicas = number_of(session.arguments().words[0]);
+ExitCode replication(CommandContext& context) {
+  const Result<uint64_t> replicas = parse_id(context.arguments().words[0]);
   if (!replicas.ok()) {
-    return session.usage_error(replicas.status().message());
+    return context.usage_error(replicas.status().message());
   }
   const json::object body = {{"replicas", *replicas}};
-  return change(session,
-                {.method = "POST", .target = "/cluster/replication", .body = json::serialize(body)},
-                counted(*replicas, "replica") + " of each group, if there are enough nodes");
+  return send_change(
+      context, {.method = "POST", .target = "/cluster/replication", .body = json::serialize(body)},
+      pluralize(*replicas, "replica") + " of each group, if there are enough nodes");
 }
 
-ExitCode leaders(CommandContext& session) {
-  const std::string& list = session.arguments().words[0];
+ExitCode leaders(CommandContext& context) {
+  const std::string& list = context.arguments().words[0];
   json::array zones;
   std::istringstream names(list == "any" ? "" : list);
   for (std::string zone; std::getline(names, zone, ',');) {
     zones.emplace_back(zone);
   }
   const json::object body = {{"zones", zones}};
-  return change(session,
-                {.method = "POST", .target = "/cluster/leaders", .body = json::serialize(body)},
-                zones.empty() ? "leaders prefer no zone" : "leaders prefer " + list);
+  return send_change(
+      context, {.method = "POST", .target = "/cluster/leaders", .body = json::serialize(body)},
+      zones.empty() ? "leaders prefer no zone" : "leaders prefer " + list);
 }
 
 // ---- the table ---------------------------------------------------------------------------------

@@ -46,7 +46,7 @@ constexpr FlagSpec kCommonFlags[] = {
     {"--help", "", "show this help"},
 };
 
-std::string environment(const char* name) {
+std::string get_env(const char* name) {
   const char* value = std::getenv(name);
   return value == nullptr ? "" : value;
 }
@@ -58,8 +58,8 @@ bool is_host_and_port(std::string_view node) {
   if (colon == std::string_view::npos || colon == 0 || node.find('/') != std::string_view::npos) {
     return false;
   }
-  const auto [read, error] = std::from_chars(node.data() + colon + 1, end, port);
-  return error == std::errc() && read == end;
+  const auto [parsed_end, error] = std::from_chars(node.data() + colon + 1, end, port);
+  return error == std::errc() && parsed_end == end;
 }
 
 // Returns the token itself or, if the text is "@FILE", the first line of that file.
@@ -69,11 +69,11 @@ Result<std::string> read_token(const std::string& text) {
   }
   Result<LineReader> lines = LineReader::open(text.substr(1));
   std::string line;
-  const Result<bool> read = lines.ok() ? lines->next(line) : Result<bool>(lines.status());
-  if (!read.ok() || line.empty()) {
+  const Result<bool> has_line = lines.ok() ? lines->next(line) : Result<bool>(lines.status());
+  if (!has_line.ok() || line.empty()) {
     const std::string empty = text.substr(1) + " holds no token";
     return Status(Code::kInvalidArgument,
-                  "--token: " + (read.ok() ? empty : read.status().message()));
+                  "--token: " + (has_line.ok() ? empty : has_line.status().message()));
   }
   return line;
 }
@@ -85,27 +85,26 @@ Status read_tls(const Arguments& arguments, client::Options& options) {
       {"--tls-key", &options.tls_key}};
   for (const auto& [flag, path] : files) {
     const bool has_variable = flag == "--tls-authority";
-    *path =
-        arguments.value(flag).value_or(has_variable ? environment("QUORATE_TLS_AUTHORITY") : "");
+    *path = arguments.value(flag).value_or(has_variable ? get_env("QUORATE_TLS_AUTHORITY") : "");
     Status readable;
     if (!path->empty()) {
       readable = check_readable(*path);
     }
     if (!readable.ok()) {
-      return readable.saying(std::string(flag) + ": " + readable.message());
+      return readable.with_message(std::string(flag) + ": " + readable.message());
     }
   }
   options.tls = arguments.has("--tls") || !options.tls_authority.empty();
   return Status::success();
 }
 
-std::string overview(std::string_view group, std::string_view intro,
-                     std::span<const Command> commands) {
+std::string group_help(std::string_view group, std::string_view intro,
+                       std::span<const Command> commands) {
   std::string text = wrapped_paragraphs(intro) + "\nUsage: quorate " + std::string(group) +
                      " COMMAND [ARGUMENTS] [FLAGS]\n\n";
   for (const Command& command : commands) {
     std::string left = "  " + std::string(command.name) + " " + std::string(command.usage);
-    text += explained(std::move(left), command.summary, 28);
+    text += format_help_entry(std::move(left), command.summary, 28);
   }
   text += "\nFlags of every command:\n" + describe_flags(kCommonFlags);
   return text + "\n" +
@@ -116,15 +115,15 @@ std::string overview(std::string_view group, std::string_view intro,
 }
 
 // Returns a command's name, preceded by its command group if it has one, such as "kv put".
-std::string path_of(std::string_view group, const Command& command) {
+std::string full_name(std::string_view group, const Command& command) {
   if (group.empty()) {
     return std::string(command.name);
   }
   return std::string(group) + " " + std::string(command.name);
 }
 
-std::string page(std::string_view group, const Command& command) {
-  std::string text = "quorate " + path_of(group, command);
+std::string command_help(std::string_view group, const Command& command) {
+  std::string text = "quorate " + full_name(group, command);
   if (!command.usage.empty()) {
     text += " ";
   }
@@ -139,10 +138,10 @@ std::string page(std::string_view group, const Command& command) {
 }
 
 std::string json_of_error(const Status& status) {
-  boost::json::object error = {{"code", std::string(row_of(status.code()).name)},
+  boost::json::object error = {{"code", std::string(info_of(status.code()).name)},
                                {"message", status.message()}};
   if (status.reason() != Reason::kNone) {
-    error["reason"] = std::string(row_of(status.reason()).name);
+    error["reason"] = std::string(info_of(status.reason()).name);
   }
   return boost::json::serialize(boost::json::object{{"error", error}}) + "\n";
 }
@@ -154,11 +153,12 @@ bool asks_for_json(const std::vector<std::string>& words) {
 
 // Reports a usage error. With --json it is also printed as JSON to standard output, where a program
 // expects all errors.
-ExitCode wrong_usage(std::string_view text, std::string_view see, bool json, ConsoleIo& io) {
+ExitCode report_usage_error(std::string_view text, std::string_view help_topic, bool json,
+                            ConsoleIo& io) {
   if (json) {
     io.out(json_of_error(Status(Code::kInvalidArgument, std::string(text))));
   }
-  io.error("quorate: " + std::string(text) + "\nSee: quorate " + std::string(see) + "\n");
+  io.error("quorate: " + std::string(text) + "\nSee: quorate " + std::string(help_topic) + "\n");
   return ExitCode::kUsage;
 }
 
@@ -180,12 +180,12 @@ constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
 std::function<void(const Status&, Duration)> retry_reporter(const client::Options& options,
                                                             ConsoleIo& io) {
   return [&io, has_warned = false, refused = size_t{0}, nodes = options.nodes.size(),
-          max = options.timeout](const Status& last, Duration since) mutable {
+          max = options.timeout](const Status& last, Duration elapsed) mutable {
     if (last.reason() == Reason::kCannotConnect) {
       ++refused;
     }
-    if (!has_warned && (since >= kSilence || refused >= nodes)) {
-      io.error("waiting for up to " + shown_span(static_cast<uint64_t>(max.millis())) + ": " +
+    if (!has_warned && (elapsed >= kSilence || refused >= nodes)) {
+      io.error("waiting for up to " + format_duration(static_cast<uint64_t>(max.millis())) + ": " +
                last.message() + "\n");
       has_warned = true;
     }
@@ -194,10 +194,10 @@ std::function<void(const Status&, Duration)> retry_reporter(const client::Option
 
 // Returns an error message if the command's first argument is a required name, such as KEY, and the
 // user passed an empty string for it. Otherwise returns an empty string.
-std::string missing_name(const Command& command, const std::vector<std::string>& given) {
+std::string empty_name_error(const Command& command, const std::vector<std::string>& words) {
   const std::string_view usage = command.usage;
   std::string name(usage.substr(0, usage.find_first_not_of("ABCDEFGHIJKLMNOPQRSTUVWXYZ")));
-  if (name.empty() || given.empty() || !given.front().empty()) {
+  if (name.empty() || words.empty() || !words.front().empty()) {
     return "";
   }
   for (char& letter : name) {
@@ -207,42 +207,42 @@ std::string missing_name(const Command& command, const std::vector<std::string>&
   return (has_vowel ? "an " : "a ") + name + " must not be empty";
 }
 
-ExitCode run_found(std::string_view group, const Command& command,
-                   const std::vector<std::string>& words, ConsoleIo& io) {
-  const std::string see = "help " + path_of(group, command);
+ExitCode parse_and_run(std::string_view group, const Command& command,
+                       const std::vector<std::string>& words, ConsoleIo& io) {
+  const std::string help_topic = "help " + full_name(group, command);
   const bool json = asks_for_json(words);
   Result<Arguments> arguments = parse_arguments(words, command.flags, kCommonFlags);
   if (arguments.ok() && arguments->has("--help")) {
-    io.out(page(group, command));
+    io.out(command_help(group, command));
     return ExitCode::kDone;
   }
   if (!arguments.ok()) {
-    return wrong_usage(arguments.status().message(), see, json, io);
+    return report_usage_error(arguments.status().message(), help_topic, json, io);
   }
-  const std::vector<std::string>& given = arguments->words;
-  if (given.size() < command.words_min || given.size() > command.words_max) {
-    std::string wrong = "an argument is missing";
-    if (given.size() >= command.words_min) {
-      wrong = "unexpected argument: " + given[command.words_max];
+  const std::vector<std::string>& positional = arguments->words;
+  if (positional.size() < command.words_min || positional.size() > command.words_max) {
+    std::string message = "an argument is missing";
+    if (positional.size() >= command.words_min) {
+      message = "unexpected argument: " + positional[command.words_max];
     }
-    return wrong_usage(
-        wrong + "\nusage: quorate " + path_of(group, command) + " " + std::string(command.usage),
-        see, json, io);
+    return report_usage_error(message + "\nusage: quorate " + full_name(group, command) + " " +
+                                  std::string(command.usage),
+                              help_topic, json, io);
   }
-  const std::string missing = missing_name(command, given);
+  const std::string missing = empty_name_error(command, positional);
   if (!missing.empty()) {
-    return wrong_usage(missing, see, json, io);
+    return report_usage_error(missing, help_topic, json, io);
   }
   Result<client::Options> options = read_client_options(*arguments);
   if (!options.ok()) {
-    return wrong_usage(options.status().message(), see, json, io);
+    return report_usage_error(options.status().message(), help_topic, json, io);
   }
   options->on_retry = retry_reporter(*options, io);
-  CommandContext session(std::move(*arguments), *options, see, io);
+  CommandContext context(std::move(*arguments), *options, help_topic, io);
   if (command.verb != nullptr) {
-    return run_verb(*command.verb, session);
+    return run_verb(*command.verb, context);
   }
-  return command.run(session);
+  return command.run(context);
 }
 
 // Advice for errors that new users often meet.
@@ -272,8 +272,8 @@ std::string_view hint_for(const Status& status) {
        "QUORATE_TLS_AUTHORITY."},
       {"may not call open on '",
        "\nYou also need access to the lock owner's name: choose one with --owner NAME."}};
-  for (const auto& [part, hint] : kHints) {
-    if (status.message().find(part) != std::string::npos) {
+  for (const auto& [pattern, hint] : kHints) {
+    if (status.message().find(pattern) != std::string::npos) {
       return hint;
     }
   }
@@ -283,15 +283,15 @@ std::string_view hint_for(const Status& status) {
 }  // namespace
 
 const Command* find_command(std::string_view name, std::span<const Command> commands) {
-  const auto named = [commands](std::string_view wanted) {
+  const auto find_by_name = [commands](std::string_view wanted) {
     const auto at = std::find_if(commands.begin(), commands.end(),
                                  [wanted](const Command& each) { return each.name == wanted; });
     return at == commands.end() ? nullptr : &*at;
   };
-  const Command* found = named(name);
-  for (const auto& [word, meant] : kSynonyms) {
+  const Command* found = find_by_name(name);
+  for (const auto& [word, canonical_name] : kSynonyms) {
     if (found == nullptr && word == name) {
-      found = named(meant);
+      found = find_by_name(canonical_name);
     }
   }
   return found;
@@ -299,7 +299,7 @@ const Command* find_command(std::string_view name, std::span<const Command> comm
 
 Result<client::Options> read_client_options(const Arguments& arguments) {
   client::Options options;
-  const std::string nodes = arguments.value("--node").value_or(environment("QUORATE_NODES"));
+  const std::string nodes = arguments.value("--node").value_or(get_env("QUORATE_NODES"));
   if (!nodes.empty()) {
     options.nodes = split_nodes(nodes);
   }
@@ -309,22 +309,23 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
     }
   }
   if (const auto text = arguments.value("--timeout")) {
-    const Result<Duration> timeout = parse_span(*text, "--timeout", {.min = Duration::millis(1)});
+    const Result<Duration> timeout =
+        parse_duration_flag(*text, "--timeout", {.min = Duration::millis(1)});
     RETURN_IF_ERROR(timeout);
     options.timeout = *timeout;
   }
   RETURN_IF_ERROR(read_tls(arguments, options));
   const Result<std::string> token =
-      read_token(arguments.value("--token").value_or(environment("QUORATE_TOKEN")));
+      read_token(arguments.value("--token").value_or(get_env("QUORATE_TOKEN")));
   RETURN_IF_ERROR(token);
   options.token = *token;
-  options.user = environment("QUORATE_USER");
-  options.password = environment("QUORATE_PASSWORD");
-  options.others = std::make_shared<client::NodeDiscovery>();
+  options.user = get_env("QUORATE_USER");
+  options.password = get_env("QUORATE_PASSWORD");
+  options.discovery = std::make_shared<client::NodeDiscovery>();
   return options;
 }
 
-ExitCode exit_of(Code code) {
+ExitCode exit_code_of(Code code) {
   switch (code) {
     case Code::kOk: return ExitCode::kDone;
     case Code::kUnknownOutcome: return ExitCode::kUnknown;
@@ -341,42 +342,42 @@ bool RetryTimer::wait() const {
   return std::chrono::steady_clock::now() < end_;
 }
 
-CommandContext::CommandContext(Arguments arguments, client::Options options, std::string see,
+CommandContext::CommandContext(Arguments arguments, client::Options options, std::string help_topic,
                                ConsoleIo& io)
     : arguments_(std::move(arguments)),
       options_(options),
       client_(std::move(options)),
-      see_(std::move(see)),
+      help_topic_(std::move(help_topic)),
       io_(io) {}
 
 CommandContext::~CommandContext() = default;
 
-Result<client::HttpResponse> CommandContext::call(client::HttpRequest call) {
-  call.idempotent = true;
-  return client_.call(call);
+Result<client::HttpResponse> CommandContext::call(client::HttpRequest request) {
+  request.idempotent = true;
+  return client_.call(request);
 }
 
-Result<client::HttpResponse> CommandContext::write(client::HttpRequest call) {
-  call.headers.emplace_back("Idempotency-Key", client::new_idempotency_key());
-  call.idempotent = true;
-  return client_.call(call);
+Result<client::HttpResponse> CommandContext::write(client::HttpRequest request) {
+  request.headers.emplace_back("Idempotency-Key", client::new_idempotency_key());
+  request.idempotent = true;
+  return client_.call(request);
 }
 
-client::HttpClient CommandContext::client_for(Duration wait) const {
+client::HttpClient CommandContext::blocking_client(Duration wait) const {
   client::Options options = options_;
   options.timeout = wait + options.timeout;
-  options.try_timeout = wait + options.try_timeout;
+  options.attempt_timeout = wait + options.attempt_timeout;
   options.on_retry = retry_reporter(options, io_);
   return client::HttpClient(std::move(options));
 }
 
-Status CommandContext::stream(const client::HttpRequest& call, Duration silence,
-                              const client::OnChunk& piece) {
-  return client_.stream(call, silence, piece);
+Status CommandContext::stream(const client::HttpRequest& request, Duration idle_timeout,
+                              const client::OnChunk& on_chunk) {
+  return client_.stream(request, idle_timeout, on_chunk);
 }
 
 ExitCode CommandContext::usage_error(std::string_view text) {
-  return wrong_usage(text, see_, json(), io_);
+  return report_usage_error(text, help_topic_, json(), io_);
 }
 
 ExitCode CommandContext::fail_input(const Status& status) {
@@ -386,7 +387,7 @@ ExitCode CommandContext::fail_input(const Status& status) {
   return fail(status);
 }
 
-void CommandContext::tell_done(std::string_view verb, uint64_t count) {
+void CommandContext::report_partial_progress(std::string_view verb, uint64_t count) {
   if (count > 0) {
     io_.error(std::string(verb) + " " + std::to_string(count) + " before the error\n");
   }
@@ -398,44 +399,45 @@ ExitCode CommandContext::fail(const Status& status) {
   } else {
     io_.error("quorate: " + status.to_string() + std::string(hint_for(status)) + "\n");
   }
-  return exit_of(status.code());
+  return exit_code_of(status.code());
 }
 
 ExitCode run_command(std::string_view group, std::string_view intro,
                      std::span<const Command> commands, const std::vector<std::string>& words,
                      ConsoleIo& io) {
-  const bool helps =
+  const bool wants_help =
       !words.empty() && (words[0] == "help" || words[0] == "--help" || words[0] == "-h");
-  if (words.empty() || (helps && words.size() == 1)) {
-    (words.empty() ? io.error : io.out)(overview(group, intro, commands));
+  if (words.empty() || (wants_help && words.size() == 1)) {
+    (words.empty() ? io.error : io.out)(group_help(group, intro, commands));
     return words.empty() ? ExitCode::kUsage : ExitCode::kDone;
   }
-  const std::string& name = words[helps ? 1 : 0];
+  const std::string& name = words[wants_help ? 1 : 0];
   const Command* command = find_command(name, commands);
   if (command == nullptr) {
     std::vector<std::string_view> known;
     for (const Command& each : commands) {
       known.push_back(each.name);
     }
-    const std::string_view meant = closest(name, known);
-    return wrong_usage("no such command: " + std::string(group) + " " + name +
-                           (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"),
-                       "help " + std::string(group), asks_for_json(words), io);
+    const std::string_view suggestion = closest_match(name, known);
+    return report_usage_error(
+        "no such command: " + std::string(group) + " " + name +
+            (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"),
+        "help " + std::string(group), asks_for_json(words), io);
   }
-  if (helps) {
-    io.out(page(group, *command));
+  if (wants_help) {
+    io.out(command_help(group, *command));
     return ExitCode::kDone;
   }
-  return run_found(group, *command, {words.begin() + 1, words.end()}, io);
+  return parse_and_run(group, *command, {words.begin() + 1, words.end()}, io);
 }
 
 ExitCode run_single(const Command& command, const std::vector<std::string>& words, ConsoleIo& io) {
-  const bool helps = !words.empty() && (words[0] == "help" || words[0] == "-h");
-  if (helps) {
-    io.out(page("", command));
+  const bool wants_help = !words.empty() && (words[0] == "help" || words[0] == "-h");
+  if (wants_help) {
+    io.out(command_help("", command));
     return ExitCode::kDone;
   }
-  return run_found("", command, words, io);
+  return parse_and_run("", command, words, io);
 }
 
 std::span<const FlagSpec> common_flags() { return kCommonFlags; }
@@ -487,8 +489,8 @@ ConsoleIo standard_io() {
   io.out_is_terminal = isatty(STDOUT_FILENO) == 1;
   io.out_width = [] {
     winsize size{};
-    const bool known = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_col > 0;
-    return known ? size.ws_col : SIZE_MAX;
+    const bool has_width = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_col > 0;
+    return has_width ? size.ws_col : SIZE_MAX;
   };
   return io;
 }

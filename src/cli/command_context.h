@@ -25,7 +25,7 @@ enum class ExitCode : int {
   kUnavailable = 3,  // no response, and nothing was done
   kUnknown = 4,      // no response, and the outcome is unknown
 };
-[[nodiscard]] ExitCode exit_of(Code code);
+[[nodiscard]] ExitCode exit_code_of(Code code);
 
 struct ConsoleIo {
   std::function<void(std::string_view)> out;
@@ -49,8 +49,9 @@ class RetryTimer {
 
 class CommandContext {
  public:
-  // `see` is the help command to suggest after a usage error, such as "help kv put".
-  CommandContext(Arguments arguments, client::Options options, std::string see, ConsoleIo& io);
+  // `help_topic` is the help command to suggest after a usage error, such as "help kv put".
+  CommandContext(Arguments arguments, client::Options options, std::string help_topic,
+                 ConsoleIo& io);
   ~CommandContext();
 
   [[nodiscard]] const Arguments& arguments() const { return arguments_; }
@@ -58,22 +59,22 @@ class CommandContext {
   [[nodiscard]] ConsoleIo& io() { return io_; }
   void print(std::string_view text) { io_.out(text); }
 
-  [[nodiscard]] Result<client::HttpResponse> call(client::HttpRequest call);
+  [[nodiscard]] Result<client::HttpResponse> call(client::HttpRequest request);
   // Sends a request once, without retries.
-  [[nodiscard]] Result<client::HttpResponse> call_once(client::HttpRequest call) {
-    return client_.call(call);
+  [[nodiscard]] Result<client::HttpResponse> call_once(client::HttpRequest request) {
+    return client_.call(request);
   }
   // Sends a write with a new idempotency key, so that it takes effect only once even if it is
   // retried.
-  [[nodiscard]] Result<client::HttpResponse> write(client::HttpRequest call);
+  [[nodiscard]] Result<client::HttpResponse> write(client::HttpRequest request);
   // Reads a streaming response; see HttpClient::stream.
-  [[nodiscard]] Status stream(const client::HttpRequest& call, Duration silence,
-                              const client::OnChunk& piece);
+  [[nodiscard]] Status stream(const client::HttpRequest& request, Duration idle_timeout,
+                              const client::OnChunk& on_chunk);
   // Returns the client's options, for commands that open their own connections.
   [[nodiscard]] const client::Options& client_options() const { return options_; }
   // Returns a client for calls that may block in the cluster for up to `wait`, such as acquiring a
   // lock. Its timeouts are the usual ones plus `wait`.
-  [[nodiscard]] client::HttpClient client_for(Duration wait) const;
+  [[nodiscard]] client::HttpClient blocking_client(Duration wait) const;
   [[nodiscard]] RetryTimer retry_timer() const { return RetryTimer(options_.timeout); }
   // Prints the error and returns the exit code.
   ExitCode fail(const Status& status);
@@ -84,13 +85,13 @@ class CommandContext {
   ExitCode fail_input(const Status& status);
   // Tells the user how far a command with many steps got; call it before fail(). Unless `count` is
   // zero, it prints a line such as "stored 1000 before the error".
-  void tell_done(std::string_view verb, uint64_t count);
+  void report_partial_progress(std::string_view verb, uint64_t count);
 
  private:
   Arguments arguments_;
   const client::Options options_;
   client::HttpClient client_;
-  const std::string see_;
+  const std::string help_topic_;
   ConsoleIo& io_;
 };
 
@@ -104,7 +105,7 @@ struct Command {
   std::span<const FlagSpec> flags;
   size_t words_min = 0;
   size_t words_max = 0;
-  ExitCode (*run)(CommandContext& session) = nullptr;
+  ExitCode (*run)(CommandContext& context) = nullptr;
   // Set instead of `run` if the command is generated from a service's verb (verb_commands.h).
   const VerbCommand* verb = nullptr;
 };

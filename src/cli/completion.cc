@@ -29,7 +29,7 @@ std::string shell_quoted(std::string_view text) {
 using Items = std::vector<CompletionItem>;
 
 // Returns the completions that may follow `word`. They are the same for bash and zsh.
-Items words_of(const CompletionCommand& word) {
+Items completions_after(const CompletionCommand& word) {
   Items items = word.words;
   for (const Command& command : word.commands) {
     items.push_back({std::string(command.name), std::string(command.summary)});
@@ -40,7 +40,7 @@ Items words_of(const CompletionCommand& word) {
 // A function that formats the items as the shell code for one branch of a `case` statement.
 using Show = std::string (*)(const Items& items);
 
-std::string branch(const std::string& pattern, const std::string& shown) {
+std::string case_branch(const std::string& pattern, const std::string& shown) {
   if (shown.empty()) {
     return "";
   }
@@ -50,7 +50,7 @@ std::string branch(const std::string& pattern, const std::string& shown) {
 std::string word_branches(std::span<const CompletionCommand> words, Show show) {
   std::string branches;
   for (const CompletionCommand& word : words) {
-    branches += branch(std::string(word.name), show(words_of(word)));
+    branches += case_branch(std::string(word.name), show(completions_after(word)));
   }
   return branches;
 }
@@ -60,15 +60,15 @@ std::string flag_branches(std::span<const CompletionCommand> words, Show show) {
   for (const CompletionCommand& word : words) {
     const std::string name(word.name);
     for (const Command& command : word.commands) {
-      branches += branch(shell_quoted(name + " " + std::string(command.name)),
-                         show(completion_flags(command.flags)));
+      branches += case_branch(shell_quoted(name + " " + std::string(command.name)),
+                              show(completion_flags(command.flags)));
     }
-    branches += branch(shell_quoted(name + " ") + "*", show(word.flags));
+    branches += case_branch(shell_quoted(name + " ") + "*", show(word.flags));
   }
   return branches;
 }
 
-Items top_of(std::span<const CompletionCommand> words) {
+Items top_level_items(std::span<const CompletionCommand> words) {
   Items items;
   for (const CompletionCommand& word : words) {
     items.push_back({std::string(word.name), std::string(word.summary)});
@@ -102,7 +102,7 @@ std::string bash_script(std::span<const CompletionCommand> words) {
          "  fi\n"
          "  if ((at == 1)); then\n"
          "    " +
-         bash_words(top_of(words)) +
+         bash_words(top_level_items(words)) +
          "\n"
          "  elif [[ $current == -* ]]; then\n"
          "    case \"${line[1]} ${line[2]}\" in\n" +
@@ -147,7 +147,7 @@ std::string zsh_script(std::span<const CompletionCommand> words) {
          "  fi\n"
          "  if ((at == 2)); then\n"
          "    " +
-         zsh_items(top_of(words)) +
+         zsh_items(top_level_items(words)) +
          "\n"
          "  elif [[ $PREFIX == -* ]]; then\n"
          "    case \"$line[2] $line[3]\" in\n" +
@@ -168,10 +168,10 @@ std::string zsh_script(std::span<const CompletionCommand> words) {
 std::string subcommands_help(std::span<const Subcommand> subcommands, size_t column) {
   std::string help;
   for (const Subcommand& subcommand : subcommands) {
-    const size_t summary_at = help.size() + column;
+    const size_t summary_column = help.size() + column;
     help.append("  ").append(subcommand.name).append(" ").append(subcommand.arguments);
-    if (help.size() < summary_at) {
-      help.resize(summary_at, ' ');
+    if (help.size() < summary_column) {
+      help.resize(summary_column, ' ');
     } else {
       help.append("\n").append(column, ' ');
     }
@@ -196,9 +196,9 @@ std::vector<CompletionItem> completion_words(std::span<const Subcommand> subcomm
   return words;
 }
 
-std::vector<CompletionItem> completion_flags(std::span<const FlagSpec> own) {
+std::vector<CompletionItem> completion_flags(std::span<const FlagSpec> command_flags) {
   Items items;
-  for (const std::span<const FlagSpec> list : {own, common_flags()}) {
+  for (const std::span<const FlagSpec> list : {command_flags, common_flags()}) {
     for (const FlagSpec& flag : list) {
       items.push_back({std::string(flag.name), std::string(flag.help)});
     }

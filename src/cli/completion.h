@@ -40,7 +40,7 @@ struct CompletionCommand {
 };
 
 // Returns a command's own flags and the flags that every command accepts, as completion items.
-[[nodiscard]] std::vector<CompletionItem> completion_flags(std::span<const FlagSpec> own);
+[[nodiscard]] std::vector<CompletionItem> completion_flags(std::span<const FlagSpec> command_flags);
 
 enum class Shell : uint8_t { kBash, kZsh };
 

@@ -18,14 +18,14 @@ bool is_environment_error(int error) {
 }
 
 Status read_error(const std::string& path) {
-  const std::string what = path == "-" ? "standard input" : path;
+  const std::string display_name = path == "-" ? "standard input" : path;
   return Status(is_environment_error(errno) ? Code::kUnavailable : Code::kNotFound,
-                "cannot read " + what + ": " + std::strerror(errno));
+                "cannot read " + display_name + ": " + std::strerror(errno));
 }
 
 bool is_directory(const std::string& path) {
-  struct stat about {};
-  return ::stat(path.c_str(), &about) == 0 && S_ISDIR(about.st_mode);
+  struct stat file_stat {};
+  return ::stat(path.c_str(), &file_stat) == 0 && S_ISDIR(file_stat.st_mode);
 }
 
 }  // namespace
@@ -68,8 +68,8 @@ Result<LineReader> LineReader::open(const std::string& path) {
 Result<bool> LineReader::next(std::string& line) {
   std::FILE* const file = file_ == nullptr ? stdin : file_.get();
   char* text = nullptr;
-  size_t room = 0;
-  const ssize_t length = ::getline(&text, &room, file);
+  size_t capacity = 0;
+  const ssize_t length = ::getline(&text, &capacity, file);
   const std::unique_ptr<char, decltype(&std::free)> owned(text, &std::free);
   if (length < 0) {
     if (std::ferror(file) != 0) {
@@ -100,26 +100,26 @@ Status write_file(std::FILE* file, std::string_view bytes, const std::string& pa
 }
 
 Result<AtomicFileWriter> AtomicFileWriter::open(const std::string& path) {
-  struct stat about {};
-  const bool is_there = ::stat(path.c_str(), &about) == 0;
-  AtomicFileWriter made;
-  made.path_ = path;
-  made.part_ = !is_there || S_ISREG(about.st_mode) ? path + ".part" : "";
-  Result<File> file = create_file(made.part_.empty() ? path : made.part_);
+  struct stat file_stat {};
+  const bool exists = ::stat(path.c_str(), &file_stat) == 0;
+  AtomicFileWriter writer;
+  writer.path_ = path;
+  writer.temp_path_ = !exists || S_ISREG(file_stat.st_mode) ? path + ".part" : "";
+  Result<File> file = create_file(writer.temp_path_.empty() ? path : writer.temp_path_);
   RETURN_IF_ERROR(file);
-  made.file_ = std::move(*file);
-  return made;
+  writer.file_ = std::move(*file);
+  return writer;
 }
 
 AtomicFileWriter::~AtomicFileWriter() {
-  if (file_ != nullptr && !part_.empty()) {
-    (void)std::remove(part_.c_str());
+  if (file_ != nullptr && !temp_path_.empty()) {
+    (void)std::remove(temp_path_.c_str());
   }
 }
 
 Status AtomicFileWriter::finish() {
   const bool is_written = std::fflush(file_.get()) == 0;
-  if (!is_written || (!part_.empty() && std::rename(part_.c_str(), path_.c_str()) != 0)) {
+  if (!is_written || (!temp_path_.empty() && std::rename(temp_path_.c_str(), path_.c_str()) != 0)) {
     return write_error(path_);
   }
   file_.reset();

@@ -63,7 +63,7 @@ class AtomicFileWriter {
  private:
   File file_;
   std::string path_;
-  std::string part_;  // the temporary name; empty if the file is written directly
+  std::string temp_path_;  // the temporary name; empty if the file is written directly
 };
 
 // Returns the Status for a failed write to `path`, with the reason from errno.

@@ -12,17 +12,17 @@
 namespace quorate::cli {
 
 struct ExternalProgram {
-  std::string_view name;     // "quorate-stream"
-  std::string_view what;     // "the stream engine"
-  std::string_view build;    // the command that builds it in a clone
-  std::string_view package;  // the Debian package that contains it
+  std::string_view name;           // "quorate-stream"
+  std::string_view description;    // "the stream engine"
+  std::string_view build_command;  // the command that builds it in a clone
+  std::string_view package;        // the Debian package that contains it
 };
 
-[[nodiscard]] std::string path_beside(const ExternalProgram& program);
+[[nodiscard]] std::string sibling_path(const ExternalProgram& program);
 // Returns the argument vector for exec and posix_spawn. It is valid as long as `words` is.
-[[nodiscard]] std::vector<char*> pointers_to(std::vector<std::string>& words);
+[[nodiscard]] std::vector<char*> make_argv(std::vector<std::string>& words);
 // Runs `program` with exec. If the program is not installed, prints an error and returns.
-[[nodiscard]] ExitCode hand_over_to(const ExternalProgram& program, std::vector<std::string> words,
+[[nodiscard]] ExitCode exec_program(const ExternalProgram& program, std::vector<std::string> words,
                                     ConsoleIo& io);
 
 }  // namespace quorate::cli

@@ -18,33 +18,32 @@ UrlBuilder& UrlBuilder::add(std::string_view name, std::string_view value) {
   return *this;
 }
 
-UrlBuilder& UrlBuilder::pass(const Arguments& arguments, std::string_view flag,
-                             std::string_view name) {
+UrlBuilder& UrlBuilder::add_flag(const Arguments& arguments, std::string_view flag,
+                                 std::string_view name) {
   if (const auto value = arguments.value(flag)) {
     add(name, *value);
   }
   return *this;
 }
 
-UrlBuilder target_of(const CommandContext& session, std::string path) {
-  UrlBuilder target(std::move(path));
-  target.pass(session.arguments(), "--keyspace", "keyspace");
-  target.pass(session.arguments(), "--fence", "fence");
-  target.pass(session.arguments(), "--fence-domain", "fence_domain");
-  return target;
+UrlBuilder make_url(const CommandContext& context, std::string path) {
+  UrlBuilder url(std::move(path));
+  url.add_flag(context.arguments(), "--keyspace", "keyspace");
+  url.add_flag(context.arguments(), "--fence", "fence");
+  url.add_flag(context.arguments(), "--fence-domain", "fence_domain");
+  return url;
 }
 
-UrlBuilder target_of_key(const CommandContext& session, std::string_view key,
-                         std::string_view verb) {
-  return target_of(session, "/v1/kv/" + percent_encode(key) + std::string(verb));
+UrlBuilder make_key_url(const CommandContext& context, std::string_view key,
+                        std::string_view verb) {
+  return make_url(context, "/v1/kv/" + percent_encode(key) + std::string(verb));
 }
 
-UrlBuilder& pass_read_flags(const CommandContext& session, UrlBuilder& target) {
+UrlBuilder& add_read_flags(const CommandContext& context, UrlBuilder& url) {
   // Always send a consistency level. If a request has none and consensus.minority_reads is on, a
   // node that is cut off from the majority may return a stale value.
-  return target
-      .add("consistency", session.arguments().value("--consistency").value_or("linearizable"))
-      .pass(session.arguments(), "--bound", "bound");
+  return url.add("consistency", context.arguments().value("--consistency").value_or("linearizable"))
+      .add_flag(context.arguments(), "--bound", "bound");
 }
 
 uint64_t get_number(const json::object& object, std::string_view name) {
@@ -88,16 +87,16 @@ json::object parse_object(std::string_view text) {
   return json::object();
 }
 
-json::object object_of(const Result<client::HttpResponse>& answer) {
-  if (!answer.ok()) {
+json::object response_object(const Result<client::HttpResponse>& response) {
+  if (!response.ok()) {
     return json::object();
   }
-  return parse_object(answer->body);
+  return parse_object(response->body);
 }
 
-Result<client::HttpResponse> post(CommandContext& session, const std::string& target,
+Result<client::HttpResponse> post(CommandContext& context, const std::string& target,
                                   const json::object& body) {
-  return session.write({.method = "POST", .target = target, .body = json::serialize(body)});
+  return context.write({.method = "POST", .target = target, .body = json::serialize(body)});
 }
 
 json::array key_list(const std::vector<std::string>& keys) {
@@ -119,7 +118,7 @@ Result<uint64_t> parse_whole(std::string_view text, std::string_view flag) {
   return number;
 }
 
-std::string shown_span(uint64_t millis) {
+std::string format_duration(uint64_t millis) {
   if (millis < 10'000 && millis % 1'000 != 0) {
     return std::to_string(millis) + " ms";
   }
@@ -140,8 +139,8 @@ std::string shown_span(uint64_t millis) {
   return text;
 }
 
-Result<std::string> read_value(CommandContext& session, size_t word) {
-  const Arguments& arguments = session.arguments();
+Result<std::string> read_value(CommandContext& context, size_t word) {
+  const Arguments& arguments = context.arguments();
   const std::optional<std::string> file = arguments.value("--file");
   if (file && arguments.words.size() > word) {
     return Status(Code::kInvalidArgument, "give a value or --file, not both");
@@ -150,7 +149,7 @@ Result<std::string> read_value(CommandContext& session, size_t word) {
     return read_file(*file);
   }
   if (arguments.words.size() <= word || arguments.words[word] == "-") {
-    return session.io().read_input();
+    return context.io().read_input();
   }
   return arguments.words[word];
 }

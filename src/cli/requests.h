@@ -16,13 +16,13 @@ namespace quorate::cli {
 using client::get_bytes;
 using client::put_bytes;
 
-// UrlBuilder builds the path and query string of a request, such as "/v1/kv/KEY?a=b&c=d". pass()
-// copies a command-line flag to the query string, if the flag was given.
+// UrlBuilder builds the path and query string of a request, such as "/v1/kv/KEY?a=b&c=d".
+// add_flag() copies a command-line flag to the query string, if the flag was given.
 class UrlBuilder {
  public:
   explicit UrlBuilder(std::string path) : text_(std::move(path)) {}
   UrlBuilder& add(std::string_view name, std::string_view value);
-  UrlBuilder& pass(const Arguments& arguments, std::string_view flag, std::string_view name);
+  UrlBuilder& add_flag(const Arguments& arguments, std::string_view flag, std::string_view name);
   [[nodiscard]] const std::string& text() const { return text_; }
 
  private:
@@ -30,14 +30,14 @@ class UrlBuilder {
   char separator_ = '?';
 };
 
-// Like target_of(), for the path "/v1/kv/KEY". A non-empty `verb` is appended to that path.
-[[nodiscard]] UrlBuilder target_of_key(const CommandContext& session, std::string_view key,
-                                       std::string_view verb = {});
+// Like make_url(), for the path "/v1/kv/KEY". A non-empty `verb` is appended to that path.
+[[nodiscard]] UrlBuilder make_key_url(const CommandContext& context, std::string_view key,
+                                      std::string_view verb = {});
 // Returns a target with `path`, and with the values of --keyspace, --fence and --fence-domain if
 // they were given.
-[[nodiscard]] UrlBuilder target_of(const CommandContext& session, std::string path);
+[[nodiscard]] UrlBuilder make_url(const CommandContext& context, std::string path);
 // Adds the values of --consistency and --bound to the target's query string.
-UrlBuilder& pass_read_flags(const CommandContext& session, UrlBuilder& target);
+UrlBuilder& add_read_flags(const CommandContext& context, UrlBuilder& url);
 
 // These read a field of a response. A field that is missing or has another type is 0, false or
 // empty.
@@ -50,9 +50,9 @@ UrlBuilder& pass_read_flags(const CommandContext& session, UrlBuilder& target);
 // These parse `text`, or the body of a response, as a JSON object. They return an empty object if
 // the input is anything else.
 [[nodiscard]] boost::json::object parse_object(std::string_view text);
-[[nodiscard]] boost::json::object object_of(const Result<client::HttpResponse>& answer);
+[[nodiscard]] boost::json::object response_object(const Result<client::HttpResponse>& response);
 // Sends a write with a JSON body.
-[[nodiscard]] Result<client::HttpResponse> post(CommandContext& session, const std::string& target,
+[[nodiscard]] Result<client::HttpResponse> post(CommandContext& context, const std::string& target,
                                                 const boost::json::object& body);
 // Returns a JSON list with an object for each key. The object has the field "key", or "key_base64"
 // if the key is not plain text.
@@ -61,23 +61,24 @@ UrlBuilder& pass_read_flags(const CommandContext& session, UrlBuilder& target);
 [[nodiscard]] Result<uint64_t> parse_whole(std::string_view text, std::string_view flag);
 // Formats a duration with up to two units, such as "5 s" or "2 h 10 min". A duration below ten
 // seconds that is not a whole number of seconds is shown as "4200 ms".
-[[nodiscard]] std::string shown_span(uint64_t millis);
+[[nodiscard]] std::string format_duration(uint64_t millis);
 // Reads a command's value from the positional argument with the index `word`, or from --file. In
 // both places, "-" means standard input. Standard input is also the default.
-[[nodiscard]] Result<std::string> read_value(CommandContext& session, size_t word);
+[[nodiscard]] Result<std::string> read_value(CommandContext& context, size_t word);
 
 // Prints a response or its error, and returns the exit code. With --json it prints the body
 // unchanged, and otherwise the text that `line` returns for the parsed body.
 template <class Line>
-ExitCode show(CommandContext& session, const Result<client::HttpResponse>& answer, Line line) {
-  if (!answer.ok()) {
-    return session.fail(answer.status());
+ExitCode print_response(CommandContext& context, const Result<client::HttpResponse>& response,
+                        Line line) {
+  if (!response.ok()) {
+    return context.fail(response.status());
   }
-  if (session.json()) {
-    session.print(answer->body);
+  if (context.json()) {
+    context.print(response->body);
     return ExitCode::kDone;
   }
-  session.print(line(object_of(answer)));
+  context.print(line(response_object(response)));
   return ExitCode::kDone;
 }
 

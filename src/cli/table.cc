@@ -7,7 +7,7 @@
 
 namespace quorate::cli {
 
-std::string shown(std::string_view bytes) {
+std::string escape_for_terminal(std::string_view bytes) {
   static constexpr char kDigits[] = "0123456789abcdef";
   std::string text;
   for (const char each : bytes) {
@@ -21,11 +21,11 @@ std::string shown(std::string_view bytes) {
   return text;
 }
 
-std::string table(const std::vector<std::vector<std::string>>& given, size_t left) {
-  std::vector<std::vector<std::string>> rows = given;
+std::string table(const std::vector<std::vector<std::string>>& raw_rows, size_t left) {
+  std::vector<std::vector<std::string>> rows = raw_rows;
   std::vector<size_t> widths;
   for (std::vector<std::string>& row : rows) {
-    std::transform(row.begin(), row.end(), row.begin(), shown);
+    std::transform(row.begin(), row.end(), row.begin(), escape_for_terminal);
     widths.resize(std::max(widths.size(), row.size()));
     for (size_t i = 0; i < row.size(); ++i) {
       widths[i] = std::max(widths[i], width_of(row[i]));
@@ -44,15 +44,15 @@ std::string table(const std::vector<std::vector<std::string>>& given, size_t lef
   return text;
 }
 
-std::vector<std::vector<std::string>> narrowed(std::vector<std::vector<std::string>> rows,
-                                               std::span<const std::string_view> first_to_go,
-                                               size_t width) {
+std::vector<std::vector<std::string>> fit_to_width(
+    std::vector<std::vector<std::string>> rows, std::span<const std::string_view> droppable_columns,
+    size_t width) {
   const auto fits = [&] {
     // Right-aligning all columns makes every line equally wide, so only the first needs measuring.
     const std::string text = table(rows, 0);
     return width_of(text.substr(0, text.find('\n'))) <= width;
   };
-  for (const std::string_view title : first_to_go) {
+  for (const std::string_view title : droppable_columns) {
     if (fits()) {
       break;
     }
@@ -71,7 +71,7 @@ namespace {
 constexpr size_t kLineWidth = 80;
 
 // UTF-8 continuation bytes have the form 10xxxxxx.
-bool begins_character(char byte) { return (byte & 0xc0) != 0x80; }
+bool is_utf8_start_byte(char byte) { return (byte & 0xc0) != 0x80; }
 
 // Removes the first line from `text` and returns it.
 std::string_view next_line(std::string_view& text) {
@@ -83,7 +83,7 @@ std::string_view next_line(std::string_view& text) {
 }  // namespace
 
 size_t width_of(std::string_view text) {
-  return static_cast<size_t>(std::count_if(text.begin(), text.end(), begins_character));
+  return static_cast<size_t>(std::count_if(text.begin(), text.end(), is_utf8_start_byte));
 }
 
 std::string wrapped(std::string_view text, size_t indent) {
@@ -115,7 +115,7 @@ std::string wrapped_paragraphs(std::string_view text) {
   return lines + wrapped(paragraph);
 }
 
-std::string explained(std::string name, std::string_view text, size_t column) {
+std::string format_help_entry(std::string name, std::string_view text, size_t column) {
   if (name.size() + 2 > column) {
     name += "\n" + std::string(column, ' ');
   } else {

@@ -14,17 +14,17 @@
 namespace quorate::cli {
 
 // Escapes control characters, as in \x1b, so that a name cannot send commands to a terminal.
-[[nodiscard]] std::string shown(std::string_view bytes);
+[[nodiscard]] std::string escape_for_terminal(std::string_view bytes);
 
-// Formats rows as columns, and escapes the cells with shown(). The first `left` columns are aligned
-// to the left, and the others to the right.
+// Formats rows as columns, and escapes the cells with escape_for_terminal(). The first `left`
+// columns are aligned to the left, and the others to the right.
 [[nodiscard]] std::string table(const std::vector<std::vector<std::string>>& rows,
                                 size_t left = SIZE_MAX);
 
 // Makes a table fit into `width` characters, by removing as many as needed of the columns whose
-// titles are in `first_to_go`, in that order. The first row has the titles.
-[[nodiscard]] std::vector<std::vector<std::string>> narrowed(
-    std::vector<std::vector<std::string>> rows, std::span<const std::string_view> first_to_go,
+// titles are in `droppable_columns`, in that order. The first row has the titles.
+[[nodiscard]] std::vector<std::vector<std::string>> fit_to_width(
+    std::vector<std::vector<std::string>> rows, std::span<const std::string_view> droppable_columns,
     size_t width);
 
 // Counts characters, not bytes.
@@ -36,7 +36,7 @@ namespace quorate::cli {
 // Wraps each paragraph of a text like wrapped(). Lines that begin with a space stay as they are.
 [[nodiscard]] std::string wrapped_paragraphs(std::string_view text);
 // Formats a name and its explanation, which starts at `column`.
-[[nodiscard]] std::string explained(std::string name, std::string_view text, size_t column);
+[[nodiscard]] std::string format_help_entry(std::string name, std::string_view text, size_t column);
 
 // The value of each metric, summed over its labels.
 using MetricSums = std::map<std::string, double, std::less<>>;

@@ -36,7 +36,7 @@ TEST(requests, durations_are_printed_with_at_most_two_units) {
       {300'000, "5 min"}, {605'400, "10 min 5 s"}, {5'400'000, "1 h 30 min"},
       {3'601'000, "1 h"}, {90'061'000, "1 d 1 h"}, {604'800'000, "7 d"}};
   for (const auto& [millis, text] : rows) {
-    EXPECT_EQ(shown_span(millis), text);
+    EXPECT_EQ(format_duration(millis), text);
   }
 }
 
@@ -46,23 +46,23 @@ TEST(wrap, texts_are_broken_into_lines_of_80_columns) {
   EXPECT_EQ(wrapped(word + " " + word, 2), word + "\n  " + word + "\n");
   EXPECT_EQ(wrapped(std::string(90, 'w') + " w"), std::string(90, 'w') + "\nw\n");
   EXPECT_EQ(wrapped_paragraphs("a\nb:\n  c\n\nd\ne"), "a b:\n  c\n\nd e\n");
-  EXPECT_EQ(explained("  --a", "text", 8), "  --a   text\n");
-  EXPECT_EQ(explained("  --long", "text", 8), "  --long\n        text\n");
+  EXPECT_EQ(format_help_entry("  --a", "text", 8), "  --a   text\n");
+  EXPECT_EQ(format_help_entry("  --long", "text", 8), "  --long\n        text\n");
 }
 
 TEST(table, columns_are_dropped_in_priority_order_until_a_line_fits) {
   const std::vector<std::vector<std::string>> rows = {{"node", "log", "cpu", "sent"},
                                                       {"1", "20k", "7%", "1000k"}};
   const std::string_view first_to_go[] = {"sent", "log"};
-  EXPECT_EQ(narrowed(rows, first_to_go, 21), rows);
-  EXPECT_EQ(table(narrowed(rows, first_to_go, 20)), "node  log  cpu\n1     20k  7%\n");
-  EXPECT_EQ(table(narrowed(rows, first_to_go, 13)), "node  cpu\n1     7%\n");
-  EXPECT_EQ(table(narrowed(rows, first_to_go, 3)), "node  cpu\n1     7%\n");
+  EXPECT_EQ(fit_to_width(rows, first_to_go, 21), rows);
+  EXPECT_EQ(table(fit_to_width(rows, first_to_go, 20)), "node  log  cpu\n1     20k  7%\n");
+  EXPECT_EQ(table(fit_to_width(rows, first_to_go, 13)), "node  cpu\n1     7%\n");
+  EXPECT_EQ(table(fit_to_width(rows, first_to_go, 3)), "node  cpu\n1     7%\n");
 }
 
 TEST(table, a_cell_cannot_send_control_characters_to_the_terminal) {
-  EXPECT_EQ(shown("a\tb\x1b[31m\x7f"), "a\\x09b\\x1b[31m\\x7f");
-  EXPECT_EQ(shown("na\xc3\xafve"), "na\xc3\xafve");
+  EXPECT_EQ(escape_for_terminal("a\tb\x1b[31m\x7f"), "a\\x09b\\x1b[31m\\x7f");
+  EXPECT_EQ(escape_for_terminal("na\xc3\xafve"), "na\xc3\xafve");
   EXPECT_EQ(table({{"\n", "b"}, {"cccccc", "d"}}), "\\x0a    b\ncccccc  d\n");
 }
 

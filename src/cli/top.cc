@@ -35,7 +35,7 @@ struct MonitoredNode {
   uint64_t id = 0;
   std::string http;
   std::string state;
-  MetricsSample before;
+  MetricsSample previous;
   MetricsSample now;
 };
 
@@ -50,13 +50,13 @@ double sum(const MetricsSample& sample, std::string_view name) {
 // Returns the rate of a counter per second. It is zero before the second refresh, and after a
 // restart, which resets the counter.
 double rate(const MonitoredNode& node, std::string_view name) {
-  if (!node.before.answered || !node.now.answered) {
+  if (!node.previous.answered || !node.now.answered) {
     return 0;
   }
-  const double seconds = std::chrono::duration<double>(node.now.at - node.before.at).count();
-  const double grown = sum(node.now, name) - sum(node.before, name);
-  if (seconds > 0 && grown > 0) {
-    return grown / seconds;
+  const double seconds = std::chrono::duration<double>(node.now.at - node.previous.at).count();
+  const double delta = sum(node.now, name) - sum(node.previous, name);
+  if (seconds > 0 && delta > 0) {
+    return delta / seconds;
   }
   return 0;
 }
@@ -66,7 +66,7 @@ struct MetricColumnSpec {
   std::string_view name;  // in JSON
   double (*value)(const MonitoredNode& node);
   enum class Unit : uint8_t { kCount, kBytes, kPercent } unit = Unit::kCount;
-  bool adds_up = true;
+  bool has_total = true;
 };
 
 using Unit = MetricColumnSpec::Unit;
@@ -126,7 +126,7 @@ constexpr LockMetricSpec kLockRows[] = {
 };
 
 // Formats three digits and a unit: 998, 1.2k, 34.5k, 7.8M.
-std::string shown(double value, Unit unit) {
+std::string format_metric(double value, Unit unit) {
   if (unit == Unit::kPercent) {
     return std::to_string(std::lround(value)) + "%";
   }
@@ -147,50 +147,51 @@ std::string shown(double value, Unit unit) {
 
 class TopDashboard {
  public:
-  explicit TopDashboard(CommandContext& session) : session_(session) {}
+  explicit TopDashboard(CommandContext& context) : context_(context) {}
 
   // Returns false if no node answered; `problem` has the reason.
   [[nodiscard]] bool refresh(Status& problem) {
-    const Result<client::HttpResponse> answer = session_.call({.target = "/cluster/status"});
-    if (!answer.ok()) {
-      problem = answer.status();
+    const Result<client::HttpResponse> response = context_.call({.target = "/cluster/status"});
+    if (!response.ok()) {
+      problem = response.status();
       return false;
     }
-    json::object status = object_of(answer);
+    json::object status = response_object(response);
     if (!status.contains("nodes")) {
       problem = Status(Code::kInternal, "the response is not a cluster status");
       return false;
     }
     status_ = std::move(status);
-    take_nodes(get_list(status_, "nodes"));
+    update_nodes(get_list(status_, "nodes"));
     for (auto& [id, node] : nodes_) {
-      ask(node);
+      fetch_metrics(node);
     }
     return true;
   }
 
-  [[nodiscard]] std::string page(size_t width) const {
+  [[nodiscard]] std::string render(size_t width) const {
     std::vector<std::vector<std::string>> rows;
-    std::vector<std::string> head = {"node", "http", "state"};
+    std::vector<std::string> header = {"node", "http", "state"};
     std::vector<std::string> total = {"all", "", ""};
     for (const MetricColumnSpec& column : kColumns) {
-      head.emplace_back(column.title);
-      double all = 0;
+      header.emplace_back(column.title);
+      double column_total = 0;
       for (const auto& [id, node] : nodes_) {
-        all += column.value(node);
+        column_total += column.value(node);
       }
-      total.push_back(column.adds_up ? shown(all, column.unit) : "");
+      total.push_back(column.has_total ? format_metric(column_total, column.unit) : "");
     }
-    rows.push_back(std::move(head));
+    rows.push_back(std::move(header));
     for (const auto& [id, node] : nodes_) {
       rows.push_back(row_of(node));
     }
     rows.push_back(std::move(total));
     std::string locks = "locks ";
     for (const LockMetricSpec& row : kLockRows) {
-      locks += "  " + shown(of_locks(row), Unit::kCount) + " " + std::string(row.title);
+      locks +=
+          "  " + format_metric(lock_metric_value(row), Unit::kCount) + " " + std::string(row.title);
     }
-    rows = narrowed(std::move(rows), kFirstToGo, width);
+    rows = fit_to_width(std::move(rows), kFirstToGo, width);
     const bool has_address = rows[0][1] == "http";
     return summary() + "\n" + locks + "\n\n" + table(rows, has_address ? 3 : 2);
   }
@@ -206,33 +207,33 @@ class TopDashboard {
     }
     json::object locks;
     for (const LockMetricSpec& row : kLockRows) {
-      locks[{row.name.data(), row.name.size()}] = std::lround(of_locks(row));
+      locks[{row.name.data(), row.name.size()}] = std::lround(lock_metric_value(row));
     }
     return json::serialize(json::object{{"nodes", list}, {"locks", locks}}) + "\n";
   }
 
  private:
-  [[nodiscard]] double of_locks(const LockMetricSpec& row) const {
-    double all = 0;
+  [[nodiscard]] double lock_metric_value(const LockMetricSpec& row) const {
+    double total = 0;
     double before = 0;
     double seconds = 0;
     for (const auto& [id, node] : nodes_) {
-      all += sum(node.now, row.metric);
-      before += sum(node.before, row.metric);
-      if (node.before.answered && node.now.answered) {
-        seconds = std::chrono::duration<double>(node.now.at - node.before.at).count();
+      total += sum(node.now, row.metric);
+      before += sum(node.previous, row.metric);
+      if (node.previous.answered && node.now.answered) {
+        seconds = std::chrono::duration<double>(node.now.at - node.previous.at).count();
       }
     }
     if (!row.is_rate) {
-      return all;
+      return total;
     }
-    if (seconds > 0 && all > before) {
-      return (all - before) / seconds;
+    if (seconds > 0 && total > before) {
+      return (total - before) / seconds;
     }
     return 0;
   }
 
-  void take_nodes(const json::array& list) {
+  void update_nodes(const json::array& list) {
     std::map<uint64_t, MonitoredNode> fresh;
     for (const json::value& value : list) {
       if (!value.is_object() || get_bytes(value.get_object(), "state") == "removed") {
@@ -249,21 +250,21 @@ class TopDashboard {
     nodes_ = std::move(fresh);
   }
 
-  void ask(MonitoredNode& node) {
-    node.before = std::move(node.now);
+  void fetch_metrics(MonitoredNode& node) {
+    node.previous = std::move(node.now);
     node.now = {};
-    client::Options options = session_.client_options();
+    client::Options options = context_.client_options();
     options.nodes = {node.http};
-    options.others = nullptr;
+    options.discovery = nullptr;
     options.timeout = kAskTimeout;
-    options.try_timeout = kAskTimeout;
+    options.attempt_timeout = kAskTimeout;
     client::HttpClient& client = client_of(node, options);
-    const Result<client::HttpResponse> answer =
+    const Result<client::HttpResponse> response =
         client.call({.target = "/metrics", .idempotent = true});
     node.now.at = std::chrono::steady_clock::now();
-    node.now.answered = answer.ok();
-    if (answer.ok()) {
-      node.now.metrics = sum_metrics(answer->body);
+    node.now.answered = response.ok();
+    if (response.ok()) {
+      node.now.metrics = sum_metrics(response->body);
     }
   }
 
@@ -288,34 +289,35 @@ class TopDashboard {
   [[nodiscard]] static std::vector<std::string> row_of(const MonitoredNode& node) {
     std::vector<std::string> row = {std::to_string(node.id), node.http, state_of(node)};
     for (const MetricColumnSpec& column : kColumns) {
-      row.push_back(node.now.answered ? shown(column.value(node), column.unit) : "-");
+      row.push_back(node.now.answered ? format_metric(column.value(node), column.unit) : "-");
     }
     return row;
   }
 
   [[nodiscard]] std::string summary() const {
-    size_t answering = 0;
+    size_t responding = 0;
     for (const auto& [id, node] : nodes_) {
       if (node.now.answered) {
-        ++answering;
+        ++responding;
       }
     }
     const json::array& groups = get_list(status_, "groups");
     const auto led = std::count_if(groups.begin(), groups.end(), [](const json::value& group) {
       return group.is_object() && get_number(group.get_object(), "leader") != 0;
     });
-    return "cluster " + get_bytes(status_, "cluster") + "   " + std::to_string(answering) + " of " +
-           std::to_string(nodes_.size()) + " nodes respond   " + std::to_string(led) + " of " +
-           std::to_string(groups.size()) + " groups have a leader";
+    return "cluster " + get_bytes(status_, "cluster") + "   " + std::to_string(responding) +
+           " of " + std::to_string(nodes_.size()) + " nodes respond   " + std::to_string(led) +
+           " of " + std::to_string(groups.size()) + " groups have a leader";
   }
 
-  CommandContext& session_;
+  CommandContext& context_;
   json::object status_;
   std::map<uint64_t, MonitoredNode> nodes_;
   std::map<std::string, std::unique_ptr<client::HttpClient>> clients_;
 };
 
-Result<uint64_t> positive(const Arguments& arguments, std::string_view flag, uint64_t fallback) {
+Result<uint64_t> read_positive_flag(const Arguments& arguments, std::string_view flag,
+                                    uint64_t fallback) {
   const auto text = arguments.value(flag);
   uint64_t number = fallback;
   if (text) {
@@ -329,36 +331,36 @@ Result<uint64_t> positive(const Arguments& arguments, std::string_view flag, uin
   return number;
 }
 
-ExitCode run_top(CommandContext& session) {
+ExitCode run_top(CommandContext& context) {
   const Result<Duration> interval =
-      parse_span(session.arguments().value("--interval").value_or("1s"), "--interval",
-                 {.min = Duration::millis(100), .max = Duration::seconds(86'400)});
-  const Result<uint64_t> count = positive(session.arguments(), "--count", UINT64_MAX);
+      parse_duration_flag(context.arguments().value("--interval").value_or("1s"), "--interval",
+                          {.min = Duration::millis(100), .max = Duration::seconds(86'400)});
+  const Result<uint64_t> count = read_positive_flag(context.arguments(), "--count", UINT64_MAX);
   if (!interval.ok() || !count.ok()) {
-    return session.usage_error((interval.ok() ? count.status() : interval.status()).message());
+    return context.usage_error((interval.ok() ? count.status() : interval.status()).message());
   }
-  TopDashboard top(session);
-  const bool screen = session.io().out_is_terminal && !session.json();
+  TopDashboard top(context);
+  const bool is_full_screen = context.io().out_is_terminal && !context.json();
   // The first sample has no rates yet, so it is not shown.
-  for (uint64_t shown = 0, polls = 0; shown < *count; ++polls) {
+  for (uint64_t pages_shown = 0, polls = 0; pages_shown < *count; ++polls) {
     Status problem;
-    const bool seen = top.refresh(problem);
-    if (!seen && polls == 0) {
-      return session.fail(problem);
+    const bool refreshed = top.refresh(problem);
+    if (!refreshed && polls == 0) {
+      return context.fail(problem);
     }
     if (polls > 0) {
       std::string page;
-      if (!seen) {
+      if (!refreshed) {
         page = "no node responds: " + problem.message() + "\n";
-      } else if (session.json()) {
+      } else if (context.json()) {
         page = top.as_json();
       } else {
-        page = top.page(session.io().out_width());
+        page = top.render(context.io().out_width());
       }
-      session.print((screen ? "\033[H\033[J" : "") + page + (session.json() ? "" : "\n"));
-      ++shown;
+      context.print((is_full_screen ? "\033[H\033[J" : "") + page + (context.json() ? "" : "\n"));
+      ++pages_shown;
     }
-    if (shown < *count) {
+    if (pages_shown < *count) {
       std::this_thread::sleep_for(std::chrono::nanoseconds(interval->nanos()));
     }
   }

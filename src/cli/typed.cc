@@ -8,31 +8,33 @@
 
 namespace quorate::cli {
 
-client::ExtraFields passed(const CommandContext& session, FlagNames flags,
-                           client::ExtraFields more) {
+client::ExtraFields fields_from_flags(const CommandContext& context, FlagNames flags,
+                                      client::ExtraFields extra_fields) {
   for (const std::string_view flag : flags) {
-    if (const auto value = session.arguments().value(flag)) {
+    if (const auto value = context.arguments().value(flag)) {
       std::string name(flag.substr(2));
       std::replace(name.begin(), name.end(), '-', '_');
-      more.emplace_back(std::move(name), *value);
+      extra_fields.emplace_back(std::move(name), *value);
     }
   }
-  return more;
+  return extra_fields;
 }
 
-Status print_items(CommandContext& session, const client::ResponseBody& page,
+Status print_items(CommandContext& context, const client::ResponseBody& page,
                    std::string_view list) {
   if (!page.tree.get_object().contains(list)) {
     return Status(Code::kInternal, "the response has no " + std::string(list));
   }
-  if (session.json()) {
+  if (context.json()) {
     for (const boost::json::value& item : get_list(page.tree.get_object(), list)) {
-      session.print(boost::json::serialize(item) + "\n");
+      context.print(boost::json::serialize(item) + "\n");
     }
   }
   return Status::success();
 }
 
-std::string shown_span(Duration span) { return shown_span(static_cast<uint64_t>(span.millis())); }
+std::string format_duration(Duration duration) {
+  return format_duration(static_cast<uint64_t>(duration.millis()));
+}
 
 }  // namespace quorate::cli

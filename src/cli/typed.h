@@ -14,48 +14,50 @@
 namespace quorate::cli {
 
 using client::DecodedResponse;
-using client::word_for;
+using client::enum_name;
 using FlagNames = std::initializer_list<std::string_view>;
 
 // Converts command-line flags to request fields; for example, --time-limit becomes time_limit. The
 // values are passed on as text for the node to parse.
-[[nodiscard]] client::ExtraFields passed(const CommandContext& session, FlagNames flags,
-                                         client::ExtraFields more = {});
+[[nodiscard]] client::ExtraFields fields_from_flags(const CommandContext& context, FlagNames flags,
+                                                    client::ExtraFields extra_fields = {});
 
 // Sends a verb (a declared command or query of a service), with the given command-line flags as
 // further fields. A command gets an idempotency key, so that it takes effect only once.
 template <class V>
-[[nodiscard]] client::ResponseOrError<V> ask(CommandContext& session, const V& verb,
-                                             FlagNames flags = {}) {
+[[nodiscard]] client::ResponseOrError<V> call_verb(CommandContext& context, const V& verb,
+                                                   FlagNames flags = {}) {
   const bool is_query = V::kVerb.http.starts_with("GET");
-  return client::ask(session, verb, is_query ? client::HttpRequest() : client::with_key(),
-                     passed(session, flags));
+  return client::call_verb(context, verb,
+                           is_query ? client::HttpRequest() : client::with_idempotency_key(),
+                           fields_from_flags(context, flags));
 }
 
 // Prints an answer or its error, and returns the exit code. With --json it prints the response body
 // unchanged, and otherwise the text that `line` returns for the answer.
 template <class T, class Line>
-ExitCode show(CommandContext& session, const Result<DecodedResponse<T>>& answer, Line line) {
+ExitCode print_response(CommandContext& context, const Result<DecodedResponse<T>>& answer,
+                        Line line) {
   if (!answer.ok()) {
-    return session.fail(answer.status());
+    return context.fail(answer.status());
   }
-  session.print(session.json() ? answer->body->text : std::string(line(*answer)));
+  context.print(context.json() ? answer->body->text : std::string(line(*answer)));
   return ExitCode::kDone;
 }
 
 // Checks that one page of a listing has the field named `list`. With --json, it also prints each
 // item of that list on its own line.
-[[nodiscard]] Status print_items(CommandContext& session, const client::ResponseBody& page,
+[[nodiscard]] Status print_items(CommandContext& context, const client::ResponseBody& page,
                                  std::string_view list);
 template <class T>
-[[nodiscard]] Status print_items(CommandContext& session, const Result<DecodedResponse<T>>& page,
+[[nodiscard]] Status print_items(CommandContext& context, const Result<DecodedResponse<T>>& page,
                                  std::string_view list) {
   if (!page.ok()) {
     return page.status();
   }
-  return print_items(session, *page->body, list);
+  return print_items(context, *page->body, list);
 }
 
-[[nodiscard]] std::string shown_span(Duration span);
+[[nodiscard]] std::string format_duration(Duration duration);
 
 }  // namespace quorate::cli

@@ -51,13 +51,13 @@ constexpr FlagSpec kDomainFlag = {"--fence-domain", "N",
                                   "the domain of the lock in --fence (default: 0)"};
 
 std::string_view name_of(const verb::Verb& verb) {
-  const std::string_view name = verb::word_of(verb);
+  const std::string_view name = verb::command_name_of(verb);
   const auto* const found = std::find_if(std::begin(kShellWords), std::end(kShellWords),
                                          [name](const auto& word) { return word.first == name; });
   return found == std::end(kShellWords) ? name : found->second;
 }
 
-std::string_view value_of(const FieldInfo& field) {
+std::string_view value_placeholder(const FieldInfo& field) {
   switch (field.type) {
     case FieldType::kNumber: return "N";
     case FieldType::kDuration: return "DURATION";
@@ -102,12 +102,12 @@ std::string example_setting(const VerbCommand& command) {
   if (!has_any) {
     return "";
   }
-  return " " + flag_of(*setting) + " " + example_word(*setting);
+  return " " + flag_name_of(*setting) + " " + example_word(*setting);
 }
 
 // Turns the sentence that describes a field into a phrase for the help of its flag: "Time to wait
 // (10s)." becomes "time to wait (10s)".
-std::string without_stop(std::string_view text) {
+std::string sentence_to_phrase(std::string_view text) {
   std::string words(text);
   // Keep the capital letter of an abbreviation such as TTL.
   const bool is_name = words.size() > 1 && words[1] >= 'A' && words[1] <= 'Z';
@@ -129,7 +129,7 @@ void describe(VerbCommand& command) {
       command.usage += placeholder_of(field);
       command.help += " " + example_word(field);
     } else {
-      command.flags.push_back(flag_for(field, command.texts));
+      command.flags.push_back(make_flag_spec(field, command.texts));
     }
   }
   command.help += example_setting(command);
@@ -166,14 +166,14 @@ Status put_flag(const FieldInfo& field, const std::string& flag, const std::stri
 }
 
 // Builds the HTTP request from the command line: its path, its query string and its JSON body.
-Status read_call(const VerbCommand& command, const CommandContext& session,
-                 client::HttpRequest& call) {
-  const Arguments& arguments = session.arguments();
+Status build_request(const VerbCommand& command, const CommandContext& context,
+                     client::HttpRequest& request) {
+  const Arguments& arguments = context.arguments();
   json::object body;
   std::string path = command.route.pattern;
   size_t word = 0;
   for (const FieldInfo& field : command.fields) {
-    const std::string flag = flag_of(field);
+    const std::string flag = flag_name_of(field);
     if (command.route.names(field.name)) {
       const size_t begin = path.find('{');
       const size_t end = path.find('}');
@@ -186,20 +186,22 @@ Status read_call(const VerbCommand& command, const CommandContext& session,
       body[json::string_view(field.name.data(), field.name.size())] = std::move(items);
     } else if (field.is_required) {
       RETURN_IF_ERROR(put_flag(field, placeholder_of(field), arguments.words[word++], body));
-    } else if (!command.route.asks(field) && arguments.has(flag)) {
+    } else if (!command.route.is_query_parameter(field) && arguments.has(flag)) {
       RETURN_IF_ERROR(put_flag(field, flag, arguments.value(flag).value_or(""), body));
     }
   }
-  UrlBuilder target(std::move(path));
+  UrlBuilder url(std::move(path));
   for (const FieldInfo& field : command.fields) {
-    if (command.route.asks(field) && !field.is_required && arguments.has(flag_of(field))) {
-      target.add(field.name, value_of(field).empty() ? "true" : *arguments.value(flag_of(field)));
+    if (command.route.is_query_parameter(field) && !field.is_required &&
+        arguments.has(flag_name_of(field))) {
+      url.add(field.name,
+              value_placeholder(field).empty() ? "true" : *arguments.value(flag_name_of(field)));
     }
   }
-  target.pass(arguments, "--fence", "fence").pass(arguments, "--fence-domain", "fence_domain");
-  call.method = std::string(command.route.method);
-  call.target = target.text();
-  call.body = body.empty() ? "" : json::serialize(body);
+  url.add_flag(arguments, "--fence", "fence").add_flag(arguments, "--fence-domain", "fence_domain");
+  request.method = std::string(command.route.method);
+  request.target = url.text();
+  request.body = body.empty() ? "" : json::serialize(body);
   return Status::success();
 }
 
@@ -208,24 +210,24 @@ Status read_call(const VerbCommand& command, const CommandContext& session,
 // Expands a template with the fields of the answer. "{count}" becomes the value of that field, and
 // "{created?made:changed}" chooses a word by a boolean field. "(s)" becomes "s", or nothing if the
 // text has the number 1.
-std::string fill(std::string_view form, const json::object& answer) {
+std::string expand_template(std::string_view pattern, const json::object& answer) {
   std::string text;
-  while (!form.empty()) {
-    const size_t begin = std::min(form.find('{'), form.size());
-    text.append(form.substr(0, begin));
-    form.remove_prefix(begin);
-    if (form.empty()) {
+  while (!pattern.empty()) {
+    const size_t begin = std::min(pattern.find('{'), pattern.size());
+    text.append(pattern.substr(0, begin));
+    pattern.remove_prefix(begin);
+    if (pattern.empty()) {
       break;
     }
-    const size_t end = form.find('}');
-    std::string_view name = form.substr(1, end - 1);
-    form.remove_prefix(end + 1);
-    const size_t question = name.find('?');
+    const size_t end = pattern.find('}');
+    std::string_view name = pattern.substr(1, end - 1);
+    pattern.remove_prefix(end + 1);
+    const size_t request = name.find('?');
     std::string_view choice;
-    if (question != std::string_view::npos) {
-      choice = name.substr(question + 1);
+    if (request != std::string_view::npos) {
+      choice = name.substr(request + 1);
     }
-    name = name.substr(0, question);
+    name = name.substr(0, request);
     if (choice.empty()) {
       const json::value* const value = answer.if_contains({name.data(), name.size()});
       if (value != nullptr) {
@@ -248,7 +250,7 @@ std::string fill(std::string_view form, const json::object& answer) {
 
 // Formats the fields of the answer as a table, in which "lease_left_ms": 4200 becomes "lease left
 // 4200 ms". Absolute timestamps are omitted, because the answer also gives them as relative times.
-std::string list_fields(const json::object& answer) {
+std::string format_fields(const json::object& answer) {
   // A number of milliseconds above this limit (31 years) is a Unix timestamp, not a duration.
   constexpr uint64_t kLongestSpan = 1'000'000'000'000;
   std::vector<std::vector<std::string>> rows;
@@ -265,7 +267,7 @@ std::string list_fields(const json::object& answer) {
     if (value.is_string()) {
       rows.push_back({name, std::string(value.get_string())});
     } else if (is_time) {
-      rows.push_back({name, shown_span(get_number(answer, key))});
+      rows.push_back({name, format_duration(get_number(answer, key))});
     } else {
       rows.push_back({name, json::serialize(value)});
     }
@@ -275,72 +277,74 @@ std::string list_fields(const json::object& answer) {
 
 // Prints the items that the request could not process. `verb.undone` names the response field that
 // lists them. Returns true if there are such items, in which case the command fails.
-bool tell_undone(const verb::Verb& verb, const json::object& answer, CommandContext& session) {
-  const json::array& undone = get_list(answer, verb.undone);
-  for (const json::value& each : undone) {
-    session.io().error(std::string(verb.undone) + ": " + std::string(each.as_string()) + "\n");
+bool report_unprocessed(const verb::Verb& verb, const json::object& answer,
+                        CommandContext& context) {
+  const json::array& unprocessed = get_list(answer, verb.unprocessed_field);
+  for (const json::value& each : unprocessed) {
+    context.io().error(std::string(verb.unprocessed_field) + ": " + std::string(each.as_string()) +
+                       "\n");
   }
-  return !undone.empty();
+  return !unprocessed.empty();
 }
 
 }  // namespace
 
-std::string flag_of(const FieldInfo& field) {
+std::string flag_name_of(const FieldInfo& field) {
   std::string name = "--" + std::string(field.name);
   std::replace(name.begin(), name.end(), '_', '-');
   return name;
 }
 
-FlagSpec flag_for(const FieldInfo& field, std::deque<std::string>& texts) {
-  return {texts.emplace_back(flag_of(field)), value_of(field),
-          texts.emplace_back(without_stop(field.rule->text))};
+FlagSpec make_flag_spec(const FieldInfo& field, std::deque<std::string>& texts) {
+  return {texts.emplace_back(flag_name_of(field)), value_placeholder(field),
+          texts.emplace_back(sentence_to_phrase(field.rule->text))};
 }
 
 std::string summary_text_of(const verb::Verb& verb, const json::object& answer) {
   if (verb.cli_text.empty()) {
-    return list_fields(answer);
+    return format_fields(answer);
   }
-  return fill(verb.cli_text, answer);
+  return expand_template(verb.cli_text, answer);
 }
 
-ExitCode run_verb(const VerbCommand& command, CommandContext& session) {
-  client::HttpRequest call;
-  if (const Status status = read_call(command, session, call); !status.ok()) {
-    return session.usage_error(status.message());
+ExitCode run_verb(const VerbCommand& command, CommandContext& context) {
+  client::HttpRequest request;
+  if (const Status status = build_request(command, context, request); !status.ok()) {
+    return context.usage_error(status.message());
   }
   const verb::Verb& verb = command.verb->verb;
-  const Result<client::HttpResponse> answer =
-      command.verb->is_query ? session.call(std::move(call)) : session.write(std::move(call));
-  const ExitCode exit = show(session, answer, [&verb](const json::object& response_json) {
-    return summary_text_of(verb, response_json);
-  });
-  const bool has_undone = tell_undone(verb, object_of(answer), session);
-  return exit == ExitCode::kDone && has_undone ? ExitCode::kRefused : exit;
+  const Result<client::HttpResponse> response =
+      command.verb->is_query ? context.call(std::move(request)) : context.write(std::move(request));
+  const ExitCode exit = print_response(
+      context, response,
+      [&verb](const json::object& response_json) { return summary_text_of(verb, response_json); });
+  const bool has_unprocessed = report_unprocessed(verb, response_object(response), context);
+  return exit == ExitCode::kDone && has_unprocessed ? ExitCode::kRefused : exit;
 }
 
 std::vector<Command> verb_commands(const verb::ServiceInfo& service,
-                                   std::span<const Command> exceptions) {
-  static std::deque<VerbCommand> kept;
-  std::vector<Command> commands(exceptions.begin(), exceptions.end());
+                                   std::span<const Command> overrides) {
+  static std::deque<VerbCommand> storage;
+  std::vector<Command> commands(overrides.begin(), overrides.end());
   for (const verb::VerbInfo& info : service.verbs()) {
     const std::string_view name = name_of(info.verb);
     std::vector<FieldInfo> fields = verb::fields_of(info);
-    if (!verb::has_word(info.verb) || takes_structs(fields) ||
+    if (!verb::has_command_name(info.verb) || takes_structs(fields) ||
         std::ranges::count(commands, name, &Command::name) != 0) {
       continue;
     }
     const auto words =
         static_cast<size_t>(std::ranges::count(fields, true, &FieldInfo::is_required));
     VerbCommand& verb =
-        kept.emplace_back(VerbCommand{.service = service.name.one,
-                                      .verb = &info,
-                                      .route = verb::http_route_of(service.name, info),
-                                      .fields = std::move(fields),
-                                      .name = std::string(name)});
+        storage.emplace_back(VerbCommand{.service = service.name.singular,
+                                         .verb = &info,
+                                         .route = verb::http_route_of(service.name, info),
+                                         .fields = std::move(fields),
+                                         .name = std::string(name)});
     describe(verb);
-    const bool is_open = verb.usage.ends_with("...");
+    const bool is_variadic = verb.usage.ends_with("...");
     commands.push_back({verb.name, verb.usage, info.verb.text, verb.help, verb.flags, words,
-                        is_open ? words + limits::kBatchItemsMax : words, nullptr, &verb});
+                        is_variadic ? words + limits::kBatchItemsMax : words, nullptr, &verb});
   }
   return commands;
 }

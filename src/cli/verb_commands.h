@@ -18,18 +18,18 @@
 
 namespace quorate::cli {
 
-// Returns the hand-written commands in `exceptions`, followed by generated commands for the
+// Returns the hand-written commands in `overrides`, followed by generated commands for the
 // service's other verbs. Call this only once per service, because it allocates memory that is never
 // freed.
 [[nodiscard]] std::vector<Command> verb_commands(const verb::ServiceInfo& service,
-                                                 std::span<const Command> exceptions);
-[[nodiscard]] ExitCode run_verb(const VerbCommand& command, CommandContext& session);
+                                                 std::span<const Command> overrides);
+[[nodiscard]] ExitCode run_verb(const VerbCommand& command, CommandContext& context);
 
 // Returns the name of the flag for a field, such as "--keep-ttl" for keep_ttl.
-[[nodiscard]] std::string flag_of(const verb::FieldInfo& field);
+[[nodiscard]] std::string flag_name_of(const verb::FieldInfo& field);
 // Returns the command-line flag for a field, including the help text. The result points to strings
 // that are added to `texts`, so `texts` must outlive the result.
-[[nodiscard]] FlagSpec flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
+[[nodiscard]] FlagSpec make_flag_spec(const verb::FieldInfo& field, std::deque<std::string>& texts);
 // Formats a response for people, with the verb's template (Verb::cli_text). Without a template, it
 // lists the fields.
 [[nodiscard]] std::string summary_text_of(const verb::Verb& verb,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // CacheFront: the interface through which services and protocols read through their node's cache.
-// The node implements it. All methods except hit() must be called on the node's event loop.
+// The node implements it. All methods except try_read_cached() must be called on the node's event
+// loop.
 #pragma once
 
 #include <cstdint>
@@ -29,23 +30,23 @@ class CacheFront {
   // of CacheFront.
   virtual void read(const CacheableRead& read, state::Done done) = 0;
   // Returns true and sets `answer` if an up-to-date response is cached; otherwise the caller must
-  // use read(). Any thread may call hit() if the cache is protected by a lock (see CacheMutex), as
-  // in an embedded node.
-  [[nodiscard]] virtual bool hit(const CacheableRead& read, std::string& answer) = 0;
+  // use read(). Any thread may call try_read_cached() if the cache is protected by a lock (see
+  // CacheMutex), as in an embedded node.
+  [[nodiscard]] virtual bool try_read_cached(const CacheableRead& read, std::string& answer) = 0;
   // Asks the group's leader to change a value that lives only in its memory, not in the Raft log.
   // The request body is a HomeRequest, and the response a HomeAnswer. To read such a value, call
   // read() with the service kCache.
-  virtual void change(const state::Query& request, state::Done done) = 0;
+  virtual void write_unlogged(const state::Query& request, state::Done done) = 0;
   // Returns the store for cache values that are not written to the Raft log. It holds such values
   // for the groups that this node leads.
   [[nodiscard]] virtual HomeStore& store() = 0;
-  // Registers `wake`, which is called whenever store() may have new dirty values to write back to a
-  // backing store.
-  virtual void on_unsaved(UniqueFunction<void()> wake) = 0;
+  // Registers `on_dirty`, which is called whenever store() may have new dirty values to write back
+  // to a backing store.
+  virtual void set_dirty_callback(UniqueFunction<void()> on_dirty) = 0;
   virtual void set_region(uint32_t region, const RegionOptions& options) = 0;
   // Returns true if this node has a cached response for the key that `line` identifies, and may
   // serve it now.
-  [[nodiscard]] virtual bool holds(LineId line) const = 0;
+  [[nodiscard]] virtual bool is_cached(LineId line) const = 0;
   [[nodiscard]] virtual NodeCacheStats stats() const = 0;
 };
 

@@ -25,96 +25,98 @@ constexpr size_t kNotificationsMax = 64;
 constexpr uint64_t kMessagesEach = 2;
 
 // Shortens a cache lease by 10 % to allow for clock drift, as is done for Raft leader leases.
-Duration with_margin(Duration lease) {
+Duration apply_drift_margin(Duration lease) {
   if (MUTANT(cache_leases_ignore_drift)) {
     return lease * 13 / 10;
   }
   return lease * 9 / 10;
 }
 
-// Returns until when a key may be cached that had this TTL left at `sent`. The copy must not
+// Returns until when a key may be cached that had this TTL left at `sent_at`. The copy must not
 // outlive the key, so a quarter is kept as a safety margin: the leader's clock may run 12.5 % fast
 // while it is being corrected (env/slewing_clock.h), and the nodes' monotonic clocks may drift.
-Instant certain_end(Instant sent, int64_t left_micros) {
+Instant safe_expiry(Instant sent_at, int64_t left_micros) {
   if (left_micros > Duration::seconds(100LL * 365 * 86'400).micros()) {
     return Instant::never();
   }
-  return sent + Duration::micros(std::max<int64_t>(left_micros, 0)) / 4 * 3;
+  return sent_at + Duration::micros(std::max<int64_t>(left_micros, 0)) / 4 * 3;
 }
 
 }  // namespace
 
 // ---- reads --------------------------------------------------------------------------------------
 
-const CacheLine* CacheHolder::find(const LineQuery& asked, Instant now) {
-  CacheLine* const line = find_leased(asked, now);
-  if (line == nullptr || line->is_stale || now >= line->end) {
+const CacheLine* CacheHolder::find(const LineQuery& query, Instant now) {
+  CacheLine* const line = find_leased(query, now);
+  if (line == nullptr || line->is_stale || now >= line->expires_at) {
     return nullptr;
   }
   count_hit(*line);
   return line;
 }
 
-CacheLine* CacheHolder::find_leased(const LineQuery& asked, Instant now) {
-  const auto found = lines_.find(asked.line);
+CacheLine* CacheHolder::find_leased(const LineQuery& query, Instant now) {
+  const auto found = lines_.find(query.line);
   if (found == lines_.end()) {
     return nullptr;
   }
   CacheLine& line = found->second;
-  const LeaseScope& scope = scopes_[line.scope.at];
-  if (scope.number != line.scope.number || !is_leased(scope, now) || line.query != asked.query) {
+  const LeaseScope& scope = scopes_[line.scope.index];
+  if (scope.generation != line.scope.generation || !is_leased(scope, now) ||
+      line.query != query.query) {
     return nullptr;
   }
   return &line;
 }
 
 void CacheHolder::count_hit(CacheLine& line) {
-  line.region->was_read(line);
+  line.region->on_hit(line);
   ++line.region->counts.hits;
-  leases_[scopes_[line.scope.at].lease].renewals_left = kRenewalsUnused;
+  leases_[scopes_[line.scope.index].lease_index].renewals_left = kRenewalsUnused;
 }
 
 bool CacheHolder::is_leased(const LeaseScope& scope, Instant now) const {
   // A cached response may be served only while this node's cache lease is valid. The lease's
   // session number must also be the same as when the response was cached. Markers such as [9] in
   // this file refer to the rules in docs/internals/cache.md.
-  const Lease& lease = leases_[scope.lease];
-  const bool is_of_session =
-      lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);         // [9]
-  return is_of_session && (now < lease.end || MUTANT(cache_serves_without_a_lease));  // [1]
+  const Lease& lease = leases_[scope.lease_index];
+  const bool is_same_session =
+      lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);           // [9]
+  return is_same_session && (now < lease.end || MUTANT(cache_serves_without_a_lease));  // [1]
 }
 
-bool CacheHolder::is_good(const CacheLine& line, Instant now) const {
-  const LeaseScope& scope = scopes_[line.scope.at];
-  return scope.number == line.scope.number && is_leased(scope, now) && !line.is_stale &&
-         now < line.end;
+bool CacheHolder::is_servable(const CacheLine& line, Instant now) const {
+  const LeaseScope& scope = scopes_[line.scope.index];
+  return scope.generation == line.scope.generation && is_leased(scope, now) && !line.is_stale &&
+         now < line.expires_at;
 }
 
-CacheHolder::Miss CacheHolder::miss(const LineQuery& asked, ReaderId reader, Instant now) {
+CacheHolder::Miss CacheHolder::register_miss(const LineQuery& query, ReaderId reader, Instant now) {
   const bool has_waited = reader <= newest_reader_;
   newest_reader_ = std::max(newest_reader_, reader);
-  const auto current = current_.find(asked.line);
-  if (current != current_.end()) {
-    PendingFill& request = requests_.at(current->second);
-    if (request.query == asked.query && (!has_waited || reader <= request.newest_reader)) {
+  const auto inflight = inflight_by_line_.find(query.line);
+  if (inflight != inflight_by_line_.end()) {
+    PendingFill& request = requests_.at(inflight->second);
+    if (request.query == query.query && (!has_waited || reader <= request.newest_reader)) {
       request.readers.push_back(reader);
-      return {current->second, false};
+      return {inflight->second, false};
     }
     // The request is too old for this reader, or has a different query (a hash collision).
-    // Invalidations find the request in flight through current_, where the new request now replaces
-    // the old one. The old request could miss an invalidation, so its response must not be cached.
-    request.is_void = true;
+    // Invalidations find the request in flight through inflight_by_line_, where the new request now
+    // replaces the old one. The old request could miss an invalidation, so its response must not be
+    // cached.
+    request.is_invalidated = true;
   }
   const RequestId id = next_request_++;
-  requests_.emplace(id, PendingFill{.group = asked.group,
-                                    .line = asked.line,
-                                    .region = asked.region,
-                                    .query = std::string(asked.query),
-                                    .sent = now,
-                                    .is_refreshable = asked.is_refreshable,
+  requests_.emplace(id, PendingFill{.group = query.group,
+                                    .line = query.line,
+                                    .region = query.region,
+                                    .query = std::string(query.query),
+                                    .sent_at = now,
+                                    .is_refreshable = query.is_refreshable,
                                     .newest_reader = newest_reader_,
                                     .readers = {reader}});
-  current_.insert_or_assign(asked.line, id);
+  inflight_by_line_.insert_or_assign(query.line, id);
   return {id, true};
 }
 
@@ -123,29 +125,29 @@ CacheHolder::PendingFill CacheHolder::extract_request(RequestId id) {
   ASSERT(found != requests_.end(), "the request is unknown or has already completed");
   PendingFill request = std::move(found->second);
   requests_.erase(found);
-  const auto current = current_.find(request.line);
-  if (current != current_.end() && current->second == id) {
-    current_.erase(current);
+  const auto inflight = inflight_by_line_.find(request.line);
+  if (inflight != inflight_by_line_.end() && inflight->second == id) {
+    inflight_by_line_.erase(inflight);
   }
   return request;
 }
 
-CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const FillHeader& fill,
-                                            std::string_view answer, Instant now) {
+CacheHolder::FillResult CacheHolder::on_fill(RequestId id, NodeId home, const FillHeader& fill,
+                                             std::string_view answer, Instant now) {
   const PendingFill request = extract_request(id);
   region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesEach;
-  if (fill.keep) {
+  if (fill.is_cacheable) {
     if (fill.lease > Duration()) {
-      lend(leases_[lease_of(home)], {request.sent, fill.session, fill.lease});
+      apply_grant(leases_[lease_of(home)], {request.sent_at, fill.session, fill.lease});
     }
     const uint32_t lease = lease_of(home);
-    const bool is_of_session =
+    const bool is_same_session =
         leases_[lease].session == fill.session || MUTANT(cache_fills_outlive_sessions);
     // Do not cache a response that may be stale: its key was invalidated during the request, or the
     // lease's session number differs, which means that this node may have missed invalidations.
-    if ((!request.is_void || MUTANT(cache_late_fills_are_kept)) &&  // [7]
-        is_of_session) {                                            // [8]
-      keep(request, scope_of(lease, request.group), fill, answer);
+    if ((!request.is_invalidated || MUTANT(cache_late_fills_are_kept)) &&  // [7]
+        is_same_session) {                                                 // [8]
+      insert_line(request, scope_of(lease, request.group), fill, answer);
     }
   }
   // Concurrent readers of a key share one request to the leader. For a reader that arrived after
@@ -153,32 +155,33 @@ CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const Fil
   // reader must retry, unless the response is now validly cached, which proves that it is still
   // current (rule 16 in docs/internals/cache.md).
   const auto line = lines_.find(request.line);
-  const bool is_of_now =
-      line != lines_.end() && is_good(line->second, now) && line->second.query == request.query;
+  const bool has_current_line =
+      line != lines_.end() && is_servable(line->second, now) && line->second.query == request.query;
   FillResult result;
   for (const ReaderId reader : request.readers) {
-    if (reader <= request.newest_reader || is_of_now || MUTANT(cache_reads_join_earlier_ones)) {
+    if (reader <= request.newest_reader || has_current_line ||
+        MUTANT(cache_reads_join_earlier_ones)) {
       result.served.push_back(reader);
     } else {
-      result.again.push_back(reader);
+      result.to_retry.push_back(reader);
     }
   }
   return result;
 }
 
-CacheHolder::FillResult CacheHolder::failed(RequestId id) {
+CacheHolder::FillResult CacheHolder::on_fill_failed(RequestId id) {
   const PendingFill request = extract_request(id);
   // The request had the timeout of its first reader. The others may have time left.
   return {{request.readers.front()}, {request.readers.begin() + 1, request.readers.end()}};
 }
 
-void CacheHolder::keep(const PendingFill& request, uint32_t scope, const FillHeader& fill,
-                       std::string_view answer) {
+void CacheHolder::insert_line(const PendingFill& request, uint32_t scope, const FillHeader& fill,
+                              std::string_view answer) {
   const bool is_stale =
-      fill.is_stale ||                                                            // [6]
-      (request.invalidated > fill.number && !MUTANT(cache_late_fills_are_kept));  // [7]
+      fill.is_stale ||                                                                  // [6]
+      (request.last_invalidation > fill.number && !MUTANT(cache_late_fills_are_kept));  // [7]
   if (request.is_refreshable) {
-    scopes_[scope].sent = request.sent;
+    scopes_[scope].sent_at = request.sent_at;
     scopes_[scope].time = fill.time;
   } else if (is_stale) {
     return;
@@ -188,41 +191,41 @@ void CacheHolder::keep(const PendingFill& request, uint32_t scope, const FillHea
   CacheLine& line = lines_[request.line];
   line.id = request.line;
   line.region = &region;
-  line.scope = {scope, scopes_[scope].number};
-  line.end = certain_end(request.sent, fill.left.micros());
+  line.scope = {scope, scopes_[scope].generation};
+  line.expires_at = safe_expiry(request.sent_at, fill.remaining_ttl.micros());
   line.query = request.query;
   line.answer = answer;
-  line.number = std::max(fill.number, request.invalidated);
+  line.number = std::max(fill.number, request.last_invalidation);
   line.is_refreshable = request.is_refreshable;
-  leases_[scopes_[scope].lease].renewals_left = kRenewalsUnused;
-  region.added(line);
+  leases_[scopes_[scope].lease_index].renewals_left = kRenewalsUnused;
+  region.on_insert(line);
   if (is_stale) {
     region.mark_stale(line);
   }
-  make_room(region);
+  evict_to_fit(region);
 }
 
 // ---- refreshes ----------------------------------------------------------------------------------
 
-std::optional<CacheHolder::RefreshPoint> CacheHolder::begin_refresh(const LineQuery& asked,
+std::optional<CacheHolder::RefreshPoint> CacheHolder::begin_refresh(const LineQuery& query,
                                                                     ReaderId reader, Instant now) {
-  CacheLine* const line = find_leased(asked, now);
+  CacheLine* const line = find_leased(query, now);
   if (line == nullptr || !line->is_stale) {
     return std::nullopt;
   }
   newest_reader_ = std::max(newest_reader_, reader);
   line->unread_writes = 0;
-  return RefreshPoint{line->scope.number, line->number};
+  return RefreshPoint{line->scope.generation, line->number};
 }
 
-CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& asked, RefreshPoint point,
+CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& query, RefreshPoint point,
                                                     Index applied, Instant now) {
-  const CacheLine* const line = find_leased(asked, now);
-  if (line == nullptr || line->scope.number != point.scope) {
+  const CacheLine* const line = find_leased(query, now);
+  if (line == nullptr || line->scope.generation != point.scope_generation) {
     return RefreshStep::kFetch;
   }
-  const LeaseScope& scope = scopes_[line->scope.at];
-  if (includes(scope, point.number, applied)) {
+  const LeaseScope& scope = scopes_[line->scope.index];
+  if (includes_writes(scope, point.number, applied)) {
     return RefreshStep::kReadReplica;
   }
   const bool is_far_behind = scope.notifications.size() == kNotificationsMax &&
@@ -232,22 +235,22 @@ CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& asked, Refr
 
 bool CacheHolder::finish_refresh(LineId id, const ReplicaResponse& response, Instant now) {
   CacheLine& line = lines_.at(id);
-  const LeaseScope& scope = scopes_[line.scope.at];
-  const Instant end = certain_end(scope.sent, response.expires.micros() - scope.time.micros());
+  const LeaseScope& scope = scopes_[line.scope.index];
+  const Instant end = safe_expiry(scope.sent_at, response.expires.micros() - scope.time.micros());
   if (now >= end) {
     return false;
   }
   count_hit(line);
-  if (line.is_stale && (includes(scope, line.number, response.applied) ||
+  if (line.is_stale && (includes_writes(scope, line.number, response.applied) ||
                         MUTANT(cache_refreshes_ignore_later_writes))) {  // [23]
-    line.end = end;
+    line.expires_at = end;
     line.region->refresh(line, response.answer);
-    make_room(*line.region);
+    evict_to_fit(*line.region);
   }
   return true;
 }
 
-bool CacheHolder::includes(const LeaseScope& scope, uint64_t number, Index applied) {
+bool CacheHolder::includes_writes(const LeaseScope& scope, uint64_t number, Index applied) {
   const auto notification =
       std::ranges::lower_bound(scope.notifications, number, {}, &AppliedNotification::number);
   return notification != scope.notifications.end() &&
@@ -275,50 +278,52 @@ uint32_t CacheHolder::lease_of(NodeId home) {
   if (found != leases_.end()) {
     return static_cast<uint32_t>(found - leases_.begin());
   }
-  leases_.push_back({.home = home, .sent = {}, .end = {}});
+  leases_.push_back({.home = home, .sent_at = {}, .end = {}});
   return static_cast<uint32_t>(leases_.size() - 1);
 }
 
 uint32_t CacheHolder::scope_of(uint32_t lease, GroupId group) {
-  const auto [place, is_new] =
-      scope_places_.try_emplace({lease, group}, static_cast<uint32_t>(scopes_.size()));
+  const auto [entry, is_new] =
+      scope_indexes_.try_emplace({lease, group}, static_cast<uint32_t>(scopes_.size()));
   if (is_new) {
-    scopes_.push_back({.lease = lease});
+    scopes_.push_back({.lease_index = lease});
   }
-  LeaseScope& scope = scopes_[place->second];
+  LeaseScope& scope = scopes_[entry->second];
   if (is_new || scope.session != leases_[lease].session) {
     scope.session = leases_[lease].session;
-    scope.number = next_scope_++;
+    scope.generation = next_generation_++;
     scope.notifications.clear();
   }
-  return place->second;
+  return entry->second;
 }
 
-void CacheHolder::granted(NodeId home, const LeaseGrant& grant) {
+void CacheHolder::on_lease_granted(NodeId home, const LeaseGrant& grant) {
   Lease& lease = leases_[lease_of(home)];
-  const bool is_asked = std::count(lease.asked.begin(), lease.asked.end(), grant.sent) != 0;
-  if (is_asked ||
-      MUTANT(cache_takes_grants_of_others)) {  // see CacheHolder::granted() in holder.h [17]
-    lend(lease, grant);
+  const bool was_requested =
+      std::count(lease.renewal_times.begin(), lease.renewal_times.end(), grant.sent_at) != 0;
+  if (was_requested ||
+      MUTANT(
+          cache_takes_grants_of_others)) {  // see CacheHolder::on_lease_granted() in holder.h [17]
+    apply_grant(lease, grant);
   }
 }
 
-void CacheHolder::renewing(NodeId home, Instant now) {
+void CacheHolder::on_renewal_sent(NodeId home, Instant now) {
   Lease& lease = leases_[lease_of(home)];
-  lease.asked[lease.asks++ % lease.asked.size()] = now;
+  lease.renewal_times[lease.renewal_count++ % lease.renewal_times.size()] = now;
 }
 
 // Updates the cache lease from the leader's reply to a renewal. Replies may arrive out of order, so
 // a reply to an older renewal is ignored.
-void CacheHolder::lend(Lease& lease, const LeaseGrant& grant) {
-  if (grant.sent <= lease.sent) {
+void CacheHolder::apply_grant(Lease& lease, const LeaseGrant& grant) {
+  if (grant.sent_at <= lease.sent_at) {
     return;
   }
-  lease.sent = grant.sent;
+  lease.sent_at = grant.sent_at;
   lease.session = grant.session;
   // Measure the lease from the time at which this node sent its renewal request. The lease then
   // expires here before it expires on the leader (rule 2 in docs/internals/cache.md).
-  lease.end = grant.sent + with_margin(grant.lease);
+  lease.end = grant.sent_at + apply_drift_margin(grant.lease);
 }
 
 InvalidationAck CacheHolder::invalidate(NodeId home, const Invalidation& invalidation) {
@@ -331,12 +336,12 @@ InvalidationAck CacheHolder::invalidate(NodeId home, const Invalidation& invalid
     const bool is_cached = invalidate_line(line, scope, invalidation);
     const bool is_requested = invalidate_request(line, invalidation);
     if (is_cached || is_requested) {
-      acknowledgement.kept.push_back(line);
+      acknowledgement.retained_lines.push_back(line);
     }
   }
-  if (invalidation.everything) {
-    scopes_[scope].number = next_scope_++;
-    make_void(invalidation.group);
+  if (invalidation.all_lines) {
+    scopes_[scope].generation = next_generation_++;
+    discard_pending_fills(invalidation.group);
   }
   return acknowledgement;
 }
@@ -347,8 +352,8 @@ bool CacheHolder::invalidate_line(LineId id, uint32_t scope, const Invalidation&
     return false;
   }
   CacheLine& line = found->second;
-  const bool may_refresh =
-      invalidation.is_logged && line.is_refreshable && line.scope.number == scopes_[scope].number;
+  const bool may_refresh = invalidation.is_logged && line.is_refreshable &&
+                           line.scope.generation == scopes_[scope].generation;
   if (may_refresh && invalidation.number <= line.number &&
       !MUTANT(cache_late_invalidations_count)) {
     return true;  // the line already accounts for this write [25]
@@ -366,16 +371,16 @@ bool CacheHolder::invalidate_line(LineId id, uint32_t scope, const Invalidation&
 }
 
 bool CacheHolder::invalidate_request(LineId id, const Invalidation& invalidation) {
-  const auto current = current_.find(id);
-  if (current == current_.end()) {
+  const auto inflight = inflight_by_line_.find(id);
+  if (inflight == inflight_by_line_.end()) {
     return false;
   }
-  PendingFill& request = requests_.at(current->second);
+  PendingFill& request = requests_.at(inflight->second);
   if (!invalidation.is_logged || !request.is_refreshable) {
-    make_void(id);
+    discard_pending_fills(id);
     return false;
   }
-  request.invalidated = std::max(request.invalidated, invalidation.number);
+  request.last_invalidation = std::max(request.last_invalidation, invalidation.number);
   return true;
 }
 
@@ -389,13 +394,14 @@ void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t 
   for (const LineId line : invalidation.lines) {
     if (const auto found = lines_.find(line); found != lines_.end()) {
       add(found->second.region);
-    } else if (const auto current = current_.find(line); current != current_.end()) {
-      add(&region_of(requests_.at(current->second).region));
+    } else if (const auto inflight = inflight_by_line_.find(line);
+               inflight != inflight_by_line_.end()) {
+      add(&region_of(requests_.at(inflight->second).region));
     }
   }
-  if (invalidation.everything) {
+  if (invalidation.all_lines) {
     for (auto& [number, region] : regions_) {
-      if (region.lines_of({scope, scopes_[scope].number}) != 0) {
+      if (region.lines_of({scope, scopes_[scope].generation}) != 0) {
         add(&region);
       }
     }
@@ -405,17 +411,17 @@ void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t 
   }
 }
 
-void CacheHolder::make_void(LineId line) {
-  if (const auto current = current_.find(line); current != current_.end()) {
-    requests_.at(current->second).is_void = true;
-    current_.erase(current);
+void CacheHolder::discard_pending_fills(LineId line) {
+  if (const auto inflight = inflight_by_line_.find(line); inflight != inflight_by_line_.end()) {
+    requests_.at(inflight->second).is_invalidated = true;
+    inflight_by_line_.erase(inflight);
   }
 }
 
-void CacheHolder::make_void(GroupId group) {
+void CacheHolder::discard_pending_fills(GroupId group) {
   for (auto& [id, request] : requests_) {
     if (request.group == group) {
-      make_void(request.line);
+      discard_pending_fills(request.line);
     }
   }
 }
@@ -429,7 +435,7 @@ std::vector<NodeId> CacheHolder::take_renewals(Instant now) {
     }
   }
   for (const NodeId home : homes) {
-    renewing(home, now);
+    on_renewal_sent(home, now);
   }
   return homes;
 }
@@ -443,36 +449,36 @@ Region& CacheHolder::region_of(uint32_t number) {
 void CacheHolder::set_region(uint32_t number, const RegionOptions& options) {
   Region& region = region_of(number);
   region.set_options(options);
-  make_room(region);
+  evict_to_fit(region);
 }
 
 std::map<uint32_t, RegionStats> CacheHolder::stats(Instant now) const {
-  std::map<uint32_t, RegionStats> all;
+  std::map<uint32_t, RegionStats> by_region;
   for (const auto& [number, region] : regions_) {
-    RegionStats& stats = all.emplace(number, region.stats()).first->second;
+    RegionStats& stats = by_region.emplace(number, region.stats()).first->second;
     for (uint32_t at = 0; at < scopes_.size(); ++at) {
       if (is_leased(scopes_[at], now)) {
-        stats.shared += region.lines_of({at, scopes_[at].number});
+        stats.shared += region.lines_of({at, scopes_[at].generation});
       }
     }
   }
-  return all;
+  return by_region;
 }
 
-bool CacheHolder::holds(LineId id, Instant now) const {
+bool CacheHolder::is_cached(LineId id, Instant now) const {
   const auto line = lines_.find(id);
-  return line != lines_.end() && is_good(line->second, now);
+  return line != lines_.end() && is_servable(line->second, now);
 }
 
 void CacheHolder::erase(LineId id) {
   if (const auto found = lines_.find(id); found != lines_.end()) {
-    found->second.region->removing(found->second);
+    found->second.region->on_remove(found->second);
     lines_.erase(found);
   }
 }
 
-void CacheHolder::make_room(Region& region) {
-  while (CacheLine* const victim = region.victim()) {
+void CacheHolder::evict_to_fit(Region& region) {
+  while (CacheLine* const victim = region.next_victim()) {
     ++region.counts.evictions;
     erase(victim->id);
   }

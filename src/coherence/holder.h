@@ -3,9 +3,9 @@
 // hits. There is one per node. The "home" of a line is the leader of its Raft group.
 //
 //   find()            returns a hit, or null
-//   miss()            registers a reader, and says whether a new request must go to the home
-//   filled()          takes the response, and says which readers it serves and which must retry
-//   granted()         records a lease that a home has granted to this node
+//   register_miss()            registers a reader, and says whether a new request must go to the
+//   home on_fill()          takes the response, and says which readers it serves and which must
+//   retry on_lease_granted()         records a lease that a home has granted to this node
 //   invalidate()      drops lines or marks them as stale, and returns the acknowledgement
 //   begin_refresh()   says which writes the reader of a stale line must wait for
 //   check_refresh()   says whether this node's replica has applied them
@@ -60,7 +60,7 @@ class CacheHolder {
     LineId line;
     uint32_t region = 0;
     std::string_view query;
-    bool is_refreshable = false;  // for miss(): this node has a replica with the value
+    bool is_refreshable = false;  // for register_miss(): this node has a replica with the value
   };
   struct Miss {
     RequestId request = 0;
@@ -68,12 +68,13 @@ class CacheHolder {
   };
   struct FillResult {
     std::vector<ReaderId> served;
-    std::vector<ReaderId> again;  // readers that must retry; the response may be too old for them
+    std::vector<ReaderId>
+        to_retry;  // readers that must retry; the response may be too old for them
   };
   // The writes that the reader of a stale line waits for.
   struct RefreshPoint {
-    uint64_t scope = 0;   // the generation of the line's LeaseScope
-    uint64_t number = 0;  // the line's number when the reader arrived
+    uint64_t scope_generation = 0;  // the generation of the line's LeaseScope
+    uint64_t number = 0;            // the line's number when the reader arrived
   };
   enum class RefreshStep : uint8_t { kWait, kReadReplica, kFetch };
   struct ReplicaResponse {
@@ -89,26 +90,26 @@ class CacheHolder {
   // Returns the cache entry, or null on a miss. The pointer is valid until the next call. REQUIRES:
   // `now` was read from the clock after the client's request arrived; with an earlier time, an
   // expired lease could look valid.
-  [[nodiscard]] const CacheLine* find(const LineQuery& asked, Instant now);
+  [[nodiscard]] const CacheLine* find(const LineQuery& query, Instant now);
   // A reader that has waited before, for a request or a refresh, is given a request that is certain
   // to serve it. So a read needs at most two rounds.
-  [[nodiscard]] Miss miss(const LineQuery& asked, ReaderId reader, Instant now);
+  [[nodiscard]] Miss register_miss(const LineQuery& query, ReaderId reader, Instant now);
   // Must be called once for each read that is not a hit, however many rounds it needs.
   void count_miss(uint32_t region) { ++region_of(region).counts.misses; }
   // Handles the response from the group leader `home`, and caches it if the response's header,
   // `fill`, allows that.
-  [[nodiscard]] FillResult filled(RequestId request, NodeId home, const FillHeader& fill,
-                                  std::string_view answer, Instant now);
+  [[nodiscard]] FillResult on_fill(RequestId request, NodeId home, const FillHeader& fill,
+                                   std::string_view answer, Instant now);
   // Reports the failure of a request to the leader, for which several readers may be waiting. In
-  // the result, `served` lists the readers that get the error, and `again` lists those that must
+  // the result, `served` lists the readers that get the error, and `to_retry` lists those that must
   // retry.
-  [[nodiscard]] FillResult failed(RequestId request);
+  [[nodiscard]] FillResult on_fill_failed(RequestId request);
 
   // Returns nothing unless the line is stale and under a valid lease. REQUIRES: as for find().
-  [[nodiscard]] std::optional<RefreshPoint> begin_refresh(const LineQuery& asked, ReaderId reader,
+  [[nodiscard]] std::optional<RefreshPoint> begin_refresh(const LineQuery& query, ReaderId reader,
                                                           Instant now);
   // `applied` is the applied index of this node's replica.
-  [[nodiscard]] RefreshStep check_refresh(const LineQuery& asked, RefreshPoint point, Index applied,
+  [[nodiscard]] RefreshStep check_refresh(const LineQuery& query, RefreshPoint point, Index applied,
                                           Instant now);
   // Returns true, and counts a hit, unless the key may have expired on the leader.
   // REQUIRES: check_refresh() has just returned kReadReplica.
@@ -118,45 +119,46 @@ class CacheHolder {
   // process has recently requested it. The reason is that the monotonic clock restarts at zero
   // after a reboot, so a lease that was meant for the previous process could appear to last far
   // into the future (rule 17 in docs/internals/cache.md).
-  void granted(NodeId home, const LeaseGrant& grant);
+  void on_lease_granted(NodeId home, const LeaseGrant& grant);
   InvalidationAck invalidate(NodeId home, const Invalidation& invalidation);
   void on_notification(NodeId home, const AppliedNotification& notification);
   // Returns the leaders that this node should ask to renew its cache lease: those whose cached
   // responses were read recently. Called once per heartbeat interval.
   [[nodiscard]] std::vector<NodeId> take_renewals(Instant now);
-  // Records that a lease renewal is sent to `home` at `now`, so that granted() accepts the reply.
-  void renewing(NodeId home, Instant now);
+  // Records that a lease renewal is sent to `home` at `now`, so that on_lease_granted() accepts the
+  // reply.
+  void on_renewal_sent(NodeId home, Instant now);
 
   // Sets a region's size limits and eviction policy, and evicts entries that exceed the new limits.
   void set_region(uint32_t region, const RegionOptions& options);
   [[nodiscard]] std::map<uint32_t, RegionStats> stats(Instant now) const;
   // True if a response with this id is cached and may be served. Does not count as a read.
-  [[nodiscard]] bool holds(LineId line, Instant now) const;
+  [[nodiscard]] bool is_cached(LineId line, Instant now) const;
 
  private:
   struct Lease {
     NodeId home;
     uint64_t session = 0;
-    Instant sent;  // when the renewal that produced this lease was sent
+    Instant sent_at;  // when the renewal that produced this lease was sent
     Instant end;
     uint32_t renewals_left = 0;
     // A ring buffer with the send times of recent lease renewals. To reject leases that were meant
-    // for an earlier process, granted() only accepts replies to the renewals listed here. So the
-    // buffer must be large enough for all renewals that are sent during one round trip.
-    std::array<Instant, 64> asked = {};
-    size_t asks = 0;
+    // for an earlier process, on_lease_granted() only accepts replies to the renewals listed here.
+    // So the buffer must be large enough for all renewals that are sent during one round trip.
+    std::array<Instant, 64> renewal_times = {};
+    size_t renewal_count = 0;
   };
   struct LeaseScope {
-    uint32_t lease = 0;  // index into leases_
+    uint32_t lease_index = 0;  // index into leases_
     uint64_t session = 0;
     // A generation number. Each response cached from this leader and group stores a copy, and is
     // valid only while the copy matches. Changing the number thus invalidates all of them.
-    uint64_t number = 0;
+    uint64_t generation = 0;
     std::vector<AppliedNotification> notifications =
         {};  // the newest of this session, ordered by number
-    // At the local time `sent`, the group's time was at most `time`. Refreshed lines compute their
-    // TTL from this pair, because this node's wall clock may be wrong.
-    Instant sent = {};
+    // At the local time `sent_at`, the group's time was at most `time`. Refreshed lines compute
+    // their TTL from this pair, because this node's wall clock may be wrong.
+    Instant sent_at = {};
     Stamp time = {};
   };
   struct PendingFill {
@@ -164,34 +166,36 @@ class CacheHolder {
     LineId line;
     uint32_t region = 0;
     std::string query;
-    Instant sent;
-    bool is_void = false;  // the line was invalidated meanwhile, so do not cache the response
+    Instant sent_at;
+    bool is_invalidated =
+        false;  // the line was invalidated meanwhile, so do not cache the response
     bool is_refreshable = false;
-    uint64_t invalidated = 0;    // the newest invalidation that did not make the request void
-    ReaderId newest_reader = 0;  // readers up to this one arrived before the request was sent
+    uint64_t last_invalidation = 0;  // the newest invalidation that did not make the request void
+    ReaderId newest_reader = 0;      // readers up to this one arrived before the request was sent
     std::vector<ReaderId> readers;
   };
 
-  static void lend(Lease& lease, const LeaseGrant& grant);
+  static void apply_grant(Lease& lease, const LeaseGrant& grant);
   [[nodiscard]] bool is_leased(const LeaseScope& scope, Instant now) const;
-  [[nodiscard]] bool is_good(const CacheLine& line, Instant now) const;
+  [[nodiscard]] bool is_servable(const CacheLine& line, Instant now) const;
   // Returns the line if its lease is valid, even if it is stale or its TTL has run out.
-  [[nodiscard]] CacheLine* find_leased(const LineQuery& asked, Instant now);
+  [[nodiscard]] CacheLine* find_leased(const LineQuery& query, Instant now);
   void count_hit(CacheLine& line);
   // True if the state at `applied` is known to include the writes up to `number`.
-  [[nodiscard]] static bool includes(const LeaseScope& scope, uint64_t number, Index applied);
+  [[nodiscard]] static bool includes_writes(const LeaseScope& scope, uint64_t number,
+                                            Index applied);
   // Both functions return true if this node remains a holder of the line.
   [[nodiscard]] bool invalidate_line(LineId id, uint32_t scope, const Invalidation& invalidation);
   [[nodiscard]] bool invalidate_request(LineId id, const Invalidation& invalidation);
   [[nodiscard]] uint32_t lease_of(NodeId home);
   [[nodiscard]] uint32_t scope_of(uint32_t lease, GroupId group);
-  void keep(const PendingFill& request, uint32_t scope, const FillHeader& fill,
-            std::string_view answer);
+  void insert_line(const PendingFill& request, uint32_t scope, const FillHeader& fill,
+                   std::string_view answer);
   [[nodiscard]] PendingFill extract_request(RequestId id);
-  void make_void(LineId line);
-  void make_void(GroupId group);
+  void discard_pending_fills(LineId line);
+  void discard_pending_fills(GroupId group);
   void erase(LineId id);
-  void make_room(Region& region);
+  void evict_to_fit(Region& region);
   [[nodiscard]] Region& region_of(uint32_t number);
   // For the statistics: adds the invalidation, its acknowledgement and its notification to each
   // region that the invalidation affects.
@@ -203,12 +207,12 @@ class CacheHolder {
   std::vector<Lease> leases_;
   std::vector<LeaseScope> scopes_;
   // Maps a lease (an index into leases_) and a group to an index into scopes_.
-  std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;
-  uint64_t next_scope_ = 1;
+  std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_indexes_;
+  uint64_t next_generation_ = 1;
   std::map<RequestId, PendingFill> requests_;
   // For each cache key, the request that is in flight to the leader. Further readers of that key
   // wait for this request instead of sending their own.
-  std::unordered_map<LineId, RequestId, LineHash> current_;
+  std::unordered_map<LineId, RequestId, LineHash> inflight_by_line_;
   RequestId next_request_ = 1;
   ReaderId newest_reader_ = 0;
 };

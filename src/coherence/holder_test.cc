@@ -25,7 +25,7 @@ class OneLine {
   explicit OneLine(char state) {
     grant(kSession);
     if (state != 'I') {
-      request_ = holder.miss(kAsked, ++readers_, now).request;
+      request_ = holder.register_miss(kAsked, ++readers_, now).request;
     }
     if (state == 'X') {
       invalidate();
@@ -36,32 +36,33 @@ class OneLine {
   }
 
   void grant(uint64_t session) {
-    holder.renewing(kHome, now);
-    holder.granted(kHome, {now, session, kLease});
+    holder.on_renewal_sent(kHome, now);
+    holder.on_lease_granted(kHome, {now, session, kLease});
   }
   void invalidate() { holder.invalidate(kHome, {.number = 1, .group = kGroup, .lines = {kLine}}); }
   std::string read() {
     if (holder.find(kAsked, now) != nullptr) {
       return "serve";
     }
-    const CacheHolder::Miss miss = holder.miss(kAsked, ++readers_, now);
+    const CacheHolder::Miss miss = holder.register_miss(kAsked, ++readers_, now);
     request_ = miss.request;
     return miss.is_new ? "get" : "wait";
   }
   std::string fill(uint64_t session) {
     const CacheHolder::FillResult filled =
-        holder.filled(*std::exchange(request_, std::nullopt), kHome,
-                      {.keep = true, .session = session}, "a", now);
+        holder.on_fill(*std::exchange(request_, std::nullopt), kHome,
+                       {.is_cacheable = true, .session = session}, "a", now);
     return "serve " + std::to_string(filled.served.size()) +
-           (filled.again.empty() ? "" : ", again " + std::to_string(filled.again.size()));
+           (filled.to_retry.empty() ? "" : ", again " + std::to_string(filled.to_retry.size()));
   }
   // Returns the state of the line. Probing it may change the state.
   char state() {
-    const bool joins = request_.has_value() && !holder.miss(kAsked, ++readers_, now).is_new;
+    const bool joins =
+        request_.has_value() && !holder.register_miss(kAsked, ++readers_, now).is_new;
     if (request_.has_value()) {
       return joins ? 'W' : 'X';
     }
-    return holder.holds(kLine, now) ? 'S' : 'I';
+    return holder.is_cached(kLine, now) ? 'S' : 'I';
   }
 
   CacheHolder holder;
@@ -158,36 +159,36 @@ TEST(cache_holder, a_coalesced_read_is_retried_if_the_response_was_invalidated) 
 TEST(cache_holder, a_lease_counts_from_the_renewal_request_and_expires_early) {
   OneLine line('S');
   line.now = line.now + kLease * 9 / 10 - Duration::micros(1);
-  EXPECT_TRUE(line.holder.holds(kLine, line.now));
-  EXPECT_FALSE(line.holder.holds(kLine, line.now + Duration::micros(1)));
+  EXPECT_TRUE(line.holder.is_cached(kLine, line.now));
+  EXPECT_FALSE(line.holder.is_cached(kLine, line.now + Duration::micros(1)));
 }
 
 TEST(cache_holder, cached_values_are_served_again_when_the_same_session_is_renewed_after_a_pause) {
   OneLine line('S');
   line.now = line.now + Duration::seconds(10);
-  EXPECT_FALSE(line.holder.holds(kLine, line.now));
+  EXPECT_FALSE(line.holder.is_cached(kLine, line.now));
   line.grant(kSession);
-  EXPECT_TRUE(line.holder.holds(kLine, line.now));
+  EXPECT_TRUE(line.holder.is_cached(kLine, line.now));
 }
 
 TEST(cache_holder, ignores_a_lease_grant_that_arrives_out_of_order) {
   OneLine line('S');
-  line.holder.renewing(kHome, line.now - Duration::millis(20));
-  line.holder.granted(kHome, {line.now - Duration::millis(20), kSession - 1, kLease});
-  EXPECT_TRUE(line.holder.holds(kLine, line.now));
+  line.holder.on_renewal_sent(kHome, line.now - Duration::millis(20));
+  line.holder.on_lease_granted(kHome, {line.now - Duration::millis(20), kSession - 1, kLease});
+  EXPECT_TRUE(line.holder.is_cached(kLine, line.now));
 }
 
 TEST(cache_holder, ignores_a_lease_that_was_granted_to_the_process_before_it) {
   OneLine line('S');
-  line.holder.granted(kHome, {line.now + Duration::seconds(3'600), kSession, kLease});
-  EXPECT_FALSE(line.holder.holds(kLine, line.now + Duration::seconds(3'600)));
+  line.holder.on_lease_granted(kHome, {line.now + Duration::seconds(3'600), kSession, kLease});
+  EXPECT_FALSE(line.holder.is_cached(kLine, line.now + Duration::seconds(3'600)));
 }
 
 TEST(cache_holder, counts_the_cache_lines_that_may_be_served) {
   OneLine line('S');
   EXPECT_EQ(line.holder.stats(line.now).at(0).shared, 1u);
   EXPECT_EQ(line.holder.stats(line.now + kLease).at(0).shared, 0u);
-  line.holder.invalidate(kHome, {.number = 3, .group = kGroup, .everything = true});
+  line.holder.invalidate(kHome, {.number = 3, .group = kGroup, .all_lines = true});
   EXPECT_EQ(line.holder.stats(line.now).at(0).shared, 0u);
   EXPECT_EQ(line.holder.stats(line.now).at(0).entries, 1u);
 }
@@ -204,40 +205,41 @@ TEST(cache_holder, read_and_invalidation_messages_are_counted_per_cache_region) 
   line.invalidate();
   EXPECT_EQ(messages(0), 4u) << "it holds nothing there any more";
   constexpr CacheHolder::LineQuery kOther{kGroup, LineId(6), 1, "get i"};
-  const CacheHolder::Miss miss = line.holder.miss(kOther, 70, line.now);
+  const CacheHolder::Miss miss = line.holder.register_miss(kOther, 70, line.now);
   line.holder.invalidate(kHome, {.number = 2, .group = kGroup, .lines = {kOther.line}});
   EXPECT_EQ(messages(1), 2u) << "the answer to a request on its way becomes void";
-  (void)line.holder.filled(miss.request, kHome, {}, "a", line.now);
+  (void)line.holder.on_fill(miss.request, kHome, {}, "a", line.now);
   EXPECT_EQ(messages(1), 4u);
   EXPECT_EQ(messages(0), 4u);
 }
 
 TEST(cache_holder, local_reads_and_invalidations_are_not_counted_as_network_messages) {
   CacheHolder holder(kHome);
-  const CacheHolder::Miss miss = holder.miss(OneLine::kAsked, 1, at(1));
-  (void)holder.filled(miss.request, kHome, {.keep = true}, "a", at(1));
+  const CacheHolder::Miss miss = holder.register_miss(OneLine::kAsked, 1, at(1));
+  (void)holder.on_fill(miss.request, kHome, {.is_cacheable = true}, "a", at(1));
   holder.invalidate(kHome, {.number = 1, .group = kGroup, .lines = {kLine}});
   EXPECT_EQ(holder.stats(at(1)).at(0).messages, 0u);
 }
 
 TEST(cache_holder, a_cache_line_expires_before_its_key_does) {
   OneLine line('I');
-  const CacheHolder::Miss miss = line.holder.miss(OneLine::kAsked, 1, line.now);
-  (void)line.holder.filled(miss.request, kHome,
-                           {.keep = true, .session = kSession, .left = Duration::millis(100)}, "a",
-                           line.now);
-  EXPECT_TRUE(line.holder.holds(kLine, line.now + Duration::millis(74)));
-  EXPECT_FALSE(line.holder.holds(kLine, line.now + Duration::millis(75)));
+  const CacheHolder::Miss miss = line.holder.register_miss(OneLine::kAsked, 1, line.now);
+  (void)line.holder.on_fill(
+      miss.request, kHome,
+      {.is_cacheable = true, .session = kSession, .remaining_ttl = Duration::millis(100)}, "a",
+      line.now);
+  EXPECT_TRUE(line.holder.is_cached(kLine, line.now + Duration::millis(74)));
+  EXPECT_FALSE(line.holder.is_cached(kLine, line.now + Duration::millis(75)));
 }
 
 TEST(cache_holder, invalidating_a_group_drops_its_cache_lines_and_its_responses_in_flight) {
   OneLine line('S');
-  line.holder.invalidate(kHome, {.number = 2, .group = GroupId(2), .everything = true});
-  EXPECT_TRUE(line.holder.holds(kLine, line.now));
-  line.holder.invalidate(kHome, {.number = 3, .group = kGroup, .everything = true});
-  EXPECT_FALSE(line.holder.holds(kLine, line.now));
+  line.holder.invalidate(kHome, {.number = 2, .group = GroupId(2), .all_lines = true});
+  EXPECT_TRUE(line.holder.is_cached(kLine, line.now));
+  line.holder.invalidate(kHome, {.number = 3, .group = kGroup, .all_lines = true});
+  EXPECT_FALSE(line.holder.is_cached(kLine, line.now));
   OneLine asked('W');
-  asked.holder.invalidate(kHome, {.number = 3, .group = kGroup, .everything = true});
+  asked.holder.invalidate(kHome, {.number = 3, .group = kGroup, .all_lines = true});
   asked.fill(kSession);
   EXPECT_EQ(asked.state(), 'I');
 }
@@ -247,14 +249,14 @@ TEST(cache_holder, distinguishes_two_queries_that_map_to_the_same_cache_line) {
   CacheHolder::LineQuery other = OneLine::kAsked;
   other.query = "get j";
   EXPECT_EQ(line.holder.find(other, line.now), nullptr);
-  const CacheHolder::Miss first = line.holder.miss(OneLine::kAsked, 10, line.now);
-  const CacheHolder::Miss second = line.holder.miss(other, 11, line.now);
+  const CacheHolder::Miss first = line.holder.register_miss(OneLine::kAsked, 10, line.now);
+  const CacheHolder::Miss second = line.holder.register_miss(other, 11, line.now);
   EXPECT_TRUE(second.is_new);
   // An invalidation reaches only the newest request, so the older one's value must not be cached.
   line.invalidate();
-  (void)line.holder.filled(first.request, kHome, {.keep = true, .session = kSession}, "a",
-                           line.now);
-  EXPECT_FALSE(line.holder.holds(kLine, line.now));
+  (void)line.holder.on_fill(first.request, kHome, {.is_cacheable = true, .session = kSession}, "a",
+                            line.now);
+  EXPECT_FALSE(line.holder.is_cached(kLine, line.now));
 }
 
 TEST(cache_holder, renews_the_leases_of_cache_lines_that_are_read) {

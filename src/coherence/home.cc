@@ -11,14 +11,14 @@
 namespace quorate::coherence {
 namespace {
 
-constexpr uint64_t bit_of(size_t place) { return uint64_t{1} << place; }
+constexpr uint64_t bit_of(size_t peer_index) { return uint64_t{1} << peer_index; }
 
 // Calls visit(i) for each node in a set of nodes. The set is a bitmask, in which bit i stands for
 // peers_[i].
 template <class Visit>
-void for_each_place(uint64_t places, const Visit& visit) {
-  for (; places != 0; places &= places - 1) {
-    visit(static_cast<size_t>(std::countr_zero(places)));
+void for_each_peer_index(uint64_t peer_mask, const Visit& visit) {
+  for (; peer_mask != 0; peer_mask &= peer_mask - 1) {
+    visit(static_cast<size_t>(std::countr_zero(peer_mask)));
   }
 }
 
@@ -26,7 +26,7 @@ void for_each_place(uint64_t places, const Visit& visit) {
 
 // ---- leadership ---------------------------------------------------------------------------------
 
-void CacheHome::begin(GroupId id, Instant writes_from) {
+void CacheHome::begin_leadership(GroupId id, Instant writes_allowed_at) {
   if (id.value() >= groups_.size()) {
     groups_.resize(id.value() + 1);
   }
@@ -35,34 +35,36 @@ void CacheHome::begin(GroupId id, Instant writes_from) {
     // Other nodes may still have values that they cached when this node last led the group. Another
     // leader may have changed those values since. Starting a new lease session invalidates them
     // (rule 15 in docs/internals/cache.md).
-    for_each_place(group->anybody, [this](size_t place) { give_up(place); });
+    for_each_peer_index(group->all_holders,
+                        [this](size_t peer_index) { reset_session(peer_index); });
   }
-  std::erase(held_, id);
+  std::erase(cached_groups_, id);
   group = std::make_unique<GroupDirectory>();
-  group->leads = true;
-  group->writes_from = MUTANT(cache_new_home_writes_at_once) ? Instant() : writes_from;
+  group->is_leader = true;
+  group->writes_allowed_at = MUTANT(cache_new_home_writes_at_once) ? Instant() : writes_allowed_at;
 }
 
-void CacheHome::end(GroupId id, Instant now) {
-  GroupDirectory* const group = group_at(id);
-  if (group == nullptr || !group->leads) {
+void CacheHome::end_leadership(GroupId id, Instant now) {
+  GroupDirectory* const group = find_group(id);
+  if (group == nullptr || !group->is_leader) {
     return;
   }
-  group->leads = false;
-  group->busy.clear();
-  group->busy_wholly = 0;
+  group->is_leader = false;
+  group->unapplied_writes.clear();
+  group->unapplied_group_writes = 0;
   group->writes.clear();
   drop_all(id, now);
 }
 
 // ---- reads --------------------------------------------------------------------------------------
 
-std::optional<FillHeader> CacheHome::keep(GroupId id, LineId line, NodeId reader, Instant now,
-                                          ValueKind kind) {
-  GroupDirectory& group = *group_at(id);
-  const bool is_changing = group.busy.contains(line) && !MUTANT(cache_keeps_during_a_write);
-  const std::optional<size_t> place = place_of(reader);
-  if (!place.has_value() || group.busy_wholly != 0 ||
+std::optional<FillHeader> CacheHome::register_holder(GroupId id, LineId line, NodeId reader,
+                                                     Instant now, ValueKind kind) {
+  GroupDirectory& group = *find_group(id);
+  const bool is_changing =
+      group.unapplied_writes.contains(line) && !MUTANT(cache_keeps_during_a_write);
+  const std::optional<size_t> peer_index = peer_index_of(reader);
+  if (!peer_index.has_value() || group.unapplied_group_writes != 0 ||
       (is_changing && kind == ValueKind::kUnlogged)) {
     return std::nullopt;  // a write in progress would make the cached value stale [6]
   }
@@ -70,71 +72,75 @@ std::optional<FillHeader> CacheHome::keep(GroupId id, LineId line, NodeId reader
     drop_all(id, now);
     return std::nullopt;
   }
-  if (group.anybody == 0) {
-    held_.push_back(id);
+  if (group.all_holders == 0) {
+    cached_groups_.push_back(id);
   }
-  group.anybody |= bit_of(*place);
+  group.all_holders |= bit_of(*peer_index);
   LineHolders& holders = group.holders[line];
-  holders.nodes |= bit_of(*place);
-  holders.filled = next_number_++;
+  holders.nodes |= bit_of(*peer_index);
+  holders.last_fill_number = next_number_++;
   if (is_changing) {
-    group.awaited[*place] = holders.filled;
+    group.pending_notifications[*peer_index] = holders.last_fill_number;
   }
-  group.kept_at = now;
-  HolderLease& peer = peers_[*place];
+  group.last_fill_at = now;
+  HolderLease& peer = peers_[*peer_index];
   peer.is_in_use = true;
-  return FillHeader{
-      .keep = true, .session = peer.session, .number = holders.filled, .is_stale = is_changing};
+  return FillHeader{.is_cacheable = true,
+                    .session = peer.session,
+                    .number = holders.last_fill_number,
+                    .is_stale = is_changing};
 }
 
 // ---- writes -------------------------------------------------------------------------------------
 
 CacheHome::Ticket CacheHome::begin_write(GroupId id, TouchedLines touched, Instant now,
                                          ValueKind kind) {
-  if (touched.none()) {
+  if (touched.empty()) {
     return 0;
   }
   const bool is_logged = kind == ValueKind::kLogged;
-  return open(id, {.touched = std::move(touched), .begun = now, .is_logged = is_logged}, now);
+  return register_write(
+      id, {.touched = std::move(touched), .started_at = now, .is_logged = is_logged}, now);
 }
 
-CacheHome::Ticket CacheHome::open(GroupId id, PendingWrite write, Instant now) {
-  GroupDirectory& group = *group_at(id);
+CacheHome::Ticket CacheHome::register_write(GroupId id, PendingWrite write, Instant now) {
+  GroupDirectory& group = *find_group(id);
   write.ticket = next_number_++;
-  if (write.touched.everything) {
-    ++group.busy_wholly;
-    write.owed = group.anybody;
+  if (write.touched.all_lines) {
+    ++group.unapplied_group_writes;
+    write.pending_acks = group.all_holders;
   }
   for (const LineId line : write.touched.lines) {
-    ++group.busy[line];
+    ++group.unapplied_writes[line];
     const auto holders = group.holders.find(line);
     if (holders != group.holders.end()) {
-      write.owed |= holders->second.nodes;
+      write.pending_acks |= holders->second.nodes;
     }
   }
-  write.owed &= group.anybody;  // nodes not in `anybody` have dropped all lines of the group
-  if (MUTANT(cache_writes_do_not_wait) && !write.is_drop) {
-    write.owed = 0;  // the mutant breaks rule [4]: a write waits for each holder
+  write.pending_acks &=
+      group.all_holders;  // nodes not in `all_holders` have dropped all lines of the group
+  if (MUTANT(cache_writes_do_not_wait) && !write.is_drop_only) {
+    write.pending_acks = 0;  // the mutant breaks rule [4]: a write waits for each holder
   }
   const Ticket ticket = write.ticket;
   group.writes.push_back(std::move(write));
   resolve_writes(id, now);
-  if (group_at(id) == nullptr) {
+  if (find_group(id) == nullptr) {
     // resolve_writes() has erased the group: this node no longer leads it, and no other node needs
     // an invalidation.
     return ticket;
   }
-  const auto opened =
+  const auto registered =
       std::find_if(group.writes.begin(), group.writes.end(),
                    [ticket](const PendingWrite& each) { return each.ticket == ticket; });
-  if (opened != group.writes.end()) {
-    if (opened->owed != 0) {
-      ++stats_.delayed;
+  if (registered != group.writes.end()) {
+    if (registered->pending_acks != 0) {
+      ++stats_.delayed_writes;
     }
-    for_each_place(opened->owed, [&](size_t place) {
-      send(id, *opened, place);
-      if (opened->is_logged) {
-        group.awaited[place] = ticket;
+    for_each_peer_index(registered->pending_acks, [&](size_t peer_index) {
+      queue_invalidation(id, *registered, peer_index);
+      if (registered->is_logged) {
+        group.pending_notifications[peer_index] = ticket;
       }
     });
   }
@@ -146,35 +152,35 @@ bool CacheHome::may_propose(GroupId id, Ticket ticket, Instant now) {
     return true;
   }
   resolve_writes(id, now);
-  GroupDirectory& group = *group_at(id);
+  GroupDirectory& group = *find_group(id);
   // The write must wait until no node can serve the old value from its cache. This leader does not
   // know what was cached under earlier leaders, so their cache leases must have expired too.
-  const bool is_free =
-      find(group, ticket).owed == 0 || MUTANT(cache_writes_are_proposed_at_once);  // [5]
-  return is_free && now >= group.writes_from;                                      // [11]
+  const bool is_fully_acked =
+      find(group, ticket).pending_acks == 0 || MUTANT(cache_writes_are_proposed_at_once);  // [5]
+  return is_fully_acked && now >= group.writes_allowed_at;                                 // [11]
 }
 
-void CacheHome::proposed(GroupId id, Ticket ticket, Index index) {
+void CacheHome::on_proposed(GroupId id, Ticket ticket, Index index) {
   if (ticket != 0) {
-    find(*group_at(id), ticket).index = index;
+    find(*find_group(id), ticket).index = index;
   }
 }
 
-void CacheHome::withdraw(GroupId id, Ticket ticket) {
+void CacheHome::cancel_write(GroupId id, Ticket ticket) {
   if (ticket != 0) {
-    GroupDirectory& group = *group_at(id);
+    GroupDirectory& group = *find_group(id);
     PendingWrite& write = find(group, ticket);
-    close(group, write);
+    finish_write(group, write);
     group.writes.erase(group.writes.begin() + (&write - group.writes.data()));
   }
 }
 
-std::vector<CacheHome::OutgoingNotification> CacheHome::applied(GroupId id, Index through) {
-  GroupDirectory& group = *group_at(id);
+std::vector<CacheHome::OutgoingNotification> CacheHome::on_applied(GroupId id, Index through) {
+  GroupDirectory& group = *find_group(id);
   std::erase_if(group.writes, [&](const PendingWrite& write) {
     const bool is_applied = !write.index.none() && write.index <= through;
     if (is_applied) {
-      close(group, write);
+      finish_write(group, write);
     }
     return is_applied;
   });
@@ -183,8 +189,8 @@ std::vector<CacheHome::OutgoingNotification> CacheHome::applied(GroupId id, Inde
 
 std::vector<CacheHome::OutgoingNotification> CacheHome::make_notifications(GroupId id,
                                                                            Index applied) {
-  GroupDirectory& group = *group_at(id);
-  if (group.awaited.empty()) {
+  GroupDirectory& group = *find_group(id);
+  if (group.pending_notifications.empty()) {
     return {};
   }
   // Writes need not finish in the order of their tickets, so stop before the oldest pending one.
@@ -193,28 +199,30 @@ std::vector<CacheHome::OutgoingNotification> CacheHome::make_notifications(Group
   if (oldest != group.writes.end() && !MUTANT(cache_notifications_cover_pending_writes)) {  // [21]
     number = oldest->ticket - 1;
   }
-  if (std::exchange(group.notified, number) == number) {
+  if (std::exchange(group.last_notification, number) == number) {
     return {};
   }
   std::vector<OutgoingNotification> notifications;
-  for (const auto& [place, awaited] : group.awaited) {
-    notifications.push_back({peers_[place].node, {number, id, applied, peers_[place].session}});
+  for (const auto& [peer_index, pending_number] : group.pending_notifications) {
+    notifications.push_back(
+        {peers_[peer_index].node, {number, id, applied, peers_[peer_index].session}});
   }
-  std::erase_if(group.awaited, [number](const auto& each) { return each.second <= number; });
+  std::erase_if(group.pending_notifications,
+                [number](const auto& each) { return each.second <= number; });
   return notifications;
 }
 
 // Called when a write was applied or withdrawn. Allows nodes to cache the affected keys again.
-void CacheHome::close(GroupDirectory& group, const PendingWrite& write) {
+void CacheHome::finish_write(GroupDirectory& group, const PendingWrite& write) {
   for (const LineId line : write.touched.lines) {
-    const auto busy = group.busy.find(line);
-    if (--busy->second == 0) {
-      group.busy.erase(busy);
+    const auto unapplied = group.unapplied_writes.find(line);
+    if (--unapplied->second == 0) {
+      group.unapplied_writes.erase(unapplied);
     }
   }
-  if (write.touched.everything) {
-    --group.busy_wholly;
-    if (write.owed == 0) {
+  if (write.touched.all_lines) {
+    --group.unapplied_group_writes;
+    if (write.pending_acks == 0) {
       // This write has invalidated all keys of the group. All nodes have acknowledged that, and
       // caching was blocked meanwhile, so no node has any of these keys cached now.
       group.holders.clear();
@@ -236,49 +244,52 @@ CacheHome::PendingWrite& CacheHome::find(GroupDirectory& group, Ticket ticket) {
 // drop their cached keys of the group. This happens when this node stops leading the group, when
 // the group is idle, and when too many of its keys are tracked.
 void CacheHome::drop_all(GroupId id, Instant now) {
-  (void)open(id, {.touched = {.everything = true}, .begun = now, .is_drop = true}, now);
+  (void)register_write(
+      id, {.touched = {.all_lines = true}, .started_at = now, .is_drop_only = true}, now);
 }
 
 // Stops waiting for the acknowledgements of nodes whose lease has expired, since they can no longer
 // serve their cached responses.
 void CacheHome::resolve_writes(GroupId id, Instant now) {
-  GroupDirectory& group = *group_at(id);
+  GroupDirectory& group = *find_group(id);
   for (PendingWrite& write : group.writes) {
-    for_each_place(write.owed, [&](size_t place) {
-      if (peers_[place].lease_end <= now) {
-        give_up(place);
-        settled(group, write, place, {});
+    for_each_peer_index(write.pending_acks, [&](size_t peer_index) {
+      if (peers_[peer_index].lease_end <= now) {
+        reset_session(peer_index);
+        mark_acknowledged(group, write, peer_index, {});
       }
     });
   }
-  end_drops(id);
+  finish_acked_drops(id);
 }
 
 // Records that the write no longer has to wait for the node peers_[place], because that node has
-// stopped serving the affected values from its cache. It remains a holder of the lines in `kept`.
-void CacheHome::settled(GroupDirectory& group, PendingWrite& write, size_t place,
-                        std::vector<LineId> kept) {
-  write.owed &= ~bit_of(place);
-  if (write.touched.everything) {
+// stopped serving the affected values from its cache. It remains a holder of the lines in
+// `retained_lines`.
+void CacheHome::mark_acknowledged(GroupDirectory& group, PendingWrite& write, size_t peer_index,
+                                  std::vector<LineId> retained_lines) {
+  write.pending_acks &= ~bit_of(peer_index);
+  if (write.touched.all_lines) {
     // The node has dropped all cached responses of the group, so no other pending write needs to
     // wait for it either. Those writes could otherwise wait forever: may_renew() resends lost
-    // invalidations only to the nodes that may have cached something (`anybody`), and the next line
-    // removes the node from that set.
-    group.anybody &= ~bit_of(place);
+    // invalidations only to the nodes that may have cached something (`all_holders`), and the next
+    // line removes the node from that set.
+    group.all_holders &= ~bit_of(peer_index);
     for (PendingWrite& other : group.writes) {
-      other.owed &= ~bit_of(place);
+      other.pending_acks &= ~bit_of(peer_index);
     }
   }
-  std::sort(kept.begin(), kept.end());
+  std::sort(retained_lines.begin(), retained_lines.end());
   for (const LineId line : write.touched.lines) {
     const auto holders = group.holders.find(line);
-    if (holders == group.holders.end() || std::binary_search(kept.begin(), kept.end(), line)) {
+    if (holders == group.holders.end() ||
+        std::binary_search(retained_lines.begin(), retained_lines.end(), line)) {
       continue;
     }
     // The node may have fetched the line again after it sent its acknowledgement.
-    const bool is_refilled = holders->second.filled > write.ticket &&
+    const bool is_refilled = holders->second.last_fill_number > write.ticket &&
                              !MUTANT(cache_acknowledgements_hide_fills);  // [24]
-    if (!is_refilled && (holders->second.nodes &= ~bit_of(place)) == 0) {
+    if (!is_refilled && (holders->second.nodes &= ~bit_of(peer_index)) == 0) {
       group.holders.erase(holders);
     }
   }
@@ -287,27 +298,27 @@ void CacheHome::settled(GroupDirectory& group, PendingWrite& write, size_t place
 // Starts a new lease session for a node that has not acknowledged an invalidation. The node learns
 // the new session number with its next lease, and then discards everything that it has cached from
 // this leader (rule 10 in docs/internals/cache.md).
-void CacheHome::give_up(size_t place) {
-  HolderLease& peer = peers_[place];
+void CacheHome::reset_session(size_t peer_index) {
+  HolderLease& peer = peers_[peer_index];
   if (peer.is_in_use && !MUTANT(cache_sessions_survive_their_holder)) {
     ++peer.session;
-    ++stats_.given_up;
+    ++stats_.sessions_reset;
     peer.is_in_use = false;
   }
 }
 
-void CacheHome::end_drops(GroupId id) {
-  GroupDirectory& group = *group_at(id);
+void CacheHome::finish_acked_drops(GroupId id) {
+  GroupDirectory& group = *find_group(id);
   std::erase_if(group.writes, [&group](const PendingWrite& write) {
-    const bool is_over = write.is_drop && write.owed == 0;
-    if (is_over) {
-      close(group, write);
+    const bool is_finished = write.is_drop_only && write.pending_acks == 0;
+    if (is_finished) {
+      finish_write(group, write);
     }
-    return is_over;
+    return is_finished;
   });
-  if (group.anybody == 0) {
-    std::erase(held_, id);
-    if (!group.leads) {
+  if (group.all_holders == 0) {
+    std::erase(cached_groups_, id);
+    if (!group.is_leader) {
       groups_[id.value()].reset();
     }
   }
@@ -315,7 +326,7 @@ void CacheHome::end_drops(GroupId id) {
 
 // ---- messages -----------------------------------------------------------------------------------
 
-std::optional<size_t> CacheHome::place_of(NodeId node) {
+std::optional<size_t> CacheHome::peer_index_of(NodeId node) {
   const auto found = std::find_if(peers_.begin(), peers_.end(),
                                   [node](const HolderLease& peer) { return peer.node == node; });
   if (found != peers_.end()) {
@@ -328,113 +339,115 @@ std::optional<size_t> CacheHome::place_of(NodeId node) {
   return peers_.size() - 1;
 }
 
-std::optional<LeaseGrant> CacheHome::renew(NodeId holder, const LeaseRequest& renew, Instant now,
+std::optional<LeaseGrant> CacheHome::renew(NodeId holder, const LeaseRequest& request, Instant now,
                                            LeadershipCheck& leadership) {
-  const std::optional<size_t> place = place_of(holder);
-  if (!place.has_value()) {
+  const std::optional<size_t> peer_index = peer_index_of(holder);
+  if (!peer_index.has_value()) {
     return std::nullopt;
   }
   // A single cache lease covers all groups that this node leads. So may_renew() must agree for
   // every group from which the requesting node may have cached a response.
-  bool may = true;
-  for (const GroupId id : std::vector<GroupId>(held_)) {
-    may = may_renew(id, *place, now, leadership) && may;
+  bool is_renewable = true;
+  for (const GroupId id : std::vector<GroupId>(cached_groups_)) {
+    is_renewable = may_renew(id, *peer_index, now, leadership) && is_renewable;
   }
-  if (!may) {
+  if (!is_renewable) {
     return std::nullopt;
   }
-  HolderLease& peer = peers_[*place];
+  HolderLease& peer = peers_[*peer_index];
   peer.lease_end = now + options_.lease;
   peer.is_in_use = true;
-  note_waits(*place);
-  return LeaseGrant{renew.sent, peer.session, options_.lease};
+  update_longest_wait(*peer_index);
+  return LeaseGrant{request.sent_at, peer.session, options_.lease};
 }
 
 // Updates HomeStats::longest_wait after a lease was extended: a write that waits for this node may
 // now have to wait until the new lease expires.
-void CacheHome::note_waits(size_t place) {
-  for (const GroupId id : held_) {
-    for (const PendingWrite& write : group_at(id)->writes) {
-      if ((write.owed & bit_of(place)) != 0) {
-        stats_.longest_wait = std::max(stats_.longest_wait, peers_[place].lease_end - write.begun);
+void CacheHome::update_longest_wait(size_t peer_index) {
+  for (const GroupId id : cached_groups_) {
+    for (const PendingWrite& write : find_group(id)->writes) {
+      if ((write.pending_acks & bit_of(peer_index)) != 0) {
+        stats_.longest_wait =
+            std::max(stats_.longest_wait, peers_[peer_index].lease_end - write.started_at);
       }
     }
   }
 }
 
-bool CacheHome::may_renew(GroupId id, size_t place, Instant now, LeadershipCheck& leadership) {
+bool CacheHome::may_renew(GroupId id, size_t peer_index, Instant now, LeadershipCheck& leadership) {
   resolve_writes(id, now);
-  const GroupDirectory* const group = group_at(id);
-  if (group == nullptr || (group->anybody & bit_of(place)) == 0) {
+  const GroupDirectory* const group = find_group(id);
+  if (group == nullptr || (group->all_holders & bit_of(peer_index)) == 0) {
     return true;
   }
-  if (group->leads && group->busy_wholly == 0 && now - group->kept_at >= options_.idle) {
+  if (group->is_leader && group->unapplied_group_writes == 0 &&
+      now - group->last_fill_at >= options_.idle_timeout) {
     drop_all(id, now);
   }
   // Resend the invalidations that the node has not acknowledged. After ack_timeout, stop renewing
   // its lease. A write waits for either the acknowledgement or the expiry of the lease, so further
   // renewals could block the write forever.
-  bool may = true;
+  bool is_renewable = true;
   for (const PendingWrite& write : group->writes) {
-    if ((write.owed & bit_of(place)) != 0) {
-      send(id, write, place);
-      may = may &&
-            (now - write.begun < options_.ack_timeout || MUTANT(cache_debtors_get_leases));  // [12]
+    if ((write.pending_acks & bit_of(peer_index)) != 0) {
+      queue_invalidation(id, write, peer_index);
+      is_renewable = is_renewable && (now - write.started_at < options_.ack_timeout ||
+                                      MUTANT(cache_debtors_get_leases));  // [12]
     }
   }
   // A leader that may have been deposed must not extend cache leases: its successor may change
   // values, and the caches would then be stale.
-  const bool is_home = group->leads && leadership.is_certain(id);
-  return may && (is_home || MUTANT(cache_deposed_homes_renew));  // [3]
+  const bool is_home = group->is_leader && leadership.has_leader_lease(id);
+  return is_renewable && (is_home || MUTANT(cache_deposed_homes_renew));  // [3]
 }
 
-bool CacheHome::is_leased(NodeId holder, Instant now) {
-  const std::optional<size_t> place = place_of(holder);
-  return place.has_value() && peers_[*place].lease_end - now > options_.lease / 2;
+bool CacheHome::has_fresh_lease(NodeId holder, Instant now) {
+  const std::optional<size_t> peer_index = peer_index_of(holder);
+  return peer_index.has_value() && peers_[*peer_index].lease_end - now > options_.lease / 2;
 }
 
-void CacheHome::acknowledged(NodeId holder, const InvalidationAck& acknowledgement) {
-  const std::optional<size_t> place = place_of(holder);
-  GroupDirectory* const group = group_at(acknowledgement.group);
-  if (!place.has_value() || group == nullptr) {
+void CacheHome::on_invalidation_ack(NodeId holder, const InvalidationAck& acknowledgement) {
+  const std::optional<size_t> peer_index = peer_index_of(holder);
+  GroupDirectory* const group = find_group(acknowledgement.group);
+  if (!peer_index.has_value() || group == nullptr) {
     return;
   }
   for (PendingWrite& write : group->writes) {
     // An acknowledgement counts only for the invalidation with the same number. A delayed
     // acknowledgement of an older invalidation proves nothing, because the node may have cached the
     // key again since.
-    const bool is_meant =
+    const bool is_matching =
         write.ticket == acknowledgement.number || MUTANT(cache_any_acknowledgement_counts);  // [14]
-    if (is_meant && (write.owed & bit_of(*place)) != 0) {
-      settled(*group, write, *place, acknowledgement.kept);
+    if (is_matching && (write.pending_acks & bit_of(*peer_index)) != 0) {
+      mark_acknowledged(*group, write, *peer_index, acknowledgement.retained_lines);
     }
   }
-  end_drops(acknowledgement.group);
+  finish_acked_drops(acknowledgement.group);
 }
 
-void CacheHome::send(GroupId id, const PendingWrite& write, size_t place) {
-  Invalidation invalidation{write.ticket, id, write.touched.everything, {}, write.is_logged};
-  if (!invalidation.everything) {
-    const GroupDirectory& group = *group_at(id);
+void CacheHome::queue_invalidation(GroupId id, const PendingWrite& write, size_t peer_index) {
+  Invalidation invalidation{write.ticket, id, write.touched.all_lines, {}, write.is_logged};
+  if (!invalidation.all_lines) {
+    const GroupDirectory& group = *find_group(id);
     for (const LineId line : write.touched.lines) {
       const auto holders = group.holders.find(line);
-      if (holders != group.holders.end() && (holders->second.nodes & bit_of(place)) != 0) {
+      if (holders != group.holders.end() && (holders->second.nodes & bit_of(peer_index)) != 0) {
         invalidation.lines.push_back(line);
       }
     }
   }
   ++stats_.invalidations;
-  sendings_.push_back({peers_[place].node, std::move(invalidation)});
+  outgoing_invalidations_.push_back({peers_[peer_index].node, std::move(invalidation)});
 }
 
-std::vector<CacheHome::OutgoingInvalidation> CacheHome::take_sendings() {
-  return std::exchange(sendings_, {});
+std::vector<CacheHome::OutgoingInvalidation> CacheHome::take_invalidations() {
+  return std::exchange(outgoing_invalidations_, {});
 }
 
 HomeStats CacheHome::stats() const {
   HomeStats stats = stats_;
-  for (const GroupId id : held_) {
-    stats.lines += group_at(id)->holders.size();
+  for (const GroupId id : cached_groups_) {
+    stats.lines += find_group(id)->holders.size();
   }
   return stats;
 }

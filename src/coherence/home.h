@@ -5,12 +5,12 @@
 //
 // A write is proposed only when no node can serve the old value any more:
 //
-//   begin_write()  ->  Invalidations go out  ->  may_propose()  ->  proposed()  ->  applied()
-//                      acknowledged(), or the holder's lease has expired
+//   begin_write()  ->  Invalidations go out  ->  may_propose()  ->  on_proposed()  ->  on_applied()
+//                      on_invalidation_ack(), or the holder's lease has expired
 //
-// From begin_write() until applied(), no node gets a valid line that the write may change. If the
-// write is logged, nodes may hold such lines as stale. applied() then tells them from which log
-// index on they may refresh these lines from their own replicas (holder.h).
+// From begin_write() until on_applied(), no node gets a valid line that the write may change. If
+// the write is logged, nodes may hold such lines as stale. on_applied() then tells them from which
+// log index on they may refresh these lines from their own replicas (holder.h).
 //
 // Numbers in brackets refer to the rules in docs/internals/cache.md, which also explains why each
 // rule is needed. The class is deterministic and has no clock: the caller passes in the time.
@@ -40,7 +40,7 @@ class LeadershipCheck {
   // Returns true if this node holds a valid leader lease for the group. An idle group stops its
   // heartbeats, and so has no lease. In that case this call returns false and wakes the group, so
   // that a later call can succeed.
-  [[nodiscard]] virtual bool is_certain(GroupId group) = 0;
+  [[nodiscard]] virtual bool has_leader_lease(GroupId group) = 0;
 };
 
 class CacheHome {
@@ -56,7 +56,7 @@ class CacheHome {
     // If no node has cached a new response of a group for this long, all nodes are told to drop
     // their cached responses of that group. The group then needs no leader lease any more, and can
     // stop its heartbeats.
-    Duration idle = Duration::seconds(60);
+    Duration idle_timeout = Duration::seconds(60);
     // The initial value for numbering invalidations and lease sessions. It must differ widely from
     // one process start to the next, so that messages from before a restart are not mistaken for
     // current ones.
@@ -81,23 +81,23 @@ class CacheHome {
 
   // ---- leadership -----------------------------------------------------------------------------
   // Called when this node becomes the group's leader. No write may be proposed before
-  // `writes_from`, when the leases of earlier leaders have expired (rules 11 and 15 in
+  // `writes_allowed_at`, when the leases of earlier leaders have expired (rules 11 and 15 in
   // docs/internals/cache.md).
-  void begin(GroupId group, Instant writes_from);
+  void begin_leadership(GroupId group, Instant writes_allowed_at);
   // Called when this node stops leading the group. Tells all nodes to drop their cached responses
   // of the group (rule 3 in docs/internals/cache.md).
-  void end(GroupId group, Instant now);
+  void end_leadership(GroupId group, Instant now);
   // True if writes to the group must go through begin_write().
-  [[nodiscard]] bool watches(GroupId group) const {
-    const GroupDirectory* const known = group_at(group);
-    return known != nullptr && known->leads;
+  [[nodiscard]] bool is_tracking(GroupId group) const {
+    const GroupDirectory* const directory = find_group(group);
+    return directory != nullptr && directory->is_leader;
   }
 
   // Returns true once the leases of all earlier leaders have expired. Until then, other nodes may
   // still serve cached responses that this leader does not know about.
   [[nodiscard]] bool may_serve(GroupId group, Instant now) const {
-    const GroupDirectory* const known = group_at(group);
-    return known == nullptr || !known->leads || now >= known->writes_from;
+    const GroupDirectory* const directory = find_group(group);
+    return directory == nullptr || !directory->is_leader || now >= directory->writes_allowed_at;
   }
 
   // ---- reads ----------------------------------------------------------------------------------
@@ -105,29 +105,30 @@ class CacheHome {
   // header for the response, without its times, or nothing if the response must not be cached.
   // REQUIRES: watches(group) is true, the response was read from committed state, and this node is
   // certain that it is still the leader.
-  [[nodiscard]] std::optional<FillHeader> keep(GroupId group, LineId line, NodeId reader,
-                                               Instant now, ValueKind kind = ValueKind::kUnlogged);
+  [[nodiscard]] std::optional<FillHeader> register_holder(GroupId group, LineId line, NodeId reader,
+                                                          Instant now,
+                                                          ValueKind kind = ValueKind::kUnlogged);
 
-  // ---- writes; only for groups for which watches() is true --------------------------------------
+  // ---- writes; only for groups for which is_tracking() is true --------------------------------------
   [[nodiscard]] Ticket begin_write(GroupId group, TouchedLines touched, Instant now,
                                    ValueKind kind = ValueKind::kUnlogged);
   [[nodiscard]] bool may_propose(GroupId group, Ticket ticket, Instant now);
-  void proposed(GroupId group, Ticket ticket, Index index);
-  // Cancels a write that will not be proposed. For a logged write, call applied() afterwards.
-  void withdraw(GroupId group, Ticket ticket);
+  void on_proposed(GroupId group, Ticket ticket, Index index);
+  // Cancels a write that will not be proposed. For a logged write, call on_applied() afterwards.
+  void cancel_write(GroupId group, Ticket ticket);
   // Takes the group's applied index. Returns the notifications for the nodes that may have stale
   // lines.
-  std::vector<OutgoingNotification> applied(GroupId group, Index through);
+  std::vector<OutgoingNotification> on_applied(GroupId group, Index through);
 
   // ---- messages -------------------------------------------------------------------------------
   // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
   // resends the invalidations that the node has not acknowledged.
-  [[nodiscard]] std::optional<LeaseGrant> renew(NodeId holder, const LeaseRequest& renew,
+  [[nodiscard]] std::optional<LeaseGrant> renew(NodeId holder, const LeaseRequest& request,
                                                 Instant now, LeadershipCheck& leadership);
   // Returns true if the node `holder` has more than half of its cache lease left.
-  [[nodiscard]] bool is_leased(NodeId holder, Instant now);
-  void acknowledged(NodeId holder, const InvalidationAck& acknowledgement);
-  [[nodiscard]] std::vector<OutgoingInvalidation> take_sendings();
+  [[nodiscard]] bool has_fresh_lease(NodeId holder, Instant now);
+  void on_invalidation_ack(NodeId holder, const InvalidationAck& acknowledgement);
+  [[nodiscard]] std::vector<OutgoingInvalidation> take_invalidations();
 
   [[nodiscard]] HomeStats stats() const;
 
@@ -146,51 +147,52 @@ class CacheHome {
   struct PendingWrite {
     Ticket ticket = 0;
     TouchedLines touched = {};
-    PeerMask owed = 0;  // nodes that have not acknowledged the invalidation yet
-    Instant begun = {};
-    Index index = {};      // the write's log index; zero until it is proposed
-    bool is_drop = false;  // not a real write: it only makes nodes drop their lines
+    PeerMask pending_acks = 0;  // nodes that have not acknowledged the invalidation yet
+    Instant started_at = {};
+    Index index = {};           // the write's log index; zero until it is proposed
+    bool is_drop_only = false;  // not a real write: it only makes nodes drop their lines
     bool is_logged = false;
   };
   struct LineHolders {
     PeerMask nodes = 0;
-    uint64_t filled = 0;  // the number of the newest fill
+    uint64_t last_fill_number = 0;  // the number of the newest fill
   };
   struct GroupDirectory {
-    bool leads = false;
-    Instant writes_from;
-    Instant kept_at;  // when a node was last allowed to cache a response of this group
+    bool is_leader = false;
+    Instant writes_allowed_at;
+    Instant last_fill_at;  // when a node was last allowed to cache a response of this group
     std::unordered_map<LineId, LineHolders, LineHash> holders;
     std::unordered_map<LineId, uint32_t, LineHash>
-        busy;                          // for each line, the number of unapplied writes
-    uint32_t busy_wholly = 0;          // unapplied writes that may change every line
-    PeerMask anybody = 0;              // nodes that may have cached any line of the group
-    std::vector<PendingWrite> writes;  // ordered by ticket
+        unapplied_writes;                 // for each line, the number of unapplied writes
+    uint32_t unapplied_group_writes = 0;  // unapplied writes that may change every line
+    PeerMask all_holders = 0;             // nodes that may have cached any line of the group
+    std::vector<PendingWrite> writes;     // ordered by ticket
     // For each place that still needs a notification, the newest number that has made a line stale
     // there.
-    std::map<size_t, uint64_t> awaited;
-    uint64_t notified = 0;  // the number of the last notification
+    std::map<size_t, uint64_t> pending_notifications;
+    uint64_t last_notification = 0;  // the number of the last notification
   };
 
-  [[nodiscard]] GroupDirectory* group_at(GroupId id) const {
+  [[nodiscard]] GroupDirectory* find_group(GroupId id) const {
     if (id.value() >= groups_.size()) {
       return nullptr;
     }
     return groups_[id.value()].get();
   }
-  [[nodiscard]] std::optional<size_t> place_of(NodeId node);
-  [[nodiscard]] Ticket open(GroupId id, PendingWrite write, Instant now);
-  static void close(GroupDirectory& group, const PendingWrite& write);
+  [[nodiscard]] std::optional<size_t> peer_index_of(NodeId node);
+  [[nodiscard]] Ticket register_write(GroupId id, PendingWrite write, Instant now);
+  static void finish_write(GroupDirectory& group, const PendingWrite& write);
   void drop_all(GroupId id, Instant now);
   void resolve_writes(GroupId id, Instant now);
   [[nodiscard]] std::vector<OutgoingNotification> make_notifications(GroupId id, Index applied);
-  static void settled(GroupDirectory& group, PendingWrite& write, size_t place,
-                      std::vector<LineId> kept);
-  void give_up(size_t place);
-  void end_drops(GroupId id);
-  void note_waits(size_t place);
-  [[nodiscard]] bool may_renew(GroupId id, size_t place, Instant now, LeadershipCheck& leadership);
-  void send(GroupId id, const PendingWrite& write, size_t place);
+  static void mark_acknowledged(GroupDirectory& group, PendingWrite& write, size_t peer_index,
+                                std::vector<LineId> retained_lines);
+  void reset_session(size_t peer_index);
+  void finish_acked_drops(GroupId id);
+  void update_longest_wait(size_t peer_index);
+  [[nodiscard]] bool may_renew(GroupId id, size_t peer_index, Instant now,
+                               LeadershipCheck& leadership);
+  void queue_invalidation(GroupId id, const PendingWrite& write, size_t peer_index);
   [[nodiscard]] static PendingWrite& find(GroupDirectory& group, Ticket ticket);
 
   const Options options_;
@@ -200,8 +202,8 @@ class CacheHome {
   // After a loss of leadership, a record stays until the other nodes have dropped their cached
   // responses of that group.
   std::vector<std::unique_ptr<GroupDirectory>> groups_;
-  std::vector<GroupId> held_;  // groups whose responses some node may have cached
-  std::vector<OutgoingInvalidation> sendings_;
+  std::vector<GroupId> cached_groups_;  // groups whose responses some node may have cached
+  std::vector<OutgoingInvalidation> outgoing_invalidations_;
   HomeStats stats_;
 };
 

@@ -24,23 +24,23 @@ void encode(const HomeRequest& request, std::string& out) {
   writer.varint(request.region);
   writer.varint(request.epoch);
   writer.bytes(request.key);
-  if (!request.changes()) {
+  if (!request.is_write()) {
     return;
   }
   writer.bytes(request.value);
   writer.varint(static_cast<uint64_t>(request.ttl.micros()));
   writer.u8(static_cast<uint8_t>(request.condition));
   writer.varint(request.number);
-  writer.boolean(request.waits);
-  writer.bytes(request.unsaved_of);
-  writer.varint(request.room.entries_max);
-  writer.varint(request.room.bytes_max);
-  writer.u8(static_cast<uint8_t>(request.room.eviction));
-  writer.raw(request.once.key.view());
-  writer.varint(request.once.fingerprint);
-  writer.varint(request.once.item);
-  if (request.once.age != Duration()) {
-    writer.varint(static_cast<uint64_t>(request.once.age.micros()));
+  writer.boolean(request.wait_if_claimed);
+  writer.bytes(request.write_back_region);
+  writer.varint(request.region_options.entries_max);
+  writer.varint(request.region_options.bytes_max);
+  writer.u8(static_cast<uint8_t>(request.region_options.eviction));
+  writer.raw(request.write_id.key.view());
+  writer.varint(request.write_id.fingerprint);
+  writer.varint(request.write_id.item);
+  if (request.write_id.age != Duration()) {
+    writer.varint(static_cast<uint64_t>(request.write_id.age.micros()));
   }
 }
 
@@ -52,32 +52,32 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
   request.region = static_cast<uint32_t>(reader.varint());
   request.epoch = reader.varint();
   request.key = reader.bytes();
-  bool is_sane = verb <= static_cast<uint8_t>(HomeRequest::Verb::kDrain) &&
-                 request.key.size() <= limits::kKeyBytesMax;
-  if (request.changes()) {
+  bool is_valid = verb <= static_cast<uint8_t>(HomeRequest::Verb::kDrain) &&
+                  request.key.size() <= limits::kKeyBytesMax;
+  if (request.is_write()) {
     request.value = reader.bytes();
     const uint64_t ttl = reader.varint();
     const uint8_t condition = reader.u8();
     request.number = reader.varint();
-    request.waits = reader.u8() != 0;
-    request.unsaved_of = reader.bytes();
-    request.room.entries_max = reader.varint();
-    request.room.bytes_max = reader.varint();
+    request.wait_if_claimed = reader.u8() != 0;
+    request.write_back_region = reader.bytes();
+    request.region_options.entries_max = reader.varint();
+    request.region_options.bytes_max = reader.varint();
     const uint8_t eviction = reader.u8();
-    const std::string_view once = reader.raw(state::IdempotencyKey::kBytes);
+    const std::string_view idempotency_key = reader.raw(state::IdempotencyKey::kBytes);
     if (reader.ok()) {
-      request.once.key = state::IdempotencyKey::from_bytes(once);
+      request.write_id.key = state::IdempotencyKey::from_bytes(idempotency_key);
     }
-    request.once.fingerprint = reader.varint();
-    request.once.item = reader.varint();
-    const uint64_t age = reader.left() > 0 ? reader.varint() : 0;
-    request.once.age = Duration::micros(static_cast<int64_t>(std::min(age, kTtlMicrosMax)));
+    request.write_id.fingerprint = reader.varint();
+    request.write_id.item = reader.varint();
+    const uint64_t age = reader.remaining() > 0 ? reader.varint() : 0;
+    request.write_id.age = Duration::micros(static_cast<int64_t>(std::min(age, kTtlMicrosMax)));
     request.condition = static_cast<HomeRequest::Condition>(condition);
-    request.room.eviction = static_cast<EvictionPolicy>(eviction);
+    request.region_options.eviction = static_cast<EvictionPolicy>(eviction);
     request.ttl = Duration::micros(static_cast<int64_t>(ttl % (kTtlMicrosMax + 1)));
-    is_sane = is_sane && ttl <= kTtlMicrosMax && condition <= 2 && eviction <= 1;
+    is_valid = is_valid && ttl <= kTtlMicrosMax && condition <= 2 && eviction <= 1;
   }
-  if (!reader.done() || !is_sane) {
+  if (!reader.done() || !is_valid) {
     return Status(Code::kCorrupted, "cannot decode a request to the home node of a cached key");
   }
   return request;
@@ -86,10 +86,10 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
 void encode(const HomeAnswer& answer, std::string& out) {
   Writer writer(out);
   writer.u8(static_cast<uint8_t>(answer.state));
-  writer.boolean(answer.is_done);
+  writer.boolean(answer.succeeded);
   writer.varint(answer.number);
   writer.varint(answer.count);
-  writer.stamp(answer.expires);
+  writer.stamp(answer.expires_at);
   writer.raw(answer.value);
 }
 
@@ -98,10 +98,10 @@ Result<HomeAnswer> decode_home_answer(std::string_view bytes) {
   HomeAnswer answer;
   const uint8_t state = reader.u8();
   answer.state = static_cast<HomeAnswer::KeyState>(state);
-  answer.is_done = reader.u8() != 0;
+  answer.succeeded = reader.u8() != 0;
   answer.number = reader.varint();
   answer.count = reader.varint();
-  answer.expires = reader.stamp();
+  answer.expires_at = reader.stamp();
   answer.value = reader.rest();
   if (!reader.ok() || state > static_cast<uint8_t>(HomeAnswer::KeyState::kRepeated)) {
     return Status(Code::kCorrupted, "cannot decode the response of the home node of a cached key");
@@ -131,46 +131,46 @@ LineId line_of_key(uint32_t region, std::string_view key) { return LineId(hash64
 
 // ---- groups -------------------------------------------------------------------------------------
 
-void HomeStore::begin(GroupId group, uint64_t first, Stamp now) {
-  end(group);
-  groups_.emplace(group, Group{.next_number = first, .remembers_after = now});
+void HomeStore::begin_leadership(GroupId group, uint64_t first, Stamp now) {
+  end_leadership(group);
+  groups_.emplace(group, Group{.next_number = first, .dedup_window_start = now});
 }
 
-void HomeStore::end(GroupId id) {
+void HomeStore::end_leadership(GroupId id) {
   const auto found = groups_.find(id);
   if (found == groups_.end()) {
     return;
   }
-  hand_over(id, false);
+  set_transferring(id, false);
   for (auto& [region, keys] : found->second.regions) {
     for (auto& [key, item] : keys) {
-      leave_room(*item);
+      remove_from_region(*item);
       if (item->is_dirty) {
-        orphans_.push_back(unsaved_of(*item));
+        orphans_.push_back(to_dirty_value(*item));
       }
     }
   }
   groups_.erase(found);
 }
 
-void HomeStore::hand_over(GroupId id, bool hands_over) {
+void HomeStore::set_transferring(GroupId id, bool is_transferring) {
   const auto found = groups_.find(id);
-  if (found != groups_.end() && found->second.is_handed_over != hands_over) {
-    found->second.is_handed_over = hands_over;
-    handed_over_ += hands_over ? 1 : -1;
+  if (found != groups_.end() && found->second.is_transferring != is_transferring) {
+    found->second.is_transferring = is_transferring;
+    transferring_groups_ += is_transferring ? 1 : -1;
   }
 }
 
-bool HomeStore::is_handed_over(GroupId id) const {
-  return handed_over_ != 0 && groups_.contains(id) && groups_.at(id).is_handed_over;
+bool HomeStore::is_transferring(GroupId id) const {
+  return transferring_groups_ != 0 && groups_.contains(id) && groups_.at(id).is_transferring;
 }
 
-uint64_t HomeStore::unsaved(GroupId id) const {
+uint64_t HomeStore::unsaved_count(GroupId id) const {
   const auto found = groups_.find(id);
   if (found == groups_.end()) {
     return 0;
   }
-  return found->second.unsaved;
+  return found->second.unsaved_count;
 }
 
 // ---- reads --------------------------------------------------------------------------------------
@@ -196,7 +196,7 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
   if (item->has_value(now)) {
     return {.state = Known::kValue,
             .number = item->number,
-            .expires = item->expires,
+            .expires_at = item->expires_at,
             .value = item->answer};
   }
   const bool is_claimed = item->is_claimed(now);
@@ -210,7 +210,7 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
     return {};
   }
   if (item->state == Known::kAbsent) {
-    return HomeAnswer{.state = Known::kAbsent, .expires = item->claimed_until};
+    return HomeAnswer{.state = Known::kAbsent, .expires_at = item->claimed_until};
   }
   return HomeAnswer{.state = Known::kClaimed};
 }
@@ -219,24 +219,24 @@ HomeAnswer HomeStore::get(GroupId group, const HomeRequest& request, Stamp now) 
   // The cast is needed because a read updates the item's position in the eviction order.
   auto* const item = const_cast<Item*>(find(group, request));
   if (item != nullptr && !item->is_dirty) {
-    room_of(request.region).clean.was_read(*item);
+    usage_of(request.region).clean.on_hit(*item);
   }
   return answer_of(item, now);
 }
 
-void HomeStore::was_given(GroupId group, const HomeRequest& request) {
+void HomeStore::mark_shared(GroupId group, const HomeRequest& request) {
   auto* const item = const_cast<Item*>(find(group, request));
   if (item != nullptr && !std::exchange(item->is_shared, true) && !item->is_dirty) {
-    ++room_of(request.region).shared;
+    ++usage_of(request.region).shared_count;
   }
 }
 
 // ---- changes ------------------------------------------------------------------------------------
 
-HomeStore::WriteReadiness HomeStore::check(GroupId group, const HomeRequest& request,
-                                           Stamp now) const {
+HomeStore::WriteReadiness HomeStore::write_readiness(GroupId group, const HomeRequest& request,
+                                                     Stamp now) const {
   const Item* const item = find(group, request);
-  if (finished(group, request, now) != nullptr) {
+  if (find_finished_write(group, request, now) != nullptr) {
     return WriteReadiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
@@ -244,7 +244,8 @@ HomeStore::WriteReadiness HomeStore::check(GroupId group, const HomeRequest& req
   // missing value itself (kLoad) may hold its claim for a long time. So no request waits for such a
   // claim, and a write to the key breaks it.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
-  const auto busy = request.waits ? WriteReadiness::kBusy : WriteReadiness::kRefused;
+  const auto busy_result =
+      request.wait_if_claimed ? WriteReadiness::kBusy : WriteReadiness::kRefused;
   switch (request.verb) {
     case Step::kGet:
     case Step::kSweep: return WriteReadiness::kReady;
@@ -252,7 +253,7 @@ HomeStore::WriteReadiness HomeStore::check(GroupId group, const HomeRequest& req
       const auto& unsaved = groups_.at(group).unsaved_by_region;
       const auto found = unsaved.find(request.region);
       const bool has_unsaved = found != unsaved.end() && found->second != 0;
-      if (has_unsaved && request.waits) {
+      if (has_unsaved && request.wait_if_claimed) {
         return WriteReadiness::kBusy;
       }
       return WriteReadiness::kReady;
@@ -262,14 +263,15 @@ HomeStore::WriteReadiness HomeStore::check(GroupId group, const HomeRequest& req
       if (is_loading || (item != nullptr && item->has_value(now))) {
         return WriteReadiness::kRefused;
       }
-      return is_claimed ? busy : WriteReadiness::kReady;
+      return is_claimed ? busy_result : WriteReadiness::kReady;
     case Step::kForceClaim: {
-      const bool is_own = is_claimed && request.condition == HomeRequest::Condition::kNumber &&
-                          request.number == item->claim;
-      if (is_claimed && !is_own && !is_loading) {
-        return busy;
+      const bool is_claim_owner = is_claimed &&
+                                  request.condition == HomeRequest::Condition::kNumber &&
+                                  request.number == item->claim;
+      if (is_claimed && !is_claim_owner && !is_loading) {
+        return busy_result;
       }
-      if (holds(request, item, now)) {
+      if (condition_holds(request, item, now)) {
         return WriteReadiness::kReady;
       }
       return WriteReadiness::kRefused;
@@ -278,39 +280,40 @@ HomeStore::WriteReadiness HomeStore::check(GroupId group, const HomeRequest& req
     case Step::kRemove:
     case Step::kRestore: break;
   }
-  if (!holds(request, item, now)) {
+  if (!condition_holds(request, item, now)) {
     return WriteReadiness::kRefused;
   }
-  const Group& home = groups_.at(group);
-  if (request.is_dirty() && home.is_handed_over && home.unsaved <= kLastUnsaved) {
+  const Group& group_state = groups_.at(group);
+  if (request.is_dirty() && group_state.is_transferring &&
+      group_state.unsaved_count <= kLastUnsaved) {
     return WriteReadiness::kBusy;
   }
-  const auto room = rooms_.find(request.region);
-  if (!request.is_dirty() || (item != nullptr && item->is_dirty) || room == rooms_.end()) {
+  const auto usage = region_usage_.find(request.region);
+  if (!request.is_dirty() || (item != nullptr && item->is_dirty) || usage == region_usage_.end()) {
     return WriteReadiness::kReady;
   }
   // This write would add a dirty key, which must later be saved to the backing store. Reject it
   // while the store refuses values. Removals are accepted, because they may free space there.
-  if (room->second.refused != 0 && request.verb == Step::kPut) {
+  if (usage->second.refused_count != 0 && request.verb == Step::kPut) {
     return WriteReadiness::kUnsavable;
   }
-  const bool is_full = room->second.dirty_count >= request.room.entries_max ||
-                       room->second.dirty_bytes >= request.room.bytes_max;
+  const bool is_full = usage->second.dirty_count >= request.region_options.entries_max ||
+                       usage->second.dirty_bytes >= request.region_options.bytes_max;
   return is_full ? WriteReadiness::kBusy : WriteReadiness::kReady;
 }
 
 // Returns the error with which the request must be rejected, or success. The error is never
 // kUnavailable, because that code would make the forwarding node retry the request.
-Status HomeStore::refusal(GroupId group, const HomeRequest& request, RegionEpoch place,
-                          Stamp now) const {
-  const RegionEpoch wanted{request.epoch, request.verb == Step::kDrain
-                                              ? RegionEpoch::RegionStage::kClosing
-                                              : RegionEpoch::RegionStage::kOpen};
-  if (place != wanted) {
-    return Status(Code::kPreconditionFailed, std::string(row_of(Reason::kSettingsChanged).message),
+Status HomeStore::check_request(GroupId group, const HomeRequest& request, RegionEpoch region_epoch,
+                                Stamp now) const {
+  const RegionEpoch request_epoch{request.epoch, request.verb == Step::kDrain
+                                                     ? RegionEpoch::RegionStage::kClosing
+                                                     : RegionEpoch::RegionStage::kOpen};
+  if (region_epoch != request_epoch) {
+    return Status(Code::kPreconditionFailed, std::string(info_of(Reason::kSettingsChanged).message),
                   Reason::kSettingsChanged);
   }
-  if (reuses_key(group, request.once, now)) {
+  if (reuses_key(group, request.write_id, now)) {
     return Status(Code::kInvalidArgument, "this idempotency key was used for another request");
   }
   if (may_be_duplicate(group, request, now)) {
@@ -318,16 +321,16 @@ Status HomeStore::refusal(GroupId group, const HomeRequest& request, RegionEpoch
                   "the leader cannot tell whether an earlier attempt of this write was applied",
                   Reason::kForgotten);
   }
-  if (request.is_dirty() && check(group, request, now) == WriteReadiness::kUnsavable) {
+  if (request.is_dirty() && write_readiness(group, request, now) == WriteReadiness::kUnsavable) {
     return Status(Code::kPreconditionFailed,
                   "the region accepts no new values while it cannot save earlier ones to its "
                   "backing store: " +
-                      rooms_.at(request.region).refusal);
+                      region_usage_.at(request.region).refusal_message);
   }
   return Status::success();
 }
 
-bool HomeStore::holds(const HomeRequest& request, const Item* item, Stamp now) {
+bool HomeStore::condition_holds(const HomeRequest& request, const Item* item, Stamp now) {
   using Condition = HomeRequest::Condition;
   const bool has_value = item != nullptr && item->has_value(now);
   const bool is_claimed = item != nullptr && item->is_claimed(now);
@@ -342,47 +345,48 @@ bool HomeStore::holds(const HomeRequest& request, const Item* item, Stamp now) {
 }
 
 HomeAnswer HomeStore::apply(GroupId group, const HomeRequest& request, Stamp now) {
-  if (request.sweeps()) {
+  if (request.is_sweep()) {
     return sweep(group, request, now);
   }
-  if (const FinishedWrite* const before = finished(group, request, now)) {
+  if (const FinishedWrite* const finished_write = find_finished_write(group, request, now)) {
     return {.state = Known::kRepeated,
-            .is_done = true,
-            .number = before->number,
-            .count = before->count};
+            .succeeded = true,
+            .number = finished_write->number,
+            .count = finished_write->count};
   }
-  if (check(group, request, now) != WriteReadiness::kReady) {
+  if (write_readiness(group, request, now) != WriteReadiness::kReady) {
     return answer_of(find(group, request), now);
   }
-  RegionUsage& room = room_of(request.region);
-  room.clean.set_options(request.room);
-  Item& item = item_of(group, request);
-  const uint64_t removed = item.has_value(now) || item.is_put_aside ? 1 : 0;
-  leave_room(item);
+  RegionUsage& usage = usage_of(request.region);
+  usage.clean.set_options(request.region_options);
+  Item& item = find_or_add_item(group, request);
+  const uint64_t removed = item.has_value(now) || item.is_value_hidden ? 1 : 0;
+  remove_from_region(item);
   item.is_shared = false;
   const uint64_t number = groups_.at(group).next_number++;
-  change(item, request, number, now);
+  update_item(item, request, number, now);
   HomeAnswer answer;
-  const bool is_gone = item.state == Known::kUnknown && item.claim == 0;
-  if (is_gone) {
+  const bool is_unused = item.state == Known::kUnknown && item.claim == 0;
+  if (is_unused) {
     groups_.at(group).regions.at(request.region).erase(request.key);
   } else {
-    enter_room(item);
+    add_to_region(item);
     answer = answer_of(&item, now);
     answer.value = {};
-    make_room(room);
+    evict_to_fit(usage);
   }
-  answer.is_done = true;
+  answer.succeeded = true;
   answer.number = number;
   answer.count = removed;
-  remember(group, request, answer, now);
+  record_finished_write(group, request, answer, now);
   return answer;
 }
 
-const HomeStore::FinishedWrite* HomeStore::finished(GroupId id, const HomeRequest& request,
-                                                    Stamp now) const {
-  const auto& finished = groups_.at(id).finished;
-  const auto found = request.once.key.none() ? finished.end() : finished.find(request.once);
+const HomeStore::FinishedWrite* HomeStore::find_finished_write(GroupId id,
+                                                               const HomeRequest& request,
+                                                               Stamp now) const {
+  const auto& finished = groups_.at(id).finished_writes;
+  const auto found = request.write_id.key.none() ? finished.end() : finished.find(request.write_id);
   const bool is_known = found != finished.end() && now < found->second.at + kFinishedFor;
   if (!is_known || found->second.is_in_doubt) {
     return nullptr;
@@ -391,10 +395,10 @@ const HomeStore::FinishedWrite* HomeStore::finished(GroupId id, const HomeReques
 }
 
 bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
-  if (write.key.none() || !serves(id)) {
+  if (write.key.none() || !has_group(id)) {
     return false;
   }
-  const auto& finished = groups_.at(id).finished;
+  const auto& finished = groups_.at(id).finished_writes;
   const auto first = finished.lower_bound({.key = write.key});
   return first != finished.end() && first->first.key == write.key &&
          first->first.fingerprint != write.fingerprint && now < first->second.at + kFinishedFor;
@@ -405,56 +409,57 @@ bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
 // happens after a failover, for example. Such a retry must be rejected, because repeating the write
 // could overwrite a newer value.
 bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp now) const {
-  const WriteId& write = request.once;
-  if (write.age == Duration() || !serves(id) || finished(id, request, now) != nullptr) {
+  const WriteId& write = request.write_id;
+  if (write.age == Duration() || !has_group(id) ||
+      find_finished_write(id, request, now) != nullptr) {
     return false;
   }
   // Two kinds of retry need not be rejected. A compare-and-swap that still finds its expected
   // version (`number`) was not applied before, because versions never repeat. A retry that must
   // wait (kBusy) is judged later, because its first attempt may finish during the wait.
   if ((request.condition == HomeRequest::Condition::kNumber &&
-       holds(request, find(id, request), now)) ||
-      check(id, request, now) == WriteReadiness::kBusy) {
+       condition_holds(request, find(id, request), now)) ||
+      write_readiness(id, request, now) == WriteReadiness::kBusy) {
     return false;
   }
   const Group& group = groups_.at(id);
-  return group.finished.contains(write) || now - write.age <= group.remembers_after;
+  return group.finished_writes.contains(write) || now - write.age <= group.dedup_window_start;
 }
 
 // Records the result of a write that has an idempotency key, so that retries can be deduplicated.
 // Requests that only lock a key are not recorded, except kForceClaim. Its sender goes on to write
 // to the backing store, and this node may never learn the outcome. So a kForceClaim is recorded as
 // "in doubt".
-void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
-                         Stamp now) {
+void HomeStore::record_finished_write(GroupId id, const HomeRequest& request,
+                                      const HomeAnswer& answer, Stamp now) {
   const bool is_in_doubt = request.verb == Step::kForceClaim;
-  if (request.once.key.none() || (request.claims() && !is_in_doubt)) {
+  if (request.write_id.key.none() || (request.is_claim() && !is_in_doubt)) {
     return;
   }
   Group& group = groups_.at(id);
   while (!group.finish_order.empty() &&
          (group.finish_order.size() >= limits::kKeyedAnswersMax ||
-          group.finished.at(group.finish_order.front()).at + kFinishedFor <= now)) {
-    const auto oldest = group.finished.extract(group.finish_order.front());
-    group.remembers_after = std::max(group.remembers_after, oldest.mapped().at);
+          group.finished_writes.at(group.finish_order.front()).at + kFinishedFor <= now)) {
+    const auto oldest = group.finished_writes.extract(group.finish_order.front());
+    group.dedup_window_start = std::max(group.dedup_window_start, oldest.mapped().at);
     group.finish_order.pop_front();
   }
   const FinishedWrite write{answer.number, answer.count, now, is_in_doubt};
-  if (group.finished.insert_or_assign(request.once, write).second) {
-    group.finish_order.push_back(request.once);
+  if (group.finished_writes.insert_or_assign(request.write_id, write).second) {
+    group.finish_order.push_back(request.write_id);
   }
 }
 
-// Applies the request to the item. REQUIRES: leave_room() was called for the item, because the
-// region's size counters and eviction order depend on the item's value and state.
-void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
-  if (request.claims()) {
+// Applies the request to the item. REQUIRES: remove_from_region() was called for the item, because
+// the region's size counters and eviction order depend on the item's value and state.
+void HomeStore::update_item(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
+  if (request.is_claim()) {
     item.claim = number;
     item.claimed_until = now + request.ttl;
     if (!item.is_dirty) {
-      item.is_put_aside = request.verb == Step::kForceClaim && item.has_value(now);
+      item.is_value_hidden = request.verb == Step::kForceClaim && item.has_value(now);
       item.state = request.verb == Step::kLoad ? Known::kAbsent : Known::kUnknown;
-      if (!item.is_put_aside) {
+      if (!item.is_value_hidden) {
         item.answer = std::string();
       }
     }
@@ -464,7 +469,7 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
                          request.number == item.claim && item.claim != 0;
   item.claim = 0;
   const bool is_restored =
-      std::exchange(item.is_put_aside, false) && request.verb == Step::kRestore;
+      std::exchange(item.is_value_hidden, false) && request.verb == Step::kRestore;
   if (request.verb == Step::kRestore || (request.verb == Step::kRemove && was_claim)) {
     // The request only unlocks the key. kForceClaim hides the cached value while its sender writes
     // to the backing store; kRestore makes that value visible again.
@@ -475,9 +480,9 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   }
   item.number = number;
   if (request.ttl == Duration()) {
-    item.expires = Stamp::never();
+    item.expires_at = Stamp::never();
   } else {
-    item.expires = now + request.ttl;
+    item.expires_at = now + request.ttl;
   }
   item.answer = request.verb == Step::kPut ? request.value : std::string_view();
   if (request.verb == Step::kPut) {
@@ -490,16 +495,16 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   if (request.is_dirty() && !item.is_dirty) {
     item.dirty_since = now;
     item.epoch = request.epoch;
-    RegionUsage& room = room_of(item.region_number);
-    room.name = request.unsaved_of;
-    room.epoch = std::max(room.epoch, request.epoch);
+    RegionUsage& usage = usage_of(item.region_number);
+    usage.name = request.write_back_region;
+    usage.epoch = std::max(usage.epoch, request.epoch);
   }
   item.is_dirty = item.is_dirty || request.is_dirty();
 }
 
 HomeAnswer HomeStore::sweep(GroupId group, const HomeRequest& request, Stamp now) {
   const auto found = groups_.at(group).regions.find(request.region);
-  HomeAnswer answer{.is_done = true};
+  HomeAnswer answer{.succeeded = true};
   if (found == groups_.at(group).regions.end()) {
     return answer;
   }
@@ -507,7 +512,7 @@ HomeAnswer HomeStore::sweep(GroupId group, const HomeRequest& request, Stamp now
   for (auto at = keys.lower_bound(request.key);
        at != keys.end() && at->first.starts_with(request.key);) {
     if (answer.count == kSweptMax) {
-      answer.is_done = false;
+      answer.succeeded = false;
       break;
     }
     Item& item = *at->second;
@@ -516,18 +521,18 @@ HomeAnswer HomeStore::sweep(GroupId group, const HomeRequest& request, Stamp now
       continue;
     }
     if (item.is_dirty) {
-      ++lost_;
+      ++lost_writes_;
     }
     if (item.has_value(now)) {
       ++answer.count;
     }
-    leave_room(item);
+    remove_from_region(item);
     at = keys.erase(at);
   }
   return answer;
 }
 
-HomeStore::Item& HomeStore::item_of(GroupId group, const HomeRequest& request) {
+HomeStore::Item& HomeStore::find_or_add_item(GroupId group, const HomeRequest& request) {
   Keys& keys = groups_.at(group).regions[request.region];
   if (const auto found = keys.find(request.key); found != keys.end()) {
     return *found->second;
@@ -537,153 +542,155 @@ HomeStore::Item& HomeStore::item_of(GroupId group, const HomeRequest& request) {
   item->query = request.key;
   item->group = group;
   item->region_number = request.region;
-  enter_room(*item);
+  add_to_region(*item);
   const std::string_view key = item->key();
   return *keys.emplace(key, std::move(item)).first->second;
 }
 
 // ---- accounting and eviction --------------------------------------------------------------------
 
-void HomeStore::enter_room(Item& item) {
-  RegionUsage& room = room_of(item.region_number);
+void HomeStore::add_to_region(Item& item) {
+  RegionUsage& usage = usage_of(item.region_number);
   if (!item.is_dirty) {
-    room.clean.added(item);
+    usage.clean.on_insert(item);
     if (item.is_shared) {
-      ++room.shared;
+      ++usage.shared_count;
     }
     return;
   }
-  ++dirty_;
-  ++groups_.at(item.group).unsaved;
+  ++dirty_count_;
+  ++groups_.at(item.group).unsaved_count;
   ++groups_.at(item.group).unsaved_by_region[item.region_number];
-  ++room.dirty_count;
+  ++usage.dirty_count;
   if (item.is_refused) {
-    ++room.refused;
+    ++usage.refused_count;
   }
-  room.dirty_bytes += item.bytes();
-  if (item.saving == 0) {
-    room.dirty.push(item);
+  usage.dirty_bytes += item.bytes();
+  if (item.save_attempt == 0) {
+    usage.dirty.push(item);
   }
 }
 
 // Removes the item from its region's counts and from its eviction or dirty queue. Must be called
 // before the item's value or state changes, and before it is erased.
-void HomeStore::leave_room(Item& item) {
-  RegionUsage& room = room_of(item.region_number);
+void HomeStore::remove_from_region(Item& item) {
+  RegionUsage& usage = usage_of(item.region_number);
   if (!item.is_dirty) {
-    room.clean.removing(item);
+    usage.clean.on_remove(item);
     if (item.is_shared) {
-      --room.shared;
+      --usage.shared_count;
     }
     return;
   }
-  --dirty_;
-  --groups_.at(item.group).unsaved;
+  --dirty_count_;
+  --groups_.at(item.group).unsaved_count;
   --groups_.at(item.group).unsaved_by_region[item.region_number];
-  --room.dirty_count;
+  --usage.dirty_count;
   if (item.is_refused) {
-    --room.refused;
+    --usage.refused_count;
   }
-  room.dirty_bytes -= item.bytes();
-  if (item.saving == 0) {
-    room.dirty.remove(item);
+  usage.dirty_bytes -= item.bytes();
+  if (item.save_attempt == 0) {
+    usage.dirty.remove(item);
   }
 }
 
 // Evicts values until the region is within its limits. Values that still have to be saved to the
 // backing store are never evicted. Other nodes need no invalidation, because their cached copies
 // are still up to date.
-void HomeStore::make_room(RegionUsage& room) {
-  while (CacheLine* const victim = room.clean.victim()) {
-    ++room.clean.counts.evictions;
+void HomeStore::evict_to_fit(RegionUsage& usage) {
+  while (CacheLine* const victim = usage.clean.next_victim()) {
+    ++usage.clean.counts.evictions;
     erase(static_cast<Item&>(*victim));
   }
-  while (MUTANT(cache_evicts_unsaved_values) && room.dirty.count() > 1) {
-    erase(static_cast<Item&>(*room.dirty.oldest()));
+  while (MUTANT(cache_evicts_unsaved_values) && usage.dirty.count() > 1) {
+    erase(static_cast<Item&>(*usage.dirty.oldest()));
   }
 }
 
 void HomeStore::erase(Item& item) {
-  leave_room(item);
+  remove_from_region(item);
   groups_.at(item.group).regions.at(item.region_number).erase(item.key());
 }
 
 // ---- write-back ---------------------------------------------------------------------------------
 
-HomeStore::DirtyValue HomeStore::unsaved_of(Item& item) {
-  item.saving = groups_.at(item.group).next_number++;
+HomeStore::DirtyValue HomeStore::to_dirty_value(Item& item) {
+  item.save_attempt = groups_.at(item.group).next_number++;
   return {.group = item.group,
           .region = item.region_number,
-          .region_name = room_of(item.region_number).name,
+          .region_name = usage_of(item.region_number).name,
           .key = std::string(item.key()),
           .number = item.number,
-          .attempt = item.saving,
+          .attempt = item.save_attempt,
           .is_removal = item.state != Known::kValue,
           .value = item.answer,
-          .expires = item.expires,
+          .expires_at = item.expires_at,
           .epoch = item.epoch};
 }
 
 std::vector<HomeStore::DirtyRegion> HomeStore::unsaved_regions() const {
   std::vector<DirtyRegion> regions;
-  for (const auto& [number, room] : rooms_) {
-    if (room.dirty_count != 0) {
-      regions.push_back({number, room.name, room.epoch});
+  for (const auto& [number, usage] : region_usage_) {
+    if (usage.dirty_count != 0) {
+      regions.push_back({number, usage.name, usage.epoch});
     }
   }
   return regions;
 }
 
-std::vector<HomeStore::DirtyValue> HomeStore::take_unsaved(uint32_t region, Stamp before,
+std::vector<HomeStore::DirtyValue> HomeStore::take_unsaved(uint32_t region, Stamp dirty_before,
                                                            size_t max) {
   std::vector<DirtyValue> writes;
-  const auto room = rooms_.find(region);
-  while (room != rooms_.end() && writes.size() < max && room->second.dirty.oldest() != nullptr) {
-    Item& item = static_cast<Item&>(*room->second.dirty.oldest());
-    if (item.dirty_since > before && handed_over_ == 0) {
+  const auto usage = region_usage_.find(region);
+  while (usage != region_usage_.end() && writes.size() < max &&
+         usage->second.dirty.oldest() != nullptr) {
+    Item& item = static_cast<Item&>(*usage->second.dirty.oldest());
+    if (item.dirty_since > dirty_before && transferring_groups_ == 0) {
       break;
     }
-    room->second.dirty.remove(item);
-    writes.push_back(unsaved_of(item));
+    usage->second.dirty.remove(item);
+    writes.push_back(to_dirty_value(item));
   }
   return writes;
 }
 
-void HomeStore::saved(const DirtyValue& write, WriteBackOutcome outcome, std::string_view why) {
+void HomeStore::on_save_result(const DirtyValue& write, WriteBackOutcome outcome,
+                               std::string_view error_message) {
   if (!groups_.contains(write.group)) {
     return;
   }
   const HomeRequest request{.region = write.region, .key = write.key};
   auto* const item = const_cast<Item*>(find(write.group, request));
-  if (item == nullptr || item->saving != write.attempt) {
+  if (item == nullptr || item->save_attempt != write.attempt) {
     return;  // this node lost the group's leadership during the save
   }
-  leave_room(*item);
-  item->saving = 0;
+  remove_from_region(*item);
+  item->save_attempt = 0;
   // The item stays dirty if it was written again during the save.
   item->is_dirty = outcome != WriteBackOutcome::kSaved || item->number != write.number;
   item->is_refused = outcome == WriteBackOutcome::kRefused;
   if (item->is_refused) {
-    room_of(write.region).refusal = why;
+    usage_of(write.region).refusal_message = error_message;
   }
   if (!item->is_dirty && item->state == Known::kAbsent && item->claim == 0) {
     groups_.at(write.group).regions.at(write.region).erase(item->key());
     return;
   }
-  enter_room(*item);
-  make_room(room_of(write.region));
+  add_to_region(*item);
+  evict_to_fit(usage_of(write.region));
 }
 
 void HomeStore::add_stats(std::map<uint32_t, RegionStats>& stats) const {
-  for (const auto& [region, room] : rooms_) {
-    const RegionStats clean = room.clean.stats();
+  for (const auto& [region, usage] : region_usage_) {
+    const RegionStats clean_stats = usage.clean.stats();
     RegionStats& sum = stats[region];
-    sum.entries += clean.entries + room.dirty_count;
-    sum.bytes += clean.bytes + room.dirty_bytes;
-    sum.evictions += clean.evictions;
-    sum.modified += room.dirty_count;
-    sum.shared += room.shared;
-    sum.exclusive += clean.entries - room.shared;
+    sum.entries += clean_stats.entries + usage.dirty_count;
+    sum.bytes += clean_stats.bytes + usage.dirty_bytes;
+    sum.evictions += clean_stats.evictions;
+    sum.modified += usage.dirty_count;
+    sum.shared += usage.shared_count;
+    sum.exclusive += clean_stats.entries - usage.shared_count;
   }
 }
 

@@ -6,7 +6,7 @@
 //   region without backing     a lost value is a miss
 //   backed by another store    a lost value is loaded again; a write that was not saved yet is gone
 //
-//           put                 take_unsaved()              saved()
+//           put                 take_unsaved()              on_save_result()
 //   unknown ---> value, dirty ------------------> saving ------------> value, clean ---> evicted
 //
 // Dirty values are never evicted. Writes with an idempotency key are remembered for a few minutes,
@@ -86,22 +86,22 @@ struct HomeRequest {
   std::string_view value = {};
   Duration ttl = {};  // zero: no expiry. For a claim: its duration
   Condition condition = Condition::kNone;
-  uint64_t number = 0;  // with Condition::kNumber, the key's expected fencing number
-  bool waits = false;   // if the key is claimed, wait instead of failing
+  uint64_t number = 0;           // with Condition::kNumber, the key's expected fencing number
+  bool wait_if_claimed = false;  // if the key is claimed, wait instead of failing
   // The name of the region, if the region uses write-back. A non-empty name marks the value as
   // dirty, so that the leader saves it to the backing store later. Empty for all other writes.
-  std::string_view unsaved_of = {};
-  RegionOptions room = {};
+  std::string_view write_back_region = {};
+  RegionOptions region_options = {};
   // Identifies the write. If the leader has already applied it, the response is kRepeated, and
   // nothing changes.
-  WriteId once = {};
+  WriteId write_id = {};
   uint64_t epoch = 0;  // id of the region settings that the sender used (see RegionEpoch)
   bool operator==(const HomeRequest&) const = default;
 
-  [[nodiscard]] bool changes() const { return verb != Verb::kGet; }
-  [[nodiscard]] bool is_dirty() const { return !unsaved_of.empty(); }
-  [[nodiscard]] bool sweeps() const { return verb == Verb::kSweep || verb == Verb::kDrain; }
-  [[nodiscard]] bool claims() const {
+  [[nodiscard]] bool is_write() const { return verb != Verb::kGet; }
+  [[nodiscard]] bool is_dirty() const { return !write_back_region.empty(); }
+  [[nodiscard]] bool is_sweep() const { return verb == Verb::kSweep || verb == Verb::kDrain; }
+  [[nodiscard]] bool is_claim() const {
     return verb == Verb::kClaim || verb == Verb::kForceClaim || verb == Verb::kLoad;
   }
 };
@@ -116,10 +116,10 @@ struct HomeAnswer {
     kRepeated = 4,  // a retry; the other fields repeat the first response
   };
   KeyState state = KeyState::kUnknown;
-  bool is_done = false;  // the condition held, or the claim was granted
-  uint64_t number = 0;   // the number of the key's value or claim, used as its version
-  uint64_t count = 0;    // the number of removed values
-  Stamp expires = Stamp::never();
+  bool succeeded = false;  // the condition held, or the claim was granted
+  uint64_t number = 0;     // the number of the key's value or claim, used as its version
+  uint64_t count = 0;      // the number of removed values
+  Stamp expires_at = Stamp::never();
   std::string_view value = {};
   bool operator==(const HomeAnswer&) const = default;
 };
@@ -145,7 +145,7 @@ class HomeStore {
     uint64_t attempt = 0;  // a new number for each save, used as its fencing token
     bool is_removal = false;
     std::string value = {};
-    Stamp expires = Stamp::never();
+    Stamp expires_at = Stamp::never();
     uint64_t epoch = 0;  // id of the region settings under which it was written
   };
   // The outcome of an attempt to write a value back to the backing store.
@@ -153,19 +153,19 @@ class HomeStore {
 
   // Called when this node becomes the group's leader. `first` is the first fencing number to assign
   // to writes and key locks (claims); it must exceed all numbers of earlier leaders.
-  void begin(GroupId group, uint64_t first, Stamp now);
+  void begin_leadership(GroupId group, uint64_t first, Stamp now);
   // Called when this node stops leading the group. Drops its values; the unsaved writes among them
   // remain available from take_orphans().
-  void end(GroupId group);
-  [[nodiscard]] bool serves(GroupId group) const { return groups_.contains(group); }
+  void end_leadership(GroupId group);
+  [[nodiscard]] bool has_group(GroupId group) const { return groups_.contains(group); }
   // Starts or cancels the preparation for a leadership transfer. Dirty values exist only on this
   // node, so during the preparation they are saved at once instead of after the write-back delay.
-  // When only a few are left, check() returns kBusy for new writes to write-back regions, so that
-  // the backlog can drain.
-  void hand_over(GroupId group, bool hands_over);
-  [[nodiscard]] bool is_handed_over(GroupId group) const;
+  // When only a few are left, write_readiness() returns kBusy for new writes to write-back regions,
+  // so that the backlog can drain.
+  void set_transferring(GroupId group, bool is_transferring);
+  [[nodiscard]] bool is_transferring(GroupId group) const;
   // The number of the group's writes that have not reached the backing store yet.
-  [[nodiscard]] uint64_t unsaved(GroupId group) const;
+  [[nodiscard]] uint64_t unsaved_count(GroupId group) const;
 
   // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
@@ -174,18 +174,20 @@ class HomeStore {
   // - kRefused: it must not be applied at all, for example because it repeats a completed write.
   // - kBusy: it must wait until the key is unlocked, or until dirty values are saved.
   // - kUnsavable: the backing store currently rejects values.
-  [[nodiscard]] WriteReadiness check(GroupId group, const HomeRequest& request, Stamp now) const;
-  // Applies the request if check() returns kReady. Otherwise returns the key's current state.
+  [[nodiscard]] WriteReadiness write_readiness(GroupId group, const HomeRequest& request,
+                                               Stamp now) const;
+  // Applies the request if write_readiness() returns kReady. Otherwise returns the key's current
+  // state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
   // Returns the error with which the request must be rejected, if any. The reasons are:
-  // - The sender used region settings that differ from the current ones (`place`).
+  // - The sender used region settings that differ from the current ones (`region_epoch`).
   // - The request's idempotency key was already used for a different call.
   // - The request is a retry, and the outcome of the first attempt is unknown.
   // - The backing store currently rejects values.
-  [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, RegionEpoch place,
-                               Stamp now) const;
+  [[nodiscard]] Status check_request(GroupId group, const HomeRequest& request,
+                                     RegionEpoch region_epoch, Stamp now) const;
   // Records, for the statistics, that another node may cache the value from now on.
-  void was_given(GroupId group, const HomeRequest& request);
+  void mark_shared(GroupId group, const HomeRequest& request);
 
   struct DirtyRegion {
     uint32_t number = 0;
@@ -198,19 +200,21 @@ class HomeStore {
   // their group. The caller can still save them, but only until the new leader accesses the backing
   // store with its larger fencing token.
   [[nodiscard]] std::vector<DirtyValue> take_orphans() { return std::exchange(orphans_, {}); }
-  [[nodiscard]] bool has_unsaved() const { return dirty_ != 0 || !orphans_.empty(); }
-  // Returns up to `max` of the region's unsaved writes that are older than `before`, oldest first.
-  // A returned write is not returned again while it is being saved; the caller must report the
-  // outcome with saved().
-  [[nodiscard]] std::vector<DirtyValue> take_unsaved(uint32_t region, Stamp before, size_t max);
+  [[nodiscard]] bool has_unsaved() const { return dirty_count_ != 0 || !orphans_.empty(); }
+  // Returns up to `max` of the region's unsaved writes that are older than `dirty_before`, oldest
+  // first. A returned write is not returned again while it is being saved; the caller must report
+  // the outcome with on_save_result().
+  [[nodiscard]] std::vector<DirtyValue> take_unsaved(uint32_t region, Stamp dirty_before,
+                                                     size_t max);
   // Reports the outcome of a save. If the save failed, take_unsaved() returns the write again. For
-  // kRefused, `why` is the backing store's error message. While the store refuses a write, the
-  // region accepts new values only for keys that are already dirty.
-  void saved(const DirtyValue& write, WriteBackOutcome outcome, std::string_view why = {});
+  // kRefused, `error_message` is the backing store's error message. While the store refuses a
+  // write, the region accepts new values only for keys that are already dirty.
+  void on_save_result(const DirtyValue& write, WriteBackOutcome outcome,
+                      std::string_view error_message = {});
   // Counts a write from take_orphans() that could not be saved.
-  void lost() { ++lost_; }
-  [[nodiscard]] uint64_t unsaved() const { return dirty_ + orphans_.size(); }
-  [[nodiscard]] uint64_t lost_writes() const { return lost_; }
+  void count_lost_write() { ++lost_writes_; }
+  [[nodiscard]] uint64_t unsaved_count() const { return dirty_count_ + orphans_.size(); }
+  [[nodiscard]] uint64_t lost_writes() const { return lost_writes_; }
 
   // Adds this store's counts to the statistics of each region.
   void add_stats(std::map<uint32_t, RegionStats>& stats) const;
@@ -221,23 +225,23 @@ class HomeStore {
     uint32_t region_number = 0;
     HomeAnswer::KeyState state = HomeAnswer::KeyState::kUnknown;  // never kClaimed
     uint64_t number = 0;
-    Stamp expires = Stamp::never();
+    Stamp expires_at = Stamp::never();
     uint64_t claim = 0;
     Stamp claimed_until = Stamp();
     // True while a node that writes the key to the backing store has locked it (kForceClaim).
     // Readers do not see the old value, but it is kept so that kRestore can bring it back.
-    bool is_put_aside = false;
+    bool is_value_hidden = false;
     bool is_dirty = false;
-    bool is_refused = false;  // the backing store rejected the last save
-    uint64_t epoch = 0;       // id of the region settings when the item became dirty
-    uint64_t saving = 0;      // DirtyValue::attempt of the running save, or zero
-    bool is_shared = false;   // another node may have cached the value
+    bool is_refused = false;    // the backing store rejected the last save
+    uint64_t epoch = 0;         // id of the region settings when the item became dirty
+    uint64_t save_attempt = 0;  // DirtyValue::attempt of the running save, or zero
+    bool is_shared = false;     // another node may have cached the value
     Stamp dirty_since = Stamp();
 
     [[nodiscard]] std::string_view key() const { return query; }
     [[nodiscard]] bool is_claimed(Stamp now) const { return claim != 0 && now < claimed_until; }
     [[nodiscard]] bool has_value(Stamp now) const {
-      return state == HomeAnswer::KeyState::kValue && now < expires;
+      return state == HomeAnswer::KeyState::kValue && now < expires_at;
     }
   };
   using Keys = std::map<std::string_view, std::unique_ptr<Item>>;  // the keys point into the items
@@ -250,12 +254,12 @@ class HomeStore {
   };
   struct Group {
     uint64_t next_number = 0;
-    Stamp remembers_after = {};  // `finished` has every write that was applied after this time
-    uint64_t unsaved = 0;
-    bool is_handed_over = false;
+    Stamp dedup_window_start = {};  // `finished` has every write that was applied after this time
+    uint64_t unsaved_count = 0;
+    bool is_transferring = false;
     std::map<uint32_t, Keys> regions = {};
     std::map<uint32_t, uint64_t> unsaved_by_region = {};
-    std::map<WriteId, FinishedWrite> finished = {};
+    std::map<WriteId, FinishedWrite> finished_writes = {};
     std::deque<WriteId> finish_order = {};
   };
   struct RegionUsage {
@@ -263,37 +267,39 @@ class HomeStore {
     LineQueue dirty;  // dirty items that are not being saved, oldest first
     uint64_t dirty_count = 0;
     uint64_t dirty_bytes = 0;
-    std::string name = {};  // the region's name; set by dirty writes
-    uint64_t epoch = 0;     // the newest settings id among the dirty writes
-    uint64_t refused = 0;   // dirty items that the backing store rejected
-    std::string refusal = {};
-    uint64_t shared = 0;  // clean items that another node may have
+    std::string name = {};       // the region's name; set by dirty writes
+    uint64_t epoch = 0;          // the newest settings id among the dirty writes
+    uint64_t refused_count = 0;  // dirty items that the backing store rejected
+    std::string refusal_message = {};
+    uint64_t shared_count = 0;  // clean items that another node may have
   };
 
   [[nodiscard]] const Item* find(GroupId group, const HomeRequest& request) const;
-  [[nodiscard]] Item& item_of(GroupId group, const HomeRequest& request);
-  [[nodiscard]] RegionUsage& room_of(uint32_t region) { return rooms_[region]; }
-  [[nodiscard]] static bool holds(const HomeRequest& request, const Item* item, Stamp now);
+  [[nodiscard]] Item& find_or_add_item(GroupId group, const HomeRequest& request);
+  [[nodiscard]] RegionUsage& usage_of(uint32_t region) { return region_usage_[region]; }
+  [[nodiscard]] static bool condition_holds(const HomeRequest& request, const Item* item,
+                                            Stamp now);
   [[nodiscard]] static HomeAnswer answer_of(const Item* item, Stamp now);
   // Returns the stored result if the request is a retry of a completed write, and otherwise null.
-  [[nodiscard]] const FinishedWrite* finished(GroupId group, const HomeRequest& request,
-                                              Stamp now) const;
+  [[nodiscard]] const FinishedWrite* find_finished_write(GroupId group, const HomeRequest& request,
+                                                         Stamp now) const;
   [[nodiscard]] bool reuses_key(GroupId group, const WriteId& write, Stamp now) const;
   [[nodiscard]] bool may_be_duplicate(GroupId group, const HomeRequest& request, Stamp now) const;
-  void remember(GroupId group, const HomeRequest& request, const HomeAnswer& answer, Stamp now);
+  void record_finished_write(GroupId group, const HomeRequest& request, const HomeAnswer& answer,
+                             Stamp now);
   HomeAnswer sweep(GroupId group, const HomeRequest& request, Stamp now);
-  void change(Item& item, const HomeRequest& request, uint64_t number, Stamp now);
-  [[nodiscard]] DirtyValue unsaved_of(Item& item);
-  void leave_room(Item& item);
-  void enter_room(Item& item);
+  void update_item(Item& item, const HomeRequest& request, uint64_t number, Stamp now);
+  [[nodiscard]] DirtyValue to_dirty_value(Item& item);
+  void remove_from_region(Item& item);
+  void add_to_region(Item& item);
   void erase(Item& item);
-  void make_room(RegionUsage& room);
+  void evict_to_fit(RegionUsage& usage);
 
   std::map<GroupId, Group> groups_;
-  std::map<uint32_t, RegionUsage> rooms_;
-  uint64_t dirty_ = 0;        // dirty items in all regions
-  uint64_t lost_ = 0;         // number of lost writes
-  uint64_t handed_over_ = 0;  // number of groups that are preparing a leadership transfer
+  std::map<uint32_t, RegionUsage> region_usage_;
+  uint64_t dirty_count_ = 0;          // dirty items in all regions
+  uint64_t lost_writes_ = 0;          // number of lost writes
+  uint64_t transferring_groups_ = 0;  // number of groups that are preparing a leadership transfer
   std::vector<DirtyValue> orphans_;
 };
 

@@ -18,22 +18,22 @@ using Condition = Request::Condition;
 
 class HomeStoreTest : public ::testing::Test {
  protected:
-  HomeStoreTest() { store.begin(kHomeGroup, 100, Stamp()); }
+  HomeStoreTest() { store.begin_leadership(kHomeGroup, 100, Stamp()); }
 
   std::string say(Request request) {
     request.region = 7;
     request.key = request.key.empty() ? "k" : request.key;
-    request.room = room;
-    if (!request.changes()) {
+    request.region_options = room;
+    if (!request.is_write()) {
       const HomeAnswer found = store.get(kHomeGroup, request, now);
       return std::string(kStates[static_cast<size_t>(found.state)]) + std::string(found.value);
     }
-    const HomeStore::WriteReadiness readiness = store.check(kHomeGroup, request, now);
+    const HomeStore::WriteReadiness readiness = store.write_readiness(kHomeGroup, request, now);
     const HomeAnswer answer = store.apply(kHomeGroup, request, now);
-    EXPECT_EQ(answer.is_done, readiness == HomeStore::WriteReadiness::kReady);
-    number = answer.is_done ? answer.number : number;
+    EXPECT_EQ(answer.succeeded, readiness == HomeStore::WriteReadiness::kReady);
+    number = answer.succeeded ? answer.number : number;
     return readiness == HomeStore::WriteReadiness::kBusy ? "busy"
-           : answer.is_done                              ? "done"
+           : answer.succeeded                            ? "done"
                                                          : "refused";
   }
   std::string get(std::string_view key = "k") { return say({.verb = Verb::kGet, .key = key}); }
@@ -81,7 +81,7 @@ TEST_F(HomeStoreTest, conditions_compare_versions_that_are_never_reused) {
 }
 
 TEST_F(HomeStoreTest, only_one_client_at_a_time_may_claim_a_key_for_loading) {
-  const Request claim{.verb = Verb::kClaim, .ttl = Duration::seconds(5), .waits = true};
+  const Request claim{.verb = Verb::kClaim, .ttl = Duration::seconds(5), .wait_if_claimed = true};
   EXPECT_EQ(say(claim), "done");
   const uint64_t first = number;
   EXPECT_EQ(get(), "claimed");
@@ -103,7 +103,8 @@ TEST_F(HomeStoreTest, a_write_cancels_the_claim_to_load_its_key) {
   EXPECT_EQ(say({.verb = Verb::kLoad, .ttl = Duration::seconds(5)}), "done");
   const uint64_t claim = number;
   EXPECT_EQ(get(), "absent") << "who loads knows that there is no value";
-  EXPECT_EQ(say({.verb = Verb::kClaim, .ttl = Duration::seconds(5), .waits = true}), "refused");
+  EXPECT_EQ(say({.verb = Verb::kClaim, .ttl = Duration::seconds(5), .wait_if_claimed = true}),
+            "refused");
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "new"}), "done");
   EXPECT_EQ(
       say({.verb = Verb::kPut, .value = "old", .condition = Condition::kNumber, .number = claim}),
@@ -113,13 +114,15 @@ TEST_F(HomeStoreTest, a_write_cancels_the_claim_to_load_its_key) {
 
 TEST_F(HomeStoreTest, claiming_a_key_for_a_write_drops_its_cached_value) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
-  EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .waits = true}), "done");
+  EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .wait_if_claimed = true}),
+            "done");
   EXPECT_EQ(get(), "claimed");
   EXPECT_EQ(say({.verb = Verb::kRemove, .condition = Condition::kNumber, .number = number}),
             "done");
   EXPECT_EQ(get(), "unknown") << "the store behind the region may have it";
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2"}), "done");
-  EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .waits = true}), "done");
+  EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .wait_if_claimed = true}),
+            "done");
   EXPECT_EQ(say({.verb = Verb::kRestore, .condition = Condition::kNumber, .number = number}),
             "done");
   EXPECT_EQ(get(), "value 2") << "the store was not changed";
@@ -129,10 +132,10 @@ TEST_F(HomeStoreTest, claiming_a_key_for_a_write_drops_its_cached_value) {
 
 TEST_F(HomeStoreTest, dirty_values_stay_until_they_are_saved) {
   room.entries_max = 2;
-  EXPECT_EQ(say({.verb = Verb::kPut, .key = "a", .value = "1", .unsaved_of = "r"}), "done");
-  EXPECT_EQ(say({.verb = Verb::kRemove, .key = "b", .unsaved_of = "r"}), "done");
+  EXPECT_EQ(say({.verb = Verb::kPut, .key = "a", .value = "1", .write_back_region = "r"}), "done");
+  EXPECT_EQ(say({.verb = Verb::kRemove, .key = "b", .write_back_region = "r"}), "done");
   EXPECT_EQ(get("b"), "absent") << "the store behind the region still has a value";
-  EXPECT_EQ(say({.verb = Verb::kPut, .key = "c", .value = "1", .unsaved_of = "r"}), "busy");
+  EXPECT_EQ(say({.verb = Verb::kPut, .key = "c", .value = "1", .write_back_region = "r"}), "busy");
   for (const char* const key : {"x", "y", "z"}) {
     EXPECT_EQ(say({.verb = Verb::kPut, .key = key, .value = "1"}), "done");
   }
@@ -145,39 +148,39 @@ TEST_F(HomeStoreTest, dirty_values_stay_until_they_are_saved) {
   EXPECT_TRUE(store.take_unsaved(7, now, 10).empty()) << "each is given out once";
   EXPECT_EQ(writes[0].value, "1");
   EXPECT_TRUE(writes[1].is_removal);
-  EXPECT_EQ(say({.verb = Verb::kPut, .key = "a", .value = "2", .unsaved_of = "r"}), "done");
-  store.saved(writes[0], HomeStore::WriteBackOutcome::kSaved);
-  store.saved(writes[1], HomeStore::WriteBackOutcome::kSaved);
+  EXPECT_EQ(say({.verb = Verb::kPut, .key = "a", .value = "2", .write_back_region = "r"}), "done");
+  store.on_save_result(writes[0], HomeStore::WriteBackOutcome::kSaved);
+  store.on_save_result(writes[1], HomeStore::WriteBackOutcome::kSaved);
   EXPECT_EQ(stats().modified, 1u) << "a was written again meanwhile";
   EXPECT_EQ(get("b"), "unknown");
   ASSERT_EQ(store.take_unsaved(7, now, 10).size(), 1u);
 }
 
 TEST_F(HomeStoreTest, a_dirty_value_is_flushed_again_after_a_failed_save) {
-  EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .unsaved_of = "r"}), "done");
+  EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .write_back_region = "r"}), "done");
   const std::vector<HomeStore::DirtyValue> writes = store.take_unsaved(7, now, 10);
   ASSERT_EQ(writes.size(), 1u);
-  store.saved(writes[0], HomeStore::WriteBackOutcome::kFailed);
+  store.on_save_result(writes[0], HomeStore::WriteBackOutcome::kFailed);
   const std::vector<HomeStore::DirtyValue> again = store.take_unsaved(7, now, 10);
   ASSERT_EQ(again.size(), 1u);
   EXPECT_GT(again[0].attempt, writes[0].attempt);
-  store.saved(writes[0], HomeStore::WriteBackOutcome::kSaved);
+  store.on_save_result(writes[0], HomeStore::WriteBackOutcome::kSaved);
   EXPECT_EQ(stats().modified, 1u) << "the answer to an attempt that is over";
 }
 
 TEST_F(HomeStoreTest, a_leadership_transfer_flushes_the_group_and_blocks_further_writes) {
-  EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .unsaved_of = "r"}), "done");
-  EXPECT_EQ(store.unsaved(kHomeGroup), 1u);
-  store.hand_over(kHomeGroup, true);
-  EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .unsaved_of = "r"}), "busy");
+  EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .write_back_region = "r"}), "done");
+  EXPECT_EQ(store.unsaved_count(kHomeGroup), 1u);
+  store.set_transferring(kHomeGroup, true);
+  EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .write_back_region = "r"}), "busy");
   EXPECT_EQ(say({.verb = Verb::kPut, .key = "other", .value = "2"}), "done") << "saved already";
   const Stamp past = now + Duration::seconds(-1);
   const std::vector<HomeStore::DirtyValue> writes = store.take_unsaved(7, past, 10);
   ASSERT_EQ(writes.size(), 1u);
-  store.saved(writes[0], HomeStore::WriteBackOutcome::kSaved);
-  EXPECT_EQ(store.unsaved(kHomeGroup), 0u);
-  store.hand_over(kHomeGroup, false);
-  EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .unsaved_of = "r"}), "done");
+  store.on_save_result(writes[0], HomeStore::WriteBackOutcome::kSaved);
+  EXPECT_EQ(store.unsaved_count(kHomeGroup), 0u);
+  store.set_transferring(kHomeGroup, false);
+  EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .write_back_region = "r"}), "done");
   EXPECT_TRUE(store.take_unsaved(7, past, 10).empty());
 }
 
@@ -186,27 +189,27 @@ TEST_F(HomeStoreTest, a_retry_is_refused_if_the_backing_store_may_have_its_first
                 .region = 7,
                 .key = "k",
                 .ttl = Duration::seconds(5),
-                .waits = true,
-                .once = {.key = state::IdempotencyKey::of("first")}};
+                .wait_if_claimed = true,
+                .write_id = {.key = state::IdempotencyKey::of("first")}};
   EXPECT_EQ(say(write), "done");
-  write.once.age = Duration::seconds(7);
+  write.write_id.age = Duration::seconds(7);
   const RegionEpoch place{0, RegionEpoch::RegionStage::kOpen};
-  EXPECT_TRUE(store.refusal(kHomeGroup, write, place, now).ok());
+  EXPECT_TRUE(store.check_request(kHomeGroup, write, place, now).ok());
   EXPECT_EQ(say(write), "busy");
   now = now + Duration::seconds(6);  // the writer's node has died, and its claim expires
-  EXPECT_EQ(store.refusal(kHomeGroup, write, place, now).reason(), Reason::kForgotten);
+  EXPECT_EQ(store.check_request(kHomeGroup, write, place, now).reason(), Reason::kForgotten);
 }
 
 TEST_F(HomeStoreTest, a_new_leader_starts_with_an_empty_store) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
   const uint64_t before = number;
-  store.begin(kHomeGroup, 1'000, Stamp());
+  store.begin_leadership(kHomeGroup, 1'000, Stamp());
   EXPECT_EQ(get(), "unknown");
   EXPECT_EQ(stats().entries, 0u);
   EXPECT_TRUE(store.take_orphans().empty());
-  EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .unsaved_of = "r"}), "done");
+  EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .write_back_region = "r"}), "done");
   EXPECT_GT(number, before);
-  store.end(kHomeGroup);
+  store.end_leadership(kHomeGroup);
   const std::vector<HomeStore::DirtyValue> orphans = store.take_orphans();
   ASSERT_EQ(orphans.size(), 1u);
   EXPECT_EQ(orphans[0].region_name + "/" + orphans[0].key + "=" + orphans[0].value, "r/k=2");
@@ -234,19 +237,20 @@ TEST_F(HomeStoreTest, counters_stay_correct_under_random_changes) {
                     .ttl = Duration::millis(static_cast<int64_t>(prng.below(50))),
                     .condition = static_cast<Condition>(prng.below(3)),
                     .number = number,
-                    .waits = prng.bernoulli(1, 2)};
+                    .wait_if_claimed = prng.bernoulli(1, 2)};
     const bool writes = request.verb == Verb::kPut || request.verb == Verb::kRemove;
-    request.unsaved_of = writes && prng.bernoulli(1, 3) ? "r" : "";
+    request.write_back_region = writes && prng.bernoulli(1, 3) ? "r" : "";
     (void)say(request);
-    store.was_given(kHomeGroup, {.region = 7, .key = key});
+    store.mark_shared(kHomeGroup, {.region = 7, .key = key});
     if (prng.bernoulli(1, 10)) {
       for (HomeStore::DirtyValue& write : store.take_unsaved(7, now, 3)) {
         saving.push_back(std::move(write));
       }
     }
     if (!saving.empty() && prng.bernoulli(1, 4)) {
-      store.saved(saving.back(), prng.bernoulli(3, 4) ? HomeStore::WriteBackOutcome::kSaved
-                                                      : HomeStore::WriteBackOutcome::kFailed);
+      store.on_save_result(saving.back(), prng.bernoulli(3, 4)
+                                              ? HomeStore::WriteBackOutcome::kSaved
+                                              : HomeStore::WriteBackOutcome::kFailed);
       saving.pop_back();
     }
     now = now + Duration::millis(1);
@@ -255,7 +259,7 @@ TEST_F(HomeStoreTest, counters_stay_correct_under_random_changes) {
     ASSERT_LE(counts.exclusive + counts.shared, 20u);
     ASSERT_LE(counts.modified, 20u);
   }
-  store.end(kHomeGroup);
+  store.end_leadership(kHomeGroup);
   EXPECT_EQ(stats().entries, 0u);
   EXPECT_EQ(stats().shared, 0u);
   EXPECT_EQ(stats().bytes, 0u);
@@ -271,9 +275,9 @@ TEST(HomeRequestBytes, every_message_round_trips) {
        .ttl = Duration::seconds(3),
        .condition = Condition::kNumber,
        .number = ~uint64_t{0},
-       .waits = true,
-       .unsaved_of = "r",
-       .room = {5, 6, EvictionPolicy::kLru}},
+       .wait_if_claimed = true,
+       .write_back_region = "r",
+       .region_options = {5, 6, EvictionPolicy::kLru}},
   };
   for (const Request& request : requests) {
     std::string bytes;

@@ -22,14 +22,14 @@ constexpr Duration kGranted = Duration::millis(150);
 class HomeTest : public ::testing::Test, protected LeadershipCheck {
  protected:
   HomeTest() {
-    home.begin(kLed, Instant());
-    home.begin(kAlsoLed, Instant());
+    home.begin_leadership(kLed, Instant());
+    home.begin_leadership(kAlsoLed, Instant());
   }
-  bool is_certain(GroupId group) override { return group != uncertain; }
+  bool has_leader_lease(GroupId group) override { return group != uncertain; }
 
   // Gives the node the line and a lease. Returns true if it may cache the line.
   bool read(NodeId node, GroupId group = kLed) {
-    const bool is_kept = home.keep(group, kHeld, node, now).has_value();
+    const bool is_kept = home.register_holder(group, kHeld, node, now).has_value();
     return renew(node) != 0 && is_kept;
   }
   // Renews the node's lease. Returns its session, or 0 if no lease is granted.
@@ -42,13 +42,13 @@ class HomeTest : public ::testing::Test, protected LeadershipCheck {
   }
   bool may_propose(CacheHome::Ticket ticket) { return home.may_propose(kLed, ticket, now); }
   void apply(CacheHome::Ticket ticket) {
-    home.proposed(kLed, ticket, Index(++index_));
-    home.applied(kLed, Index(index_));
+    home.on_proposed(kLed, ticket, Index(++index_));
+    home.on_applied(kLed, Index(index_));
   }
   // Returns the nodes that invalidations were sent to.
   std::vector<NodeId> notified_nodes() {
     std::vector<NodeId> nodes;
-    for (const CacheHome::OutgoingInvalidation& sending : home.take_sendings()) {
+    for (const CacheHome::OutgoingInvalidation& sending : home.take_invalidations()) {
       nodes.push_back(sending.to);
     }
     std::sort(nodes.begin(), nodes.end());
@@ -74,9 +74,9 @@ TEST_F(HomeTest, a_write_waits_for_each_node_that_caches_its_key) {
   ASSERT_TRUE(read(kSecond));
   const CacheHome::Ticket ticket = write();
   EXPECT_EQ(notified_nodes(), (Nodes{kFirst, kSecond}));
-  home.acknowledged(kFirst, {ticket, kLed});
+  home.on_invalidation_ack(kFirst, {ticket, kLed});
   EXPECT_FALSE(may_propose(ticket));
-  home.acknowledged(kSecond, {ticket, kLed});
+  home.on_invalidation_ack(kSecond, {ticket, kLed});
   EXPECT_TRUE(may_propose(ticket));
   apply(ticket);
   EXPECT_TRUE(may_propose(write())) << "they hold it no more";
@@ -85,25 +85,26 @@ TEST_F(HomeTest, a_write_waits_for_each_node_that_caches_its_key) {
 TEST_F(HomeTest, a_key_is_not_cacheable_until_its_pending_write_is_applied) {
   const CacheHome::Ticket ticket = write();
   EXPECT_FALSE(read(kFirst));
-  home.proposed(kLed, ticket, Index(7));
+  home.on_proposed(kLed, ticket, Index(7));
   EXPECT_FALSE(read(kFirst));
-  home.applied(kLed, Index(6));
+  home.on_applied(kLed, Index(6));
   EXPECT_FALSE(read(kFirst));
-  EXPECT_TRUE(home.keep(kLed, LineId(6), kFirst, now).has_value()) << "another line may be";
-  home.applied(kLed, Index(7));
+  EXPECT_TRUE(home.register_holder(kLed, LineId(6), kFirst, now).has_value())
+      << "another line may be";
+  home.on_applied(kLed, Index(7));
   EXPECT_TRUE(read(kFirst));
 }
 
 TEST_F(HomeTest, acknowledging_an_earlier_invalidation_does_not_unblock_a_later_write) {
   ASSERT_TRUE(read(kFirst));
   const CacheHome::Ticket first = write();
-  home.acknowledged(kFirst, {first, kLed});
+  home.on_invalidation_ack(kFirst, {first, kLed});
   apply(first);
   ASSERT_TRUE(read(kFirst));
   const CacheHome::Ticket second = write();
-  home.acknowledged(kFirst, {first, kLed});
+  home.on_invalidation_ack(kFirst, {first, kLed});
   EXPECT_FALSE(may_propose(second));
-  home.acknowledged(kFirst, {second, kLed});
+  home.on_invalidation_ack(kFirst, {second, kLed});
   EXPECT_TRUE(may_propose(second));
 }
 
@@ -134,19 +135,19 @@ TEST_F(HomeTest, an_overdue_invalidation_is_resent_and_blocks_lease_renewal) {
   EXPECT_EQ(notified_nodes(), Nodes{kFirst});
   now = now + Duration::millis(40);
   EXPECT_EQ(renew(kFirst), 0u);
-  home.acknowledged(kFirst, {ticket, kLed});
+  home.on_invalidation_ack(kFirst, {ticket, kLed});
   EXPECT_NE(renew(kFirst), 0u);
 }
 
 TEST_F(HomeTest, a_deposed_leader_renews_no_lease_until_the_holder_has_dropped_the_group) {
   ASSERT_TRUE(read(kFirst));
-  home.end(kLed, now);
-  const std::vector<CacheHome::OutgoingInvalidation> sent = home.take_sendings();
+  home.end_leadership(kLed, now);
+  const std::vector<CacheHome::OutgoingInvalidation> sent = home.take_invalidations();
   ASSERT_EQ(sent.size(), 1u);
-  EXPECT_TRUE(sent.front().invalidation.everything);
+  EXPECT_TRUE(sent.front().invalidation.all_lines);
   EXPECT_EQ(renew(kFirst), 0u);
   EXPECT_NE(renew(kSecond), 0u) << "it holds nothing of the group";
-  home.acknowledged(kFirst, {sent.front().invalidation.number, kLed});
+  home.on_invalidation_ack(kFirst, {sent.front().invalidation.number, kLed});
   EXPECT_NE(renew(kFirst), 0u);
   EXPECT_EQ(home.stats().lines, 0u);
 }
@@ -154,7 +155,7 @@ TEST_F(HomeTest, a_deposed_leader_renews_no_lease_until_the_holder_has_dropped_t
 TEST_F(HomeTest, a_deposed_leader_stops_waiting_for_an_unresponsive_holder) {
   ASSERT_TRUE(read(kFirst));
   const uint64_t session = renew(kFirst);
-  home.end(kLed, now);
+  home.end_leadership(kLed, now);
   now = now + kGranted;
   EXPECT_GT(renew(kFirst), session);
 }
@@ -167,7 +168,7 @@ TEST_F(HomeTest, an_unconfirmed_leader_renews_no_lease_of_nodes_that_cache_its_k
 }
 
 TEST_F(HomeTest, a_new_leader_waits_for_the_cache_leases_of_earlier_leaders) {
-  home.begin(kLed, now + kGranted);
+  home.begin_leadership(kLed, now + kGranted);
   const CacheHome::Ticket ticket = write();
   EXPECT_FALSE(may_propose(ticket));
   now = now + kGranted;
@@ -177,20 +178,20 @@ TEST_F(HomeTest, a_new_leader_waits_for_the_cache_leases_of_earlier_leaders) {
 TEST_F(HomeTest, a_reelected_leader_starts_new_cache_sessions) {
   ASSERT_TRUE(read(kFirst));
   const uint64_t session = renew(kFirst);
-  home.end(kLed, now);
-  home.begin(kLed, now);
+  home.end_leadership(kLed, now);
+  home.begin_leadership(kLed, now);
   EXPECT_GT(renew(kFirst), session);
 }
 
 TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the_group) {
   ASSERT_TRUE(read(kFirst));
-  ASSERT_TRUE(home.keep(kLed, LineId(6), kSecond, now).has_value());
+  ASSERT_TRUE(home.register_holder(kLed, LineId(6), kSecond, now).has_value());
   ASSERT_NE(renew(kSecond), 0u);
-  const CacheHome::Ticket ticket = home.begin_write(kLed, {.everything = true}, now);
+  const CacheHome::Ticket ticket = home.begin_write(kLed, {.all_lines = true}, now);
   EXPECT_EQ(notified_nodes(), (Nodes{kFirst, kSecond}));
-  EXPECT_FALSE(home.keep(kLed, LineId(7), kFirst, now).has_value());
-  home.acknowledged(kFirst, {ticket, kLed});
-  home.acknowledged(kSecond, {ticket, kLed});
+  EXPECT_FALSE(home.register_holder(kLed, LineId(7), kFirst, now).has_value());
+  home.on_invalidation_ack(kFirst, {ticket, kLed});
+  home.on_invalidation_ack(kSecond, {ticket, kLed});
   EXPECT_TRUE(may_propose(ticket));
   apply(ticket);
   EXPECT_EQ(home.stats().lines, 0u);
@@ -202,8 +203,8 @@ TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the
 TEST_F(HomeTest, acknowledging_a_full_invalidation_also_unblocks_earlier_writes) {
   ASSERT_TRUE(read(kFirst));
   const CacheHome::Ticket ticket = write();
-  const CacheHome::Ticket wide = home.begin_write(kLed, {.everything = true}, now);
-  home.acknowledged(kFirst, {wide, kLed});
+  const CacheHome::Ticket wide = home.begin_write(kLed, {.all_lines = true}, now);
+  home.on_invalidation_ack(kFirst, {wide, kLed});
   EXPECT_TRUE(may_propose(wide));
   EXPECT_TRUE(may_propose(ticket));
   apply(ticket);
@@ -224,21 +225,21 @@ TEST_F(HomeTest, no_write_waits_for_longer_than_a_lease_and_a_heartbeat) {
 
 TEST_F(HomeTest, a_cancelled_write_does_not_prevent_caching_its_key) {
   ASSERT_TRUE(read(kFirst));
-  home.withdraw(kLed, write());
+  home.cancel_write(kLed, write());
   EXPECT_TRUE(read(kSecond));
 }
 
 TEST_F(HomeTest, a_group_with_too_many_cache_lines_is_invalidated_as_a_whole) {
   CacheHome small({.lease = kGranted, .lines_max = 2});
-  small.begin(kLed, Instant());
+  small.begin_leadership(kLed, Instant());
   ASSERT_TRUE(small.renew(kFirst, {now}, now, *this).has_value());
-  EXPECT_TRUE(small.keep(kLed, LineId(1), kFirst, now).has_value());
-  EXPECT_TRUE(small.keep(kLed, LineId(2), kFirst, now).has_value());
-  EXPECT_FALSE(small.keep(kLed, LineId(3), kFirst, now).has_value());
-  const std::vector<CacheHome::OutgoingInvalidation> sent = small.take_sendings();
+  EXPECT_TRUE(small.register_holder(kLed, LineId(1), kFirst, now).has_value());
+  EXPECT_TRUE(small.register_holder(kLed, LineId(2), kFirst, now).has_value());
+  EXPECT_FALSE(small.register_holder(kLed, LineId(3), kFirst, now).has_value());
+  const std::vector<CacheHome::OutgoingInvalidation> sent = small.take_invalidations();
   ASSERT_EQ(sent.size(), 1u);
-  small.acknowledged(kFirst, {sent.front().invalidation.number, kLed});
-  EXPECT_TRUE(small.keep(kLed, LineId(3), kFirst, now).has_value());
+  small.on_invalidation_ack(kFirst, {sent.front().invalidation.number, kLed});
+  EXPECT_TRUE(small.register_holder(kLed, LineId(3), kFirst, now).has_value());
 }
 
 TEST_F(HomeTest, a_group_without_new_reads_for_a_minute_is_invalidated) {

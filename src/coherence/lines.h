@@ -27,9 +27,9 @@ struct LineHash {
 // The cached responses (lines) that a command may make stale.
 struct TouchedLines {
   std::vector<LineId> lines = {};
-  bool everything = false;  // the command may change any line of the group
+  bool all_lines = false;  // the command may change any line of the group
 
-  [[nodiscard]] bool none() const { return lines.empty() && !everything; }
+  [[nodiscard]] bool empty() const { return lines.empty() && !all_lines; }
 };
 
 // Describes a response that may be cached.
@@ -37,7 +37,7 @@ struct CacheableResponse {
   static constexpr Duration kForever = Duration::nanos(INT64_MAX);
 
   LineId line;
-  Duration left = kForever;  // the remaining TTL of the data
+  Duration remaining_ttl = kForever;  // the remaining TTL of the data
 };
 
 // CacheMutex: a lock that protects a node's cache. It is needed when the node is embedded in an
@@ -46,28 +46,28 @@ struct CacheableResponse {
 class CacheMutex {
  public:
   virtual ~CacheMutex() = default;
-  virtual void begin() = 0;
-  virtual void end() = 0;
+  virtual void lock() = 0;
+  virtual void unlock() = 0;
 };
 
-// A scoped guard that holds the cache's lock (a CacheMutex). Does nothing if `exclusion` is null.
+// A scoped guard that holds the cache's lock (a CacheMutex). Does nothing if `mutex` is null.
 class CacheLockGuard {
  public:
-  explicit CacheLockGuard(CacheMutex* exclusion) : exclusion_(exclusion) {
-    if (exclusion_ != nullptr) {
-      exclusion_->begin();
+  explicit CacheLockGuard(CacheMutex* mutex) : mutex_(mutex) {
+    if (mutex_ != nullptr) {
+      mutex_->lock();
     }
   }
   ~CacheLockGuard() {
-    if (exclusion_ != nullptr) {
-      exclusion_->end();
+    if (mutex_ != nullptr) {
+      mutex_->unlock();
     }
   }
   CacheLockGuard(const CacheLockGuard&) = delete;
   CacheLockGuard& operator=(const CacheLockGuard&) = delete;
 
  private:
-  CacheMutex* const exclusion_;
+  CacheMutex* const mutex_;
 };
 
 }  // namespace quorate::coherence

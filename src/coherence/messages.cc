@@ -10,12 +10,12 @@ namespace {
 
 constexpr uint8_t kVersion = 1;
 
-void write(Writer& writer, const LeaseRequest& renew) {
-  writer.u64(static_cast<uint64_t>(renew.sent.nanos()));
+void write(Writer& writer, const LeaseRequest& request) {
+  writer.u64(static_cast<uint64_t>(request.sent_at.nanos()));
 }
 
 void write(Writer& writer, const LeaseGrant& grant) {
-  writer.u64(static_cast<uint64_t>(grant.sent.nanos()));
+  writer.u64(static_cast<uint64_t>(grant.sent_at.nanos()));
   writer.u64(grant.session);
   writer.varint(static_cast<uint64_t>(grant.lease.micros()));
 }
@@ -30,7 +30,7 @@ void write(Writer& writer, const std::vector<LineId>& lines) {
 void write(Writer& writer, const Invalidation& invalidation) {
   writer.u64(invalidation.number);
   writer.id(invalidation.group);
-  writer.boolean(invalidation.everything);
+  writer.boolean(invalidation.all_lines);
   write(writer, invalidation.lines);
   writer.boolean(invalidation.is_logged);
 }
@@ -38,7 +38,7 @@ void write(Writer& writer, const Invalidation& invalidation) {
 void write(Writer& writer, const InvalidationAck& acknowledgement) {
   writer.u64(acknowledgement.number);
   writer.id(acknowledgement.group);
-  write(writer, acknowledgement.kept);
+  write(writer, acknowledgement.retained_lines);
 }
 
 void write(Writer& writer, const AppliedNotification& notification) {
@@ -61,10 +61,10 @@ Duration read_duration(Reader& reader) {
   return Duration::micros(static_cast<int64_t>(micros));
 }
 
-void read(Reader& reader, LeaseRequest& renew) { renew.sent = read_instant(reader); }
+void read(Reader& reader, LeaseRequest& request) { request.sent_at = read_instant(reader); }
 
 void read(Reader& reader, LeaseGrant& grant) {
-  grant.sent = read_instant(reader);
+  grant.sent_at = read_instant(reader);
   grant.session = reader.u64();
   grant.lease = read_duration(reader);
 }
@@ -79,7 +79,7 @@ void read(Reader& reader, std::vector<LineId>& lines) {
 void read(Reader& reader, Invalidation& invalidation) {
   invalidation.number = reader.u64();
   invalidation.group = reader.id<GroupId>();
-  invalidation.everything = reader.boolean();
+  invalidation.all_lines = reader.boolean();
   read(reader, invalidation.lines);
   invalidation.is_logged = reader.boolean();
 }
@@ -87,7 +87,7 @@ void read(Reader& reader, Invalidation& invalidation) {
 void read(Reader& reader, InvalidationAck& acknowledgement) {
   acknowledgement.number = reader.u64();
   acknowledgement.group = reader.id<GroupId>();
-  read(reader, acknowledgement.kept);
+  read(reader, acknowledgement.retained_lines);
 }
 
 void read(Reader& reader, AppliedNotification& notification) {
@@ -98,7 +98,7 @@ void read(Reader& reader, AppliedNotification& notification) {
 }
 
 template <class Each>
-Result<Message> read_whole(Reader& reader) {
+Result<Message> decode_exact(Reader& reader) {
   Each message;
   read(reader, message);
   if (!reader.done()) {
@@ -122,21 +122,21 @@ Result<Message> decode_message(std::string_view bytes) {
     return Status(Code::kCorrupted, "a cache message has an unsupported version");
   }
   switch (reader.u8()) {
-    case 0: return read_whole<LeaseRequest>(reader);
-    case 1: return read_whole<LeaseGrant>(reader);
-    case 2: return read_whole<Invalidation>(reader);
-    case 3: return read_whole<InvalidationAck>(reader);
-    case 4: return read_whole<AppliedNotification>(reader);
+    case 0: return decode_exact<LeaseRequest>(reader);
+    case 1: return decode_exact<LeaseGrant>(reader);
+    case 2: return decode_exact<Invalidation>(reader);
+    case 3: return decode_exact<InvalidationAck>(reader);
+    case 4: return decode_exact<AppliedNotification>(reader);
     default: return Status(Code::kCorrupted, "a cache message has an unknown kind");
   }
 }
 
 void encode(const FillHeader& fill, std::string& out) {
   Writer writer(out);
-  writer.boolean(fill.keep);
-  if (fill.keep) {
+  writer.boolean(fill.is_cacheable);
+  if (fill.is_cacheable) {
     writer.u64(fill.session);
-    writer.varint(static_cast<uint64_t>(fill.left.micros()));
+    writer.varint(static_cast<uint64_t>(fill.remaining_ttl.micros()));
     writer.varint(static_cast<uint64_t>(fill.lease.micros()));
     writer.u64(fill.number);
     writer.boolean(fill.is_stale);
@@ -144,13 +144,13 @@ void encode(const FillHeader& fill, std::string& out) {
   }
 }
 
-Result<FillHeader> take_fill(std::string_view& bytes) {
+Result<FillHeader> consume_fill_header(std::string_view& bytes) {
   Reader reader(bytes);
   FillHeader fill;
-  fill.keep = reader.boolean();
-  if (fill.keep) {
+  fill.is_cacheable = reader.boolean();
+  if (fill.is_cacheable) {
     fill.session = reader.u64();
-    fill.left = read_duration(reader);
+    fill.remaining_ttl = read_duration(reader);
     fill.lease = read_duration(reader);
     fill.number = reader.u64();
     fill.is_stale = reader.boolean();

@@ -24,18 +24,18 @@
 
 namespace quorate::coherence {
 
-// Asks for a new lease. `sent` is the time on the sender's monotonic clock. The LeaseGrant echoes
-// it and the lease counts from that time, so a delayed LeaseGrant cannot lengthen the lease.
+// Asks for a new lease. `sent_at` is the time on the sender's monotonic clock. The LeaseGrant
+// echoes it and the lease counts from that time, so a delayed LeaseGrant cannot lengthen the lease.
 struct LeaseRequest {
-  Instant sent;
+  Instant sent_at;
   bool operator==(const LeaseRequest&) const = default;
 };
 
-// A lease, during which the receiver may serve reads from its cache. It expires at `sent` +
-// `lease`, where `sent` is copied from the receiver's LeaseRequest. Responses that were cached
+// A lease, during which the receiver may serve reads from its cache. It expires at `sent_at` +
+// `lease`, where `sent_at` is copied from the receiver's LeaseRequest. Responses that were cached
 // under another `session` number are invalid.
 struct LeaseGrant {
-  Instant sent;
+  Instant sent_at;
   uint64_t session = 0;
   Duration lease;
   bool operator==(const LeaseGrant&) const = default;
@@ -46,7 +46,7 @@ struct LeaseGrant {
 struct Invalidation {
   uint64_t number = 0;
   GroupId group;
-  bool everything = false;  // all lines of the group
+  bool all_lines = false;  // all lines of the group
   std::vector<LineId> lines = {};
   bool is_logged = false;  // an AppliedNotification follows, so the node may refresh `lines`
   bool operator==(const Invalidation&) const = default;
@@ -55,7 +55,7 @@ struct Invalidation {
 struct InvalidationAck {
   uint64_t number = 0;
   GroupId group;
-  std::vector<LineId> kept = {};  // lines for which the node needs further invalidations
+  std::vector<LineId> retained_lines = {};  // lines for which the node needs further invalidations
   bool operator==(const InvalidationAck&) const = default;
 };
 
@@ -78,9 +78,9 @@ void encode(const Message& message, std::string& out);
 // The header that a group's leader puts in front of its response to a cacheable read. It says
 // whether, and for how long, the response may be cached.
 struct FillHeader {
-  bool keep = false;  // if false, do not cache, and ignore the other fields
+  bool is_cacheable = false;  // if false, do not cache, and ignore the other fields
   uint64_t session = 0;
-  Duration left = CacheableResponse::kForever;
+  Duration remaining_ttl = CacheableResponse::kForever;
   Duration lease = {};    // a new lease, from when the request was sent; zero if none
   uint64_t number = 0;    // orders the read among the home's invalidations
   bool is_stale = false;  // a write is in progress, so the line must be refreshed before a hit
@@ -91,6 +91,6 @@ struct FillHeader {
 void encode(const FillHeader& fill, std::string& out);
 // Decodes the FillHeader header at the front of `bytes`, and advances `bytes` to the response after
 // it.
-[[nodiscard]] Result<FillHeader> take_fill(std::string_view& bytes);
+[[nodiscard]] Result<FillHeader> consume_fill_header(std::string_view& bytes);
 
 }  // namespace quorate::coherence

@@ -47,7 +47,7 @@ TEST(cache_messages, the_cache_fill_header_precedes_the_response) {
     encode(fill, bytes);
     bytes += "the answer";
     std::string_view rest = bytes;
-    const Result<FillHeader> taken = take_fill(rest);
+    const Result<FillHeader> taken = consume_fill_header(rest);
     ASSERT_TRUE(taken.ok());
     EXPECT_EQ(*taken, fill);
     EXPECT_EQ(rest, "the answer");
@@ -63,7 +63,7 @@ TEST(cache_messages, arbitrary_bytes_are_refused_or_read) {
     }
     (void)decode_message(bytes);
     std::string_view rest = bytes;
-    (void)take_fill(rest);
+    (void)consume_fill_header(rest);
   }
 }
 

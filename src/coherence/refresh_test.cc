@@ -22,36 +22,36 @@ class RefreshTest : public ::testing::Test, private LeadershipCheck {
   static constexpr Stamp kFillTime = Stamp::from_millis(5'000);
 
   RefreshTest() {
-    home.begin(kReplicated, Instant());
-    holder.renewing(kLeader, now);
-    holder.granted(kLeader, *home.renew(kFollower, {now}, now, *this));
+    home.begin_leadership(kReplicated, Instant());
+    holder.on_renewal_sent(kLeader, now);
+    holder.on_lease_granted(kLeader, *home.renew(kFollower, {now}, now, *this));
   }
 
   FillHeader make_fill() {
-    FillHeader fill = *home.keep(kReplicated, key.line, kFollower, now, kLogged);
+    FillHeader fill = *home.register_holder(kReplicated, key.line, kFollower, now, kLogged);
     fill.time = kFillTime;
     return fill;
   }
   void fetch() {
-    const CacheHolder::Miss miss = holder.miss(key, ++readers, now);
-    (void)holder.filled(miss.request, kLeader, make_fill(), "fetched", now);
+    const CacheHolder::Miss miss = holder.register_miss(key, ++readers, now);
+    (void)holder.on_fill(miss.request, kLeader, make_fill(), "fetched", now);
   }
   Ticket open_write() { return home.begin_write(kReplicated, {.lines = {key.line}}, now, kLogged); }
   // Opens a write, and delivers its invalidation and the acknowledgement.
   Ticket invalidate() {
     const Ticket ticket = open_write();
-    for (const CacheHome::OutgoingInvalidation& sending : home.take_sendings()) {
-      home.acknowledged(kFollower, holder.invalidate(kLeader, sending.invalidation));
+    for (const CacheHome::OutgoingInvalidation& sending : home.take_invalidations()) {
+      home.on_invalidation_ack(kFollower, holder.invalidate(kLeader, sending.invalidation));
     }
     return ticket;
   }
   void notify() {
-    for (const CacheHome::OutgoingNotification& sending : home.applied(kReplicated, applied)) {
+    for (const CacheHome::OutgoingNotification& sending : home.on_applied(kReplicated, applied)) {
       holder.on_notification(kLeader, sending.notification);
     }
   }
   void apply(Ticket ticket) {
-    home.proposed(kReplicated, ticket, ++applied);
+    home.on_proposed(kReplicated, ticket, ++applied);
     notify();
   }
   CacheHolder::RefreshPoint arrive() { return holder.begin_refresh(key, ++readers, now).value(); }
@@ -75,7 +75,7 @@ class RefreshTest : public ::testing::Test, private LeadershipCheck {
   Index applied{10};
 
  private:
-  bool is_certain(GroupId) override { return true; }
+  bool has_leader_lease(GroupId) override { return true; }
 };
 
 TEST_F(RefreshTest, a_stale_line_is_refreshed_once_the_replica_has_applied_the_write) {
@@ -113,7 +113,7 @@ TEST_F(RefreshTest, a_reader_waits_for_an_overtaken_write_until_it_is_cancelled)
   apply(invalidate());
   const auto reader = arrive();
   EXPECT_EQ(check(reader), Step::kWait);
-  home.withdraw(kReplicated, overtaken);
+  home.cancel_write(kReplicated, overtaken);
   notify();
   EXPECT_EQ(check(reader), Step::kReadReplica);
 }
@@ -128,10 +128,10 @@ TEST_F(RefreshTest, a_fetch_during_a_write_creates_a_stale_line) {
 }
 
 TEST_F(RefreshTest, a_response_that_an_invalidation_has_overtaken_creates_a_stale_line) {
-  const CacheHolder::Miss miss = holder.miss(key, ++readers, now);
+  const CacheHolder::Miss miss = holder.register_miss(key, ++readers, now);
   const FillHeader fill = make_fill();
   apply(invalidate());
-  (void)holder.filled(miss.request, kLeader, fill, "fetched", now);
+  (void)holder.on_fill(miss.request, kLeader, fill, "fetched", now);
   ASSERT_EQ(cached(), "nothing");
   EXPECT_EQ(check(arrive()), Step::kReadReplica);
   EXPECT_TRUE(next_write_waits());
@@ -140,9 +140,10 @@ TEST_F(RefreshTest, a_response_that_an_invalidation_has_overtaken_creates_a_stal
 TEST_F(RefreshTest, a_late_acknowledgement_does_not_remove_a_holder_that_has_fetched_again) {
   (void)make_fill();  // the response is lost
   open_write();
-  const InvalidationAck late = holder.invalidate(kLeader, home.take_sendings().at(0).invalidation);
+  const InvalidationAck late =
+      holder.invalidate(kLeader, home.take_invalidations().at(0).invalidation);
   fetch();
-  home.acknowledged(kFollower, late);
+  home.on_invalidation_ack(kFollower, late);
   EXPECT_TRUE(next_write_waits());
 }
 
@@ -208,17 +209,17 @@ TEST_F(RefreshTest, a_refreshed_line_expires_before_its_key_does_on_the_leader) 
   now = now + Duration::millis(30);
   EXPECT_FALSE(finish(kFillTime + Duration::millis(40)));
   EXPECT_TRUE(finish(kFillTime + Duration::millis(100)));
-  EXPECT_TRUE(holder.holds(key.line, now + Duration::millis(44)));
-  EXPECT_FALSE(holder.holds(key.line, now + Duration::millis(45)));
+  EXPECT_TRUE(holder.is_cached(key.line, now + Duration::millis(44)));
+  EXPECT_FALSE(holder.is_cached(key.line, now + Duration::millis(45)));
 }
 
 TEST_F(RefreshTest, a_reader_that_stops_waiting_does_not_join_an_older_request) {
   fetch();
   invalidate();
   arrive();
-  (void)holder.miss(key, readers, now);
+  (void)holder.register_miss(key, readers, now);
   arrive();
-  EXPECT_TRUE(holder.miss(key, readers, now).is_new);
+  EXPECT_TRUE(holder.register_miss(key, readers, now).is_new);
 }
 
 }  // namespace

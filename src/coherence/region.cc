@@ -31,20 +31,20 @@ void Region::promote(CacheLine& line) {
   main_.push(line);
 }
 
-void Region::added(CacheLine& line) {
-  const bool is_known = gone_numbers_.erase(line.id) != 0;
+void Region::on_insert(CacheLine& line) {
+  const bool is_known = ghost_sequences_.erase(line.id) != 0;
   const bool is_small = options_.eviction == EvictionPolicy::kS3Fifo && !is_known;
   line.hits = 0;
   line.queue = is_small ? kSmall : kMain;
   (is_small ? small_ : main_).push(line);
-  if (line.scope.at >= by_scope_.size()) {
-    by_scope_.resize(line.scope.at + 1);
+  if (line.scope.index >= by_scope_.size()) {
+    by_scope_.resize(line.scope.index + 1);
   }
-  ScopeLines& in_scope = by_scope_[line.scope.at];
-  in_scope = {line.scope.number, lines_of(line.scope) + 1};
+  ScopeLines& scope_lines = by_scope_[line.scope.index];
+  scope_lines = {line.scope.generation, lines_of(line.scope) + 1};
 }
 
-void Region::was_read(CacheLine& line) {
+void Region::on_hit(CacheLine& line) {
   if (options_.eviction == EvictionPolicy::kS3Fifo) {
     line.hits = std::min<uint8_t>(line.hits + 1, kHitsMax);
     return;
@@ -62,13 +62,13 @@ void Region::mark_stale(CacheLine& line) {
 }
 
 void Region::refresh(CacheLine& line, std::string_view answer) {
-  ASSERT(line.is_stale && by_scope_[line.scope.at].number == line.scope.number);
-  ++by_scope_[line.scope.at].lines;
+  ASSERT(line.is_stale && by_scope_[line.scope.index].generation == line.scope.generation);
+  ++by_scope_[line.scope.index].lines;
   line.is_stale = false;
   queue_of(line).set_answer(line, std::string(answer));
 }
 
-void Region::removing(CacheLine& line) {
+void Region::on_remove(CacheLine& line) {
   queue_of(line).remove(line);
   leave_scope(line);
 }
@@ -77,7 +77,7 @@ LineQueue& Region::queue_of(const CacheLine& line) { return line.queue == kSmall
 
 void Region::leave_scope(const CacheLine& line) {
   if (!line.is_stale && lines_of(line.scope) != 0) {
-    --by_scope_[line.scope.at].lines;
+    --by_scope_[line.scope.index].lines;
   }
 }
 
@@ -91,7 +91,7 @@ bool Region::small_is_full() const {
          small_.bytes() > options_.bytes_max / kSmallShare;
 }
 
-CacheLine* Region::victim() {
+CacheLine* Region::next_victim() {
   if (!is_full()) {
     return nullptr;
   }
@@ -100,7 +100,7 @@ CacheLine* Region::victim() {
     if (small_.count() != 0 && (small_is_full() || main_.count() == 0)) {
       CacheLine* const line = small_.oldest();
       if (line->hits == 0) {
-        remember(line->id);
+        add_to_ghost_queue(line->id);
         return line;
       }
       promote(*line);
@@ -116,15 +116,16 @@ CacheLine* Region::victim() {
   }
 }
 
-void Region::remember(LineId id) {
-  gone_.emplace_back(id, ++gone_count_);
-  gone_numbers_[id] = gone_count_;
-  while (gone_.size() > options_.entries_max || gone_.size() > main_.count() + small_.count()) {
-    const auto [oldest, number] = gone_.front();
-    gone_.pop_front();
-    const auto known = gone_numbers_.find(oldest);
-    if (known != gone_numbers_.end() && known->second == number) {
-      gone_numbers_.erase(known);
+void Region::add_to_ghost_queue(LineId id) {
+  ghost_queue_.emplace_back(id, ++ghost_insertions_);
+  ghost_sequences_[id] = ghost_insertions_;
+  while (ghost_queue_.size() > options_.entries_max ||
+         ghost_queue_.size() > main_.count() + small_.count()) {
+    const auto [oldest, number] = ghost_queue_.front();
+    ghost_queue_.pop_front();
+    const auto ghost = ghost_sequences_.find(oldest);
+    if (ghost != ghost_sequences_.end() && ghost->second == number) {
+      ghost_sequences_.erase(ghost);
     }
   }
 }

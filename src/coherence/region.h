@@ -31,12 +31,12 @@
 
 namespace quorate::coherence {
 
-// Identifies the lease ("scope") under which a cache entry was cached. `at` is the lease's index in
-// CacheHolder::scopes_, and `number` is the lease's generation at the time of caching. The entry
+// Identifies the lease ("scope") under which a cache entry was cached. `index` is the lease's index
+// in CacheHolder::scopes_, and `number` is the lease's generation at the time of caching. The entry
 // becomes invalid when the generation changes.
 struct LeaseScopeRef {
-  uint32_t at = 0;
-  uint64_t number = 0;
+  uint32_t index = 0;
+  uint64_t generation = 0;
 };
 
 class Region;
@@ -45,8 +45,8 @@ struct CacheLine {
   LineId id;
   Region* region = nullptr;
   LeaseScopeRef scope = {};
-  Instant end = Instant::never();  // when the cached data expires
-  std::string query = {};          // the full query, compared on a hit in case `id` collides
+  Instant expires_at = Instant::never();  // when the cached data expires
+  std::string query = {};                 // the full query, compared on a hit in case `id` collides
   std::string answer = {};
   uint64_t number = 0;    // the home's number of the fill, or of the newest invalidation since
   bool is_stale = false;  // the line has no answer until it is refreshed
@@ -101,25 +101,26 @@ class Region {
   void set_options(const RegionOptions& options);
   [[nodiscard]] const RegionOptions& options() const { return options_; }
 
-  void added(CacheLine& line);
-  void was_read(CacheLine& line);
+  void on_insert(CacheLine& line);
+  void on_hit(CacheLine& line);
   // Both functions preserve the line's position in the eviction order.
   void mark_stale(CacheLine& line);
   void refresh(CacheLine& line, std::string_view answer);
   // Must be called before the cache entry is erased.
-  void removing(CacheLine& line);
+  void on_remove(CacheLine& line);
   // A cache entry is valid only under the lease with which it was cached. Returns the number of
   // entries for this lease and generation (see LeaseScopeRef) that are not stale.
   [[nodiscard]] uint64_t lines_of(LeaseScopeRef scope) const {
-    const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
+    const bool is_known =
+        scope.index < by_scope_.size() && by_scope_[scope.index].generation == scope.generation;
     if (!is_known) {
       return 0;
     }
-    return by_scope_[scope.at].lines;
+    return by_scope_[scope.index].lines;
   }
   // Returns the next cache entry to evict, or null if the region is within its limits. The caller
   // must remove that entry before the next call.
-  [[nodiscard]] CacheLine* victim();
+  [[nodiscard]] CacheLine* next_victim();
 
   [[nodiscard]] RegionStats stats() const;
   RegionStats counts;  // hits, misses and invalidations; the user of the Region counts them
@@ -130,12 +131,12 @@ class Region {
   [[nodiscard]] LineQueue& queue_of(const CacheLine& line);
   void leave_scope(const CacheLine& line);
   void promote(CacheLine& line);
-  void remember(LineId id);
+  void add_to_ghost_queue(LineId id);
 
   struct ScopeLines {
     // Counts the cache entries of one lease. A new generation of the lease invalidates all earlier
     // entries, so `lines` counts only those of the newest generation seen so far, `number`.
-    uint64_t number = 0;
+    uint64_t generation = 0;
     uint64_t lines = 0;
   };
 
@@ -144,10 +145,11 @@ class Region {
   LineQueue small_;  // only for S3-FIFO
   LineQueue main_;   // with LRU: ordered by last read
   // The ghost queue of S3-FIFO: ids recently evicted from small_, oldest first. An id can appear
-  // twice, so each entry has a sequence number, and gone_numbers_ holds the newest one of each id.
-  std::deque<std::pair<LineId, uint64_t>> gone_;
-  std::unordered_map<LineId, uint64_t, LineHash> gone_numbers_;
-  uint64_t gone_count_ = 0;
+  // twice, so each entry has a sequence number, and ghost_sequences_ holds the newest one of each
+  // id.
+  std::deque<std::pair<LineId, uint64_t>> ghost_queue_;
+  std::unordered_map<LineId, uint64_t, LineHash> ghost_sequences_;
+  uint64_t ghost_insertions_ = 0;
 };
 
 }  // namespace quorate::coherence

@@ -24,15 +24,15 @@ class Lines {
   bool read(uint64_t key) {
     const auto found = lines_.find(key);
     if (found != lines_.end()) {
-      region_.was_read(found->second);
+      region_.on_hit(found->second);
       return true;
     }
     CacheLine& line = lines_[key];
     line.id = LineId(key);
     line.region = &region_;
-    region_.added(line);
-    while (CacheLine* const victim = region_.victim()) {
-      region_.removing(*victim);
+    region_.on_insert(line);
+    while (CacheLine* const victim = region_.next_victim()) {
+      region_.on_remove(*victim);
       lines_.erase(victim->id.value());
     }
     return false;

@@ -45,11 +45,12 @@ class CachingRules {
       rule.add_touched(state::without_routing(command), touched);
     }
     if (service == State::kService) {  // a change to where a region is stored invalidates all lines
-      const Result<State::Command> own = State::decode_command(command);
-      touched.everything = touched.everything || (own.ok() && own->place.has_value());
+      const Result<State::Command> cache_command = State::decode_command(command);
+      touched.all_lines =
+          touched.all_lines || (cache_command.ok() && cache_command->region_epoch.has_value());
     } else if (service == state::ServiceId::kNode) {
       const std::optional<state::RestoreStep> step = state::decode_restore_step(command);
-      touched.everything |= step.has_value() && step->kind == state::RestoreStep::Kind::kCommit;
+      touched.all_lines |= step.has_value() && step->kind == state::RestoreStep::Kind::kCommit;
     }
   }
   // Returns the cached responses (lines) that the commands of a log entry may make stale.

@@ -45,11 +45,11 @@ RegionEpoch::RegionStage read_stage(Reader& reader) {
 std::string State::encode_command(const Command& command) {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(command.place.has_value() ? kPlaceCommand : kLeaseCommand);
-  if (command.place.has_value()) {
+  writer.u8(command.region_epoch.has_value() ? kPlaceCommand : kLeaseCommand);
+  if (command.region_epoch.has_value()) {
     writer.varint(command.region);
-    writer.varint(command.place->epoch);
-    writer.u8(static_cast<uint8_t>(command.place->stage));
+    writer.varint(command.region_epoch->epoch);
+    writer.u8(static_cast<uint8_t>(command.region_epoch->stage));
   } else {
     writer.varint(static_cast<uint64_t>(command.lease.micros()));
   }
@@ -61,9 +61,9 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
   const uint8_t kind = reader.u8();
   const uint64_t number = reader.varint();
   if (kind == kPlaceCommand) {
-    const RegionEpoch place{reader.varint(), read_stage(reader)};
+    const RegionEpoch region_epoch{reader.varint(), read_stage(reader)};
     if (reader.done() && number <= limits::kKeyspacesMax) {
-      return Command{.region = static_cast<uint32_t>(number), .place = place};
+      return Command{.region = static_cast<uint32_t>(number), .region_epoch = region_epoch};
     }
   }
   if (kind != kLeaseCommand || !reader.done()) {
@@ -77,66 +77,66 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
 
 State::Answer State::apply(const Command& command, const state::ApplyContext&) {
   lease_ = std::max(lease_, command.lease);
-  if (command.place.has_value() && *command.place > place_of(command.region)) {
-    places_[command.region] = *command.place;
+  if (command.region_epoch.has_value() && *command.region_epoch > region_epoch(command.region)) {
+    region_epochs_[command.region] = *command.region_epoch;
   }
   return {};
 }
 
-RegionEpoch State::place_of(uint32_t region) const {
-  const auto found = places_.find(region);
-  if (found == places_.end()) {
+RegionEpoch State::region_epoch(uint32_t region) const {
+  const auto found = region_epochs_.find(region);
+  if (found == region_epochs_.end()) {
     return RegionEpoch();
   }
   return found->second;
 }
 
 uint64_t State::epoch_of(uint64_t region) const {
-  const RegionEpoch place = place_of(static_cast<uint32_t>(region));
-  return place.stage == RegionEpoch::RegionStage::kClosed ? 0 : place.epoch;
+  const RegionEpoch stored_epoch = region_epoch(static_cast<uint32_t>(region));
+  return stored_epoch.stage == RegionEpoch::RegionStage::kClosed ? 0 : stored_epoch.epoch;
 }
 
-std::string State::image() const {
+std::string State::encode_snapshot() const {
   std::string bytes;
   Writer writer(bytes);
   writer.u64(static_cast<uint64_t>(lease_.micros()));
-  for (const auto& [region, place] : places_) {
+  for (const auto& [region, region_epoch] : region_epochs_) {
     writer.u32(region);
-    writer.u64(place.epoch);
-    writer.u8(static_cast<uint8_t>(place.stage));
+    writer.u64(region_epoch.epoch);
+    writer.u8(static_cast<uint8_t>(region_epoch.stage));
   }
   return bytes;
 }
 
 uint64_t State::digest() const {
-  if (places_.empty()) {
+  if (region_epochs_.empty()) {
     return static_cast<uint64_t>(lease_.micros());
   }
-  return hash64(image());
+  return hash64(encode_snapshot());
 }
 
 std::unique_ptr<state::SnapshotSource> State::freeze() const {
-  return std::make_unique<StateSnapshot>(image());
+  return std::make_unique<StateSnapshot>(encode_snapshot());
 }
 
 void State::restore_begin() { *this = State(); }
 
 Status State::restore_piece(std::string_view piece) {
-  if (restored_.size() + piece.size() > kImageBytesMax) {
+  if (restore_buffer_.size() + piece.size() > kImageBytesMax) {
     restore_begin();
     return Status(Code::kCorrupted, "the cache state in the snapshot is too long");
   }
-  restored_.append(piece);
+  restore_buffer_.append(piece);
   return Status::success();
 }
 
 Status State::restore_end() {
-  const std::string bytes = std::exchange(restored_, {});
+  const std::string bytes = std::exchange(restore_buffer_, {});
   Reader reader(bytes);
   const uint64_t micros = reader.u64();
-  while (reader.ok() && reader.left() != 0) {
+  while (reader.ok() && reader.remaining() != 0) {
     const uint32_t region = reader.u32();
-    places_[region] = {reader.u64(), read_stage(reader)};
+    region_epochs_[region] = {reader.u64(), read_stage(reader)};
   }
   if (!reader.done() || micros > static_cast<uint64_t>(kLeaseMicrosMax)) {
     restore_begin();

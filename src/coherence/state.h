@@ -58,13 +58,13 @@ class State {
   struct Command {
     Duration lease = {};
     uint32_t region = 0;
-    std::optional<RegionEpoch> place = {};  // not set if the command carries a lease
+    std::optional<RegionEpoch> region_epoch = {};  // not set if the command carries a lease
   };
   struct Query {};
   struct Answer {
     Answer() = default;
     // NOLINT: the conversion from Status is implicit on purpose, as in other services.
-    Answer(Status refusal) : status(std::move(refusal)) {}
+    Answer(Status error) : status(std::move(error)) {}
     Status status;
   };
 
@@ -77,7 +77,7 @@ class State {
 
   [[nodiscard]] Duration lease() const { return lease_; }
 
-  [[nodiscard]] RegionEpoch place_of(uint32_t region) const;
+  [[nodiscard]] RegionEpoch region_epoch(uint32_t region) const;
   // If the region's values are in the leader's memory, returns the id of its current settings.
   // Returns zero if the values are in the Raft log.
   [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
@@ -93,14 +93,14 @@ class State {
   [[nodiscard]] uint64_t steps() const { return 0; }  // each command is a single lookup
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const {}
-  [[nodiscard]] size_t memory_bytes() const { return sizeof(*this) + places_.size() * 64; }
+  [[nodiscard]] size_t memory_bytes() const { return sizeof(*this) + region_epochs_.size() * 64; }
 
  private:
-  [[nodiscard]] std::string image() const;
+  [[nodiscard]] std::string encode_snapshot() const;
 
   Duration lease_;
-  std::map<uint32_t, RegionEpoch> places_;
-  std::string restored_;
+  std::map<uint32_t, RegionEpoch> region_epochs_;
+  std::string restore_buffer_;
 };
 
 }  // namespace quorate::coherence

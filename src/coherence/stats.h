@@ -40,11 +40,11 @@ struct RegionStats {
 // Cache coherence statistics of the groups that a node leads. A group's leader (the "home") tracks
 // which nodes cache its values, and sends the invalidations.
 struct HomeStats {
-  uint64_t lines = 0;          // responses that some node may have cached
-  uint64_t invalidations = 0;  // messages sent, including repeats
-  uint64_t given_up = 0;       // lease sessions ended because a node did not acknowledge in time
-  uint64_t delayed = 0;        // writes that had to wait for a node's acknowledgement
-  Duration longest_wait = {};  // an upper bound on how long any write waited for a node
+  uint64_t lines = 0;           // responses that some node may have cached
+  uint64_t invalidations = 0;   // messages sent, including repeats
+  uint64_t sessions_reset = 0;  // lease sessions ended because a node did not acknowledge in time
+  uint64_t delayed_writes = 0;  // writes that had to wait for a node's acknowledgement
+  Duration longest_wait = {};   // an upper bound on how long any write waited for a node
 };
 
 struct NodeCacheStats {

@@ -22,10 +22,10 @@ constexpr CacheHolder::LineQuery kKey{kWalked, LineId(5), 0, "get k"};
 class Trio : private LeadershipCheck {
  public:
   Trio() {
-    home_.begin(kWalked, Instant());
+    home_.begin_leadership(kWalked, Instant());
     for (uint32_t node = 1; node <= 3; ++node) {
-      holder(node).renewing(kHomeNode, now_);
-      holder(node).granted(kHomeNode, *home_.renew(NodeId(node), {now_}, now_, *this));
+      holder(node).on_renewal_sent(kHomeNode, now_);
+      holder(node).on_lease_granted(kHomeNode, *home_.renew(NodeId(node), {now_}, now_, *this));
     }
   }
 
@@ -33,36 +33,37 @@ class Trio : private LeadershipCheck {
     if (const CacheLine* const line = holder(node).find(kKey, now_)) {
       return line->answer;
     }
-    const CacheHolder::Miss miss = holder(node).miss(kKey, node, now_);
-    const std::optional<FillHeader> fill = home_.keep(kWalked, kKey.line, NodeId(node), now_);
-    (void)holder(node).filled(miss.request, kHomeNode, *fill, value_, now_);
+    const CacheHolder::Miss miss = holder(node).register_miss(kKey, node, now_);
+    const std::optional<FillHeader> fill =
+        home_.register_holder(kWalked, kKey.line, NodeId(node), now_);
+    (void)holder(node).on_fill(miss.request, kHomeNode, *fill, value_, now_);
     messages_ += 2;
     return value_;
   }
   void write(const std::string& value) {
     const CacheHome::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
-    for (const CacheHome::OutgoingInvalidation& sending : home_.take_sendings()) {
+    for (const CacheHome::OutgoingInvalidation& sending : home_.take_invalidations()) {
       EXPECT_FALSE(home_.may_propose(kWalked, ticket, now_));
       holder(sending.to.value()).invalidate(kHomeNode, sending.invalidation);
-      home_.acknowledged(sending.to, {sending.invalidation.number, kWalked});
+      home_.on_invalidation_ack(sending.to, {sending.invalidation.number, kWalked});
       messages_ += 2;
     }
     EXPECT_TRUE(home_.may_propose(kWalked, ticket, now_));
     value_ = value;
-    home_.proposed(kWalked, ticket, Index(++index_));
-    home_.applied(kWalked, Index(index_));
+    home_.on_proposed(kWalked, ticket, Index(++index_));
+    home_.on_applied(kWalked, Index(index_));
   }
   // Shows the states of nodes 1 to 3, and the number of messages since the last call.
   std::string states() {
     std::string text;
     for (uint32_t node = 1; node <= 3; ++node) {
-      text += holder(node).holds(kKey.line, now_) ? "S " : "I ";
+      text += holder(node).is_cached(kKey.line, now_) ? "S " : "I ";
     }
     return text + std::to_string(std::exchange(messages_, 0));
   }
 
  private:
-  bool is_certain(GroupId) override { return true; }
+  bool has_leader_lease(GroupId) override { return true; }
   CacheHolder& holder(uint32_t node) { return holders_.at(node - 1); }
 
   CacheHome home_{{}};
@@ -91,14 +92,14 @@ TEST(cache_line_states, a_replicated_key_is_shared_and_invalidated_across_three_
 class Owned : private LeadershipCheck {
  public:
   Owned() {
-    home_.begin(kWalked, Instant());
-    store_.begin(kWalked, 1, Stamp());
+    home_.begin_leadership(kWalked, Instant());
+    store_.begin_leadership(kWalked, 1, Stamp());
   }
   void write(const std::string& value) {
     const CacheHome::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
-    for (const CacheHome::OutgoingInvalidation& sending : home_.take_sendings()) {
+    for (const CacheHome::OutgoingInvalidation& sending : home_.take_invalidations()) {
       holders_.at(sending.to.value()).invalidate(kHomeNode, sending.invalidation);
-      home_.acknowledged(sending.to, {sending.invalidation.number, kWalked});
+      home_.on_invalidation_ack(sending.to, {sending.invalidation.number, kWalked});
     }
     EXPECT_TRUE(home_.may_propose(kWalked, ticket, now_));
     (void)store_.apply(kWalked,
@@ -106,26 +107,28 @@ class Owned : private LeadershipCheck {
                         .region = 1,
                         .key = "k",
                         .value = value,
-                        .unsaved_of = "r"},
+                        .write_back_region = "r"},
                        stamp_);
-    home_.withdraw(kWalked, ticket);
+    home_.cancel_write(kWalked, ticket);
   }
   void save() {
     for (const HomeStore::DirtyValue& write : store_.take_unsaved(1, stamp_, 10)) {
-      store_.saved(write, HomeStore::WriteBackOutcome::kSaved);
+      store_.on_save_result(write, HomeStore::WriteBackOutcome::kSaved);
     }
   }
   std::string read(uint32_t node) {
     const HomeRequest request{.region = 1, .key = "k"};
     const std::string value(store_.get(kWalked, request, stamp_).value);
     CacheHolder& holder = holders_.at(node);
-    const CacheHolder::Miss miss = holder.miss(kKey, 1, now_);
+    const CacheHolder::Miss miss = holder.register_miss(kKey, 1, now_);
     (void)home_.renew(NodeId(node), {now_}, now_, *this);
-    const std::optional<FillHeader> fill = home_.keep(kWalked, kKey.line, NodeId(node), now_);
-    store_.was_given(kWalked, request);
-    (void)holder.filled(miss.request, kHomeNode,
-                        {.keep = true, .session = fill->session, .lease = Duration::millis(150)},
-                        value, now_);
+    const std::optional<FillHeader> fill =
+        home_.register_holder(kWalked, kKey.line, NodeId(node), now_);
+    store_.mark_shared(kWalked, request);
+    (void)holder.on_fill(
+        miss.request, kHomeNode,
+        {.is_cacheable = true, .session = fill->session, .lease = Duration::millis(150)}, value,
+        now_);
     return value;
   }
   // Shows the states of nodes 1 to 3.
@@ -134,7 +137,7 @@ class Owned : private LeadershipCheck {
     store_.add_stats(stats);
     const RegionStats& home = stats[1];
     const auto state_of = [&](uint32_t node) {
-      return holders_.at(node).holds(kKey.line, now_) ? "S" : "I";
+      return holders_.at(node).is_cached(kKey.line, now_) ? "S" : "I";
     };
     return std::string(state_of(1)) +
            (home.modified != 0    ? " M "
@@ -145,7 +148,7 @@ class Owned : private LeadershipCheck {
   }
 
  private:
-  bool is_certain(GroupId) override { return true; }
+  bool has_leader_lease(GroupId) override { return true; }
 
   CacheHome home_{{}};
   HomeStore store_;

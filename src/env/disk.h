@@ -51,12 +51,12 @@ class File {
   // as they are until `done` has run.
   virtual void write(uint64_t offset, std::vector<std::string_view> pieces, SyncMode sync,
                      WriteDone done) = 0;
-  // zero() preallocates a part of the file by writing zeros, so that later writes need not allocate
-  // blocks. It has low priority and is not ordered with other writes. `offset` must be a multiple
-  // of kBlockBytes, and `bytes` at most kZeroBytesMax.
+  // write_zeros() preallocates a part of the file by writing zeros, so that later writes need not
+  // allocate blocks. It has low priority and is not ordered with other writes. `offset` must be a
+  // multiple of kBlockBytes, and `bytes` at most kZeroBytesMax.
   static constexpr size_t kBlockBytes = 4 * 1024;
   static constexpr size_t kZeroBytesMax = 256 * 1024;
-  virtual void zero(uint64_t offset, size_t bytes, SyncMode sync, WriteDone done) {
+  virtual void write_zeros(uint64_t offset, size_t bytes, SyncMode sync, WriteDone done) {
     static const std::string zeros(kZeroBytesMax, '\0');
     write(offset, {std::string_view(zeros).substr(0, bytes)}, sync, std::move(done));
   }
@@ -65,11 +65,11 @@ class File {
   // other files. They are not ordered with calls of write(). A requested sync applies to the whole
   // file, including data written earlier. `offset` and the size of `bytes` must be multiples of
   // kBlockBytes. `bytes` may be empty.
-  virtual void write_aside(uint64_t offset, std::string bytes, SyncMode sync, WriteDone done) {
-    auto kept = std::make_unique<const std::string>(std::move(bytes));
-    const std::string_view view = *kept;
+  virtual void write_background(uint64_t offset, std::string bytes, SyncMode sync, WriteDone done) {
+    auto owned_bytes = std::make_unique<const std::string>(std::move(bytes));
+    const std::string_view view = *owned_bytes;
     write(offset, {view}, sync,
-          [kept = std::move(kept), done = std::move(done)](Status status) mutable {
+          [owned_bytes = std::move(owned_bytes), done = std::move(done)](Status status) mutable {
             done(std::move(status));
           });
   }
@@ -78,8 +78,8 @@ class File {
   virtual void discard(uint64_t /*offset*/, uint64_t /*bytes*/) {}
   // These functions block. They are meant for recovery, for preparing log segments and for other
   // rare work.
-  [[nodiscard]] virtual Status write_now(uint64_t offset, std::string_view bytes) = 0;
-  [[nodiscard]] virtual Status sync_now() = 0;
+  [[nodiscard]] virtual Status write_blocking(uint64_t offset, std::string_view bytes) = 0;
+  [[nodiscard]] virtual Status sync_blocking() = 0;
   [[nodiscard]] virtual Status truncate(uint64_t size) = 0;
 };
 

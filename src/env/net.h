@@ -38,7 +38,7 @@ class Net {
   virtual bool send(NodeId peer, std::string frame) = 0;
   // Like send(), but the frame overtakes those that are still queued, if the transport supports
   // that.
-  virtual bool send_first(NodeId peer, std::string frame) { return send(peer, std::move(frame)); }
+  virtual bool send_urgent(NodeId peer, std::string frame) { return send(peer, std::move(frame)); }
   [[nodiscard]] virtual size_t queued_bytes(NodeId peer) const = 0;
 };
 

@@ -25,36 +25,38 @@ class SlewingClock final : public Clock {
   // too much for every call of wall().
   static constexpr Duration kWallReadInterval = Duration::micros(100);
 
-  explicit SlewingClock(const Clock& real)
-      : real_(real),
-        asked_(real.now()),
-        wall_read_at_(asked_),
-        offset_(offset_of(real.wall(), asked_)) {}
+  explicit SlewingClock(const Clock& system_clock)
+      : system_clock_(system_clock),
+        last_query_at_(system_clock.now()),
+        wall_read_at_(last_query_at_),
+        offset_(offset_of(system_clock.wall(), last_query_at_)) {}
 
-  [[nodiscard]] Instant now() const override { return real_.now(); }
-  [[nodiscard]] Stamp wall() const override { return wall_at(real_.now()); }
+  [[nodiscard]] Instant now() const override { return system_clock_.now(); }
+  [[nodiscard]] Stamp wall() const override { return wall_at(system_clock_.now()); }
   // Like wall(), for a caller that has just called now().
   [[nodiscard]] Stamp wall_at(Instant now) const {
-    now = std::max(now, asked_);
-    asked_ = now;
+    now = std::max(now, last_query_at_);
+    last_query_at_ = now;
     if (now - wall_read_at_ >= kWallReadInterval) {
-      const Duration reach = (now - wall_read_at_) / kSlewShare;
+      const Duration max_step = (now - wall_read_at_) / kSlewShare;
       wall_read_at_ = now;
-      const Duration off = offset_of(real_.wall(), now) + correction_ - offset_;
-      offset_ = offset_ + std::clamp(off, Duration() - reach, reach);
+      const Duration error = offset_of(system_clock_.wall(), now) + correction_ - offset_;
+      offset_ = offset_ + std::clamp(error, Duration() - max_step, max_step);
     }
     return Stamp::from_micros(Duration::nanos((now + offset_).nanos()).micros());
   }
   // Makes the clock gradually approach the system time plus `correction`. This is used when the
   // system clock is known to be wrong.
-  void follow(Duration correction) { correction_ = correction; }
-  // Makes wall() jump by `by`, forwards or backwards. Call this only before any code relies on
+  void set_correction(Duration correction) { correction_ = correction; }
+  // Makes wall() jump by `delta`, forwards or backwards. Call this only before any code relies on
   // wall(), which otherwise never jumps or goes back.
-  void jump_by(Duration by) { offset_ = offset_ + by; }
+  void jump_by(Duration delta) { offset_ = offset_ + delta; }
   // Returns the offset of this wall clock from the monotonic clock: wall() minus now().
   [[nodiscard]] Duration offset() const { return offset_; }
   // Returns how far the system clock is ahead of wall(). The value is reported to the operator.
-  [[nodiscard]] Duration behind() const { return offset_of(real_.wall(), real_.now()) - offset_; }
+  [[nodiscard]] Duration system_clock_lead() const {
+    return offset_of(system_clock_.wall(), system_clock_.now()) - offset_;
+  }
 
  private:
   // Added to each reading of the system clock, which is truncated to microseconds. Otherwise wall()
@@ -65,8 +67,8 @@ class SlewingClock final : public Clock {
     return Duration::micros(wall.micros()) + kRoundedOff - Duration::nanos(now.nanos());
   }
 
-  const Clock& real_;
-  mutable Instant asked_;
+  const Clock& system_clock_;
+  mutable Instant last_query_at_;
   mutable Instant wall_read_at_;
   mutable Duration offset_;  // wall() minus now()
   Duration correction_;

@@ -54,9 +54,9 @@ TEST(steady_clock, time_passes_an_eighth_faster_after_a_jump_forward) {
   const Stamp before = clock.wall();
   machine.set_forward(kHour);
   EXPECT_EQ(clock.wall(), before);
-  EXPECT_EQ(clock.behind(), kHour);
+  EXPECT_EQ(clock.system_clock_lead(), kHour);
   EXPECT_EQ(passed_in(machine, clock, Duration::seconds(80)), Duration::seconds(90));
-  EXPECT_EQ(clock.behind(), kHour - Duration::seconds(10));
+  EXPECT_EQ(clock.system_clock_lead(), kHour - Duration::seconds(10));
 }
 
 TEST(steady_clock, time_passes_an_eighth_slower_after_a_jump_back_and_never_goes_back) {
@@ -82,7 +82,7 @@ TEST(steady_clock, agrees_with_the_system_clock_again_after_eight_times_the_jump
     passed_in(machine, clock, kHour * 2);
     EXPECT_LE(clock.wall() - machine.wall(), Duration::micros(1));
     EXPECT_GE(clock.wall() - machine.wall(), Duration::micros(-1));
-    EXPECT_LE(clock.behind(), Duration::micros(1));
+    EXPECT_LE(clock.system_clock_lead(), Duration::micros(1));
   }
 }
 

@@ -27,7 +27,7 @@ class Timer {
   virtual void defer(Callback callback) = 0;
   // Hints that the pending work is not urgent, so the loop may yield the CPU to other threads after
   // this iteration.
-  virtual void give_way() {}
+  virtual void request_yield() {}
   // Runs the callback once on this loop. This is the only function that another thread may call.
   virtual void post(Callback callback) = 0;
 };

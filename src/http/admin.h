@@ -34,14 +34,14 @@ struct NodeStatus {
   uint32_t replicas = 0;  // groups that it holds a replica of
   uint32_t leaders = 0;   // groups that it leads
   bool ready = false;     // whether the node has reported itself as ready in the last few seconds
-  std::string ready_why = {};
+  std::string not_ready_reason = {};
   // The reason why this node must not be stopped now, or empty if stopping it is safe. Safe means
   // that every group keeps a majority of ready nodes even if all nodes on this node's host stop.
-  std::string must_run = {};
+  std::string stop_blocked_reason = {};
   std::string version = {};  // the release that the node runs; empty if it is unknown
   // The format level (the version of the replicated data formats) that the node's release supports.
   // Unset unless the node is alive.
-  std::optional<uint8_t> level = {};
+  std::optional<uint8_t> format_level = {};
 };
 
 struct PeerStatus {
@@ -87,10 +87,10 @@ struct ClusterStatus {
   uint32_t partitions = 0;  // the number of partitions of the default keyspace
   Duration uptime;
   bool ready = false;
-  std::string ready_why = {};  // the reason if it is not ready
+  std::string not_ready_reason = {};  // the reason if it is not ready
   // The number of damaged regions that the node found on its disk at startup.
-  uint64_t start_damages = 0;
-  uint8_t active_level = 0;  // the format level that the cluster uses
+  uint64_t damaged_regions_at_startup = 0;
+  uint8_t active_format_level = 0;  // the format level that the cluster uses
   std::vector<std::string> leader_zones = {};
   std::vector<std::string> warnings = {};  // about layout and overload, one sentence each
   std::vector<NodeStatus> nodes;
@@ -137,25 +137,27 @@ class Admin {
   [[nodiscard]] virtual ClusterStatus status() = 0;
   // Like status(), but first asks the other nodes whether they are still ready. status() relies on
   // periodic reports, so it may show a node as ready that has just been stopped.
-  virtual void confirm_status(UniqueFunction<void(const ClusterStatus&)> done) { done(status()); }
-  // Returns true if this node can serve linearizable requests for its groups; otherwise `why` has
-  // the reason.
-  [[nodiscard]] virtual bool ready(std::string& why) = 0;
+  virtual void fetch_fresh_status(UniqueFunction<void(const ClusterStatus&)> done) {
+    done(status());
+  }
+  // Returns true if this node can serve linearizable requests for its groups; otherwise `reason`
+  // has the reason.
+  [[nodiscard]] virtual bool ready(std::string& reason) = 0;
   // Returns the current metrics of this process.
   [[nodiscard]] virtual const Metrics& metrics() = 0;
   // Several node processes on one machine may share a port, and a health check or a scraper reaches
   // only one of them. So these two variants of ready() and metrics() cover all those processes.
-  [[nodiscard]] virtual bool all_ready(std::string& why) { return ready(why); }
+  [[nodiscard]] virtual bool all_processes_ready(std::string& reason) { return ready(reason); }
   virtual void write_all_metrics(UniqueFunction<void(std::string text)> done) {
     std::string text;
     metrics().write(text);
     done(std::move(text));
   }
   // The HTTP address of the node that leads a group; empty if that is not known.
-  [[nodiscard]] virtual std::string leader_http(GroupId group) = 0;
+  [[nodiscard]] virtual std::string leader_http_address(GroupId group) = 0;
 
   // Records the time of a completed backup in a metric, for alerts about overdue backups.
-  virtual void note_backup() = 0;
+  virtual void record_backup() = 0;
 
   virtual void add_node(const AddNodeRequest& request, Done done) = 0;
   // Moves the node's replicas to other nodes, and then removes it. `force` removes the node at

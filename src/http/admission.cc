@@ -18,10 +18,10 @@ namespace quorate::http {
 //
 // A browser's GET counts as foreign unless it proves otherwise. An image or a link to a plain HTTP
 // address sends neither header, and a page's prefetch reports the site "none".
-bool Connection::is_of_another_site(const Request& request) {
+bool Connection::is_cross_site(const Request& request) {
   const bool is_get = request.method == Method::kGet;
-  if (const auto site = request.header("Sec-Fetch-Site")) {
-    return *site != "same-origin" && (*site != "none" || is_get);
+  if (const auto fetch_site = request.header("Sec-Fetch-Site")) {
+    return *fetch_site != "same-origin" && (*fetch_site != "none" || is_get);
   }
   const auto origin = request.header("Origin");
   if (!origin.has_value()) {
@@ -29,23 +29,23 @@ bool Connection::is_of_another_site(const Request& request) {
     return is_get && agent.starts_with("Mozilla/") &&
            agent.find("PowerShell/") == std::string_view::npos;
   }
-  const size_t scheme = origin->find("://");
-  return scheme == std::string_view::npos ||
-         !boost::beast::iequals(boost::beast::string_view(origin->substr(scheme + 3)),
+  const size_t scheme_end = origin->find("://");
+  return scheme_end == std::string_view::npos ||
+         !boost::beast::iequals(boost::beast::string_view(origin->substr(scheme_end + 3)),
                                 boost::beast::string_view(request.header("Host").value_or("")));
 }
 
 namespace {
 
-Result<listener::Credentials> shown_in(std::string_view authorization) {
+Result<listener::Credentials> require_credentials(std::string_view authorization) {
   Result<listener::Credentials> credentials = read_credentials(authorization);
-  if (credentials.ok() && credentials->none()) {
+  if (credentials.ok() && credentials->empty()) {
     return Status(Reason::kNoCredentials);
   }
   return credentials;
 }
 
-Response refusal(const Status& status) {
+Response auth_error_response(const Status& status) {
   Response response = error_response(status);
   if (status.code() == Code::kUnauthenticated) {
     response.headers.emplace_back("WWW-Authenticate", "Bearer, Basic realm=\"quorate\"");
@@ -53,13 +53,13 @@ Response refusal(const Status& status) {
   return response;
 }
 
-std::string action_of(std::string_view method, std::string_view target) {
+std::string audit_action(std::string_view method, std::string_view target) {
   return std::string(method).append(" ").append(target.substr(0, target.find('?')));
 }
 
-std::string destruction_of(const Request& request) {
-  const auto keyspace = argument(request, "keyspace", "Quorate-Keyspace");
-  return action_of(name_of(request.method), request.target) +
+std::string destructive_audit_action(const Request& request) {
+  const auto keyspace = query_or_header(request, "keyspace", "Quorate-Keyspace");
+  return audit_action(name_of(request.method), request.target) +
          (keyspace ? " " + std::string(*keyspace) : "");
 }
 
@@ -67,23 +67,24 @@ std::string destruction_of(const Request& request) {
 // records them.
 bool changes_cluster(const SocketExchange& exchange) {
   const Router::Route* const route = exchange.route();
-  return route != nullptr &&
-         (route->text.access == RouteAccess::kAdmin || route->text.administers) &&
-         !route->text.reads && !route->text.is_routine && exchange.request().method != Method::kGet;
+  return route != nullptr && (route->doc.access == RouteAccess::kAdmin || route->doc.administers) &&
+         !route->doc.is_read_only_post && !route->doc.skips_audit &&
+         exchange.request().method != Method::kGet;
 }
 
 // Returns an error if the node's present state does not allow an administrative request, or one
 // that bypasses the checks of node::RequestDispatcher.
-Status check_administration(const listener::Authenticator& gate, const SocketExchange& exchange) {
-  const bool changes = changes_cluster(exchange);
-  const RouteDoc& route = exchange.route()->text;
-  if (changes || route.access == RouteAccess::kAdmin || route.exports) {
-    RETURN_IF_ERROR(gate.may_trust(*exchange.request().caller));
+Status check_admin_allowed(const listener::Authenticator& authenticator,
+                           const SocketExchange& exchange) {
+  const bool is_cluster_change = changes_cluster(exchange);
+  const RouteDoc& route = exchange.route()->doc;
+  if (is_cluster_change || route.access == RouteAccess::kAdmin || route.exports_data) {
+    RETURN_IF_ERROR(authenticator.check_rights_current(*exchange.request().caller));
   }
-  if (!changes) {
+  if (!is_cluster_change) {
     return Status::success();
   }
-  return gate.may_change();
+  return authenticator.check_config_change_allowed();
 }
 
 }  // namespace
@@ -91,51 +92,53 @@ Status check_administration(const listener::Authenticator& gate, const SocketExc
 // Authenticates the client before a large body is read, so that an unauthenticated client cannot
 // make the node buffer it. The credentials are checked again when the body has arrived, because the
 // rights at that time are the ones that count.
-void Connection::admit_sender() {
-  enter(State::kAdmitting, shared_->options.body_timeout);
-  const auto shown = parser_->get()[boost::beast::http::field::authorization];
-  const Result<listener::Credentials> credentials = shown_in({shown.data(), shown.size()});
+void Connection::authenticate_before_body() {
+  enter_state(State::kAdmitting, shared_->options.body_timeout);
+  const auto authorization = parser_->get()[boost::beast::http::field::authorization];
+  const Result<listener::Credentials> credentials =
+      require_credentials({authorization.data(), authorization.size()});
   if (!credentials.ok()) {
-    turn_away(credentials.status());
+    reject_unauthenticated(credentials.status());
     return;
   }
-  shared_->options.gate->admit(*credentials, peer(),
-                               [self = self()](const Result<CallerRef>& caller) {
-                                 if (!self->is(State::kAdmitting)) {
-                                   return;
-                                 }
-                                 if (!caller.ok()) {
-                                   return self->turn_away(caller.status());
-                                 }
-                                 self->note_login();
-                                 if (self->begin_body()) {
-                                   self->advance();
-                                 }
-                               });
+  shared_->options.authenticator->authenticate(
+      *credentials, peer(), [self = self()](const Result<CallerRef>& caller) {
+        if (!self->is_in_state(State::kAdmitting)) {
+          return;
+        }
+        if (!caller.ok()) {
+          return self->reject_unauthenticated(caller.status());
+        }
+        self->on_authenticated();
+        if (self->begin_body()) {
+          self->process_requests();
+        }
+      });
 }
 
-void Connection::turn_away(const Status& status) {
-  Response response = refusal(status);
+void Connection::reject_unauthenticated(const Status& status) {
+  Response response = auth_error_response(status);
   const auto& head = parser_->get();
-  shared_->options.gate->note("", peer(), action_of(head.method_string(), head.target()),
-                              std::to_string(response.status));
+  shared_->options.authenticator->audit("", peer(),
+                                        audit_action(head.method_string(), head.target()),
+                                        std::to_string(response.status));
   fail(std::move(response));
 }
 
-void Connection::enter_gate(const std::shared_ptr<SocketExchange>& exchange) {
-  if (shared_->options.gate == nullptr) {
-    enter_open(exchange);
+void Connection::start_authentication(const std::shared_ptr<SocketExchange>& exchange) {
+  if (shared_->options.authenticator == nullptr) {
+    handle_without_auth(exchange);
   } else {
-    admitted_ = exchange;
-    recheck_at_ = exchange->begun() + listener::Authenticator::kRecheckInterval;
+    authenticated_exchange_ = exchange;
+    recheck_at_ = exchange->start_time() + listener::Authenticator::kRecheckInterval;
     is_rechecking_ = false;
-    admit(shared_, exchange);
+    authenticate_and_handle(shared_, exchange);
   }
 }
 
 // A stream, a long poll or a throttled read can last far longer than the rights of its client.
 void Connection::recheck_rights(Instant now) {
-  const std::shared_ptr<SocketExchange> exchange = admitted_.lock();
+  const std::shared_ptr<SocketExchange> exchange = authenticated_exchange_.lock();
   if (exchange == nullptr || exchange->request().caller == nullptr) {
     return;
   }
@@ -143,35 +146,37 @@ void Connection::recheck_rights(Instant now) {
     return close();
   }
   recheck_at_ = now + listener::Authenticator::kRecheckTimeout;
-  shared_->options.gate->admit(*shown_in(exchange->request().header("Authorization").value()),
-                               /*peer=*/"",
-                               [self = self(), exchange](const Result<CallerRef>& checked) {
-                                 if (self->admitted_.lock() == exchange) {
-                                   self->end_recheck(*exchange, checked);
-                                 }
-                               });
+  shared_->options.authenticator->authenticate(
+      *require_credentials(exchange->request().header("Authorization").value()),
+      /*peer=*/"", [self = self(), exchange](const Result<CallerRef>& auth_result) {
+        if (self->authenticated_exchange_.lock() == exchange) {
+          self->end_recheck(*exchange, auth_result);
+        }
+      });
 }
 
-void Connection::end_recheck(SocketExchange& exchange, const Result<CallerRef>& checked) {
+void Connection::end_recheck(SocketExchange& exchange, const Result<CallerRef>& auth_result) {
   is_rechecking_ = false;
   recheck_at_ = shared_->now() + listener::Authenticator::kRecheckInterval;
   // If this node cannot read the list of users right now, the client keeps its old rights.
-  const Code code = checked.status().code();
-  if (code == Code::kUnavailable || !(is(State::kHandling) || is(State::kStreaming))) {
+  const Code code = auth_result.status().code();
+  if (code == Code::kUnavailable ||
+      !(is_in_state(State::kHandling) || is_in_state(State::kStreaming))) {
     return;
   }
   if (code == Code::kResourceExhausted) {
     return close();  // the node was too busy to check the password
   }
-  const Caller& earlier = *exchange.request().caller;
+  const Caller& previous_caller = *exchange.request().caller;
   const CallerRef caller =
-      checked.ok() ? *checked
-                   : std::make_shared<const Caller>(earlier.name(), std::vector<Caller::Grant>());
-  if (is(State::kStreaming)) {
+      auth_result.ok()
+          ? *auth_result
+          : std::make_shared<const Caller>(previous_caller.name(), std::vector<Caller::Grant>());
+  if (is_in_state(State::kStreaming)) {
     exchange.set_caller(caller);  // a stream checks the rights for its events itself
-  } else if (!caller->keeps_grants_of(earlier)) {
+  } else if (!caller->has_all_grants_of(previous_caller)) {
     // Even a wait may take effect: a lock can be granted just before the cancellation arrives.
-    UniqueFunction<void()> cancel = std::exchange(gone_, nullptr);
+    UniqueFunction<void()> cancel = std::exchange(on_disconnect_, nullptr);
     exchange.send(error_response(
         Status(Code::kUnknownOutcome, "the user's rights have changed during the request")));
     if (cancel) {
@@ -182,19 +187,20 @@ void Connection::end_recheck(SocketExchange& exchange, const Result<CallerRef>& 
 
 // A request is admitted again after each wait in a queue, because its token may have been revoked
 // meanwhile. REQUIRES: the server exists.
-void Connection::admit(const std::weak_ptr<Server::SharedState>& server,
-                       const std::shared_ptr<SocketExchange>& exchange) {
+void Connection::authenticate_and_handle(const std::weak_ptr<Server::SharedState>& server,
+                                         const std::shared_ptr<SocketExchange>& exchange) {
   const Result<listener::Credentials> credentials =
-      shown_in(exchange->request().header("Authorization").value_or(""));
+      require_credentials(exchange->request().header("Authorization").value_or(""));
   if (!credentials.ok()) {
-    exchange->send(refusal(credentials.status()));
+    exchange->send(auth_error_response(credentials.status()));
     return;
   }
-  listener::Authenticator* const gate = server.lock()->options.gate;
-  gate->admit(
-      *credentials, exchange->request().peer, [exchange, gate, server](Result<CallerRef> caller) {
+  listener::Authenticator* const authenticator = server.lock()->options.authenticator;
+  authenticator->authenticate(
+      *credentials, exchange->request().peer,
+      [exchange, authenticator, server](Result<CallerRef> caller) {
         if (!caller.ok()) {
-          exchange->send(refusal(caller.status()));
+          exchange->send(auth_error_response(caller.status()));
           return;
         }
         const bool was_queued = exchange->request().caller != nullptr;
@@ -202,28 +208,29 @@ void Connection::admit(const std::weak_ptr<Server::SharedState>& server,
         exchange->note_login();
         if (const auto shared = server.lock();
             shared && !was_queued && shared->must_queue(*exchange)) {
-          shared->queue_request(exchange, [server, exchange] { admit(server, exchange); });
+          shared->queue_request(exchange,
+                                [server, exchange] { authenticate_and_handle(server, exchange); });
           return;
         }
         Router::Route& route = *exchange->route();
-        if (route.text.access == RouteAccess::kAdmin && !(*caller)->administers()) {
-          exchange->send(
-              refusal(Status(Code::kPermissionDenied,
-                             (*caller)->name() + " is not an administrator of this cluster")));
+        if (route.doc.access == RouteAccess::kAdmin && !(*caller)->is_cluster_admin()) {
+          exchange->send(auth_error_response(
+              Status(Code::kPermissionDenied,
+                     (*caller)->name() + " is not an administrator of this cluster")));
           return;
         }
-        if (const Status status = check_administration(*gate, *exchange); !status.ok()) {
-          exchange->send(refusal(status));
+        if (const Status status = check_admin_allowed(*authenticator, *exchange); !status.ok()) {
+          exchange->send(auth_error_response(status));
           return;
         }
         handle(server, exchange);
       });
 }
 
-void Connection::enter_open(const std::shared_ptr<SocketExchange>& exchange) {
+void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exchange) {
   const std::optional<HostAllowlist>& hosts = shared_->options.hosts;
   const std::string_view host = exchange->request().header("Host").value_or("");
-  if (hosts.has_value() && !hosts->takes(host)) {
+  if (hosts.has_value() && !hosts->allows(host)) {
     exchange->send(error_response(Status(
         Code::kPermissionDenied,
         "access control is off, and this node does not accept the host name '" + std::string(host) +
@@ -241,24 +248,25 @@ void Connection::enter_open(const std::shared_ptr<SocketExchange>& exchange) {
 
 // A destructive request is written to the audit log before it runs, because it may take effect even
 // if this node never learns the outcome.
-void Connection::note_if_destructive(listener::Authenticator* gate,
-                                     const SocketExchange& exchange) {
+void Connection::audit_if_destructive(listener::Authenticator* authenticator,
+                                      const SocketExchange& exchange) {
   const Request& request = exchange.request();
-  if (request.caller != nullptr && exchange.route()->text.destroys) {
-    gate->note(request.caller->name(), request.peer, destruction_of(request), "asked");
+  if (request.caller != nullptr && exchange.route()->doc.is_destructive) {
+    authenticator->audit(request.caller->name(), request.peer, destructive_audit_action(request),
+                         "asked");
   }
 }
 
-void Connection::note(const SocketExchange& exchange, int status) {
-  const bool turned_away = status == 401 || status == 403;
-  if (shared_->options.gate == nullptr || !(turned_away || changes_cluster(exchange))) {
+void Connection::audit_response(const SocketExchange& exchange, int status) {
+  const bool is_denied = status == 401 || status == 403;
+  if (shared_->options.authenticator == nullptr || !(is_denied || changes_cluster(exchange))) {
     return;
   }
   const Request& request = exchange.request();
   const CallerRef& caller = request.caller;
-  shared_->options.gate->note(caller == nullptr ? "" : caller->name(), request.peer,
-                              action_of(name_of(request.method), request.target),
-                              std::to_string(status));
+  shared_->options.authenticator->audit(caller == nullptr ? "" : caller->name(), request.peer,
+                                        audit_action(name_of(request.method), request.target),
+                                        std::to_string(status));
 }
 
 }  // namespace quorate::http

@@ -13,7 +13,8 @@ class TestGate final : public listener::Authenticator {
  public:
   explicit TestGate(boost::asio::io_context& loop) : loop_(loop) {}
 
-  void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
+  void authenticate(const listener::Credentials& credentials, std::string_view,
+                    Admitted done) override {
     const auto known = std::make_shared<const Caller>(
         "ann", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}});
     if (credentials.secret == "late") {
@@ -24,11 +25,11 @@ class TestGate final : public listener::Authenticator {
       done(Status(Code::kUnauthenticated, "wrong credentials"));
     }
   }
-  void note(std::string_view, std::string_view, std::string_view action,
-            std::string_view outcome) override {
+  void audit(std::string_view, std::string_view, std::string_view action,
+             std::string_view outcome) override {
     notes.append(action).append(" ").append(outcome).append("\n");
   }
-  [[nodiscard]] Status may_change() const override { return changes; }
+  [[nodiscard]] Status check_config_change_allowed() const override { return changes; }
 
   std::string notes;
   Status changes;
@@ -50,7 +51,7 @@ std::string head(size_t bytes, const std::string& more = "") {
 }
 
 TEST_F(HttpAdmission, a_large_unauthenticated_request_is_refused_before_its_body_arrives) {
-  options_.gate = &gate_;
+  options_.authenticator = &gate_;
   const uint16_t port = start();
   for (const std::string who : {"", "Authorization: Bearer wrong\r\n"}) {
     Client client(port);
@@ -67,7 +68,7 @@ TEST_F(HttpAdmission, a_large_unauthenticated_request_is_refused_before_its_body
 }
 
 TEST_F(HttpAdmission, an_authenticated_client_may_send_a_large_body) {
-  options_.gate = &gate_;
+  options_.authenticator = &gate_;
   const uint16_t port = start();
   // The Basic credentials are ann:late.
   for (const std::string who : {"Bearer right", "Basic YW5uOmxhdGU="}) {
@@ -85,15 +86,15 @@ TEST_F(HttpAdmission, an_authenticated_client_may_send_a_large_body) {
 class HttpRevocation : public HttpAdmission {
  protected:
   HttpRevocation() {
-    options_.gate = &gate_;
+    options_.authenticator = &gate_;
     options_.body_bytes_max = 5'000'000;
-    router_.add({.method = Method::kPost, .pattern = "/wipe", .destroys = true},
+    router_.add({.method = Method::kPost, .pattern = "/wipe", .is_destructive = true},
                 [](const Request&, Responder responder) { responder.send({}); });
   }
   // Sends a body that takes several steps to decompress, and returns the status of the response.
   std::string send_compressed() {
     std::string packed;
-    EXPECT_TRUE(pack(ContentEncoding::kZstd, std::string(4'000'000, 'b'), packed));
+    EXPECT_TRUE(compress_body(ContentEncoding::kZstd, std::string(4'000'000, 'b'), packed));
     Client client(start());
     client.send(
         "POST /wipe HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n"
@@ -122,10 +123,11 @@ TEST_F(HttpAdmission, an_admin_can_read_but_not_write_while_the_audit_log_is_una
                 [](const Request&, Responder responder) { responder.send({}); });
   }
   router_.add(
-      reading({.method = Method::kPost, .pattern = "/nodes:dump", .access = RouteAccess::kAdmin}),
+      as_read_only(
+          {.method = Method::kPost, .pattern = "/nodes:dump", .access = RouteAccess::kAdmin}),
       [](const Request&, Responder responder) { responder.send({}); });
   gate_.changes = Status(Code::kUnavailable, "no audit log");
-  options_.gate = &gate_;
+  options_.authenticator = &gate_;
   const uint16_t port = start();
   const auto status_of = [port](const std::string& line) {
     Client client(port);

@@ -18,7 +18,7 @@ namespace {
 
 namespace json = boost::json;
 
-Status wrong_field(std::string_view name, std::string_view expected) {
+Status invalid_field_error(std::string_view name, std::string_view expected) {
   return Status(Code::kInvalidArgument,
                 "'" + std::string(name) + "' must be " + std::string(expected));
 }
@@ -50,7 +50,7 @@ constexpr std::array<ConsistencyName, 4> kConsistencies = {{
 // A hundred years: longer than any sensible value, and safe to add to any timestamp.
 constexpr uint64_t kDurationMillisMax = 100ull * 366 * 86'400'000;
 
-std::string list_names(std::initializer_list<std::string_view> names) {
+std::string join_names(std::initializer_list<std::string_view> names) {
   std::string text;
   for (const std::string_view name : names) {
     text.append(text.empty() ? "" : ", ").append(name);
@@ -86,16 +86,16 @@ bool has_too_many_values(std::string_view text) {
   return false;
 }
 
-size_t fields_of(const json::value& value) {
+size_t count_fields(const json::value& value) {
   size_t fields = 0;
   if (const json::object* const object = value.if_object()) {
     fields = object->size();
     for (const auto& field : *object) {
-      fields += fields_of(field.value());
+      fields += count_fields(field.value());
     }
   } else if (const json::array* const array = value.if_array()) {
-    for (const json::value& each : *array) {
-      fields += fields_of(each);
+    for (const json::value& element : *array) {
+      fields += count_fields(element);
     }
   }
   return fields;
@@ -103,27 +103,30 @@ size_t fields_of(const json::value& value) {
 
 }  // namespace
 
-Status wrong(std::string text) { return Status(Code::kInvalidArgument, std::move(text)); }
+Status invalid_argument_error(std::string text) {
+  return Status(Code::kInvalidArgument, std::move(text));
+}
 
 Result<uint64_t> parse_number(std::string_view text, std::string_view name) {
   uint64_t value = 0;
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
   if (text.empty() || error != std::errc() || end != text.data() + text.size()) {
-    return wrong_field(name, "a non-negative whole number");
+    return invalid_field_error(name, "a non-negative whole number");
   }
   return value;
 }
 
 Result<Duration> parse_duration(std::string_view text, std::string_view name) {
-  const auto row = std::find_if(kUnits.begin(), kUnits.end(), [text](const UnitSuffix& unit) {
+  const auto entry = std::find_if(kUnits.begin(), kUnits.end(), [text](const UnitSuffix& unit) {
     return text.ends_with(unit.suffix);
   });
   const Result<uint64_t> count =
-      parse_number(text.substr(0, text.size() - row->suffix.size()), name);
-  if (!count.ok() || *count > kDurationMillisMax / static_cast<uint64_t>(row->millis)) {
-    return wrong_field(name, "a duration such as 1500ms, 30s, 10m, 2h, 7d or a number of seconds");
+      parse_number(text.substr(0, text.size() - entry->suffix.size()), name);
+  if (!count.ok() || *count > kDurationMillisMax / static_cast<uint64_t>(entry->millis)) {
+    return invalid_field_error(
+        name, "a duration such as 1500ms, 30s, 10m, 2h, 7d or a number of seconds");
   }
-  return Duration::millis(static_cast<int64_t>(*count) * row->millis);
+  return Duration::millis(static_cast<int64_t>(*count) * entry->millis);
 }
 
 Result<bool> parse_flag(std::string_view text, std::string_view name) {
@@ -133,11 +136,11 @@ Result<bool> parse_flag(std::string_view text, std::string_view name) {
   if (text == "false" || text == "0") {
     return false;
   }
-  return wrong_field(name, "true or false");
+  return invalid_field_error(name, "true or false");
 }
 
-std::optional<std::string_view> argument(const Request& request, std::string_view name,
-                                         std::string_view header) {
+std::optional<std::string_view> query_or_header(const Request& request, std::string_view name,
+                                                std::string_view header) {
   if (const auto value = request.query_value(name)) {
     return value;
   }
@@ -160,8 +163,8 @@ Status check_query(const Request& request, std::span<const ParameterDoc> known) 
         names.append(names.empty() ? "" : ", ").append(parameter.name);
       }
     }
-    return wrong("unknown query parameter '" + name +
-                 "'; known here: " + (names.empty() ? "none" : names));
+    return invalid_argument_error("unknown query parameter '" + name +
+                                  "'; known here: " + (names.empty() ? "none" : names));
   }
   return Status::success();
 }
@@ -186,9 +189,9 @@ Result<json::object> parse_object(std::string_view body) {
   if (!value.is_object()) {
     return Status(Code::kInvalidArgument, "the body must be a JSON object");
   }
-  if (count_json_fields(body) != fields_of(value)) {
+  if (count_json_fields(body) != count_fields(value)) {
     return Status(Code::kInvalidArgument,
-                  "the body has a field twice: " + repeated_json_name(body));
+                  "the body has a field twice: " + find_duplicate_json_key(body));
   }
   return std::move(value.get_object());
 }
@@ -198,7 +201,7 @@ Status check_fields(const json::object& object, std::initializer_list<std::strin
     const std::string_view name(field.key().data(), field.key().size());
     if (std::find(known.begin(), known.end(), name) == known.end()) {
       return Status(Code::kInvalidArgument,
-                    "unknown field '" + std::string(name) + "'; known here: " + list_names(known));
+                    "unknown field '" + std::string(name) + "'; known here: " + join_names(known));
     }
   }
   return Status::success();
@@ -206,7 +209,7 @@ Status check_fields(const json::object& object, std::initializer_list<std::strin
 
 namespace {
 
-const json::value* find(const json::object& object, std::string_view name) {
+const json::value* find_field(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains({name.data(), name.size()});
   return value == nullptr || value->is_null() ? nullptr : value;
 }
@@ -214,18 +217,18 @@ const json::value* find(const json::object& object, std::string_view name) {
 }  // namespace
 
 Result<std::optional<std::string>> text_field(const json::object& object, std::string_view name) {
-  const json::value* value = find(object, name);
+  const json::value* value = find_field(object, name);
   if (value == nullptr) {
     return std::optional<std::string>();
   }
   if (!value->is_string()) {
-    return wrong_field(name, "a string");
+    return invalid_field_error(name, "a string");
   }
   return std::optional<std::string>(std::string(value->get_string()));
 }
 
 Result<std::optional<uint64_t>> number_field(const json::object& object, std::string_view name) {
-  const json::value* value = find(object, name);
+  const json::value* value = find_field(object, name);
   if (value == nullptr) {
     return std::optional<uint64_t>();
   }
@@ -235,29 +238,29 @@ Result<std::optional<uint64_t>> number_field(const json::object& object, std::st
   if (value->is_int64() && value->get_int64() >= 0) {
     return std::optional<uint64_t>(static_cast<uint64_t>(value->get_int64()));
   }
-  return wrong_field(name, "a non-negative whole number");
+  return invalid_field_error(name, "a non-negative whole number");
 }
 
 Result<std::optional<bool>> flag_field(const json::object& object, std::string_view name) {
-  const json::value* value = find(object, name);
+  const json::value* value = find_field(object, name);
   if (value == nullptr) {
     return std::optional<bool>();
   }
   if (!value->is_bool()) {
-    return wrong_field(name, "true or false");
+    return invalid_field_error(name, "true or false");
   }
   return std::optional<bool>(value->get_bool());
 }
 
 Result<std::optional<Duration>> duration_field(const json::object& object, std::string_view name) {
-  const json::value* value = find(object, name);
+  const json::value* value = find_field(object, name);
   if (value == nullptr) {
     return std::optional<Duration>();
   }
   if (value->is_double()) {
     const double millis = value->get_double() * 1'000;
     if (millis < 0 || millis > static_cast<double>(kDurationMillisMax)) {
-      return wrong_field(name, "a duration");
+      return invalid_field_error(name, "a duration");
     }
     return std::optional<Duration>(Duration::millis(std::llround(millis)));
   }
@@ -277,21 +280,21 @@ Result<std::optional<Duration>> duration_field(const json::object& object, std::
 namespace {
 
 Result<Duration> read_timeout(const Request& request) {
-  const auto text = argument(request, "timeout", "Quorate-Timeout");
+  const auto text = query_or_header(request, "timeout", "Quorate-Timeout");
   if (!text) {
     return kTimeoutDefault;
   }
   const Result<Duration> timeout = parse_duration(*text, "timeout");
   RETURN_IF_ERROR(timeout);
   if (*timeout == Duration() || *timeout > kTimeoutMax) {
-    return wrong_field("timeout", "positive and at most 300s");
+    return invalid_field_error("timeout", "positive and at most 300s");
   }
   return timeout;
 }
 
 // Derives the key for deduplication from the client's Idempotency-Key, the user, the method and the
 // path. The path is decoded first, because a retry may percent-encode it differently.
-state::IdempotencyKey key_of(const Request& request, std::string_view name) {
+state::IdempotencyKey idempotency_key_of(const Request& request, std::string_view name) {
   const std::string_view path = request.target.substr(0, request.target.find('?'));
   return state::scoped_key(
       {request.caller == nullptr ? std::string_view() : request.caller->name(),
@@ -307,16 +310,16 @@ Result<CallOptions> read_call_options(const Request& request) {
   CallOptions options = {.timeout = *timeout, .caller = request.caller.get()};
   if (const auto key = request.header("Idempotency-Key")) {
     if (key->empty() || key->size() > kIdempotencyKeyBytesMax) {
-      return wrong_field("Idempotency-Key", "from 1 to 256 characters long");
+      return invalid_field_error("Idempotency-Key", "from 1 to 256 characters long");
     }
-    options.key = key_of(request, *key);
+    options.key = idempotency_key_of(request, *key);
     if (const auto age = request.header("Idempotency-Age")) {
       const Result<uint64_t> millis = parse_number(*age, "Idempotency-Age");
       RETURN_IF_ERROR(millis);
-      const auto since = static_cast<int64_t>(std::min(*millis, kIdempotencyAgeMillisMax));
+      const auto age_millis = static_cast<int64_t>(std::min(*millis, kIdempotencyAgeMillisMax));
       // The group rejects a retry that is too old to be deduplicated, so record an upper bound on
       // its age: the time since the first attempt, plus the `timeout` for which it may still wait.
-      options.key = state::repeated(options.key, Duration::millis(since) + *timeout);
+      options.key = state::key_for_retry(options.key, Duration::millis(age_millis) + *timeout);
     }
   }
   return options;
@@ -334,32 +337,33 @@ Result<verb::Fence> read_fence(const Request& request) {
     }
     return fence;
   }
-  const size_t split = text->rfind('=');
-  if (split == std::string_view::npos) {
-    return wrong_field("fence", "LOCK=TOKEN");
+  const size_t separator = text->rfind('=');
+  if (separator == std::string_view::npos) {
+    return invalid_field_error("fence", "LOCK=TOKEN");
   }
-  const Result<uint64_t> token = parse_number(text->substr(split + 1), "fence");
+  const Result<uint64_t> token = parse_number(text->substr(separator + 1), "fence");
   const Result<uint64_t> number = domain ? parse_number(*domain, "fence_domain") : uint64_t{0};
   RETURN_IF_ERROR(token);
   RETURN_IF_ERROR(number);
   if (*number > UINT32_MAX) {
-    return wrong_field("fence_domain", "at most 4294967295");
+    return invalid_field_error("fence_domain", "at most 4294967295");
   }
-  fence = {verb::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split), Token(*token)};
+  fence = {verb::DomainId(static_cast<uint32_t>(*number)), text->substr(0, separator),
+           Token(*token)};
   RETURN_IF_ERROR(verb::check(fence));
   return fence;
 }
 
-Result<state::ReadMode> read_mode(const Request& request) {
+Result<state::ReadMode> parse_read_mode(const Request& request) {
   state::ReadMode mode;
   const auto name = request.query_value("consistency");
   const auto bound = request.query_value("bound");
   if (name) {
     const auto* const found =
         std::find_if(kConsistencies.begin(), kConsistencies.end(),
-                     [&name](const ConsistencyName& row) { return row.name == *name; });
+                     [&name](const ConsistencyName& entry) { return entry.name == *name; });
     if (found == kConsistencies.end()) {
-      return wrong_field("consistency", "linearizable, follower, bounded or eventual");
+      return invalid_field_error("consistency", "linearizable, follower, bounded or eventual");
     }
     mode.consistency = found->value;
   }
@@ -369,12 +373,12 @@ Result<state::ReadMode> read_mode(const Request& request) {
   if (bound) {
     const Result<Duration> duration = parse_duration(*bound, "bound");
     RETURN_IF_ERROR(duration);
-    mode.bound = *duration;
+    mode.staleness_bound = *duration;
   }
   return mode;
 }
 
-Result<bool> wants_events(const Request& request) {
+Result<bool> wants_sse(const Request& request) {
   const auto format = request.query_value("format");
   if (format && *format != "events" && *format != "lines") {
     return Status(Code::kInvalidArgument, "'format' must be lines or events");
@@ -386,9 +390,9 @@ Result<bool> wants_events(const Request& request) {
   return accept.find("text/event-stream") != accept.npos;
 }
 
-Response head_of_events(bool events) {
+Response event_stream_head(bool use_sse) {
   Response head;
-  head.content_type = events ? "text/event-stream" : "application/x-ndjson";
+  head.content_type = use_sse ? "text/event-stream" : "application/x-ndjson";
   head.headers.emplace_back("Cache-Control", "no-store");
   // Tells a reverse proxy not to buffer the stream.
   head.headers.emplace_back("X-Accel-Buffering", "no");
@@ -414,25 +418,25 @@ Result<json::object> read_body(const Request& request,
 Result<std::optional<std::string_view>> bytes_field(const json::object& object,
                                                     std::string_view name,
                                                     DecodedBytesArena& arena) {
-  const std::string coded_name = std::string(name) + "_base64";
+  const std::string base64_name = std::string(name) + "_base64";
   Result<std::optional<std::string>> text = text_field(object, name);
   RETURN_IF_ERROR(text);
-  const Result<std::optional<std::string>> coded = text_field(object, coded_name);
-  RETURN_IF_ERROR(coded);
-  if (text->has_value() && coded->has_value()) {
+  const Result<std::optional<std::string>> base64_text = text_field(object, base64_name);
+  RETURN_IF_ERROR(base64_text);
+  if (text->has_value() && base64_text->has_value()) {
     return Status(Code::kInvalidArgument,
-                  "give '" + std::string(name) + "' or '" + coded_name + "', not both");
+                  "give '" + std::string(name) + "' or '" + base64_name + "', not both");
   }
   if (text->has_value()) {
     arena.push_back(std::move(**text));
     return std::optional<std::string_view>(arena.back());
   }
-  if (!coded->has_value()) {
+  if (!base64_text->has_value()) {
     return std::optional<std::string_view>();
   }
-  std::optional<std::string> bytes = base64_decode(**coded);
+  std::optional<std::string> bytes = base64_decode(**base64_text);
   if (!bytes) {
-    return wrong_field(coded_name, "base64");
+    return invalid_field_error(base64_name, "base64");
   }
   arena.push_back(std::move(*bytes));
   return std::optional<std::string_view>(arena.back());
@@ -446,7 +450,7 @@ void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json
   }
 }
 
-void add_origin(const state::AnswerOrigin& origin, Response& response) {
+void add_origin_headers(const state::AnswerOrigin& origin, Response& response) {
   response.headers.reserve(response.headers.size() + 5);
   response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
   response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
@@ -462,8 +466,8 @@ void add_origin(const state::AnswerOrigin& origin, Response& response) {
   }
 }
 
-void fail_from(const Responder& responder, const Status& status,
-               const state::AnswerOrigin& origin) {
+void fail_with_origin(const Responder& responder, const Status& status,
+                      const state::AnswerOrigin& origin) {
   std::string details;
   if (status.code() == Code::kDeadlock) {  // its message says who waits for whom
     JsonWriter json(details);
@@ -471,7 +475,7 @@ void fail_from(const Responder& responder, const Status& status,
   }
   Response response = error_response(status, details);
   if (!origin.node.none()) {
-    add_origin(origin, response);
+    add_origin_headers(origin, response);
     if (status.code() == Code::kTimeout || status.code() == Code::kUnavailable ||
         status.code() == Code::kUnknownOutcome) {
       response.timed_out_group = origin.group;

@@ -61,18 +61,18 @@ struct CallOptions {
 };
 
 // Makes the error for an invalid request.
-[[nodiscard]] Status wrong(std::string text);
+[[nodiscard]] Status invalid_argument_error(std::string text);
 [[nodiscard]] Result<CallOptions> read_call_options(const Request& request);
 // Reads the query parameters `fence` and `fence_domain`. Returns an empty Fence if they are absent.
 [[nodiscard]] Result<verb::Fence> read_fence(const Request& request);
-// Reads the query parameters `consistency` and `bound`.
-[[nodiscard]] Result<state::ReadMode> read_mode(const Request& request);
+// Reads the query parameters `consistency` and `staleness_bound`.
+[[nodiscard]] Result<state::ReadMode> parse_read_mode(const Request& request);
 [[nodiscard]] Result<bool> read_flag(const Request& request, std::string_view name);
 // True if a watch should send server-sent events, false for lines of JSON.
-[[nodiscard]] Result<bool> wants_events(const Request& request);
-// Returns the status and headers for a stream of server-sent events, or of JSON lines if `events`
+[[nodiscard]] Result<bool> wants_sse(const Request& request);
+// Returns the status and headers for a stream of server-sent events, or of JSON lines if `use_sse`
 // is false.
-[[nodiscard]] Response head_of_events(bool events);
+[[nodiscard]] Response event_stream_head(bool use_sse);
 
 [[nodiscard]] Result<uint64_t> parse_number(std::string_view text, std::string_view name);
 // Parses "1500ms", "30s", "10m", "2h", "7d"; a number without a unit is in seconds.
@@ -82,9 +82,9 @@ struct CallOptions {
 
 // Returns the query parameter `name`. If it is missing, returns the HTTP header named `header`, or
 // nullopt if that is missing too.
-[[nodiscard]] std::optional<std::string_view> argument(const Request& request,
-                                                       std::string_view name,
-                                                       std::string_view header = {});
+[[nodiscard]] std::optional<std::string_view> query_or_header(const Request& request,
+                                                              std::string_view name,
+                                                              std::string_view header = {});
 
 // Refuses query parameters that are not among the known ones, so that a typing error is not ignored
 // silently.
@@ -117,7 +117,7 @@ struct CallOptions {
 // Writes the bytes as the string field `name`. If they are not plain text, it writes them in
 // base64, in a field with the suffix "_base64".
 void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json);
-void add_origin(const state::AnswerOrigin& origin, Response& response);
+void add_origin_headers(const state::AnswerOrigin& origin, Response& response);
 // Responds with a JSON object. The callback `write` adds the fields.
 template <class Write>
 void send_object(const Responder& responder, Write write) {
@@ -131,6 +131,7 @@ void send_object(const Responder& responder, Write write) {
 }
 // Responds with an error. If a node has processed the request, headers such as Quorate-Node and
 // Quorate-Group say where that happened.
-void fail_from(const Responder& responder, const Status& status, const state::AnswerOrigin& origin);
+void fail_with_origin(const Responder& responder, const Status& status,
+                      const state::AnswerOrigin& origin);
 
 }  // namespace quorate::http

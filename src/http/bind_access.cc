@@ -31,72 +31,76 @@ Result<state::ServiceId> read_service(const std::string& name) {
   if (name.empty()) {
     return state::ServiceId::kNode;
   }
-  std::string known;
-  for (const std::string_view& each : verb::kClientServices) {
-    if (each == name) {
-      // kClientServices is a view into the table kNamesOf<ServiceId>, so the index of `each` in
+  std::string known_names;
+  for (const std::string_view& entry : verb::kClientServices) {
+    if (entry == name) {
+      // kClientServices is a view into the table kNamesOf<ServiceId>, so the index of `entry` in
       // that table is its ServiceId.
-      return static_cast<state::ServiceId>(&each - verb::kNamesOf<state::ServiceId>.data());
+      return static_cast<state::ServiceId>(&entry - verb::kNamesOf<state::ServiceId>.data());
     }
-    known.append(known.empty() ? "" : ", ").append(each);
+    known_names.append(known_names.empty() ? "" : ", ").append(entry);
   }
-  return wrong("'service' must be one of " + known + ", or be left out");
+  return invalid_argument_error("'service' must be one of " + known_names + ", or be left out");
 }
 
 // Converts a JSON list of names to a bit mask. Returns nullopt if the value is not a list, or if it
 // has a name that is not in `names`.
-std::optional<uint8_t> bits_of(const json::value& list, std::span<const PermissionName> names) {
+std::optional<uint8_t> parse_permission_bits(const json::value& list,
+                                             std::span<const PermissionName> names) {
   if (!list.is_array()) {
     return std::nullopt;
   }
   uint8_t bits = 0;
   for (const json::value& value : list.get_array()) {
-    const auto named = std::ranges::find_if(names, [&value](const PermissionName& each) {
-      return value.is_string() && std::string_view(value.get_string()) == each.name;
+    const auto match = std::ranges::find_if(names, [&value](const PermissionName& entry) {
+      return value.is_string() && std::string_view(value.get_string()) == entry.name;
     });
-    if (named == names.end()) {
+    if (match == names.end()) {
       return std::nullopt;
     }
-    bits |= named->bit;
+    bits |= match->bit;
   }
   return bits;
 }
 
 Result<uint8_t> read_rights(const json::object& object) {
   const json::value* const list = object.if_contains("rights");
-  const uint8_t bits = list == nullptr ? 0 : bits_of(*list, kRights).value_or(0);
+  const uint8_t bits = list == nullptr ? 0 : parse_permission_bits(*list, kRights).value_or(0);
   if (bits == 0) {
-    return wrong("'rights' must be a list with one or more of 'read', 'write' and 'admin'");
+    return invalid_argument_error(
+        "'rights' must be a list with one or more of 'read', 'write' and 'admin'");
   }
   return bits;
 }
 
 Result<uint8_t> read_denied(const json::object& object) {
   const json::value* const list = object.if_contains("deny");
-  const std::optional<uint8_t> bits = list == nullptr ? uint8_t{0} : bits_of(*list, kCategories);
+  const std::optional<uint8_t> bits =
+      list == nullptr ? uint8_t{0} : parse_permission_bits(*list, kCategories);
   if (!bits.has_value()) {
-    return wrong("'deny' must be a list of categories; the only category is 'dangerous'");
+    return invalid_argument_error(
+        "'deny' must be a list of categories; the only category is 'dangerous'");
   }
   return *bits;
 }
 
 Result<meta::Grant> read_grant(const json::value& value) {
   if (!value.is_object()) {
-    return wrong("a grant must be an object");
+    return invalid_argument_error("a grant must be an object");
   }
   const json::object& object = value.get_object();
   RETURN_IF_ERROR(check_fields(object, {"service", "scope", "prefix", "rights", "deny"}));
-  FirstError read;
-  const std::string service = read(text_field(object, "service")).value_or("");
+  FirstError errors;
+  const std::string service = errors(text_field(object, "service")).value_or("");
   meta::Grant grant;
-  grant.scope = read(text_field(object, "scope")).value_or("");
-  grant.prefix = read(text_field(object, "prefix")).value_or("");
-  grant.rights = read(read_rights(object));
-  grant.denied = read(read_denied(object));
-  grant.service = read(read_service(service));
-  RETURN_IF_ERROR(read.status());
+  grant.scope = errors(text_field(object, "scope")).value_or("");
+  grant.prefix = errors(text_field(object, "prefix")).value_or("");
+  grant.rights = errors(read_rights(object));
+  grant.denied = errors(read_denied(object));
+  grant.service = errors(read_service(service));
+  RETURN_IF_ERROR(errors.status());
   if (service.empty() && !grant.scope.empty() && grant.scope != "*") {
-    return wrong("a grant with a 'scope' must also name its 'service'");
+    return invalid_argument_error("a grant with a 'scope' must also name its 'service'");
   }
   return grant;
 }
@@ -108,7 +112,7 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
     return grants;
   }
   if (!list->is_array()) {
-    return wrong("'grants' must be a list");
+    return invalid_argument_error("'grants' must be a list");
   }
   for (const json::value& value : list->get_array()) {
     const Result<meta::Grant> grant = read_grant(value);
@@ -120,12 +124,12 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
 
 // ---- writing -----------------------------------------------------------------------------------
 
-void write_bits(std::string_view field, uint8_t bits, std::span<const PermissionName> names,
-                JsonWriter& json) {
+void write_permission_names(std::string_view field, uint8_t bits,
+                            std::span<const PermissionName> names, JsonWriter& json) {
   json.key(field).begin_array();
-  for (const PermissionName& each : names) {
-    if ((bits & each.bit) != 0) {
-      json.text(each.name);
+  for (const PermissionName& entry : names) {
+    if ((bits & entry.bit) != 0) {
+      json.text(entry.name);
     }
   }
   json.end_array();
@@ -140,9 +144,9 @@ void write_grant(const meta::Grant& grant, JsonWriter& json) {
     json.field("scope", grant.scope);
   }
   json.field("prefix", grant.prefix);
-  write_bits("rights", grant.rights, kRights, json);
+  write_permission_names("rights", grant.rights, kRights, json);
   if (grant.denied != 0) {
-    write_bits("deny", grant.denied, kCategories, json);
+    write_permission_names("deny", grant.denied, kCategories, json);
   }
   json.end_object();
 }
@@ -160,7 +164,7 @@ void write_principal(const meta::Principal& principal, JsonWriter& json) {
   json.end_object();
 }
 
-UniqueFunction<void(Status)> answer_done(const Responder& responder) {
+UniqueFunction<void(Status)> status_responder(const Responder& responder) {
   return [responder](const Status& status) {
     if (status.ok()) {
       responder.send({.body = "{}\n"});
@@ -174,9 +178,9 @@ UniqueFunction<void(Status)> answer_done(const Responder& responder) {
 
 template <AccessKind kind>
 Status list(AccessAdmin& access, const Request& request, const Responder& responder) {
-  FirstError read;
-  const state::ReadMode mode = read(read_mode(request));
-  RETURN_IF_ERROR(read.status());
+  FirstError errors;
+  const state::ReadMode mode = errors(parse_read_mode(request));
+  RETURN_IF_ERROR(errors.status());
   access.list(kind, std::string(request.query_value("after").value_or("")), mode,
               [responder](const Result<PrincipalPage>& page) {
                 if (!page.ok()) {
@@ -196,29 +200,30 @@ Status list(AccessAdmin& access, const Request& request, const Responder& respon
 
 template <AccessKind kind>
 Status remove(AccessAdmin& access, const Request& request, const Responder& responder) {
-  access.remove(kind, request.parameter("name"), answer_done(responder));
+  access.remove(kind, request.path_parameter("name"), status_responder(responder));
   return Status::success();
 }
 
 Status put_user(AccessAdmin& access, const Request& request, const Responder& responder) {
-  FirstError read;
-  const json::object body = read(read_body(request, {"password", "grants"}));
-  const std::string password = read(text_field(body, "password")).value_or("");
-  const AccessAdmin::Grants grants = read(read_grants(body));
-  RETURN_IF_ERROR(read.status());
-  access.put_user(request.parameter("name"), password, grants, answer_done(responder));
+  FirstError errors;
+  const json::object body = errors(read_body(request, {"password", "grants"}));
+  const std::string password = errors(text_field(body, "password")).value_or("");
+  const AccessAdmin::Grants grants = errors(read_grants(body));
+  RETURN_IF_ERROR(errors.status());
+  access.put_user(request.path_parameter("name"), password, grants, status_responder(responder));
   return Status::success();
 }
 
 Status create_token(AccessAdmin& access, const Request& request, const Responder& responder) {
-  FirstError read;
-  const json::object body = read(read_body(request, {"name", "grants", "ttl"}));
-  const std::string name = read(text_field(body, "name")).value_or("");
-  const std::optional<Duration> ttl = read(duration_field(body, "ttl"));
-  const AccessAdmin::Grants grants = read(read_grants(body));
-  RETURN_IF_ERROR(read.status());
+  FirstError errors;
+  const json::object body = errors(read_body(request, {"name", "grants", "ttl"}));
+  const std::string name = errors(text_field(body, "name")).value_or("");
+  const std::optional<Duration> ttl = errors(duration_field(body, "ttl"));
+  const AccessAdmin::Grants grants = errors(read_grants(body));
+  RETURN_IF_ERROR(errors.status());
   if (ttl == Duration()) {
-    return wrong("'ttl' must be at least 1ms; omit 'ttl' for a token that never expires");
+    return invalid_argument_error(
+        "'ttl' must be at least 1ms; omit 'ttl' for a token that never expires");
   }
   access.create_token(
       name, grants, ttl.value_or(Duration()), [responder](const Result<std::string>& token) {
@@ -232,9 +237,9 @@ Status create_token(AccessAdmin& access, const Request& request, const Responder
 }
 
 Status audit_head(AccessAdmin& access, const Request&, const Responder& responder) {
-  const AuditChainHead head = access.audit();
+  const AuditChainHead head = access.audit_chain_head();
   send_object(responder, [&](JsonWriter& json) {
-    json.field("on", head.on).field("lines", head.lines).field("chain", head.chain);
+    json.field("on", head.enabled).field("lines", head.lines).field("chain", head.chain_hash);
   });
   return Status::success();
 }
@@ -243,10 +248,10 @@ Status audit_head(AccessAdmin& access, const Request&, const Responder& responde
 // covers all names that begin with the query parameter `prefix`.
 void write_rights(const Request& request, state::ServiceId id, JsonWriter& json) {
   const std::string prefix(request.query_value("prefix").value_or(""));
-  const Caller::AccessScope place = {.service = static_cast<uint8_t>(id)};
+  const Caller::AccessScope scope = {.service = static_cast<uint8_t>(id)};
   json.key("may").begin_array();
   for (const PermissionName& right : kRights) {
-    if (request.caller == nullptr || request.caller->may(right.bit, place, prefix)) {
+    if (request.caller == nullptr || request.caller->is_allowed(right.bit, scope, prefix)) {
       json.text(right.name);
     }
   }
@@ -255,21 +260,21 @@ void write_rights(const Request& request, state::ServiceId id, JsonWriter& json)
 
 // Handles GET /access/self. If access control is off, nobody is logged in: request.caller is null.
 Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder) {
-  const std::string asked(request.query_value("service").value_or(""));
-  const Result<state::ServiceId> id = read_service(asked);
+  const std::string service_name(request.query_value("service").value_or(""));
+  const Result<state::ServiceId> id = read_service(service_name);
   RETURN_IF_ERROR(id);
   send_object(responder, [&](JsonWriter& json) {
     json.field("controlled", request.caller != nullptr);
     if (request.caller != nullptr) {
       json.field("name", request.caller->name());
-      json.field("administers", request.caller->administers());
+      json.field("administers", request.caller->is_cluster_admin());
     }
     json.key("services").begin_array();
     for (const std::string_view name : verb::kClientServices) {
       json.text(name);
     }
     json.end_array();
-    if (!asked.empty()) {
+    if (!service_name.empty()) {
       write_rights(request, *id, json);
     }
   });
@@ -309,15 +314,15 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .summary = "Show the authenticated user or token, and list the services for which rights can "
                  "be granted.",
       .parameters = kRightsOver,
-      .answer_example = R"({"controlled":true,"name":"ada","administers":false,)"
-                        R"("services":["kv","lock","queue"]})"},
+      .response_example = R"({"controlled":true,"name":"ada","administers":false,)"
+                          R"("services":["kv","lock","queue"]})"},
      who_am_i},
     {{.method = Method::kGet,
       .pattern = "/access/users",
       .group = "Access",
       .summary = "List users and their rights, one page at a time.",
       .parameters = kListed,
-      .answer_example = kUsersExample,
+      .response_example = kUsersExample,
       .access = RouteAccess::kAdmin},
      list<AccessKind::kUser>},
     {{.method = Method::kPut,
@@ -327,7 +332,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .parameters = kAccessName,
       .body = BodyKind::kJson,
       .body_example = kUserExample,
-      .answer_example = kDone,
+      .response_example = kDone,
       .access = RouteAccess::kAdmin},
      put_user},
     {{.method = Method::kDelete,
@@ -335,7 +340,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .group = "Access",
       .summary = "Remove a user. The user's requests are rejected from now on.",
       .parameters = kAccessName,
-      .answer_example = kDone,
+      .response_example = kDone,
       .access = RouteAccess::kAdmin},
      remove<AccessKind::kUser>},
     {{.method = Method::kGet,
@@ -343,7 +348,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .group = "Access",
       .summary = "List tokens and their rights, one page at a time. The secrets are not returned.",
       .parameters = kListed,
-      .answer_example = kTokensExample,
+      .response_example = kTokensExample,
       .access = RouteAccess::kAdmin},
      list<AccessKind::kToken>},
     {{.method = Method::kPost,
@@ -353,7 +358,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
                  "in the header 'Authorization: Bearer TOKEN'.",
       .body = BodyKind::kJson,
       .body_example = R"({"name":"ci","ttl":"30d","grants":[{"rights":["read"]}]})",
-      .answer_example = R"({"token":"qt_ci_..."})",
+      .response_example = R"({"token":"qt_ci_..."})",
       .access = RouteAccess::kAdmin},
      create_token},
     {{.method = Method::kDelete,
@@ -361,7 +366,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .group = "Access",
       .summary = "Revoke a token.",
       .parameters = kAccessName,
-      .answer_example = kDone,
+      .response_example = kDone,
       .access = RouteAccess::kAdmin},
      remove<AccessKind::kToken>},
     {{.method = Method::kGet,
@@ -369,7 +374,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .group = "Access",
       .summary = "Show the line count and the latest chain hash of this node's audit log. Store "
                  "the hash elsewhere to detect a truncation later.",
-      .answer_example = R"({"on":true,"lines":12,"chain":"9f86d0..."})",
+      .response_example = R"({"on":true,"lines":12,"chain":"9f86d0..."})",
       .access = RouteAccess::kAdmin},
      audit_head},
 };

@@ -26,9 +26,9 @@ struct PrincipalPage {
 };
 
 struct AuditChainHead {
-  bool on = false;
+  bool enabled = false;
   uint64_t lines = 0;
-  std::string chain = {};
+  std::string chain_hash = {};
 };
 
 // The operations on users and tokens that these routes need. server::PrincipalAdmin implements
@@ -48,7 +48,7 @@ class AccessAdmin {
   virtual void create_token(const std::string& name, const Grants& grants, Duration ttl,
                             UniqueFunction<void(Result<std::string>)> done) = 0;
   virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;
-  [[nodiscard]] virtual AuditChainHead audit() = 0;
+  [[nodiscard]] virtual AuditChainHead audit_chain_head() = 0;
 };
 
 // `access` must outlive the router.

@@ -24,12 +24,14 @@ void write_node(const NodeStatus& node, JsonWriter& json) {
     json.field("round_trip_us", node.round_trip->micros());
   }
   json.field("evicted", node.evicted).field("version", node.version);
-  if (node.level.has_value()) {
-    json.field("format_level", uint32_t{*node.level});
+  if (node.format_level.has_value()) {
+    json.field("format_level", uint32_t{*node.format_level});
   }
   json.field("replicas", node.replicas).field("leaders", node.leaders);
-  json.field("ready", node.ready).field("ready_why", node.ready_why);
-  json.field("may_stop", node.must_run.empty()).field("may_stop_why", node.must_run).end_object();
+  json.field("ready", node.ready).field("ready_why", node.not_ready_reason);
+  json.field("may_stop", node.stop_blocked_reason.empty())
+      .field("may_stop_why", node.stop_blocked_reason)
+      .end_object();
 }
 
 void write_ids(std::string_view name, const std::vector<NodeId>& nodes, JsonWriter& json) {
@@ -40,7 +42,7 @@ void write_ids(std::string_view name, const std::vector<NodeId>& nodes, JsonWrit
   json.end_array();
 }
 
-void write_texts(std::string_view name, const std::vector<std::string>& texts, JsonWriter& json) {
+void write_strings(std::string_view name, const std::vector<std::string>& texts, JsonWriter& json) {
   json.key(name).begin_array();
   for (const std::string& text : texts) {
     json.text(text);
@@ -92,10 +94,12 @@ void write_status(const ClusterStatus& status, JsonWriter& json) {
   json.field("leader", status.meta_leader.value()).field("replication", status.replication);
   json.field("partitions", status.partitions);
   json.field("uptime_seconds", status.uptime.millis() / 1000).field("ready", status.ready);
-  json.field("ready_why", status.ready_why).field("start_damages", status.start_damages);
-  json.field("format_level", uint32_t{status.active_level}).field("upgrade", upgrade_state(status));
-  write_texts("leader_zones", status.leader_zones, json);
-  write_texts("warnings", status.warnings, json);
+  json.field("ready_why", status.not_ready_reason)
+      .field("start_damages", status.damaged_regions_at_startup);
+  json.field("format_level", uint32_t{status.active_format_level})
+      .field("upgrade", upgrade_state(status));
+  write_strings("leader_zones", status.leader_zones, json);
+  write_strings("warnings", status.warnings, json);
   json.key("nodes").begin_array();
   for (const NodeStatus& node : status.nodes) {
     write_node(node, json);
@@ -108,7 +112,7 @@ void write_status(const ClusterStatus& status, JsonWriter& json) {
 }
 
 Status get_status(Admin& admin, const Request&, const Responder& responder) {
-  admin.confirm_status([responder](const ClusterStatus& status) {
+  admin.fetch_fresh_status([responder](const ClusterStatus& status) {
     send_object(responder, [&](JsonWriter& json) { write_status(status, json); });
   });
   return Status::success();
@@ -124,11 +128,11 @@ Status get_health(Admin& admin, const Request&, const Responder& responder) {
 }
 
 Status get_ready(Admin& admin, const Request&, const Responder& responder) {
-  std::string why;
-  const bool ready = admin.all_ready(why);
+  std::string reason;
+  const bool ready = admin.all_processes_ready(reason);
   responder.send({.status = ready ? 200 : 503,
                   .content_type = "text/plain",
-                  .body = ready ? "ready\n" : "not ready: " + why + "\n"});
+                  .body = ready ? "ready\n" : "not ready: " + reason + "\n"});
   return Status::success();
 }
 
@@ -140,13 +144,13 @@ Status get_metrics(Admin& admin, const Request&, const Responder& responder) {
   return Status::success();
 }
 
-void put_histogram(const Histogram& histogram, HistogramUnit unit, JsonWriter& json) {
+void write_histogram(const Histogram& histogram, HistogramUnit unit, JsonWriter& json) {
   json.begin_object().field("count", histogram.count());
-  json.key("sum").raw(Metrics::shown(histogram.sum(), unit));
-  json.key("p50").raw(Metrics::shown(histogram.quantile(500'000), unit));
-  json.key("p99").raw(Metrics::shown(histogram.quantile(990'000), unit));
-  json.key("p999").raw(Metrics::shown(histogram.quantile(999'000), unit));
-  json.key("max").raw(Metrics::shown(histogram.max(), unit)).end_object();
+  json.key("sum").raw(Metrics::format_value(histogram.sum(), unit));
+  json.key("p50").raw(Metrics::format_value(histogram.quantile(500'000), unit));
+  json.key("p99").raw(Metrics::format_value(histogram.quantile(990'000), unit));
+  json.key("p999").raw(Metrics::format_value(histogram.quantile(999'000), unit));
+  json.key("max").raw(Metrics::format_value(histogram.max(), unit)).end_object();
 }
 
 // Writes the metrics as JSON, for clients that cannot parse the Prometheus text format. The names
@@ -154,7 +158,7 @@ void put_histogram(const Histogram& histogram, HistogramUnit unit, JsonWriter& j
 void write_metrics(Admin& admin, JsonWriter& json) {
   json.field("node", admin.status().node.value());
   json.key("metrics").begin_object();
-  admin.metrics().each([&json](const Metrics::Series& series) {
+  admin.metrics().for_each_series([&json](const Metrics::Series& series) {
     const bool is_empty = series.histogram != nullptr && series.histogram->count() == 0;
     if (is_empty || (series.counter != nullptr && series.counter->value() == 0)) {
       return;
@@ -169,7 +173,7 @@ void write_metrics(Admin& admin, JsonWriter& json) {
     } else if (series.gauge != nullptr) {
       json.signed_number(series.gauge->value());
     } else {
-      put_histogram(*series.histogram, series.unit, json);
+      write_histogram(*series.histogram, series.unit, json);
     }
   });
   json.end_object();
@@ -182,17 +186,17 @@ Status get_metrics_json(Admin& admin, const Request&, const Responder& responder
 
 // ---- changes to the cluster ---------------------------------------------------------------------
 
-Admin::Done answer_with(const Responder& responder) {
-  return [responder](Result<PlannedMoveCounts> changed) {
-    if (!changed.ok()) {
-      responder.fail(changed.status());
+Admin::Done move_counts_responder(const Responder& responder) {
+  return [responder](Result<PlannedMoveCounts> result) {
+    if (!result.ok()) {
+      responder.fail(result.status());
       return;
     }
     send_object(responder, [&](JsonWriter& json) {
-      json.field("node", changed->node.value());
-      json.field("replicas_to_move", changed->replicas_to_move);
-      json.field("leaders_to_move", changed->leaders_to_move);
-      json.field("generation", changed->generation);
+      json.field("node", result->node.value());
+      json.field("replicas_to_move", result->replicas_to_move);
+      json.field("leaders_to_move", result->leaders_to_move);
+      json.field("generation", result->generation);
     });
   };
 }
@@ -206,8 +210,8 @@ Result<NodeId> node_field(const boost::json::object& object, std::string_view na
   return NodeId(static_cast<uint32_t>(**number));
 }
 
-Result<NodeId> node_in_path(const Request& request) {
-  const Result<uint64_t> number = parse_number(request.parameter("id"), "id");
+Result<NodeId> node_id_from_path(const Request& request) {
+  const Result<uint64_t> number = parse_number(request.path_parameter("id"), "id");
   RETURN_IF_ERROR(number);
   if (*number == 0 || *number > UINT32_MAX) {
     return Status(Code::kInvalidArgument, "'id' must be a node's number");
@@ -244,15 +248,15 @@ Status check_addresses(const AddNodeRequest& node) {
 }
 
 Status read_node(const Request& request, AddNodeRequest& node) {
-  FirstError read;
+  FirstError errors;
   const boost::json::object body =
-      read(read_body(request, {"id", "raft", "http", "resp", "weight"}));
-  const auto raft = read(text_field(body, "raft"));
-  node.http_address = read(text_field(body, "http")).value_or("");
-  node.resp_address = read(text_field(body, "resp")).value_or("");
-  const uint64_t weight = read(number_field(body, "weight")).value_or(100);
-  const uint64_t id = read(number_field(body, "id")).value_or(0);
-  RETURN_IF_ERROR(read.status());
+      errors(read_body(request, {"id", "raft", "http", "resp", "weight"}));
+  const auto raft = errors(text_field(body, "raft"));
+  node.http_address = errors(text_field(body, "http")).value_or("");
+  node.resp_address = errors(text_field(body, "resp")).value_or("");
+  const uint64_t weight = errors(number_field(body, "weight")).value_or(100);
+  const uint64_t id = errors(number_field(body, "id")).value_or(0);
+  RETURN_IF_ERROR(errors.status());
   if (!raft) {
     return Status(Code::kInvalidArgument, "'raft' must be the node-to-node address, host:port");
   }
@@ -270,93 +274,93 @@ Status read_node(const Request& request, AddNodeRequest& node) {
 Status add_node(Admin& admin, const Request& request, const Responder& responder) {
   AddNodeRequest node;
   RETURN_IF_ERROR(read_node(request, node));
-  admin.add_node(node, answer_with(responder));
+  admin.add_node(node, move_counts_responder(responder));
   return Status::success();
 }
 
 Status remove_node(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError read;
-  const NodeId node = read(node_in_path(request));
-  const bool force = read(read_flag(request, "force"));
-  RETURN_IF_ERROR(read.status());
-  admin.remove_node(node, force, answer_with(responder));
+  FirstError errors;
+  const NodeId node = errors(node_id_from_path(request));
+  const bool force = errors(read_flag(request, "force"));
+  RETURN_IF_ERROR(errors.status());
+  admin.remove_node(node, force, move_counts_responder(responder));
   return Status::success();
 }
 
 Status replace_node(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError read;
-  const NodeId source = read(node_in_path(request));
-  const boost::json::object body = read(read_body(request, {"with"}));
-  const NodeId target = read(node_field(body, "with"));
-  RETURN_IF_ERROR(read.status());
-  admin.replace_node(source, target, answer_with(responder));
+  FirstError errors;
+  const NodeId source = errors(node_id_from_path(request));
+  const boost::json::object body = errors(read_body(request, {"with"}));
+  const NodeId target = errors(node_field(body, "with"));
+  RETURN_IF_ERROR(errors.status());
+  admin.replace_node(source, target, move_counts_responder(responder));
   return Status::success();
 }
 
 Status transfer(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError read;
-  const boost::json::object body = read(read_body(request, {"group", "to"}));
+  FirstError errors;
+  const boost::json::object body = errors(read_body(request, {"group", "to"}));
   // A missing field defaults to an out-of-range number, so that the range check below rejects it
   // too.
-  const uint64_t number = read(number_field(body, "group")).value_or(limits::kGroupsMax);
-  RETURN_IF_ERROR(read.status());
+  const uint64_t number = errors(number_field(body, "group")).value_or(limits::kGroupsMax);
+  RETURN_IF_ERROR(errors.status());
   if (number >= limits::kGroupsMax) {
     return Status(Code::kInvalidArgument, "'group' must be a group's number");
   }
   const GroupId group(static_cast<uint32_t>(number));
-  const NodeId target = read(node_field(body, "to"));
-  RETURN_IF_ERROR(read.status());
+  const NodeId target = errors(node_field(body, "to"));
+  RETURN_IF_ERROR(errors.status());
   // Only the group's leader can transfer its leadership. If this node is not the leader, the error
   // response has the leader's address, so that the client can ask there.
-  const std::string leader = admin.leader_http(group);
-  Admin::Done answer = answer_with(responder);
+  const std::string leader = admin.leader_http_address(group);
+  Admin::Done respond = move_counts_responder(responder);
   admin.transfer_leadership(
       group, target,
-      [responder, leader, answer = std::move(answer)](Result<PlannedMoveCounts> changed) mutable {
-        if (changed.ok() || changed.status().code() != Code::kNotLeader) {
-          answer(std::move(changed));
+      [responder, leader, respond = std::move(respond)](Result<PlannedMoveCounts> result) mutable {
+        if (result.ok() || result.status().code() != Code::kNotLeader) {
+          respond(std::move(result));
           return;
         }
-        Response response = error_response(changed.status());
+        Response response = error_response(result.status());
         response.headers.emplace_back("Quorate-Leader", leader);
         responder.send(std::move(response));
       });
   return Status::success();
 }
 
-Status note_backup(Admin& admin, const Request&, const Responder& responder) {
-  admin.note_backup();
+Status record_backup(Admin& admin, const Request&, const Responder& responder) {
+  admin.record_backup();
   send_object(responder, [](JsonWriter&) {});
   return Status::success();
 }
 
 Status rebalance(Admin& admin, const Request&, const Responder& responder) {
-  admin.rebalance(answer_with(responder));
+  admin.rebalance(move_counts_responder(responder));
   return Status::success();
 }
 
 Status finalize_upgrade(Admin& admin, const Request&, const Responder& responder) {
-  admin.finalize_upgrade([&admin, responder](Result<PlannedMoveCounts> changed) {
-    if (!changed.ok()) {
-      return responder.fail(changed.status());
+  admin.finalize_upgrade([&admin, responder](Result<PlannedMoveCounts> result) {
+    if (!result.ok()) {
+      return responder.fail(result.status());
     }
     send_object(responder, [&admin](JsonWriter& json) {
-      json.field("format_level", uint32_t{admin.status().active_level});
+      json.field("format_level", uint32_t{admin.status().active_format_level});
     });
   });
   return Status::success();
 }
 
 Status set_replication(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError read;
-  const boost::json::object body = read(read_body(request, {"replicas"}));
-  const uint64_t replicas = read(number_field(body, "replicas")).value_or(0);
-  RETURN_IF_ERROR(read.status());
+  FirstError errors;
+  const boost::json::object body = errors(read_body(request, {"replicas"}));
+  const uint64_t replicas = errors(number_field(body, "replicas")).value_or(0);
+  RETURN_IF_ERROR(errors.status());
   if (replicas == 0 || replicas > limits::kReplicasMax) {
     return Status(Code::kInvalidArgument,
                   "'replicas' must be from 1 to " + std::to_string(limits::kReplicasMax));
   }
-  admin.set_replication(static_cast<uint32_t>(replicas), answer_with(responder));
+  admin.set_replication(static_cast<uint32_t>(replicas), move_counts_responder(responder));
   return Status::success();
 }
 
@@ -372,7 +376,7 @@ Status set_leader_zones(Admin& admin, const Request& request, const Responder& r
   for (const boost::json::value& zone : list->get_array()) {
     zones.emplace_back(zone.get_string());
   }
-  admin.set_leader_zones(std::move(zones), answer_with(responder));
+  admin.set_leader_zones(std::move(zones), move_counts_responder(responder));
   return Status::success();
 }
 
@@ -393,15 +397,15 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .pattern = "/cluster/status",
       .group = "Cluster",
       .summary = "Nodes, groups, leaders, terms, lag and uptime, as this node sees them.",
-      .answer_example = R"({"node":1,"version":"0.1.0","leader":1,"ready":true,"nodes":[],)"
-                        R"("groups":[]})"},
+      .response_example = R"({"node":1,"version":"0.1.0","leader":1,"ready":true,"nodes":[],)"
+                          R"("groups":[]})"},
      get_status},
     {{.method = Method::kGet,
       .pattern = "/healthz",
       .group = "Cluster",
       .summary = "Liveness check for process supervisors. Returns 200 as long as the process is "
                  "responsive. The header Quorate-Node has the id of this node.",
-      .answer_example = "ok",
+      .response_example = "ok",
       .access = RouteAccess::kAnyone},
      get_health,
      true},
@@ -411,7 +415,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .summary =
           "Readiness check for load balancers and rolling restarts. Returns 200 if this node has "
           "caught up and can serve linearizable requests, and otherwise 503 with the reason.",
-      .answer_example = "ready",
+      .response_example = "ready",
       .access = RouteAccess::kAnyone},
      get_ready,
      true},
@@ -419,7 +423,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .pattern = "/metrics",
       .group = "Cluster",
       .summary = "Metrics in the Prometheus text format.",
-      .answer_example = "quorate_http_connections 3"},
+      .response_example = "quorate_http_connections 3"},
      get_metrics,
      true},
     {{.method = Method::kGet,
@@ -428,7 +432,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .summary =
           "The metrics of this node as JSON. Each series has its Prometheus name, and histograms "
           "have quantiles. Counters and histograms that are still zero are left out.",
-      .answer_example = R"({"node":1,"metrics":{"quorate_http_connections":3}})"},
+      .response_example = R"({"node":1,"metrics":{"quorate_http_connections":3}})"},
      get_metrics_json,
      true},
     {{.method = Method::kPost,
@@ -437,16 +441,16 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .summary = "Add a node. It gets its share of replicas once it is up and has caught up.",
       .body = BodyKind::kJson,
       .body_example = R"({"raft":"10.0.0.4:9004","http":"10.0.0.4:8004"})",
-      .answer_example = kChangedExample,
+      .response_example = kChangedExample,
       .access = RouteAccess::kAdmin,
-      .body_more = R"({"id":4,"resp":"10.0.0.4:7004","weight":100})"},
+      .body_extra_fields = R"({"id":4,"resp":"10.0.0.4:7004","weight":100})"},
      add_node},
     {{.method = Method::kDelete,
       .pattern = "/cluster/nodes/{id}",
       .group = "Cluster",
       .summary = "Move a node's replicas away, then remove it.",
       .parameters = kRemoveParameters,
-      .answer_example = kChangedExample,
+      .response_example = kChangedExample,
       .access = RouteAccess::kAdmin},
      remove_node},
     {{.method = Method::kPost,
@@ -456,7 +460,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .parameters = kIdParameters,
       .body = BodyKind::kJson,
       .body_example = R"({"with":4})",
-      .answer_example = kChangedExample,
+      .response_example = kChangedExample,
       .access = RouteAccess::kAdmin},
      replace_node},
     {{.method = Method::kPost,
@@ -465,14 +469,14 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .summary = "Transfer the leadership of a group to another of its voters.",
       .body = BodyKind::kJson,
       .body_example = R"({"group":3,"to":2})",
-      .answer_example = kChangedExample,
+      .response_example = kChangedExample,
       .access = RouteAccess::kAdmin},
      transfer},
     {{.method = Method::kPost,
       .pattern = "/cluster/rebalance",
       .group = "Cluster",
       .summary = "Rebalance replicas and leaders.",
-      .answer_example = kChangedExample,
+      .response_example = kChangedExample,
       .access = RouteAccess::kAdmin},
      rebalance},
     {{.method = Method::kPost,
@@ -480,7 +484,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .group = "Cluster",
       .summary = "Finalize a rolling upgrade: enable the new release's features once all nodes run "
                  "it. Afterwards no node can go back to an older release.",
-      .answer_example = R"({"format_level":1})",
+      .response_example = R"({"format_level":1})",
       .access = RouteAccess::kAdmin},
      finalize_upgrade},
     {{.method = Method::kPost,
@@ -488,9 +492,9 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .group = "Cluster",
       .summary = "Record that a backup has just completed. This sets the metric "
                  "quorate_backup_completed_seconds.",
-      .answer_example = "{}",
+      .response_example = "{}",
       .access = RouteAccess::kAdmin},
-     note_backup},
+     record_backup},
     {{.method = Method::kPost,
       .pattern = "/cluster/replication",
       .group = "Cluster",
@@ -498,7 +502,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
                  "replicas.",
       .body = BodyKind::kJson,
       .body_example = R"({"replicas":5})",
-      .answer_example = kChangedExample,
+      .response_example = kChangedExample,
       .access = RouteAccess::kAdmin},
      set_replication},
     {{.method = Method::kPost,
@@ -508,7 +512,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
                  "no preference.",
       .body = BodyKind::kJson,
       .body_example = R"({"zones":[]})",
-      .answer_example = kChangedExample,
+      .response_example = kChangedExample,
       .access = RouteAccess::kAdmin},
      set_leader_zones},
 };
@@ -519,14 +523,14 @@ std::string_view upgrade_state(const ClusterStatus& status) {
   if (!status.has_map) {
     return "unknown";
   }
-  uint8_t highest = status.active_level;
+  uint8_t highest = status.active_format_level;
   for (const NodeStatus& node : status.nodes) {
-    highest = std::max(highest, node.level.value_or(0));
+    highest = std::max(highest, node.format_level.value_or(0));
   }
   const auto is_upgraded = [highest](const NodeStatus& node) {
-    return node.state == "removed" || node.level == highest;
+    return node.state == "removed" || node.format_level == highest;
   };
-  if (highest == status.active_level) {
+  if (highest == status.active_format_level) {
     return "finalized";
   }
   if (std::ranges::all_of(status.nodes, is_upgraded)) {

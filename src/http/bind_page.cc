@@ -30,8 +30,8 @@ constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
     {".txt", "text/plain; charset=utf-8"}};
 
 std::string_view content_type_of(std::string_view name) {
-  for (const auto& [ending, type] : kTypes) {
-    if (name.ends_with(ending)) {
+  for (const auto& [extension, type] : kTypes) {
+    if (name.ends_with(extension)) {
       return type;
     }
   }
@@ -40,13 +40,13 @@ std::string_view content_type_of(std::string_view name) {
 
 struct StaticFile {
   std::string_view type;
-  std::string tag;
+  std::string etag;
   StaticBody body;
 };
 
-StaticFile file_of(std::string_view name, std::string bytes) {
-  std::string tag = "\"" + std::to_string(hash64(bytes)) + "\"";
-  return {content_type_of(name), std::move(tag), StaticBody(std::move(bytes))};
+StaticFile make_static_file(std::string_view name, std::string bytes) {
+  std::string etag = "\"" + std::to_string(hash64(bytes)) + "\"";
+  return {content_type_of(name), std::move(etag), StaticBody(std::move(bytes))};
 }
 
 class AssetFiles {
@@ -54,14 +54,14 @@ class AssetFiles {
   explicit AssetFiles(std::string directory) : directory_(std::move(directory)) {
     for (const Asset& asset : assets()) {
       if (!content_type_of(asset.name).empty()) {
-        files_.emplace(asset.name, file_of(asset.name, std::string(asset.bytes)));
+        files_.emplace(asset.name, make_static_file(asset.name, std::string(asset.bytes)));
       }
     }
   }
 
   [[nodiscard]] const StaticFile* find(const std::string& name) {
     if (!directory_.empty()) {
-      read(name);
+      reload_from_disk(name);
     }
     const auto found = files_.find(name);
     if (found == files_.end()) {
@@ -71,11 +71,11 @@ class AssetFiles {
   }
 
  private:
-  void read(const std::string& name) {
+  void reload_from_disk(const std::string& name) {
     files_.erase(name);
     std::ifstream input(directory_ + "/" + name, std::ios::binary);
     if (input && name.find('/') == name.npos && !content_type_of(name).empty()) {
-      files_.emplace(name, file_of(name, {std::istreambuf_iterator<char>(input), {}}));
+      files_.emplace(name, make_static_file(name, {std::istreambuf_iterator<char>(input), {}}));
     }
   }
 
@@ -83,21 +83,21 @@ class AssetFiles {
   std::map<std::string, StaticFile, std::less<>> files_;
 };
 
-void send(const StaticFile* file, std::string_view caching, const Request& request,
-          const Responder& responder) {
+void send_file(const StaticFile* file, std::string_view cache_control, const Request& request,
+               const Responder& responder) {
   if (file == nullptr) {
     responder.fail(Status(Code::kNotFound, "the web console has no such file"));
     return;
   }
   Response response;
   response.content_type = file->type;
-  response.headers.emplace_back("Cache-Control", caching);
-  response.headers.emplace_back("ETag", file->tag);
+  response.headers.emplace_back("Cache-Control", cache_control);
+  response.headers.emplace_back("ETag", file->etag);
   response.headers.emplace_back("Vary", "Accept-Encoding");
   response.headers.emplace_back("X-Content-Type-Options", "nosniff");
   response.headers.emplace_back("Referrer-Policy", "no-referrer");
   response.headers.emplace_back("Content-Security-Policy", kPolicy);
-  if (request.header("If-None-Match").value_or("").find(file->tag) != std::string_view::npos) {
+  if (request.header("If-None-Match").value_or("").find(file->etag) != std::string_view::npos) {
     response.status = 304;
     responder.send(std::move(response));
     return;
@@ -115,35 +115,35 @@ constexpr RouteDoc kPages[] = {{.method = Method::kGet,
                                 .pattern = "/",
                                 .group = kGroup,
                                 .summary = "The web console, which shows the cluster.",
-                                .answer_example = "<!doctype html>",
+                                .response_example = "<!doctype html>",
                                 .access = RouteAccess::kAnyone},
                                {.method = Method::kGet,
                                 .pattern = "/ui/{view...}",
                                 .group = kGroup,
                                 .summary = "A view of the web console.",
                                 .parameters = kView,
-                                .answer_example = "<!doctype html>",
+                                .response_example = "<!doctype html>",
                                 .access = RouteAccess::kAnyone}};
 constexpr RouteDoc kAsset = {.method = Method::kGet,
                              .pattern = "/ui/assets/{name}",
                              .group = kGroup,
                              .summary = "The scripts, styles and fonts of the web console.",
                              .parameters = kName,
-                             .answer_example = "import",
+                             .response_example = "import",
                              .access = RouteAccess::kAnyone};
 
 }  // namespace
 
 void bind_page(Router& router, const std::string& directory) {
   const auto files = std::make_shared<AssetFiles>(directory);
-  for (const RouteDoc& text : kPages) {
-    router.add(text, [files](const Request& request, const Responder& responder) {
-      send(files->find(std::string(kPage)), "no-cache", request, responder);
+  for (const RouteDoc& doc : kPages) {
+    router.add(doc, [files](const Request& request, const Responder& responder) {
+      send_file(files->find(std::string(kPage)), "no-cache", request, responder);
     });
   }
   router.add(kAsset, [files](const Request& request, const Responder& responder) {
-    send(files->find(request.parameter("name")), "public, max-age=31536000, immutable", request,
-         responder);
+    send_file(files->find(request.path_parameter("name")), "public, max-age=31536000, immutable",
+              request, responder);
   });
 }
 

@@ -17,7 +17,7 @@ class Recorded final : public Exchange {
   explicit Recorded(Request request) : request_(std::move(request)) {}
   [[nodiscard]] const Request& request() const override { return request_; }
   void send(Response response) override { answer = std::move(response); }
-  void on_gone(UniqueFunction<void()>) override {}
+  void on_disconnect(UniqueFunction<void()>) override {}
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response, UniqueFunction<void()>) override {
     return nullptr;
   }
@@ -38,7 +38,7 @@ class BindPageTest : public ::testing::Test {
     Request request;
     request.method = Method::kGet;
     request.headers = headers;
-    request.parameters = match.parameters;
+    request.path_parameters = match.parameters;
     const auto exchange = std::make_shared<Recorded>(std::move(request));
     match.route->handler(exchange->request(), Responder(exchange));
     return exchange->answer;
@@ -82,7 +82,7 @@ TEST_F(BindPageTest, a_file_is_sent_in_the_encoding_that_the_browser_prefers) {
     EXPECT_EQ(header(packed, "Content-Encoding"), name);
     EXPECT_TRUE(packed.is_encoded);
     EXPECT_LT(packed.body.size(), script->bytes.size() / 2);
-    EXPECT_EQ(*unpack(coding, packed.body, script->bytes.size()), script->bytes);
+    EXPECT_EQ(*decompress_body(coding, packed.body, script->bytes.size()), script->bytes);
   }
 }
 

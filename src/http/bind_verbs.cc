@@ -39,8 +39,8 @@ struct VerbRoute {
   verb::HttpRoute http;
   std::string summary = {};
   std::vector<ParameterDoc> parameters = {};
-  std::string body = {};
-  std::string answer = {};
+  std::string body_example = {};
+  std::string response_example = {};
 };
 
 std::string_view schema_type_of(const FieldInfo& field) {
@@ -53,10 +53,10 @@ std::string_view schema_type_of(const FieldInfo& field) {
   return "string";
 }
 
-Method method_named(std::string_view name) {
-  for (const Method each : {Method::kGet, Method::kPut, Method::kDelete}) {
-    if (name == name_of(each)) {
-      return each;
+Method parse_method(std::string_view name) {
+  for (const Method method : {Method::kGet, Method::kPut, Method::kDelete}) {
+    if (name == name_of(method)) {
+      return method;
     }
   }
   ASSERT(name == name_of(Method::kPost));
@@ -64,32 +64,32 @@ Method method_named(std::string_view name) {
 }
 
 void add_parameters(VerbRoute& route, const std::vector<FieldInfo>& fields) {
-  std::string shown;
+  std::string body_fields;
   for (const FieldInfo& field : fields) {
     if (route.http.names(field.name)) {
       route.parameters.push_back(
           {field.name, ParameterLocation::kPath, "string", field.rule->text});
-    } else if (route.http.asks(field)) {
+    } else if (route.http.is_query_parameter(field)) {
       route.parameters.push_back(
           {field.name, ParameterLocation::kQuery, schema_type_of(field), field.rule->text});
     } else {
-      shown += (shown.empty() ? "\"" : ",\"") + std::string(field.name) +
-               "\":" + verb::example_of(field);
+      body_fields += (body_fields.empty() ? "\"" : ",\"") + std::string(field.name) +
+                     "\":" + verb::example_of(field);
     }
   }
   if (route.verb.may_wait && !route.http.has_body()) {
     route.parameters.push_back({kWait.name, ParameterLocation::kQuery, "string", kWaitRule.text});
   } else if (route.verb.may_wait) {
-    if (shown.empty()) {
-      shown += R"("wait":"20s")";
+    if (body_fields.empty()) {
+      body_fields += R"("wait":"20s")";
     } else {
-      shown += R"(,"wait":"20s")";
+      body_fields += R"(,"wait":"20s")";
     }
   }
-  if (route.http.has_body() && !shown.empty()) {
-    route.body = "{" + shown + "}";
+  if (route.http.has_body() && !body_fields.empty()) {
+    route.body_example = "{" + body_fields + "}";
   } else {
-    route.body = "";
+    route.body_example = "";
   }
   if (route.verb.can_be_fenced) {
     route.parameters.insert(route.parameters.end(), {kFenceParameter, kDomainParameter});
@@ -102,7 +102,8 @@ void add_parameters(VerbRoute& route, const std::vector<FieldInfo>& fields) {
   route.parameters.push_back(kTimeoutParameter);
 }
 
-void run(const VerbRoute& route, const Request& request, const Responder& responder) {
+void handle_verb_request(const VerbRoute& route, const Request& request,
+                         const Responder& responder) {
   Result<verb::CallOptions> options = read_options(request, route.verb);
   if (!options.ok()) {
     responder.fail(options.status());
@@ -112,9 +113,9 @@ void run(const VerbRoute& route, const Request& request, const Responder& respon
                                                         : JsonFieldSource::FieldLocation::kQuery);
   if (route.verb.may_wait) {
     const Duration wait = source.duration(kWait).value_or(Duration());
-    options->until = wait == Duration() ? Instant() : route.clock.now() + wait;
+    options->wait_until = wait == Duration() ? Instant() : route.clock.now() + wait;
   }
-  const uint64_t call =
+  const uint64_t call_id =
       route.api.call(route.verb, source, *options,
                      [responder, &clock = route.clock](const Result<verb::AnyAnswerRef>& answer,
                                                        const state::AnswerOrigin& origin) {
@@ -123,33 +124,33 @@ void run(const VerbRoute& route, const Request& request, const Responder& respon
   // Cancel the call if the client disconnects while waiting. A call that can wait has a nonzero id.
   // `may_wait` only marks the commands that get the generic `wait` parameter above. Others, such as
   // acquiring a lock, can block too.
-  const bool is_asked_once = route.verb.may_wait && options->until == Instant();
-  if (call != 0 && !is_asked_once) {
-    give_up_if_gone(route.api, call, responder);
+  const bool is_non_blocking = route.verb.may_wait && options->wait_until == Instant();
+  if (call_id != 0 && !is_non_blocking) {
+    cancel_on_disconnect(route.api, call_id, responder);
   }
 }
 
-void bind(std::shared_ptr<VerbRoute> route, Router& router) {
+void add_verb_route(std::shared_ptr<VerbRoute> route, Router& router) {
   const std::vector<FieldInfo> fields = verb::fields_of(route->verb);
   add_parameters(*route, fields);
-  route->answer = example_of_answer(route->verb);
+  route->response_example = example_response(route->verb);
   const verb::Verb& verb = route->verb.verb;
   route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
-  const RouteDoc text = {.method = method_named(route->http.method),
-                         .pattern = route->http.pattern,
-                         .group = route->api.name().text,
-                         .summary = route->summary,
-                         .parameters = route->parameters,
-                         .body = route->body.empty() ? BodyKind::kNone : BodyKind::kJson,
-                         .body_example = route->body,
-                         .answer_example = route->answer,
-                         .waits = route->verb.may_wait || verb.waits,
-                         .administers = route->verb.administers(),
-                         .destroys = route->verb.destroys()};
-  router.add(text, [route, text](const Request& request, const Responder& responder) {
-    const Status status = check_query(request, text.parameters);
+  const RouteDoc doc = {.method = parse_method(route->http.method),
+                        .pattern = route->http.pattern,
+                        .group = route->api.name().text,
+                        .summary = route->summary,
+                        .parameters = route->parameters,
+                        .body = route->body_example.empty() ? BodyKind::kNone : BodyKind::kJson,
+                        .body_example = route->body_example,
+                        .response_example = route->response_example,
+                        .may_block = route->verb.may_wait || verb.waits,
+                        .administers = route->verb.is_administrative(),
+                        .is_destructive = route->verb.is_destructive()};
+  router.add(doc, [route, doc](const Request& request, const Responder& responder) {
+    const Status status = check_query(request, doc.parameters);
     if (status.ok()) {
-      run(*route, request, responder);
+      handle_verb_request(*route, request, responder);
     } else {
       responder.fail(status);
     }
@@ -160,35 +161,38 @@ void bind(std::shared_ptr<VerbRoute> route, Router& router) {
 
 void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router) {
   for (const VerbInfo& verb : api.verbs()) {
-    bind(std::make_shared<VerbRoute>(VerbRoute{.api = api,
-                                               .clock = clock,
-                                               .verb = verb,
-                                               .http = verb::http_route_of(api.name(), verb)}),
-         router);
+    add_verb_route(
+        std::make_shared<VerbRoute>(VerbRoute{.api = api,
+                                              .clock = clock,
+                                              .verb = verb,
+                                              .http = verb::http_route_of(api.name(), verb)}),
+        router);
   }
 }
 
-std::string example_of_answer(const VerbInfo& verb) {
+std::string example_response(const VerbInfo& verb) {
   std::string example;
   JsonWriter json(example);
   JsonFieldSink sink(json, Stamp(), JsonFieldSink::Kind::kExample);
   json.begin_object();
-  verb.show(sink);
+  verb.write_example(sink);
   json.end_object();
   return example;
 }
 
 Result<verb::CallOptions> read_options(const Request& request, const VerbInfo& verb) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  verb::CallOptions options = {.timeout = call->timeout, .caller = call->caller, .key = call->key};
+  const Result<CallOptions> common_options = read_call_options(request);
+  RETURN_IF_ERROR(common_options);
+  verb::CallOptions options = {.timeout = common_options->timeout,
+                               .caller = common_options->caller,
+                               .key = common_options->key};
   if (verb.can_be_fenced) {
     const Result<verb::Fence> fence = read_fence(request);
     RETURN_IF_ERROR(fence);
     options.fence = *fence;
   }
   if (verb.is_query) {
-    const Result<state::ReadMode> mode = read_mode(request);
+    const Result<state::ReadMode> mode = parse_read_mode(request);
     RETURN_IF_ERROR(mode);
     options.mode = *mode;
   }
@@ -198,7 +202,7 @@ Result<verb::CallOptions> read_options(const Request& request, const VerbInfo& v
 void send_answer(const Result<verb::AnyAnswerRef>& answer, const state::AnswerOrigin& origin,
                  Stamp now, const Responder& responder) {
   if (!answer.ok()) {
-    fail_from(responder, answer.status(), origin);
+    fail_with_origin(responder, answer.status(), origin);
     return;
   }
   Response response;
@@ -209,13 +213,13 @@ void send_answer(const Result<verb::AnyAnswerRef>& answer, const state::AnswerOr
   answer->print(sink);
   json.end_object();
   response.body += '\n';
-  add_origin(origin, response);
+  add_origin_headers(origin, response);
   responder.send(std::move(response));
 }
 
-void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& responder) {
-  responder.on_gone([&api, call, responder] {
-    api.give_up(call);
+void cancel_on_disconnect(const verb::AnyApi& api, uint64_t call_id, const Responder& responder) {
+  responder.on_disconnect([&api, call_id, responder] {
+    api.cancel(call_id);
     responder.fail(Status(Code::kUnavailable, "this node is stopping, so the wait was cancelled"));
   });
 }

@@ -51,12 +51,12 @@ void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router
 // or query, and determines which options apply.
 [[nodiscard]] Result<verb::CallOptions> read_options(const Request& request,
                                                      const verb::VerbInfo& verb);
-// send_answer() sends `answer`, or its error, as a JSON response. sender_of() wraps send_answer()
-// in a completion callback that can be passed to a service's typed Api.
+// send_answer() sends `answer`, or its error, as a JSON response. response_callback() wraps
+// send_answer() in a completion callback that can be passed to a service's typed Api.
 void send_answer(const Result<verb::AnyAnswerRef>& answer, const state::AnswerOrigin& origin,
                  Stamp now, const Responder& responder);
 template <class Answer>
-[[nodiscard]] auto sender_of(const Responder& responder, const env::Clock& clock) {
+[[nodiscard]] auto response_callback(const Responder& responder, const env::Clock& clock) {
   return [responder, &clock](const Result<Answer>& answer, const state::AnswerOrigin& origin) {
     if (answer.ok()) {
       send_answer(verb::AnyAnswerRef(*answer), origin, clock.wall(), responder);
@@ -66,10 +66,10 @@ template <class Answer>
   };
 }
 // Cancels a waiting call when the client disconnects or the server stops.
-void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& responder);
+void cancel_on_disconnect(const verb::AnyApi& api, uint64_t call_id, const Responder& responder);
 
 // Returns an example response of the command or query, with all its fields, for the documentation.
-[[nodiscard]] std::string example_of_answer(const verb::VerbInfo& verb);
+[[nodiscard]] std::string example_response(const verb::VerbInfo& verb);
 
 // The objects that the hand-written routes of a service need. All must outlive the router.
 struct ServiceDependencies {

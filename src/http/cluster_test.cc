@@ -40,7 +40,7 @@ class RecordingAdmin final : public Admin {
     return is_ready;
   }
   [[nodiscard]] const Metrics& metrics() override { return counted; }
-  [[nodiscard]] std::string leader_http(GroupId) override { return "leader:1"; }
+  [[nodiscard]] std::string leader_http_address(GroupId) override { return "leader:1"; }
   void add_node(const AddNodeRequest& node, Done done) override {
     call_text = "add " + node.raft_address + " " + std::to_string(node.weight);
     done(PlannedMoveCounts{.node = NodeId(4), .replicas_to_move = 9});
@@ -57,7 +57,7 @@ class RecordingAdmin final : public Admin {
     call_text = "transfer " + std::to_string(group.value()) + " " + std::to_string(target.value());
     done(PlannedMoveCounts());
   }
-  void note_backup() override {}
+  void record_backup() override {}
   void rebalance(Done done) override {
     call_text = "rebalance";
     done(PlannedMoveCounts());
@@ -177,16 +177,16 @@ TEST(docs, the_generated_documents_name_every_route) {
   EXPECT_EQ(openapi.at("info").at("version").as_string(), "1.2.3");
   for (const Router::Route& route : router.routes()) {
     EXPECT_TRUE(
-        openapi.at("paths").as_object().contains(boost::json::string_view(route.text.pattern)))
-        << route.text.pattern;
-    EXPECT_NE(page.find(route.text.pattern), std::string::npos);
-    EXPECT_FALSE(route.text.summary.empty());
+        openapi.at("paths").as_object().contains(boost::json::string_view(route.doc.pattern)))
+        << route.doc.pattern;
+    EXPECT_NE(page.find(route.doc.pattern), std::string::npos);
+    EXPECT_FALSE(route.doc.summary.empty());
     const boost::json::value& operation = openapi.at("paths")
-                                              .at(boost::json::string_view(route.text.pattern))
-                                              .at(route.text.method == Method::kGet    ? "get"
-                                                  : route.text.method == Method::kPut  ? "put"
-                                                  : route.text.method == Method::kPost ? "post"
-                                                                                       : "delete");
+                                              .at(boost::json::string_view(route.doc.pattern))
+                                              .at(route.doc.method == Method::kGet    ? "get"
+                                                  : route.doc.method == Method::kPut  ? "put"
+                                                  : route.doc.method == Method::kPost ? "post"
+                                                                                      : "delete");
     EXPECT_TRUE(operation.at("responses")
                     .at("200")
                     .at("content")
@@ -195,7 +195,7 @@ TEST(docs, the_generated_documents_name_every_route) {
                     ->value()
                     .as_object()
                     .contains("schema"));
-    if (route.text.body == BodyKind::kJson) {
+    if (route.doc.body == BodyKind::kJson) {
       EXPECT_FALSE(operation.at("requestBody")
                        .at("content")
                        .at("application/json")
@@ -203,7 +203,7 @@ TEST(docs, the_generated_documents_name_every_route) {
                        .at("properties")
                        .as_object()
                        .empty())
-          << route.text.pattern;
+          << route.doc.pattern;
     }
   }
 }

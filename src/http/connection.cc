@@ -30,7 +30,7 @@ constexpr Duration kRestOfHead = Duration::seconds(1);
 constexpr char kFull[] =
     "this node has no buffer space left for unfinished requests; try another node, or try later";
 
-std::string allow_of(const std::vector<Method>& methods) {
+std::string format_allow_header(const std::vector<Method>& methods) {
   std::string text;
   for (const Method method : methods) {
     text.append(name_of(method)).append(", ");
@@ -39,13 +39,13 @@ std::string allow_of(const std::vector<Method>& methods) {
 }
 
 // True if the path has an empty segment, as in "/v1/kv/" and "/v1/locks//acquire".
-bool has_gap(const RequestTarget& target) {
+bool has_empty_segment(const RequestTarget& target) {
   return std::any_of(target.segments.begin(), target.segments.end(),
                      [](std::string_view segment) { return segment.empty(); });
 }
 
 // Rejects a request that has a query parameter twice, because it is unclear which value was meant.
-Status check_once_each(const Request& request) {
+Status check_no_duplicate_parameters(const Request& request) {
   std::set<std::string_view> names;
   for (const auto& [name, value] : request.query) {
     if (!names.insert(name).second) {
@@ -68,18 +68,18 @@ Response decoding_error(const Status& status) {
 // the same cluster as before. The request is refused if the header names a different cluster. It is
 // refused too while this node does not know its cluster, because the request would wait and could
 // later run in the wrong cluster.
-Status check_cluster(const Request& request, const ServerOptions& options) {
-  const std::string_view wanted = request.header(kClusterHeader).value_or("any");
-  std::string own;
-  if (wanted != "any") {
-    own = options.identity();
+Status check_cluster_identity(const Request& request, const ServerOptions& options) {
+  const std::string_view expected_identity = request.header(kClusterHeader).value_or("any");
+  std::string local_identity;
+  if (expected_identity != "any") {
+    local_identity = options.identity();
   }
-  if (wanted == "any" || wanted == own) {
+  if (expected_identity == "any" || expected_identity == local_identity) {
     return Status::success();
   }
   return Status(
       Code::kUnavailable,
-      own.empty()
+      local_identity.empty()
           ? "this node does not know yet which cluster it belongs to"
           : "this node belongs to another cluster than the one that the client used before");
 }
@@ -87,20 +87,20 @@ Status check_cluster(const Request& request, const ServerOptions& options) {
 }  // namespace
 
 Connection::Connection(std::shared_ptr<Server::SharedState> shared,
-                       std::unique_ptr<listener::Stream> stream, AcceptInfo origin)
-    : listener::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
+                       std::unique_ptr<listener::Stream> stream, AcceptInfo accept_info)
+    : listener::Connection(shared, std::move(stream), accept_info), shared_(std::move(shared)) {}
 
-void Connection::enter(State state, Duration allowed) {
+void Connection::enter_state(State state, Duration timeout) {
   state_ = state;
-  set_deadline(shared_->now() + allowed);
+  set_deadline(shared_->now() + timeout);
 }
 
-bool Connection::needs_login() const { return shared_->options.gate != nullptr; }
+bool Connection::needs_login() const { return shared_->options.authenticator != nullptr; }
 
-void Connection::on_open() { enter(State::kIdle, shared_->options.idle_timeout); }
+void Connection::on_open() { enter_state(State::kIdle, shared_->options.idle_timeout); }
 
-void Connection::refuse(RejectReason why) {
-  switch (why) {
+void Connection::refuse(RejectReason reason) {
+  switch (reason) {
     case RejectReason::kTlsExpected:
       return fail(400, Code::kInvalidArgument,
                   "this port speaks TLS: use https:// (quorate: --tls-authority FILE)");
@@ -111,17 +111,18 @@ void Connection::refuse(RejectReason why) {
   }
 }
 
-bool Connection::may_take() const {
+bool Connection::is_ready_for_request() const {
   return state_ == State::kIdle || state_ == State::kHead || state_ == State::kBody;
 }
 
 // While a handler is busy, the socket is not read. The exception is a handler that has asked to be
-// told of a disconnection (gone_), since only a read can detect that.
+// told of a disconnection (on_disconnect_), since only a read can detect that.
 bool Connection::wants_input() const {
-  return may_take() || state_ == State::kStreaming || (state_ == State::kHandling && gone_);
+  return is_ready_for_request() || state_ == State::kStreaming ||
+         (state_ == State::kHandling && on_disconnect_);
 }
 
-bool Connection::take_next() {
+bool Connection::process_next_request() {
   if (!parse()) {
     return false;
   }
@@ -139,16 +140,18 @@ bool Connection::parse() {
     const size_t used =
         parser_->put(boost::asio::const_buffer(input().data(), input().size()), error);
     consume(used);
-    taken_bytes_ += used;
-    if (!check(error) || (parser_->is_header_done() && !head_seen_ && !after_head())) {
+    parsed_bytes_ += used;
+    if (!check_parse_error(error) ||
+        (parser_->is_header_done() && !head_seen_ && !on_head_complete())) {
       return false;
     }
     if (parser_->is_done()) {
       return true;
     }
-    if (used == 0 && input().size() >= room_max()) {
+    if (used == 0 && input().size() >= input_buffer_max()) {
       fail(431, Code::kTooLarge,
-           "a chunk extension or the trailer is over " + std::to_string(room_max()) + " bytes");
+           "a chunk extension or the trailer is over " + std::to_string(input_buffer_max()) +
+               " bytes");
       return false;
     }
     if (used == 0) {
@@ -159,9 +162,9 @@ bool Connection::parse() {
 }
 
 void Connection::begin_head() {
-  enter(State::kHead, shared_->options.header_timeout);
+  enter_state(State::kHead, shared_->options.header_timeout);
   head_seen_ = false;
-  taken_bytes_ = 0;
+  parsed_bytes_ = 0;
   parser_.emplace();
   parser_->eager(true);
   parser_->header_limit(static_cast<uint32_t>(shared_->options.header_bytes_max));
@@ -169,7 +172,7 @@ void Connection::begin_head() {
 }
 
 // If `error` is a parse error, sends an error response and returns false.
-bool Connection::check(const boost::system::error_code& error) {
+bool Connection::check_parse_error(const boost::system::error_code& error) {
   if (!error || error == beast::error::need_more) {
     return true;
   }
@@ -186,13 +189,13 @@ bool Connection::check(const boost::system::error_code& error) {
   return false;
 }
 
-size_t Connection::room_max() const {
+size_t Connection::input_buffer_max() const {
   return std::max(shared_->options.header_bytes_max + kInputBytesIdle, kInputBytesBody);
 }
 
 // Called when the headers are complete. Returns false if parsing must not go on: the request was
 // refused, or its sender must be authenticated before the body is read.
-bool Connection::after_head() {
+bool Connection::on_head_complete() {
   head_seen_ = true;
   const auto& head = parser_->get();
   const auto codings = head[beast::field::transfer_encoding];
@@ -205,9 +208,9 @@ bool Connection::after_head() {
   if (parser_->is_done()) {
     return true;
   }
-  if (shared_->options.gate != nullptr && is_large()) {
-    admit_sender();
-    return is(State::kBody);
+  if (shared_->options.authenticator != nullptr && has_large_body()) {
+    authenticate_before_body();
+    return is_in_state(State::kBody);
   }
   return begin_body();
 }
@@ -216,11 +219,11 @@ bool Connection::after_head() {
 // it.
 bool Connection::begin_body() {
   if (parser_->content_length().value_or(0) >
-      shared_->input()->room() + listener::ByteBudget::kFreeBytes) {
+      shared_->input_budget()->available() + listener::ByteBudget::kFreeBytes) {
     fail(503, Code::kResourceExhausted, kFull);
     return false;
   }
-  enter(State::kBody, shared_->options.body_timeout);
+  enter_state(State::kBody, shared_->options.body_timeout);
   if (boost::beast::iequals(parser_->get()[beast::field::expect], "100-continue")) {
     output().add("HTTP/1.1 100 Continue\r\n\r\n");
   }
@@ -228,7 +231,7 @@ bool Connection::begin_body() {
 }
 
 // True if the request body is larger than kBodyBytesOfStrangers, or if its length is unknown.
-bool Connection::is_large() const {
+bool Connection::has_large_body() const {
   const auto length = parser_->content_length();
   return !length.has_value() || *length > kBodyBytesOfStrangers;
 }
@@ -236,22 +239,23 @@ bool Connection::is_large() const {
 void Connection::dispatch() {
   state_ = State::kHandling;
   set_deadline(Instant::never());  // the handler has timeouts of its own
-  admitted_.reset();
+  authenticated_exchange_.reset();
   auto exchange = std::make_shared<SocketExchange>(self(), parser_->release(), peer(),
-                                                   take_input_share(), shared_->now());
+                                                   take_input_reservation(), shared_->now());
   parser_.reset();
-  taken_bytes_ = 0;
+  parsed_bytes_ = 0;
   const auto& headers = exchange->request().headers;
-  const auto hosts = std::count_if(headers.begin(), headers.end(), [](const auto& header) {
-    return boost::beast::iequals({header.first.data(), header.first.size()}, "host");
-  });
-  if (hosts > 1 || (hosts == 0 && !exchange->old_version())) {
-    exchange->send(error_response(
-        Status(Code::kInvalidArgument, hosts == 0 ? "HTTP/1.1 needs a Host header"
-                                                  : "a request must have one Host header")));
+  const auto host_header_count =
+      std::count_if(headers.begin(), headers.end(), [](const auto& header) {
+        return boost::beast::iequals({header.first.data(), header.first.size()}, "host");
+      });
+  if (host_header_count > 1 || (host_header_count == 0 && !exchange->is_http_1_0())) {
+    exchange->send(error_response(Status(
+        Code::kInvalidArgument, host_header_count == 0 ? "HTTP/1.1 needs a Host header"
+                                                       : "a request must have one Host header")));
     return;
   }
-  if (exchange->is_long_work()) {
+  if (exchange->has_expensive_body()) {
     shared_->queue_work(Server::SharedState::kLargeBodies,
                         [self = self(), exchange] { self->route(exchange); });
   } else {
@@ -269,21 +273,21 @@ void Connection::route(const std::shared_ptr<SocketExchange>& exchange) {
     return;
   }
   Router::Match match = target ? shared_->router.find(request.method, *target) : Router::Match();
-  const bool reads = request.method == Method::kGet || request.method == Method::kHead ||
-                     request.method == Method::kOptions;
-  const bool changes = !reads || (match.route != nullptr && match.route->text.changes);
-  if (changes && is_of_another_site(request)) {
+  const bool is_read = request.method == Method::kGet || request.method == Method::kHead ||
+                       request.method == Method::kOptions;
+  const bool is_write = !is_read || (match.route != nullptr && match.route->doc.is_mutating_get);
+  if (is_write && is_cross_site(request)) {
     exchange->send(error_response(Status(
         Code::kPermissionDenied,
         "requests from a page of another site must not change "
         "data; programs must not send Origin, Sec-Fetch-Site or the User-Agent of a browser")));
     return;
   }
-  const bool known = !match.allowed.empty() || request.target == "*";
-  if (match.route == nullptr && target && has_gap(*target)) {
+  const bool is_known_path = !match.allowed_methods.empty() || request.target == "*";
+  if (match.route == nullptr && target && has_empty_segment(*target)) {
     exchange->send(error_response(
         Status(Code::kInvalidArgument, "a name in the path " + path() + " is empty (see /docs)")));
-  } else if (match.route == nullptr && !known) {
+  } else if (match.route == nullptr && !is_known_path) {
     exchange->send(
         error_response(Status(Code::kNotFound, "no such path: " + path() + " (see /docs)")));
   } else if (match.route == nullptr) {
@@ -295,20 +299,22 @@ void Connection::route(const std::shared_ptr<SocketExchange>& exchange) {
           Code::kInvalidArgument, path() + " does not take this method; see the Allow header"));
       response.status = 405;
     }
-    response.headers.emplace_back("Allow", allow_of(match.allowed));
+    response.headers.emplace_back("Allow", format_allow_header(match.allowed_methods));
     exchange->send(std::move(response));
   } else if (match.bad_encoding) {
     exchange->send(error_response(Status(
         Code::kInvalidArgument, "a percent sign in a path must be followed by two hex digits")));
-  } else if (const Status own = check_cluster(exchange->request(), shared_->options); !own.ok()) {
-    exchange->send(error_response(own));
+  } else if (const Status cluster_check =
+                 check_cluster_identity(exchange->request(), shared_->options);
+             !cluster_check.ok()) {
+    exchange->send(error_response(cluster_check));
   } else {
     Router::Route* found = match.route;
     exchange->set_match(found, std::move(*target), std::move(match));
-    if (found->text.access == RouteAccess::kAnyone) {
+    if (found->doc.access == RouteAccess::kAnyone) {
       handle(shared_, exchange);
     } else {
-      enter_gate(exchange);
+      start_authentication(exchange);
     }
   }
 }
@@ -324,49 +330,50 @@ void Connection::handle(const std::weak_ptr<Server::SharedState>& server,
   }
   const std::optional<Status> decoded = exchange->decode_body(shared->options.body_bytes_max);
   if (!decoded.has_value()) {
-    const auto resume = exchange->request().caller != nullptr ? admit : handle;
+    const auto resume = exchange->request().caller != nullptr ? authenticate_and_handle : handle;
     shared->queue_work(Server::SharedState::kLargeBodies,
                        std::bind_front(resume, server, exchange));
   } else if (!decoded->ok()) {
     exchange->send(decoding_error(*decoded));
-  } else if (const Status once = check_once_each(exchange->request()); !once.ok()) {
-    exchange->send(error_response(once));
-  } else if (const Status headers = exchange->resolve_headers(); !headers.ok()) {
-    exchange->send(error_response(headers));
+  } else if (const Status duplicate_check = check_no_duplicate_parameters(exchange->request());
+             !duplicate_check.ok()) {
+    exchange->send(error_response(duplicate_check));
+  } else if (const Status header_check = exchange->resolve_headers(); !header_check.ok()) {
+    exchange->send(error_response(header_check));
   } else {
-    note_if_destructive(shared->options.gate, *exchange);
+    audit_if_destructive(shared->options.authenticator, *exchange);
     shared->run_handler(exchange);
   }
 }
 
-Connection::InputBufferSizes Connection::plan_room() {
-  size_t wanted = kInputBytesSmallBody;
-  if (!is(State::kBody)) {
-    wanted = kInputBytesIdle;
-  } else if (is_large()) {
-    wanted = kInputBytesBody;
+Connection::InputBufferSizes Connection::input_buffer_sizes() {
+  size_t buffer_size = kInputBytesSmallBody;
+  if (!is_in_state(State::kBody)) {
+    buffer_size = kInputBytesIdle;
+  } else if (has_large_body()) {
+    buffer_size = kInputBytesBody;
   }
-  return {.wanted = wanted, .kept_max = wanted, .max = room_max()};
+  return {.preferred = buffer_size, .shrink_threshold = buffer_size, .max = input_buffer_max()};
 }
 
 // The client will send no more data. Its earlier requests are still answered.
 void Connection::on_input_end() {
-  if (state_ == State::kHandling && !gone_) {
-    return;  // advance() ends the connection after the response
+  if (state_ == State::kHandling && !on_disconnect_) {
+    return;  // process_requests() ends the connection after the response
   }
-  if (may_take() && (!input().empty() || output_bytes() > 0)) {
-    advance();
+  if (is_ready_for_request() && (!input().empty() || output_bytes() > 0)) {
+    process_requests();
   } else {
     close();
   }
 }
 
-void Connection::check_time(Instant now) {
+void Connection::check_timeouts(Instant now) {
   if ((state_ == State::kHandling || state_ == State::kStreaming) && now >= recheck_at_) {
     recheck_rights(now);
   }
-  if (is(State::kStreaming) && now >= ping_at_) {
-    ping_at_ = now + shared_->options.stream_ping;
+  if (is_in_state(State::kStreaming) && now >= ping_at_) {
+    ping_at_ = now + shared_->options.stream_ping_interval;
     if (output_bytes() == 0) {  // no ping is needed while output is still pending
       write_stream(": still here\n\n");
     }
@@ -383,28 +390,28 @@ void Connection::check_time(Instant now) {
 }
 
 // A disconnect is only noticed by reading, so this starts a read.
-void Connection::watch_client(UniqueFunction<void()> gone) {
-  gone_ = std::move(gone);
+void Connection::watch_for_disconnect(UniqueFunction<void()> on_disconnect) {
+  on_disconnect_ = std::move(on_disconnect);
   read();
 }
 
-void Connection::tell_gone() {
-  if (gone_) {
-    UniqueFunction<void()> gone = std::move(gone_);
-    gone_ = nullptr;
-    gone();
+void Connection::notify_disconnect() {
+  if (on_disconnect_) {
+    UniqueFunction<void()> on_disconnect = std::move(on_disconnect_);
+    on_disconnect_ = nullptr;
+    on_disconnect();
   }
 }
 
 void Connection::on_drain() {
   if (state_ == State::kStreaming) {
-    tell_gone();
-    if (is(State::kStreaming)) {
+    notify_disconnect();
+    if (is_in_state(State::kStreaming)) {
       finish_stream();
     }
-  } else if (state_ == State::kHandling && gone_) {
-    tell_gone();
-    if (is(State::kHandling)) {
+  } else if (state_ == State::kHandling && on_disconnect_) {
+    notify_disconnect();
+    if (is_in_state(State::kHandling)) {
       fail(503, Code::kUnavailable, "this node is stopping; try another node");
     }
   } else if (state_ == State::kHead) {

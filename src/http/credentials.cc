@@ -7,7 +7,7 @@ namespace quorate::http {
 namespace {
 
 // Returns the rest of the header if it begins with the scheme, ignoring case.
-std::optional<std::string_view> after_scheme(std::string_view header, std::string_view scheme) {
+std::optional<std::string_view> strip_scheme(std::string_view header, std::string_view scheme) {
   if (header.size() <= scheme.size() || header[scheme.size()] != ' ') {
     return std::nullopt;
   }
@@ -27,20 +27,21 @@ Result<listener::Credentials> read_credentials(std::string_view header) {
   if (header.empty()) {
     return listener::Credentials();
   }
-  const Status unreadable(Code::kUnauthenticated, "cannot parse the Authorization header");
-  if (const auto token = after_scheme(header, "bearer")) {
+  const Status malformed_error(Code::kUnauthenticated, "cannot parse the Authorization header");
+  if (const auto token = strip_scheme(header, "bearer")) {
     if (token->empty()) {
-      return unreadable;
+      return malformed_error;
     }
     return listener::Credentials{"", std::string(*token)};
   }
-  const auto encoded = after_scheme(header, "basic");
-  const auto pair = encoded ? base64_decode(*encoded) : std::nullopt;
-  const size_t colon = pair ? pair->find(':') : std::string::npos;
+  const auto encoded = strip_scheme(header, "basic");
+  const auto user_and_password = encoded ? base64_decode(*encoded) : std::nullopt;
+  const size_t colon = user_and_password ? user_and_password->find(':') : std::string::npos;
   if (colon == std::string::npos || colon == 0) {
-    return unreadable;
+    return malformed_error;
   }
-  return listener::Credentials{pair->substr(0, colon), pair->substr(colon + 1)};
+  return listener::Credentials{user_and_password->substr(0, colon),
+                               user_and_password->substr(colon + 1)};
 }
 
 }  // namespace quorate::http

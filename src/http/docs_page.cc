@@ -14,7 +14,7 @@
 namespace quorate::http {
 namespace {
 
-std::string_view place_of(ParameterLocation in) {
+std::string_view location_name(ParameterLocation in) {
   switch (in) {
     case ParameterLocation::kPath: return "path";
     case ParameterLocation::kQuery: return "query";
@@ -24,7 +24,7 @@ std::string_view place_of(ParameterLocation in) {
 }
 
 // In OpenAPI, a path parameter cannot span several segments, so "{key...}" becomes "{key}".
-std::string plain_pattern(std::string_view pattern) {
+std::string openapi_path(std::string_view pattern) {
   std::string text(pattern);
   for (size_t at = text.find("...}"); at != std::string::npos; at = text.find("...}")) {
     text.erase(at, 3);
@@ -36,7 +36,7 @@ bool is_json(std::string_view example) {
   return example.starts_with("{") || example.starts_with("[");
 }
 
-boost::json::value parsed(std::string_view text) {
+boost::json::value parse_json_or_null(std::string_view text) {
   boost::system::error_code error;
   boost::json::value value = boost::json::parse({text.data(), text.size()}, error);
   if (error) {
@@ -77,36 +77,36 @@ constexpr SchemaConstraint kBounds[] = {
     {"below", "integer", ""},
 };
 
-void write_bounds(std::string_view name, std::string_view type, JsonWriter& json) {
-  const auto* const bound = std::find_if(
+void write_constraints(std::string_view name, std::string_view type, JsonWriter& json) {
+  const auto* const constraint = std::find_if(
       std::begin(kBounds), std::end(kBounds),
       [&](const SchemaConstraint& each) { return each.name == name && each.type == type; });
   std::string_view keywords;
-  if (bound != std::end(kBounds)) {
-    keywords = bound->keywords;
+  if (constraint != std::end(kBounds)) {
+    keywords = constraint->keywords;
   } else if (type == "integer") {
     keywords = kNotNegative;
   }
-  const boost::json::value all = parsed("{" + std::string(keywords) + "}");
-  for (const auto& [keyword, value] : all.get_object()) {
+  const boost::json::value constraints = parse_json_or_null("{" + std::string(keywords) + "}");
+  for (const auto& [keyword, value] : constraints.get_object()) {
     json.key({keyword.data(), keyword.size()}).raw(boost::json::serialize(value));
   }
 }
 
-void write_parameters(const RouteDoc& text, JsonWriter& json) {
+void write_parameters(const RouteDoc& doc, JsonWriter& json) {
   json.key("parameters").begin_array();
-  for (const ParameterDoc& parameter : text.parameters) {
-    json.begin_object().field("name", parameter.name).field("in", place_of(parameter.in));
+  for (const ParameterDoc& parameter : doc.parameters) {
+    json.begin_object().field("name", parameter.name).field("in", location_name(parameter.in));
     json.field("required", parameter.in == ParameterLocation::kPath)
         .field("description", parameter.text);
     json.key("schema").begin_object().field("type", parameter.type);
-    write_bounds(parameter.name, parameter.type, json);
+    write_constraints(parameter.name, parameter.type, json);
     json.end_object().end_object();
   }
   json.end_array();
 }
 
-std::string_view type_of(const boost::json::value& example) {
+std::string_view json_type_name(const boost::json::value& example) {
   switch (example.kind()) {
     case boost::json::kind::null: return "";
     case boost::json::kind::bool_: return "boolean";
@@ -121,32 +121,32 @@ std::string_view type_of(const boost::json::value& example) {
 }
 
 struct SchemaOptions {
-  bool is_answer = false;
+  bool is_response = false;
   bool may_be_null = false;
   std::string_view name = {};  // the field's name; empty for the root and for a list item
 };
 
-void write_schema(const boost::json::value& example, SchemaOptions shape, JsonWriter& json);
+void write_schema(const boost::json::value& example, SchemaOptions options, JsonWriter& json);
 
 // Derives the schema of a list's elements from an example list. If the example mixes types, the
 // schema allows any type. If the example contains a null, the schema allows null elements.
-void write_items(boost::json::array list, SchemaOptions shape, JsonWriter& json) {
+void write_items(boost::json::array list, SchemaOptions options, JsonWriter& json) {
   json.key("items");
-  const size_t before = list.size();
+  const size_t original_size = list.size();
   list.erase(std::remove_if(list.begin(), list.end(),
                             [](const boost::json::value& each) { return each.is_null(); }),
              list.end());
-  shape.may_be_null = list.size() < before;
-  shape.name = {};
-  const bool is_one_kind =
+  options.may_be_null = list.size() < original_size;
+  options.name = {};
+  const bool is_homogeneous =
       !list.empty() && std::all_of(list.begin(), list.end(), [&](const boost::json::value& each) {
-        return type_of(each) == type_of(list.front());
+        return json_type_name(each) == json_type_name(list.front());
       });
-  if (is_one_kind && (list.size() == 1 || !list.front().is_object())) {
-    write_schema(list.front(), shape, json);
+  if (is_homogeneous && (list.size() == 1 || !list.front().is_object())) {
+    write_schema(list.front(), options, json);
   } else {
     json.begin_object();
-    if (is_one_kind) {
+    if (is_homogeneous) {
       json.field("type", "object");
     }
     json.end_object();
@@ -156,31 +156,31 @@ void write_items(boost::json::array list, SchemaOptions shape, JsonWriter& json)
 // Derives a schema from an example. The examples only show the common case, so the schema is
 // lenient: no field is required, other fields are allowed, and each field of a response may be null
 // unless it is a list.
-void write_schema(const boost::json::value& example, SchemaOptions shape, JsonWriter& json) {
-  const std::string_view type = type_of(example);
+void write_schema(const boost::json::value& example, SchemaOptions options, JsonWriter& json) {
+  const std::string_view type = json_type_name(example);
   const bool is_scalar = !example.is_object() && !example.is_array();
-  const bool is_field = is_scalar || (example.is_object() && !shape.name.empty());
+  const bool is_nullable_field = is_scalar || (example.is_object() && !options.name.empty());
   json.begin_object();
   if (!type.empty()) {
     json.field("type", type);
-    if (shape.may_be_null || (shape.is_answer && is_field)) {
+    if (options.may_be_null || (options.is_response && is_nullable_field)) {
       json.field("nullable", true);
     }
-    if (!shape.is_answer) {
-      write_bounds(shape.name, type, json);
+    if (!options.is_response) {
+      write_constraints(options.name, type, json);
     }
   }
-  shape.may_be_null = false;
+  options.may_be_null = false;
   if (example.is_object()) {
     json.key("properties").begin_object();
     for (const auto& [name, value] : example.get_object()) {
-      shape.name = {name.data(), name.size()};
-      json.key(shape.name);
-      write_schema(value, shape, json);
+      options.name = {name.data(), name.size()};
+      json.key(options.name);
+      write_schema(value, options, json);
     }
     json.end_object();
   } else if (example.is_array()) {
-    write_items(example.get_array(), shape, json);
+    write_items(example.get_array(), options, json);
   }
   json.end_object();
 }
@@ -188,14 +188,14 @@ void write_schema(const boost::json::value& example, SchemaOptions shape, JsonWr
 struct MediaTypeDoc {
   std::string_view type;
   std::string_view example;
-  bool is_answer = false;
-  std::string_view more = {};  // fields that add to or replace those of the example
+  bool is_response = false;
+  std::string_view extra_fields = {};  // fields that add to or replace those of the example
 };
 
-void write_content(const MediaTypeDoc& content, JsonWriter& json) {
+void write_media_type(const MediaTypeDoc& content, JsonWriter& json) {
   json.key(content.type).begin_object();
   json.key("schema");
-  boost::json::value shape = parsed(content.example);
+  boost::json::value merged_example = parse_json_or_null(content.example);
   if (content.type != "application/json") {
     json.begin_object().field("type", "string");
     if (content.type == "application/octet-stream") {
@@ -203,14 +203,15 @@ void write_content(const MediaTypeDoc& content, JsonWriter& json) {
     }
     json.end_object();
   } else {
-    if (const boost::json::value more = parsed(content.more); more.is_object()) {
-      for (const auto& [name, value] : more.get_object()) {
-        shape.as_object()[name] = value;
+    if (const boost::json::value extra_fields = parse_json_or_null(content.extra_fields);
+        extra_fields.is_object()) {
+      for (const auto& [name, value] : extra_fields.get_object()) {
+        merged_example.as_object()[name] = value;
       }
     }
-    write_schema(shape, {.is_answer = content.is_answer}, json);
+    write_schema(merged_example, {.is_response = content.is_response}, json);
   }
-  if (is_json(content.example) && !shape.is_null()) {
+  if (is_json(content.example) && !merged_example.is_null()) {
     json.key("example").raw(content.example);
   } else if (!content.example.empty()) {
     json.field("example", content.example);
@@ -218,33 +219,33 @@ void write_content(const MediaTypeDoc& content, JsonWriter& json) {
   json.end_object();
 }
 
-void write_operation(const RouteDoc& text, JsonWriter& json) {
-  json.key(lower_case(name_of(text.method))).begin_object();
-  json.field("summary", text.summary).key("tags").begin_array().text(text.group).end_array();
-  write_parameters(text, json);
-  if (text.body != BodyKind::kNone) {
+void write_operation(const RouteDoc& doc, JsonWriter& json) {
+  json.key(lower_case(name_of(doc.method))).begin_object();
+  json.field("summary", doc.summary).key("tags").begin_array().text(doc.group).end_array();
+  write_parameters(doc, json);
+  if (doc.body != BodyKind::kNone) {
     json.key("requestBody").begin_object().key("content").begin_object();
-    write_content({text.body == BodyKind::kRaw ? "application/octet-stream" : "application/json",
-                   text.body_example, false, text.body_more},
-                  json);
+    write_media_type({doc.body == BodyKind::kRaw ? "application/octet-stream" : "application/json",
+                      doc.body_example, false, doc.body_extra_fields},
+                     json);
     json.end_object().end_object();
   }
   json.key("responses").begin_object().key("200").begin_object().field("description", "Done.");
   json.key("content").begin_object();
   std::string_view type = "text/plain";
-  if (is_json(text.answer_example)) {
+  if (is_json(doc.response_example)) {
     type = "application/json";
-  } else if (text.answer_example.starts_with("<!doc")) {
+  } else if (doc.response_example.starts_with("<!doc")) {
     type = "text/html";
   }
-  write_content(
-      {text.streams ? "text/event-stream" : type, text.answer_example, true, text.answer_more},
-      json);
-  if (text.streams && is_json(text.answer_example)) {
-    write_content({"application/x-ndjson", text.answer_example, true}, json);
+  write_media_type({doc.streams ? "text/event-stream" : type, doc.response_example, true,
+                    doc.response_extra_fields},
+                   json);
+  if (doc.streams && is_json(doc.response_example)) {
+    write_media_type({"application/x-ndjson", doc.response_example, true}, json);
   }
-  if (text.answers_raw) {
-    write_content({"application/octet-stream", "", true}, json);
+  if (doc.returns_raw_value) {
+    write_media_type({"application/octet-stream", "", true}, json);
   }
   json.end_object().end_object().key("default").begin_object();
   json.field("$ref", "#/components/responses/Error").end_object();
@@ -259,9 +260,9 @@ void write_error_schema(JsonWriter& json) {
   json.key("schema").begin_object().field("type", "object").key("properties").begin_object();
   json.key("error").begin_object().field("type", "object").key("properties").begin_object();
   json.key("code").begin_object().field("type", "string").key("enum").begin_array();
-  for (const StatusCodeInfo& row : code_table()) {
-    if (row.code != Code::kOk) {
-      json.text(row.name);
+  for (const StatusCodeInfo& info : code_table()) {
+    if (info.code != Code::kOk) {
+      json.text(info.name);
     }
   }
   json.end_array().end_object();
@@ -336,63 +337,63 @@ constexpr std::string_view kTryHere =
 std::string anchor_of(std::string_view text) {
   std::string anchor;
   for (const char c : lower_case(text)) {
-    const bool plain = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
-    if (plain || (!anchor.empty() && anchor.back() != '-')) {
-      anchor += plain ? c : '-';
+    const bool is_alphanumeric = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
+    if (is_alphanumeric || (!anchor.empty() && anchor.back() != '-')) {
+      anchor += is_alphanumeric ? c : '-';
     }
   }
   return anchor;
 }
 
-std::string title_of(const RouteDoc& text) {
-  return std::string(name_of(text.method)) + " " + std::string(text.pattern);
+std::string title_of(const RouteDoc& doc) {
+  return std::string(name_of(doc.method)) + " " + std::string(doc.pattern);
 }
 
-std::string link_to(const RouteDoc& text) {
-  std::string out = "<a href=\"#" + anchor_of(title_of(text)) + "\"><b class=m>";
-  out.append(name_of(text.method)).append("</b> <code>").append(escape_html(text.pattern));
+std::string link_to(const RouteDoc& doc) {
+  std::string out = "<a href=\"#" + anchor_of(title_of(doc)) + "\"><b class=m>";
+  out.append(name_of(doc.method)).append("</b> <code>").append(escape_html(doc.pattern));
   return out + "</code></a>";
 }
 
-void write_contents(const Router& router, std::string& out) {
+void write_table_of_contents(const Router& router, std::string& out) {
   std::string_view group;
   out += "<nav>";
   for (const Router::Route& route : router.routes()) {
-    if (route.text.group != group) {
+    if (route.doc.group != group) {
       if (!group.empty()) {
         out += "</ul>";
       }
-      group = route.text.group;
+      group = route.doc.group;
       out.append("<a href=\"#").append(anchor_of(group)).append("\"><b>").append(group);
       out += "</b></a><ul>";
     }
-    out += "<li>" + link_to(route.text);
+    out += "<li>" + link_to(route.doc);
   }
   out += "</ul><a href=\"#errors\"><b>Errors</b></a></nav>";
 }
 
-void write_route(const RouteDoc& text, std::string& out) {
-  out.append("<section id=\"").append(anchor_of(title_of(text))).append("\">");
-  out.append(link_to(text)).append("<p>").append(escape_html(text.summary)).append("</p>");
-  if (!text.parameters.empty()) {
+void write_route(const RouteDoc& doc, std::string& out) {
+  out.append("<section id=\"").append(anchor_of(title_of(doc))).append("\">");
+  out.append(link_to(doc)).append("<p>").append(escape_html(doc.summary)).append("</p>");
+  if (!doc.parameters.empty()) {
     out += "<table>";
-    for (const ParameterDoc& parameter : text.parameters) {
+    for (const ParameterDoc& parameter : doc.parameters) {
       out.append("<tr><td><code>").append(parameter.name).append("</code><td>");
-      out.append(place_of(parameter.in)).append("<td>").append(parameter.type).append("<td>");
+      out.append(location_name(parameter.in)).append("<td>").append(parameter.type).append("<td>");
       out += escape_html(parameter.text);
     }
     out += "</table>";
   }
-  if (!text.body_example.empty()) {
-    out.append("<small>body</small><pre>").append(escape_html(text.body_example));
+  if (!doc.body_example.empty()) {
+    out.append("<small>body</small><pre>").append(escape_html(doc.body_example));
     out += "</pre>";
   }
-  if (!text.body_more.empty()) {
-    out.append("<small>optional fields</small><pre>").append(escape_html(text.body_more));
+  if (!doc.body_extra_fields.empty()) {
+    out.append("<small>optional fields</small><pre>").append(escape_html(doc.body_extra_fields));
     out += "</pre>";
   }
-  if (!text.answer_example.empty()) {
-    out.append("<small>answer</small><pre>").append(escape_html(text.answer_example));
+  if (!doc.response_example.empty()) {
+    out.append("<small>answer</small><pre>").append(escape_html(doc.response_example));
     out += "</pre>";
   }
   out += "</section>\n";
@@ -403,17 +404,17 @@ void write_route(const RouteDoc& text, std::string& out) {
 std::string openapi_document(const Router& router, std::string_view version) {
   std::map<std::string, std::vector<const RouteDoc*>> by_path;
   for (const Router::Route& route : router.routes()) {
-    by_path[plain_pattern(route.text.pattern)].push_back(&route.text);
+    by_path[openapi_path(route.doc.pattern)].push_back(&route.doc);
   }
   std::string out;
   JsonWriter json(out);
   json.begin_object().field("openapi", "3.0.3").key("info").begin_object();
   json.field("title", "Quorate").field("version", version).end_object();
   json.key("paths").begin_object();
-  for (const auto& [path, texts] : by_path) {
+  for (const auto& [path, docs] : by_path) {
     json.key(path).begin_object();
-    for (const RouteDoc* text : texts) {
-      write_operation(*text, json);
+    for (const RouteDoc* doc : docs) {
+      write_operation(*doc, json);
     }
     json.end_object();
   }
@@ -436,15 +437,15 @@ std::string docs_page(const Router& router, std::string_view version) {
       "'http://127.0.0.1:8001/v1/kv/greeting?ttl=1h'\n"
       "curl http://127.0.0.1:8001/v1/kv/greeting</pre>";
   out += kTryHere;
-  write_contents(router, out);
+  write_table_of_contents(router, out);
   std::string_view group;
   for (const Router::Route& route : router.routes()) {
-    if (route.text.group != group) {
-      group = route.text.group;
+    if (route.doc.group != group) {
+      group = route.doc.group;
       out.append("<h2 id=\"").append(anchor_of(group)).append("\">").append(group);
       out += "</h2>\n";
     }
-    write_route(route.text, out);
+    write_route(route.doc, out);
   }
   out +=
       "<h2 id=errors>Errors</h2>"
@@ -453,11 +454,11 @@ std::string docs_page(const Router& router, std::string_view version) {
       "had no effect. If it is <code>with_key</code>, the request may have taken effect; repeat "
       "the request with the same "
       "<code>Idempotency-Key</code>.</p><section><table><tr><th>code<th>HTTP<th>retry<th>meaning";
-  for (const StatusCodeInfo& row : code_table()) {
-    if (row.code != Code::kOk) {
-      out.append("<tr><td><code>").append(row.name).append("</code><td>");
-      out.append(std::to_string(row.http)).append("<td>").append(name_of(row.retry));
-      out.append("<td>").append(escape_html(row.meaning));
+  for (const StatusCodeInfo& info : code_table()) {
+    if (info.code != Code::kOk) {
+      out.append("<tr><td><code>").append(info.name).append("</code><td>");
+      out.append(std::to_string(info.http)).append("<td>").append(name_of(info.retry));
+      out.append("<td>").append(escape_html(info.description));
     }
   }
   out +=
@@ -466,14 +467,14 @@ std::string docs_page(const Router& router, std::string_view version) {
       "<section><table><tr><th>reason<th>usual code<th>message";
   for (const ErrorReasonInfo& row : reason_table().subspan(1)) {
     out.append("<tr><td><code>").append(row.name).append("</code><td><code>");
-    out.append(row_of(row.code).name).append("</code><td>").append(escape_html(row.message));
+    out.append(info_of(row.code).name).append("</code><td>").append(escape_html(row.message));
   }
   return out + "</table></section></html>\n";
 }
 
 void bind_docs(Router& router, std::string_view version) {
   // A page is rendered for its first request, when the router also has these two routes.
-  const auto serve = [&router, version](std::string_view type, decltype(&docs_page) render) {
+  const auto make_handler = [&router, version](std::string_view type, decltype(&docs_page) render) {
     return [&router, type, render, text = std::string(version), body = std::optional<StaticBody>()](
                const Request& request, const Responder& responder) mutable {
       if (!body.has_value()) {
@@ -488,16 +489,16 @@ void bind_docs(Router& router, std::string_view version) {
               .pattern = "/openapi.json",
               .group = "Documentation",
               .summary = "This API as an OpenAPI 3 document.",
-              .answer_example = R"({"openapi":"3.0.3"})",
+              .response_example = R"({"openapi":"3.0.3"})",
               .access = RouteAccess::kAnyone},
-             serve("application/json", openapi_document));
+             make_handler("application/json", openapi_document));
   router.add({.method = Method::kGet,
               .pattern = "/docs",
               .group = "Documentation",
               .summary = "This page.",
-              .answer_example = kPageExample,
+              .response_example = kPageExample,
               .access = RouteAccess::kAnyone},
-             serve("text/html; charset=utf-8", docs_page));
+             make_handler("text/html; charset=utf-8", docs_page));
 }
 
 }  // namespace quorate::http

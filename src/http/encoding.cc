@@ -37,7 +37,7 @@ bool same_word(std::string_view text, std::string_view lower) {
 
 // Parses a weight such as "q=0.5", and returns it in thousandths. Returns 1,000 if the weight is
 // missing or invalid.
-int weight_of(std::string_view parameters) {
+int parse_quality(std::string_view parameters) {
   constexpr int kWhole = 1'000;
   std::string_view text = trimmed(parameters);
   if (!text.starts_with("q=") && !text.starts_with("Q=")) {
@@ -54,7 +54,7 @@ int weight_of(std::string_view parameters) {
   return weight;
 }
 
-Bytef* bytes_of(const char* text) {
+Bytef* as_zlib_bytes(const char* text) {
   // For historical reasons, zlib's input is not const; zlib does not write to it.
   return reinterpret_cast<Bytef*>(const_cast<char*>(text));
 }
@@ -64,25 +64,25 @@ Status too_large(size_t bytes_max) {
                 "the body is over " + std::to_string(bytes_max) + " bytes after decompression");
 }
 
-Status too_many_parts() {
+Status too_many_frames() {
   return Status(Code::kTooLarge, "the compressed body has more than " + std::to_string(kPartsMax) +
                                      " parts (gzip members or zstd frames)");
 }
 
-// gzip() and zstd() compress into `packed`, and use its size on entry as the limit. They return
+// gzip() and zstd() compress into `compressed`, and use its size on entry as the limit. They return
 // false if the result does not fit.
-bool gzip(std::string_view body, std::string& packed) {
+bool gzip(std::string_view body, std::string& compressed) {
   ASSERT(body.size() <= UINT_MAX);
   z_stream stream = {};
   const int error = deflateInit2(&stream, Z_BEST_SPEED, Z_DEFLATED, kGzipWindowBits, kMemoryLevel,
                                  Z_DEFAULT_STRATEGY);
   ASSERT(error == Z_OK, "out of memory");
-  stream.next_in = bytes_of(body.data());
+  stream.next_in = as_zlib_bytes(body.data());
   stream.avail_in = static_cast<uInt>(body.size());
-  stream.next_out = bytes_of(packed.data());
-  stream.avail_out = static_cast<uInt>(packed.size());
+  stream.next_out = as_zlib_bytes(compressed.data());
+  stream.avail_out = static_cast<uInt>(compressed.size());
   const bool fits = deflate(&stream, Z_FINISH) == Z_STREAM_END;
-  packed.resize(packed.size() - stream.avail_out);
+  compressed.resize(compressed.size() - stream.avail_out);
   deflateEnd(&stream);
   return fits;
 }
@@ -96,22 +96,22 @@ struct ZstdContextDeleter {
   void operator()(ZSTD_CCtx* context) const { ZSTD_freeCCtx(context); }
 };
 
-bool zstd(std::string_view body, std::string& packed) {
+bool zstd(std::string_view body, std::string& compressed) {
   const std::unique_ptr<ZSTD_CCtx, ZstdContextDeleter> context(ZSTD_createCCtx());
   ASSERT(context != nullptr, "out of memory");
   // The only possible error is that the result does not fit.
-  const size_t size = ZSTD_compressCCtx(context.get(), packed.data(), packed.size(), body.data(),
-                                        body.size(), kZstdLevel);
+  const size_t size = ZSTD_compressCCtx(context.get(), compressed.data(), compressed.size(),
+                                        body.data(), body.size(), kZstdLevel);
   if (ZSTD_isError(size) != 0) {
     return false;
   }
-  packed.resize(size);
+  compressed.resize(size);
   return true;
 }
 
 }  // namespace
 
-std::optional<ContentEncoding> coding_of(std::string_view content_encoding) {
+std::optional<ContentEncoding> parse_content_encoding(std::string_view content_encoding) {
   if (content_encoding.empty() || same_word(content_encoding, "identity")) {
     return ContentEncoding::kIdentity;
   }
@@ -124,8 +124,8 @@ std::optional<ContentEncoding> coding_of(std::string_view content_encoding) {
   return ContentEncoding::kZstd;
 }
 
-std::string_view name_of(ContentEncoding coding) {
-  switch (coding) {
+std::string_view name_of(ContentEncoding encoding) {
+  switch (encoding) {
     case ContentEncoding::kIdentity: break;
     case ContentEncoding::kGzip: return "gzip";
     case ContentEncoding::kZstd: return "zstd";
@@ -133,25 +133,26 @@ std::string_view name_of(ContentEncoding coding) {
   return "identity";
 }
 
-ContentEncoding choose_coding(std::string_view accept_encoding) {
+ContentEncoding negotiate_encoding(std::string_view accept_encoding) {
   constexpr int kUnspecified = -1;
   int gzip_weight = kUnspecified;
   int zstd_weight = kUnspecified;
   int any_weight = 0;
   for (bool more = true; more;) {
     const size_t comma = accept_encoding.find(',');
-    const std::string_view one = accept_encoding.substr(0, comma);
-    const size_t mark = one.find(';');
-    const std::string_view name = trimmed(one.substr(0, mark));
-    const int weight =
-        mark == std::string_view::npos ? weight_of({}) : weight_of(one.substr(mark + 1));
-    std::optional<ContentEncoding> coding;
+    const std::string_view entry = accept_encoding.substr(0, comma);
+    const size_t semicolon = entry.find(';');
+    const std::string_view name = trimmed(entry.substr(0, semicolon));
+    const int weight = semicolon == std::string_view::npos
+                           ? parse_quality({})
+                           : parse_quality(entry.substr(semicolon + 1));
+    std::optional<ContentEncoding> encoding;
     if (!name.empty()) {
-      coding = coding_of(name);
+      encoding = parse_content_encoding(name);
     }
-    if (coding == ContentEncoding::kGzip) {
+    if (encoding == ContentEncoding::kGzip) {
       gzip_weight = weight;
-    } else if (coding == ContentEncoding::kZstd) {
+    } else if (encoding == ContentEncoding::kZstd) {
       zstd_weight = weight;
     } else if (name == "*") {
       any_weight = weight;
@@ -168,15 +169,16 @@ ContentEncoding choose_coding(std::string_view accept_encoding) {
   return gzip_weight > 0 ? ContentEncoding::kGzip : ContentEncoding::kIdentity;
 }
 
-bool pack(ContentEncoding coding, std::string_view body, std::string& packed, size_t bytes_max) {
-  if (coding == ContentEncoding::kIdentity) {
+bool compress_body(ContentEncoding encoding, std::string_view body, std::string& compressed,
+                   size_t bytes_max) {
+  if (encoding == ContentEncoding::kIdentity) {
     return false;
   }
-  packed.resize(std::min(body.size() - body.size() / 8, bytes_max));
-  if (coding == ContentEncoding::kGzip) {
-    return gzip(body, packed);
+  compressed.resize(std::min(body.size() - body.size() / 8, bytes_max));
+  if (encoding == ContentEncoding::kGzip) {
+    return gzip(body, compressed);
   }
-  return zstd(body, packed);
+  return zstd(body, compressed);
 }
 
 class Decompressor::Decoder {
@@ -189,16 +191,16 @@ class Decompressor::Decoder {
 
 class Decompressor::Inflater final : public Decoder {
  public:
-  explicit Inflater(std::string_view packed) {
+  explicit Inflater(std::string_view compressed) {
     const int error = inflateInit2(&stream_, kGzipWindowBits);
     ASSERT(error == Z_OK, "out of memory");
-    stream_.next_in = bytes_of(packed.data());
-    stream_.avail_in = static_cast<uInt>(packed.size());
+    stream_.next_in = as_zlib_bytes(compressed.data());
+    stream_.avail_in = static_cast<uInt>(compressed.size());
   }
   ~Inflater() override { inflateEnd(&stream_); }
 
   DecodeStatus next(char* out, size_t size, size_t& written) override {
-    stream_.next_out = bytes_of(out);
+    stream_.next_out = as_zlib_bytes(out);
     stream_.avail_out = static_cast<uInt>(size);
     const int zlib_code = inflate(&stream_, Z_NO_FLUSH);
     written = size - stream_.avail_out;
@@ -223,24 +225,25 @@ class Decompressor::Inflater final : public Decoder {
 
 class Decompressor::ZstdDecoder final : public Decoder {
  public:
-  explicit ZstdDecoder(std::string_view packed)
-      : context_(ZSTD_createDCtx()), in_{packed.data(), packed.size(), 0} {
+  explicit ZstdDecoder(std::string_view compressed)
+      : context_(ZSTD_createDCtx()), in_{compressed.data(), compressed.size(), 0} {
     ASSERT(context_ != nullptr, "out of memory");
     (void)ZSTD_DCtx_setParameter(context_, ZSTD_d_windowLogMax, kZstdWindowBitsMax);
   }
   ~ZstdDecoder() override { ZSTD_freeDCtx(context_); }
 
   DecodeStatus next(char* out, size_t size, size_t& written) override {
-    ZSTD_outBuffer room{out, size, 0};
-    const size_t left = ZSTD_decompressStream(context_, &room, &in_);
-    written = room.pos;
-    if (left == 0) {
+    ZSTD_outBuffer output{out, size, 0};
+    const size_t remaining_hint = ZSTD_decompressStream(context_, &output, &in_);
+    written = output.pos;
+    if (remaining_hint == 0) {
       return in_.pos == in_.size ? DecodeStatus::kEnd : DecodeStatus::kPartEnds;
     }
     // The frame is truncated if all input is used, there was room for more output, and the frame
     // has not ended.
-    const bool is_cut = in_.pos == in_.size && room.pos < room.size;
-    return ZSTD_isError(left) != 0 || is_cut ? DecodeStatus::kBad : DecodeStatus::kMore;
+    const bool is_truncated = in_.pos == in_.size && output.pos < output.size;
+    return ZSTD_isError(remaining_hint) != 0 || is_truncated ? DecodeStatus::kBad
+                                                             : DecodeStatus::kMore;
   }
 
  private:
@@ -248,15 +251,15 @@ class Decompressor::ZstdDecoder final : public Decoder {
   ZSTD_inBuffer in_;
 };
 
-Decompressor::Decompressor(ContentEncoding coding, std::string_view packed, size_t bytes_max)
+Decompressor::Decompressor(ContentEncoding encoding, std::string_view compressed, size_t bytes_max)
     : bytes_max_(bytes_max) {
-  ASSERT(packed.size() <= UINT_MAX && bytes_max < UINT_MAX);
-  if (coding == ContentEncoding::kGzip) {
-    decoder_ = std::make_unique<Inflater>(packed);
-  } else if (coding == ContentEncoding::kZstd) {
-    decoder_ = std::make_unique<ZstdDecoder>(packed);
+  ASSERT(compressed.size() <= UINT_MAX && bytes_max < UINT_MAX);
+  if (encoding == ContentEncoding::kGzip) {
+    decoder_ = std::make_unique<Inflater>(compressed);
+  } else if (encoding == ContentEncoding::kZstd) {
+    decoder_ = std::make_unique<ZstdDecoder>(compressed);
   } else {
-    body_ = packed;
+    body_ = compressed;
   }
 }
 
@@ -264,25 +267,25 @@ Decompressor::~Decompressor() = default;
 
 bool Decompressor::step() {
   for (size_t piece = 0; decoder_ != nullptr && piece < kPiecesAtOnce; ++piece) {
-    const size_t before = body_.size();
+    const size_t old_size = body_.size();
     // Allow one byte more than the limit, to detect a body that exceeds it.
-    body_.resize(std::min(before + kPieceBytes, bytes_max_ + 1));
+    body_.resize(std::min(old_size + kPieceBytes, bytes_max_ + 1));
     size_t written = 0;
-    const Decoder::DecodeStatus response =
-        decoder_->next(body_.data() + before, body_.size() - before, written);
-    body_.resize(before + written);
-    if (response == Decoder::DecodeStatus::kPartEnds) {
-      ++parts_;
+    const Decoder::DecodeStatus decode_status =
+        decoder_->next(body_.data() + old_size, body_.size() - old_size, written);
+    body_.resize(old_size + written);
+    if (decode_status == Decoder::DecodeStatus::kPartEnds) {
+      ++frame_count_;
     }
     if (body_.size() > bytes_max_) {
       failure_ = too_large(bytes_max_);
-    } else if (parts_ > kPartsMax) {
-      failure_ = too_many_parts();
-    } else if (response == Decoder::DecodeStatus::kBad) {
+    } else if (frame_count_ > kPartsMax) {
+      failure_ = too_many_frames();
+    } else if (decode_status == Decoder::DecodeStatus::kBad) {
       failure_ = Status(Code::kInvalidArgument,
                         "the body is truncated or does not match its Content-Encoding");
     }
-    if (!failure_.ok() || response == Decoder::DecodeStatus::kEnd) {
+    if (!failure_.ok() || decode_status == Decoder::DecodeStatus::kEnd) {
       decoder_ = nullptr;
     }
   }
@@ -297,25 +300,26 @@ Result<std::string> Decompressor::release_body() {
   return std::move(body_);
 }
 
-Result<std::string> unpack(ContentEncoding coding, std::string_view packed, size_t bytes_max) {
-  Decompressor decompressor(coding, packed, bytes_max);
+Result<std::string> decompress_body(ContentEncoding encoding, std::string_view compressed,
+                                    size_t bytes_max) {
+  Decompressor decompressor(encoding, compressed, bytes_max);
   while (!decompressor.step()) {
   }
   return decompressor.release_body();
 }
 
 StaticBody::StaticBody(std::string bytes) {
-  for (const ContentEncoding coding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
-    std::string packed;
-    if (pack(coding, bytes, packed)) {
-      bodies_[coding] = std::move(packed);
+  for (const ContentEncoding encoding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
+    std::string compressed;
+    if (compress_body(encoding, bytes, compressed)) {
+      bodies_[encoding] = std::move(compressed);
     }
   }
   bodies_[ContentEncoding::kIdentity] = std::move(bytes);
 }
 
 void StaticBody::copy_to(Response& response, const Request& request) const {
-  auto body = bodies_.find(choose_coding(request.header("Accept-Encoding").value_or("")));
+  auto body = bodies_.find(negotiate_encoding(request.header("Accept-Encoding").value_or("")));
   if (body == bodies_.end()) {
     body = bodies_.find(ContentEncoding::kIdentity);
   }

@@ -23,19 +23,20 @@ namespace quorate::http {
 enum class ContentEncoding { kIdentity, kGzip, kZstd };
 
 // Parses Content-Encoding; returns nothing for an unknown coding.
-[[nodiscard]] std::optional<ContentEncoding> coding_of(std::string_view content_encoding);
-[[nodiscard]] std::string_view name_of(ContentEncoding coding);
+[[nodiscard]] std::optional<ContentEncoding> parse_content_encoding(
+    std::string_view content_encoding);
+[[nodiscard]] std::string_view name_of(ContentEncoding encoding);
 // The codings that requests may use, for the Accept-Encoding header of a response.
 inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 
 // Returns the coding with the highest weight in an Accept-Encoding header; zstd wins a tie. The
 // wildcard '*' is read as gzip if the header does not exclude gzip, since every client supports it.
-[[nodiscard]] ContentEncoding choose_coding(std::string_view accept_encoding);
+[[nodiscard]] ContentEncoding negotiate_encoding(std::string_view accept_encoding);
 
-// Compresses `body` into `packed`. Returns true if the result is at least an eighth smaller and has
-// at most `bytes_max` bytes. After false, the contents of `packed` are unspecified.
-[[nodiscard]] bool pack(ContentEncoding coding, std::string_view body, std::string& packed,
-                        size_t bytes_max = SIZE_MAX);
+// Compresses `body` into `compressed`. Returns true if the result is at least an eighth smaller and
+// has at most `bytes_max` bytes. After false, the contents of `compressed` are unspecified.
+[[nodiscard]] bool compress_body(ContentEncoding encoding, std::string_view body,
+                                 std::string& compressed, size_t bytes_max = SIZE_MAX);
 
 // A response body that never changes. It is compressed once, not for each request.
 class StaticBody {
@@ -52,14 +53,14 @@ class StaticBody {
 // input may consist of several gzip members or zstd frames, whose contents are concatenated.
 class Decompressor {
  public:
-  // REQUIRES: `packed` stays valid and unchanged until decompression has finished.
-  Decompressor(ContentEncoding coding, std::string_view packed, size_t bytes_max);
+  // REQUIRES: `compressed` stays valid and unchanged until decompression has finished.
+  Decompressor(ContentEncoding encoding, std::string_view compressed, size_t bytes_max);
   ~Decompressor();
   // Decompresses the next piece. Returns true when the body is complete, or an error has occurred.
   [[nodiscard]] bool step();
   [[nodiscard]] size_t size() const { return body_.size(); }
   // Call this after the last step. Returns kTooLarge if the body has more than `bytes_max` bytes,
-  // and kInvalidArgument if `packed` is incomplete or damaged.
+  // and kInvalidArgument if `compressed` is incomplete or damaged.
   [[nodiscard]] Result<std::string> release_body();
 
  private:
@@ -70,12 +71,12 @@ class Decompressor {
   std::unique_ptr<Decoder> decoder_;
   const size_t bytes_max_;
   std::string body_;
-  size_t parts_ = 0;
+  size_t frame_count_ = 0;
   Status failure_;
 };
 
 // Decompresses a whole body in one call.
-[[nodiscard]] Result<std::string> unpack(ContentEncoding coding, std::string_view packed,
-                                         size_t bytes_max);
+[[nodiscard]] Result<std::string> decompress_body(ContentEncoding encoding,
+                                                  std::string_view compressed, size_t bytes_max);
 
 }  // namespace quorate::http

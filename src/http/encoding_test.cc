@@ -16,7 +16,7 @@ constexpr ContentEncoding kPacked[] = {ContentEncoding::kGzip, ContentEncoding::
 TEST(content_coding, the_encoding_with_the_highest_preference_is_chosen) {
   struct Row {
     const char* header;
-    ContentEncoding coding;
+    ContentEncoding encoding;
   };
   const Row rows[] = {
       {"", ContentEncoding::kIdentity},
@@ -45,39 +45,40 @@ TEST(content_coding, the_encoding_with_the_highest_preference_is_chosen) {
       {"zstds", ContentEncoding::kIdentity},
   };
   for (const Row& row : rows) {
-    EXPECT_EQ(choose_coding(row.header), row.coding) << row.header;
+    EXPECT_EQ(negotiate_encoding(row.header), row.encoding) << row.header;
   }
 }
 
 TEST(content_coding, the_encoding_of_a_body_is_recognised_by_name) {
-  EXPECT_EQ(coding_of(""), ContentEncoding::kIdentity);
-  EXPECT_EQ(coding_of("identity"), ContentEncoding::kIdentity);
-  EXPECT_EQ(coding_of("X-GZIP"), ContentEncoding::kGzip);
-  EXPECT_EQ(coding_of("zstd"), ContentEncoding::kZstd);
-  EXPECT_EQ(coding_of("br"), std::nullopt);
-  EXPECT_EQ(coding_of("gzip, zstd"), std::nullopt);
-  for (const ContentEncoding coding : kPacked) {
-    EXPECT_EQ(coding_of(name_of(coding)), coding);
+  EXPECT_EQ(parse_content_encoding(""), ContentEncoding::kIdentity);
+  EXPECT_EQ(parse_content_encoding("identity"), ContentEncoding::kIdentity);
+  EXPECT_EQ(parse_content_encoding("X-GZIP"), ContentEncoding::kGzip);
+  EXPECT_EQ(parse_content_encoding("zstd"), ContentEncoding::kZstd);
+  EXPECT_EQ(parse_content_encoding("br"), std::nullopt);
+  EXPECT_EQ(parse_content_encoding("gzip, zstd"), std::nullopt);
+  for (const ContentEncoding encoding : kPacked) {
+    EXPECT_EQ(parse_content_encoding(name_of(encoding)), encoding);
   }
 }
 
 TEST(content_coding, compressed_bodies_round_trip) {
   std::string packed;
-  for (const ContentEncoding coding : kPacked) {
+  for (const ContentEncoding encoding : kPacked) {
     for (const size_t size : {1'024u, 65'535u, 65'536u, 65'537u, 1'000'000u}) {
       std::string body;
       while (body.size() < size) {
         body += "{\"key\":" + std::to_string(body.size()) + "},";
       }
       body.resize(size);
-      ASSERT_TRUE(pack(coding, body, packed));
+      ASSERT_TRUE(compress_body(encoding, body, packed));
       EXPECT_LT(packed.size(), size);
-      const Result<std::string> back = unpack(coding, packed, size);
+      const Result<std::string> back = decompress_body(encoding, packed, size);
       ASSERT_TRUE(back.ok()) << back.status().to_string();
       EXPECT_EQ(*back, body);
-      EXPECT_EQ(unpack(coding, packed, size - 1).status().code(), Code::kTooLarge);
-      EXPECT_EQ(unpack(coding, packed + packed, 2 * size)->size(), 2 * size);
-      EXPECT_EQ(unpack(coding, packed + packed, 2 * size - 1).status().code(), Code::kTooLarge);
+      EXPECT_EQ(decompress_body(encoding, packed, size - 1).status().code(), Code::kTooLarge);
+      EXPECT_EQ(decompress_body(encoding, packed + packed, 2 * size)->size(), 2 * size);
+      EXPECT_EQ(decompress_body(encoding, packed + packed, 2 * size - 1).status().code(),
+                Code::kTooLarge);
     }
   }
 }
@@ -89,21 +90,23 @@ TEST(content_coding, an_incompressible_body_stays_uncompressed) {
     byte = static_cast<char>(prng.below(256));
   }
   std::string packed;
-  for (const ContentEncoding coding : kPacked) {
-    EXPECT_FALSE(pack(coding, noise, packed));
-    EXPECT_FALSE(pack(coding, "", packed));
-    EXPECT_FALSE(pack(coding, noise.substr(0, 500) + std::string(10'000, 'x'), packed, 500));
-    EXPECT_TRUE(pack(coding, noise.substr(0, 500) + std::string(10'000, 'x'), packed, 700));
+  for (const ContentEncoding encoding : kPacked) {
+    EXPECT_FALSE(compress_body(encoding, noise, packed));
+    EXPECT_FALSE(compress_body(encoding, "", packed));
+    EXPECT_FALSE(
+        compress_body(encoding, noise.substr(0, 500) + std::string(10'000, 'x'), packed, 500));
+    EXPECT_TRUE(
+        compress_body(encoding, noise.substr(0, 500) + std::string(10'000, 'x'), packed, 700));
   }
-  EXPECT_FALSE(pack(ContentEncoding::kIdentity, std::string(10'000, 'x'), packed));
+  EXPECT_FALSE(compress_body(ContentEncoding::kIdentity, std::string(10'000, 'x'), packed));
 }
 
 TEST(content_coding, a_decompression_bomb_is_stopped_at_the_limit) {
   std::string packed;
-  for (const ContentEncoding coding : kPacked) {
-    ASSERT_TRUE(pack(coding, std::string(100'000'000, '\0'), packed));
+  for (const ContentEncoding encoding : kPacked) {
+    ASSERT_TRUE(compress_body(encoding, std::string(100'000'000, '\0'), packed));
     EXPECT_LT(packed.size(), 1'000'000u);
-    EXPECT_EQ(unpack(coding, packed, 1'000'000).status().code(), Code::kTooLarge);
+    EXPECT_EQ(decompress_body(encoding, packed, 1'000'000).status().code(), Code::kTooLarge);
   }
 }
 
@@ -116,33 +119,35 @@ TEST(content_coding, a_body_of_very_many_empty_parts_is_refused) {
     for (int i = 0; i < 1'000; ++i) {
       packed += part;
     }
-    EXPECT_TRUE(unpack(coding, packed, 1'000).ok()) << name_of(coding);
-    EXPECT_EQ(unpack(coding, packed + part + part, 1'000).status().code(), Code::kTooLarge);
+    EXPECT_TRUE(decompress_body(coding, packed, 1'000).ok()) << name_of(coding);
+    EXPECT_EQ(decompress_body(coding, packed + part + part, 1'000).status().code(),
+              Code::kTooLarge);
   }
 }
 
 TEST(content_coding, a_compression_window_over_the_limit_is_refused) {
   // A frame with no content size, whose header asks for a 2 GiB window, and an empty last block.
   const std::string head("\x28\xb5\x2f\xfd\x00\xa8\x01\x00\x00", 9);
-  EXPECT_EQ(unpack(ContentEncoding::kZstd, head, 1'000).status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(decompress_body(ContentEncoding::kZstd, head, 1'000).status().code(),
+            Code::kInvalidArgument);
   const std::string modest("\x28\xb5\x2f\xfd\x00\x68\x01\x00\x00", 9);
-  EXPECT_EQ(*unpack(ContentEncoding::kZstd, modest, 1'000), "");
+  EXPECT_EQ(*decompress_body(ContentEncoding::kZstd, modest, 1'000), "");
 }
 
 TEST(content_coding, a_truncated_body_is_refused) {
-  for (const ContentEncoding coding : kPacked) {
+  for (const ContentEncoding encoding : kPacked) {
     std::string packed;
-    ASSERT_TRUE(pack(coding, std::string(5'000, 'x'), packed));
+    ASSERT_TRUE(compress_body(encoding, std::string(5'000, 'x'), packed));
     for (size_t cut = 0; cut < packed.size(); ++cut) {
-      const Result<std::string> body = unpack(coding, packed.substr(0, cut), 10'000);
-      EXPECT_EQ(body.status().code(), Code::kInvalidArgument) << name_of(coding) << cut;
+      const Result<std::string> body = decompress_body(encoding, packed.substr(0, cut), 10'000);
+      EXPECT_EQ(body.status().code(), Code::kInvalidArgument) << name_of(encoding) << cut;
     }
-    EXPECT_FALSE(unpack(coding, packed + "x", 10'000).ok());
+    EXPECT_FALSE(decompress_body(encoding, packed + "x", 10'000).ok());
     Prng prng(testing::seed(2));
     for (int round = 0; round < 20'000; ++round) {
       std::string bytes = packed;
       bytes[prng.below(bytes.size())] = static_cast<char>(prng.below(256));
-      const Result<std::string> body = unpack(coding, bytes, 10'000);
+      const Result<std::string> body = decompress_body(encoding, bytes, 10'000);
       ASSERT_TRUE(!body.ok() || body->size() <= 10'000);
     }
   }

@@ -22,17 +22,19 @@ inline constexpr Duration kWatchHeartbeatInterval = Duration::seconds(5);
 template <class Client>
 class EventStream : public Client {
  public:
-  EventStream(Responder responder, bool events)
-      : responder_(std::move(responder)), events_(events) {}
+  EventStream(Responder responder, bool use_sse)
+      : responder_(std::move(responder)), use_sse_(use_sse) {}
 
-  void open() { stream_ = responder_.stream(head_of_events(events_), nullptr); }
+  void open() { stream_ = responder_.stream(event_stream_head(use_sse_), nullptr); }
   void send(std::string_view type, const std::string& json) {
-    write(events_ ? sse_event(type, event_id(), json) : json + "\n");
+    write(use_sse_ ? sse_event(type, event_id(), json) : json + "\n");
   }
 
-  [[nodiscard]] bool has_left() const override { return stream_ == nullptr || !stream_->open(); }
+  [[nodiscard]] bool is_disconnected() const override {
+    return stream_ == nullptr || !stream_->is_connected();
+  }
   [[nodiscard]] bool has_room() const override {
-    return stream_->open() && stream_->queued_bytes() < Client::kRoomBytes;
+    return stream_->is_connected() && stream_->queued_bytes() < Client::kRoomBytes;
   }
   [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
     return stream_->notify_on_progress(std::move(wake));
@@ -42,12 +44,12 @@ class EventStream : public Client {
   [[nodiscard]] Result<const Caller*> caller() override {
     return responder_.request().caller.get();
   }
-  void on_end(const Status& status) override { end_with(status, ""); }
+  void on_end(const Status& status) override { end_with_error(status, ""); }
 
  protected:
   [[nodiscard]] virtual std::string event_id() const { return {}; }
   virtual void write(std::string text) { (void)stream_->write(text); }
-  void end_with(const Status& status, std::string_view details) {
+  void end_with_error(const Status& status, std::string_view details) {
     if (stream_ == nullptr) {
       return responder_.fail(status, details);
     }
@@ -60,7 +62,7 @@ class EventStream : public Client {
   }
 
   const Responder responder_;
-  const bool events_;                   // true: server-sent events; false: JSON lines
+  const bool use_sse_;                  // true: server-sent events; false: JSON lines
   std::shared_ptr<BodyStream> stream_;  // null before open()
 };
 

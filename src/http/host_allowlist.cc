@@ -8,7 +8,7 @@ namespace quorate::http {
 namespace {
 
 // Normalizes a name. A trailing dot is removed, because "db1.example." is the same host.
-std::string plain(std::string_view name) {
+std::string normalize_host(std::string_view name) {
   std::string text(name);
   for (char& c : text) {
     if (c >= 'A' && c <= 'Z') {
@@ -37,14 +37,14 @@ std::string_view without_port(std::string_view host) {
 
 HostAllowlist::HostAllowlist(const std::vector<std::string>& names) {
   for (const std::string& name : names) {
-    all_ = all_ || name == "*";
-    names_.push_back(plain(name));
+    allows_all_ = allows_all_ || name == "*";
+    names_.push_back(normalize_host(name));
   }
 }
 
-bool HostAllowlist::takes(std::string_view host) const {
-  const std::string name = plain(without_port(host));
-  if (all_ || name.find('.') == std::string::npos || name.ends_with(".localhost")) {
+bool HostAllowlist::allows(std::string_view host) const {
+  const std::string name = normalize_host(without_port(host));
+  if (allows_all_ || name.find('.') == std::string::npos || name.ends_with(".localhost")) {
     return true;
   }
   boost::system::error_code error;

@@ -20,11 +20,11 @@ class HostAllowlist {
   explicit HostAllowlist(const std::vector<std::string>& names);
 
   // `host` is the value of a Host header, such as "[::1]:8001" or "db1.example:8001".
-  [[nodiscard]] bool takes(std::string_view host) const;
+  [[nodiscard]] bool allows(std::string_view host) const;
 
  private:
   std::vector<std::string> names_;  // in lower case
-  bool all_ = false;
+  bool allows_all_ = false;
 };
 
 }  // namespace quorate::http

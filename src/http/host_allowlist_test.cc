@@ -34,12 +34,12 @@ TEST(hosts, only_configured_names_and_names_safe_from_dns_rebinding_are_accepted
   };
   const HostAllowlist hosts({"db1.Example", "other"});
   for (const Row& row : rows) {
-    EXPECT_EQ(hosts.takes(row.host), row.is_taken) << row.host;
+    EXPECT_EQ(hosts.allows(row.host), row.is_taken) << row.host;
   }
 }
 
 TEST(hosts, a_wildcard_accepts_every_host_name) {
-  EXPECT_TRUE(HostAllowlist({"*"}).takes("evil.example:8001"));
+  EXPECT_TRUE(HostAllowlist({"*"}).allows("evil.example:8001"));
 }
 
 }  // namespace

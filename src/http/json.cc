@@ -10,9 +10,9 @@ void append_json_text(std::string_view text, std::string& out) {
   out += '"';
   for (size_t at = 0; at < text.size(); ++at) {
     // Copies everything up to the next escape at once, because a value may have megabytes.
-    const size_t run = unescaped_run(text.substr(at));
-    append_part(text.substr(at, run), out);
-    at += run;
+    const size_t plain_length = unescaped_prefix_length(text.substr(at));
+    append_with_headroom(text.substr(at, plain_length), out);
+    at += plain_length;
     if (at == text.size()) {
       break;
     }
@@ -33,22 +33,22 @@ void append_json_text(std::string_view text, std::string& out) {
 }
 
 void JsonWriter::before_value() {
-  if (comma_) {
+  if (needs_comma_) {
     out_ += ',';
   }
-  comma_ = true;
+  needs_comma_ = true;
 }
 
 JsonWriter& JsonWriter::open(char bracket) {
   before_value();
   out_ += bracket;
-  comma_ = false;
+  needs_comma_ = false;
   return *this;
 }
 
 JsonWriter& JsonWriter::close(char bracket) {
   out_ += bracket;
-  comma_ = true;
+  needs_comma_ = true;
   return *this;
 }
 
@@ -56,7 +56,7 @@ JsonWriter& JsonWriter::key(std::string_view name) {
   before_value();
   append_json_text(name, out_);
   out_ += ':';
-  comma_ = false;
+  needs_comma_ = false;
   return *this;
 }
 

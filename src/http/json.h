@@ -52,7 +52,7 @@ class JsonWriter {
   void before_value();
 
   std::string& out_;
-  bool comma_ = false;
+  bool needs_comma_ = false;
 };
 
 // Appends the text as a quoted and escaped JSON string.

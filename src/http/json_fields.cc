@@ -27,33 +27,33 @@ std::string_view view_of(json::string_view text) { return {text.data(), text.siz
 }  // namespace
 
 JsonFieldSource::JsonFieldSource(const Request& request, FieldLocation in)
-    : request_(&request), in_(in), arena_(own_arena_) {
+    : request_(&request), location_(in), arena_(own_arena_) {
   if (in == FieldLocation::kBody) {
     Result<json::object> body = parse_object(request.body);
     if (body.ok()) {
       body_ = std::move(*body);
     } else {
-      note(body.status());
+      record_error(body.status());
     }
   }
   object_ = &body_;
 }
 
-JsonFieldSource::JsonFieldSource(const json::value& item, std::string_view list,
+JsonFieldSource::JsonFieldSource(const json::value& item, std::string_view list_name,
                                  DecodedBytesArena& arena)
-    : object_(item.if_object()), item_(&item), list_(list), arena_(arena) {}
+    : object_(item.if_object()), item_(&item), list_name_(list_name), arena_(arena) {}
 
-std::optional<std::string_view> JsonFieldSource::outside_body(const Field& field) {
+std::optional<std::string_view> JsonFieldSource::find_in_path_or_query(const Field& field) {
   if (request_ == nullptr) {
     return std::nullopt;
   }
-  for (const auto& [name, value] : request_->parameters) {
+  for (const auto& [name, value] : request_->path_parameters) {
     if (name == field.name) {
       return std::string_view(value);
     }
   }
   const bool is_in_query =
-      in_ == FieldLocation::kQuery || field.rule.resource == verb::ResourceRole::kScope;
+      location_ == FieldLocation::kQuery || field.rule.resource == verb::ResourceRole::kScope;
   if (!is_in_query) {
     return std::nullopt;
   }
@@ -65,45 +65,48 @@ const json::value* JsonFieldSource::find(const Field& field) {
     return item_;
   }
   if (object_ == nullptr) {
-    note(wrong("each of '" + std::string(list_) + "' must be an object"));
+    record_error(
+        invalid_argument_error("each of '" + std::string(list_name_) + "' must be an object"));
     return nullptr;
   }
   if (request_ != nullptr && field.rule.resource == verb::ResourceRole::kScope) {
     return nullptr;  // a scope is only read from the query string
   }
-  asked_.reserve(kUsualFieldsMax);
-  asked_.push_back(field.name);
+  known_fields_.reserve(kUsualFieldsMax);
+  known_fields_.push_back(field.name);
   const json::value* const value = object_->if_contains({field.name.data(), field.name.size()});
   return value == nullptr || value->is_null() ? nullptr : value;
 }
 
 template <class T, class Read>
-std::optional<T> JsonFieldSource::read(Read read) {
+std::optional<T> JsonFieldSource::read_or_record_error(Read read) {
   Result<std::optional<T>> value = read();
   if (!value.ok()) {
-    note(value.status());
+    record_error(value.status());
     return std::nullopt;
   }
   return *value;
 }
 
 std::optional<std::string_view> JsonFieldSource::text(const Field& field) {
-  if (const auto given = outside_body(field)) {
-    return given;
+  if (const auto raw_value = find_in_path_or_query(field)) {
+    return raw_value;
   }
   const json::value* const value = find(field);
   if (field.name.empty()) {
     if (!value->is_string()) {
-      note(wrong("each of '" + std::string(list_) + "' must be a string"));
+      record_error(
+          invalid_argument_error("each of '" + std::string(list_name_) + "' must be a string"));
       return std::nullopt;
     }
     const std::string_view text = view_of(value->get_string());
-    if (!list_.ends_with(kCodedSuffix)) {
+    if (!list_name_.ends_with(kCodedSuffix)) {
       return text;
     }
     std::optional<std::string> bytes = base64_decode(text);
     if (!bytes) {
-      note(wrong("each of '" + std::string(list_) + "' must be base64"));
+      record_error(
+          invalid_argument_error("each of '" + std::string(list_name_) + "' must be base64"));
       return std::nullopt;
     }
     return arena_.emplace_back(std::move(*bytes));
@@ -111,13 +114,14 @@ std::optional<std::string_view> JsonFieldSource::text(const Field& field) {
   if (object_ == nullptr) {
     return std::nullopt;
   }
-  return read<std::string_view>([&] { return bytes_field(*object_, field.name, arena_); });
+  return read_or_record_error<std::string_view>(
+      [&] { return bytes_field(*object_, field.name, arena_); });
 }
 
 std::optional<uint64_t> JsonFieldSource::number(const Field& field) {
-  if (const auto given = outside_body(field)) {
-    return read<uint64_t>([&]() -> Result<std::optional<uint64_t>> {
-      const Result<uint64_t> number = parse_number(*given, field.name);
+  if (const auto raw_value = find_in_path_or_query(field)) {
+    return read_or_record_error<uint64_t>([&]() -> Result<std::optional<uint64_t>> {
+      const Result<uint64_t> number = parse_number(*raw_value, field.name);
       RETURN_IF_ERROR(number);
       return std::optional<uint64_t>(*number);
     });
@@ -126,7 +130,8 @@ std::optional<uint64_t> JsonFieldSource::number(const Field& field) {
   if (value != nullptr && field.name.empty()) {
     const bool is_number = value->is_uint64() || (value->is_int64() && value->get_int64() >= 0);
     if (!is_number) {
-      note(wrong("each of '" + std::string(list_) + "' must be a whole number"));
+      record_error(invalid_argument_error("each of '" + std::string(list_name_) +
+                                          "' must be a whole number"));
     }
     if (!is_number) {
       return std::nullopt;
@@ -136,13 +141,13 @@ std::optional<uint64_t> JsonFieldSource::number(const Field& field) {
   if (value == nullptr) {
     return std::nullopt;
   }
-  return read<uint64_t>([&] { return number_field(*object_, field.name); });
+  return read_or_record_error<uint64_t>([&] { return number_field(*object_, field.name); });
 }
 
 std::optional<Duration> JsonFieldSource::duration(const Field& field) {
-  if (const auto given = outside_body(field)) {
-    return read<Duration>([&]() -> Result<std::optional<Duration>> {
-      const Result<Duration> duration = parse_duration(*given, field.name);
+  if (const auto raw_value = find_in_path_or_query(field)) {
+    return read_or_record_error<Duration>([&]() -> Result<std::optional<Duration>> {
+      const Result<Duration> duration = parse_duration(*raw_value, field.name);
       RETURN_IF_ERROR(duration);
       return std::optional<Duration>(*duration);
     });
@@ -150,13 +155,13 @@ std::optional<Duration> JsonFieldSource::duration(const Field& field) {
   if (find(field) == nullptr) {
     return std::nullopt;
   }
-  return read<Duration>([&] { return duration_field(*object_, field.name); });
+  return read_or_record_error<Duration>([&] { return duration_field(*object_, field.name); });
 }
 
 std::optional<bool> JsonFieldSource::flag(const Field& field) {
-  if (const auto given = outside_body(field)) {
-    return read<bool>([&]() -> Result<std::optional<bool>> {
-      const Result<bool> flag = parse_flag(*given, field.name);
+  if (const auto raw_value = find_in_path_or_query(field)) {
+    return read_or_record_error<bool>([&]() -> Result<std::optional<bool>> {
+      const Result<bool> flag = parse_flag(*raw_value, field.name);
       RETURN_IF_ERROR(flag);
       return std::optional<bool>(*flag);
     });
@@ -164,47 +169,49 @@ std::optional<bool> JsonFieldSource::flag(const Field& field) {
   if (find(field) == nullptr) {
     return std::nullopt;
   }
-  return read<bool>([&] { return flag_field(*object_, field.name); });
+  return read_or_record_error<bool>([&] { return flag_field(*object_, field.name); });
 }
 
-void JsonFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+void JsonFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)> on_item) {
   const json::value* value = find(field);
   std::string name(field.name);
-  const std::string coded_name = name + std::string(kCodedSuffix);
-  if (object_ != nullptr && object_->contains(coded_name)) {
+  const std::string base64_name = name + std::string(kCodedSuffix);
+  if (object_ != nullptr && object_->contains(base64_name)) {
     if (value != nullptr) {
-      note(Status(Code::kInvalidArgument, "give '" + name + "' or '" + coded_name + "', not both"));
+      record_error(
+          Status(Code::kInvalidArgument, "give '" + name + "' or '" + base64_name + "', not both"));
       return;
     }
-    value = object_->if_contains(coded_name);
-    name = coded_name;
+    value = object_->if_contains(base64_name);
+    name = base64_name;
   }
   if (value == nullptr) {
     return;
   }
   if (!value->is_array()) {
-    note(wrong("'" + name + "' must be a list"));
+    record_error(invalid_argument_error("'" + name + "' must be a list"));
     return;
   }
-  for (const json::value& one : value->get_array()) {
-    JsonFieldSource item(one, name, arena_);
-    each(item);
-    note(item.finish());
+  for (const json::value& element : value->get_array()) {
+    JsonFieldSource item(element, name, arena_);
+    on_item(item);
+    record_error(item.finish());
   }
 }
 
-void JsonFieldSource::pairs(const Field& field, Pairs each) {
+void JsonFieldSource::pairs(const Field& field, Pairs on_pair) {
   const json::value* const value = find(field);
   if (value == nullptr) {
     return;
   }
   if (!value->is_object()) {
-    note(wrong("'" + std::string(field.name) + "' must be an object"));
+    record_error(invalid_argument_error("'" + std::string(field.name) + "' must be an object"));
     return;
   }
   for (const auto& pair : value->get_object()) {
     if (!pair.value().is_string()) {
-      note(wrong("each of '" + std::string(field.name) + "' must be a string"));
+      record_error(
+          invalid_argument_error("each of '" + std::string(field.name) + "' must be a string"));
       return;
     }
     std::string_view name = view_of(pair.key());
@@ -212,13 +219,13 @@ void JsonFieldSource::pairs(const Field& field, Pairs each) {
     if (name.ends_with(kCodedSuffix)) {
       std::optional<std::string> bytes = base64_decode(text);
       if (!bytes.has_value()) {
-        note(wrong("'" + std::string(name) + "' must be base64"));
+        record_error(invalid_argument_error("'" + std::string(name) + "' must be base64"));
         return;
       }
       name.remove_suffix(kCodedSuffix.size());
       text = arena_.emplace_back(std::move(*bytes));
     }
-    each(name, text);
+    on_pair(name, text);
   }
 }
 
@@ -227,22 +234,23 @@ Status JsonFieldSource::finish() {
     for (const auto& field : *object_) {
       std::string_view name = view_of(field.key());
       name.remove_suffix(name.ends_with(kCodedSuffix) ? kCodedSuffix.size() : 0);
-      if (std::find(asked_.begin(), asked_.end(), name) == asked_.end()) {
-        std::string known;
-        for (const std::string_view each : asked_) {
-          known.append(known.empty() ? "" : ", ").append(each);
+      if (std::find(known_fields_.begin(), known_fields_.end(), name) == known_fields_.end()) {
+        std::string known_names;
+        for (const std::string_view known_name : known_fields_) {
+          known_names.append(known_names.empty() ? "" : ", ").append(known_name);
         }
-        return wrong("unknown field '" + std::string(view_of(field.key())) +
-                     "'; known here: " + (known.empty() ? "none" : known));
+        return invalid_argument_error(
+            "unknown field '" + std::string(view_of(field.key())) +
+            "'; known here: " + (known_names.empty() ? "none" : known_names));
       }
     }
   }
-  return noted();
+  return first_error();
 }
 
 using verb::Field;
 
-void JsonFieldSink::name(const Field& field) {
+void JsonFieldSink::write_key(const Field& field) {
   if (!field.name.empty()) {
     json_.key(field.name);
   }
@@ -250,7 +258,7 @@ void JsonFieldSink::name(const Field& field) {
 
 void JsonFieldSink::text(const Field& field, std::string_view value) {
   if (is_example() && !field.rule.example.empty()) {
-    name(field);
+    write_key(field);
     json_.raw(field.rule.example);
     // If a field's name ends in "_base64", clients strip that suffix and decode the value. A name
     // chosen by a user, such as a message header's, may end that way by chance. So encode the value
@@ -265,31 +273,31 @@ void JsonFieldSink::text(const Field& field, std::string_view value) {
 }
 
 void JsonFieldSink::number(const Field& field, uint64_t value) {
-  name(field);
+  write_key(field);
   json_.number(value);
 }
 
 void JsonFieldSink::signed_number(const Field& field, int64_t value) {
-  name(field);
+  write_key(field);
   json_.signed_number(value);
 }
 
 void JsonFieldSink::null(const Field& field) {
-  name(field);
+  write_key(field);
   json_.null();
 }
 
 void JsonFieldSink::flag(const Field& field, bool value) {
-  name(field);
+  write_key(field);
   json_.boolean(value);
 }
 
-void JsonFieldSink::millis(std::string_view name, int64_t value) {
+void JsonFieldSink::write_millis(std::string_view name, int64_t value) {
   json_.field(std::string(name) + "_ms", value);
 }
 
 void JsonFieldSink::duration(const Field& field, Duration value) {
-  millis(field.name, value.millis());
+  write_millis(field.name, value.millis());
 }
 
 void JsonFieldSink::stamp(const Field& field, Stamp value) {
@@ -299,29 +307,29 @@ void JsonFieldSink::stamp(const Field& field, Stamp value) {
   }
   if (value == Stamp::never()) {
     json_.key(std::string(field.name) + "_ms").null();
-    if (!rule.left.empty()) {
-      json_.key(std::string(rule.left) + "_ms").null();
+    if (!rule.remaining_field.empty()) {
+      json_.key(std::string(rule.remaining_field) + "_ms").null();
     }
     return;
   }
-  millis(field.name, value.millis());
-  if (!rule.left.empty()) {
+  write_millis(field.name, value.millis());
+  if (!rule.remaining_field.empty()) {
     // Compute in milliseconds. Subtracting two Stamps gives a Duration, which overflows at 292
     // years, and a key may expire as late as the year 9999.
-    millis(rule.left, std::max<int64_t>(value.millis() - now_.millis(), 0));
+    write_millis(rule.remaining_field, std::max<int64_t>(value.millis() - now_.millis(), 0));
   }
-  if (!rule.age.empty()) {
-    millis(rule.age, std::max<int64_t>((now_ - value).millis(), 0));
+  if (!rule.age_field.empty()) {
+    write_millis(rule.age_field, std::max<int64_t>((now_ - value).millis(), 0));
   }
 }
 
 void JsonFieldSink::begin_list(const Field& field, size_t) {
-  name(field);
+  write_key(field);
   json_.begin_array();
 }
 
 void JsonFieldSink::begin_object(const Field& field) {
-  name(field);
+  write_key(field);
   json_.begin_object();
 }
 

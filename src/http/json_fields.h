@@ -30,31 +30,32 @@ class JsonFieldSource final : public verb::FieldSource {
   std::optional<uint64_t> number(const verb::Field& field) override;
   std::optional<Duration> duration(const verb::Field& field) override;
   std::optional<bool> flag(const verb::Field& field) override;
-  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
-  void pairs(const verb::Field& field, Pairs each) override;
+  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> on_item) override;
+  void pairs(const verb::Field& field, Pairs on_pair) override;
   // Returns the first error. Unknown fields of the body are reported first, because a misspelled
   // name also explains why a required field is missing.
   [[nodiscard]] Status finish() override;
 
  private:
   // Creates the source for one item of a list.
-  JsonFieldSource(const boost::json::value& item, std::string_view list, DecodedBytesArena& arena);
+  JsonFieldSource(const boost::json::value& item, std::string_view list_name,
+                  DecodedBytesArena& arena);
 
-  [[nodiscard]] std::optional<std::string_view> outside_body(const verb::Field& field);
+  [[nodiscard]] std::optional<std::string_view> find_in_path_or_query(const verb::Field& field);
   // Returns null if the field is missing.
   [[nodiscard]] const boost::json::value* find(const verb::Field& field);
   template <class T, class Read>
-  [[nodiscard]] std::optional<T> read(Read read);
+  [[nodiscard]] std::optional<T> read_or_record_error(Read read);
 
   const Request* request_ = nullptr;  // null for an item of a list
-  FieldLocation in_ = FieldLocation::kBody;
+  FieldLocation location_ = FieldLocation::kBody;
   boost::json::object body_;
   const boost::json::object* object_ = nullptr;
   // The list item that is being read, or null if the source reads a whole request. Asking for a
   // field with an empty name returns the item itself.
   const boost::json::value* item_ = nullptr;
-  std::string_view list_;  // the name of the item's list
-  std::vector<std::string_view> asked_;
+  std::string_view list_name_;  // the name of the item's list
+  std::vector<std::string_view> known_fields_;
   DecodedBytesArena own_arena_;
   DecodedBytesArena& arena_;
 };
@@ -86,8 +87,8 @@ class JsonFieldSink final : public verb::FieldSink {
   [[nodiscard]] bool is_example() const override { return kind_ == Kind::kExample; }
 
  private:
-  void name(const verb::Field& field);
-  void millis(std::string_view name, int64_t value);
+  void write_key(const verb::Field& field);
+  void write_millis(std::string_view name, int64_t value);
 
   JsonWriter& json_;
   const Stamp now_;

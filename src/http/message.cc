@@ -10,7 +10,7 @@
 namespace quorate::http {
 namespace {
 
-bool same_name(std::string_view a, std::string_view b) {
+bool header_names_equal(std::string_view a, std::string_view b) {
   return a.size() == b.size() && std::equal(a.begin(), a.end(), b.begin(), [](char x, char y) {
            return lower_case_of(x) == lower_case_of(y);
          });
@@ -33,7 +33,7 @@ std::string_view name_of(Method method) {
 
 std::optional<std::string_view> Request::header(std::string_view name) const {
   for (const auto& [header_name, value] : headers) {
-    if (same_name(header_name, name)) {
+    if (header_names_equal(header_name, name)) {
       return value;
     }
   }
@@ -49,8 +49,8 @@ std::optional<std::string_view> Request::query_value(std::string_view name) cons
   return std::nullopt;
 }
 
-const std::string& Request::parameter(std::string_view name) const {
-  for (const auto& [parameter_name, value] : parameters) {
+const std::string& Request::path_parameter(std::string_view name) const {
+  for (const auto& [parameter_name, value] : path_parameters) {
     if (parameter_name == name) {
       return value;
     }
@@ -61,9 +61,9 @@ const std::string& Request::parameter(std::string_view name) const {
 }
 
 Response error_response(const Status& status, std::string_view details) {
-  const StatusCodeInfo& row = row_of(status.code());
+  const StatusCodeInfo& info = info_of(status.code());
   Response response;
-  response.status = row.http;
+  response.status = info.http;
   // A message may quote a client's input, which need not be valid UTF-8.
   std::string message = status.message();
   if (!is_utf8(message)) {
@@ -72,14 +72,14 @@ Response error_response(const Status& status, std::string_view details) {
   }
   JsonWriter json(response.body);
   json.begin_object().key("error").begin_object();
-  json.field("code", row.name);
+  json.field("code", info.name);
   if (status.reason() != Reason::kNone) {
-    json.field("reason", row_of(status.reason()).name);
+    json.field("reason", info_of(status.reason()).name);
   }
-  json.field("message", message.empty() ? row.meaning : message);
+  json.field("message", message.empty() ? info.description : message);
   // The outcome of a forgotten request stays unknown, however often it is retried.
   const bool is_forgotten = status.reason() == Reason::kForgotten;
-  json.field("retry", name_of(is_forgotten ? RetrySafety::kNo : row.retry));
+  json.field("retry", name_of(is_forgotten ? RetrySafety::kNo : info.retry));
   json.key("details").raw(details.empty() ? "{}" : details);
   json.end_object().end_object();
   response.body += '\n';
@@ -114,11 +114,13 @@ void Responder::fail(const Status& status, std::string_view details) const {
   exchange_->send(error_response(status, details));
 }
 
-void Responder::on_gone(UniqueFunction<void()> gone) const { exchange_->on_gone(std::move(gone)); }
+void Responder::on_disconnect(UniqueFunction<void()> callback) const {
+  exchange_->on_disconnect(std::move(callback));
+}
 
 std::shared_ptr<BodyStream> Responder::stream(Response response,
-                                              UniqueFunction<void()> gone) const {
-  return exchange_->stream(std::move(response), std::move(gone));
+                                              UniqueFunction<void()> callback) const {
+  return exchange_->stream(std::move(response), std::move(callback));
 }
 
 }  // namespace quorate::http

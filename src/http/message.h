@@ -32,7 +32,7 @@ struct Request {
   std::vector<std::pair<std::string_view, std::string_view>> headers;  // names as they were sent
   std::vector<std::pair<std::string, std::string>> query;              // decoded
   // The decoded parameters of the path, such as {key}.
-  std::vector<std::pair<std::string_view, std::string>> parameters;
+  std::vector<std::pair<std::string_view, std::string>> path_parameters;
   std::string_view body;
   std::string_view peer;
   CallerRef caller;  // the authenticated client; null has all rights
@@ -41,7 +41,7 @@ struct Request {
   [[nodiscard]] std::optional<std::string_view> header(std::string_view name) const;
   [[nodiscard]] std::optional<std::string_view> query_value(std::string_view name) const;
   // Returns a parameter of the path. REQUIRES: the route's pattern has a parameter of this name.
-  [[nodiscard]] const std::string& parameter(std::string_view name) const;
+  [[nodiscard]] const std::string& path_parameter(std::string_view name) const;
 };
 
 struct Response {
@@ -66,7 +66,7 @@ class BodyStream {
   // limits::kHttpStreamBytesMax are still unsent. A single piece may have any size.
   virtual bool write(std::string_view bytes) = 0;
   virtual void finish() = 0;
-  [[nodiscard]] virtual bool open() const = 0;
+  [[nodiscard]] virtual bool is_connected() const = 0;
   [[nodiscard]] virtual size_t queued_bytes() const = 0;
   // Calls `wake` once, when the client may have read something or has disconnected. `wake` must
   // only schedule work. Returns false, and never calls `wake`, if there are no unsent bytes.
@@ -87,14 +87,14 @@ class Responder {
   [[nodiscard]] const Request& request() const;
   void send(Response response) const;
   void fail(const Status& status, std::string_view details = {}) const;
-  // Registers a cancellation callback for a request that may wait for a long time. `gone` runs when
-  // the client closes or half-closes the connection. It also runs when the server stops, and should
-  // then send a response. `gone` runs at most once, and never after a response was sent.
-  void on_gone(UniqueFunction<void()> gone) const;
-  // Sends the head of `response` at once, and its body, if any, as the first piece. `gone` runs at
-  // most once, if the client disconnects before finish().
+  // Registers a cancellation callback for a request that may wait for a long time. `callback` runs
+  // when the client closes or half-closes the connection. It also runs when the server stops, and
+  // should then send a response. `callback` runs at most once, and never after a response was sent.
+  void on_disconnect(UniqueFunction<void()> callback) const;
+  // Sends the head of `response` at once, and its body, if any, as the first piece. `callback` runs
+  // at most once, if the client disconnects before finish().
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response response,
-                                                   UniqueFunction<void()> gone) const;
+                                                   UniqueFunction<void()> callback) const;
 
  private:
   std::shared_ptr<Exchange> exchange_;
@@ -109,9 +109,9 @@ class Exchange {
   [[nodiscard]] virtual const Request& request() const = 0;
   // Only the first response is sent.
   virtual void send(Response response) = 0;
-  virtual void on_gone(UniqueFunction<void()> gone) = 0;
+  virtual void on_disconnect(UniqueFunction<void()> callback) = 0;
   [[nodiscard]] virtual std::shared_ptr<BodyStream> stream(Response response,
-                                                           UniqueFunction<void()> gone) = 0;
+                                                           UniqueFunction<void()> callback) = 0;
 };
 
 }  // namespace quorate::http

@@ -30,22 +30,23 @@ void append_header(std::string_view name, std::string_view value, std::string& o
 
 // Compresses the body if the client accepts that and the size makes it worthwhile. This also
 // applies to HEAD, whose Content-Length must equal that of a GET.
-void encode_body(const Request& request, Response& response) {
+void maybe_compress_body(const Request& request, Response& response) {
   const size_t size = response.body.size();
   if (response.is_encoded || size < limits::kHttpCompressBytesMin ||
       size > limits::kHttpCompressBytesMax) {
     return;
   }
   response.headers.emplace_back("Vary", "Accept-Encoding");
-  std::string packed;
-  const ContentEncoding coding = choose_coding(request.header("Accept-Encoding").value_or(""));
-  if (pack(coding, response.body, packed, limits::kHttpCompressedBytesMax)) {
-    response.headers.emplace_back("Content-Encoding", name_of(coding));
-    response.body = std::move(packed);
+  std::string compressed;
+  const ContentEncoding encoding =
+      negotiate_encoding(request.header("Accept-Encoding").value_or(""));
+  if (compress_body(encoding, response.body, compressed, limits::kHttpCompressedBytesMax)) {
+    response.headers.emplace_back("Content-Encoding", name_of(encoding));
+    response.body = std::move(compressed);
   }
 }
 
-void name_cluster(const Request& request, const ServerOptions& options, Response& response) {
+void add_cluster_header(const Request& request, const ServerOptions& options, Response& response) {
   if (request.header(kClusterHeader).has_value()) {
     response.headers.emplace_back(kClusterHeader, options.identity());
   }
@@ -53,7 +54,7 @@ void name_cluster(const Request& request, const ServerOptions& options, Response
 
 }  // namespace
 
-void Connection::append_head(const Response& response, bool keep_alive, BodyFraming length) {
+void Connection::append_head(const Response& response, bool keep_alive, BodyFraming framing) {
   std::string& head = output().end();
   const auto reason = boost::beast::http::obsolete_reason(
       boost::beast::http::int_to_status(static_cast<unsigned>(response.status)));
@@ -62,9 +63,9 @@ void Connection::append_head(const Response& response, bool keep_alive, BodyFram
   append_header("Date", shared_->date, head);
   if (!has_no_body(response.status)) {
     append_header("Content-Type", response.content_type, head);
-    if (length == BodyFraming::kChunked) {
+    if (framing == BodyFraming::kChunked) {
       append_header("Transfer-Encoding", "chunked", head);
-    } else if (length == BodyFraming::kKnown) {
+    } else if (framing == BodyFraming::kKnown) {
       append_header("Content-Length", std::to_string(response.body.size()), head);
     }
   }
@@ -75,14 +76,14 @@ void Connection::append_head(const Response& response, bool keep_alive, BodyFram
   head += "\r\n";
 }
 
-void Connection::answer(const SocketExchange& exchange, Response response) {
-  if (!is(State::kHandling)) {
+void Connection::send_response(const SocketExchange& exchange, Response response) {
+  if (!is_in_state(State::kHandling)) {
     return;  // the client has gone
   }
-  gone_ = nullptr;
+  on_disconnect_ = nullptr;
   // A health check never logs in, and the time limit for that must not interrupt its next request.
   const bool keep_alive = exchange.keep_alive() && !shared_->is_draining() && !is_login_overdue();
-  encode_body(exchange.request(), response);
+  maybe_compress_body(exchange.request(), response);
   if (!has_room_for(response.body.size())) {
     const Method method = exchange.request().method;
     if (method != Method::kGet && method != Method::kHead) {
@@ -95,29 +96,30 @@ void Connection::answer(const SocketExchange& exchange, Response response) {
         Code::kResourceExhausted,
         "the response buffers of this node are full because clients do not read their responses"));
   }
-  name_cluster(exchange.request(), shared_->options, response);
+  add_cluster_header(exchange.request(), shared_->options, response);
   append_head(response, keep_alive, BodyFraming::kKnown);
   if (exchange.request().method != Method::kHead && !has_no_body(response.status)) {
     output().add(std::move(response.body));
   }
-  count_output();  // update the budget before other connections check it
+  update_output_reservation();  // update the budget before other connections check it
   if (response.timed_out_group.has_value() && !exchange.is_blocking() &&
       shared_->options.on_timeout) {
-    shared_->options.on_timeout(*response.timed_out_group, exchange.begun(), exchange.route()->text,
-                                exchange.request().caller.get());
+    shared_->options.on_timeout(*response.timed_out_group, exchange.start_time(),
+                                exchange.route()->doc, exchange.request().caller.get());
   }
-  shared_->count(exchange.route(), response.status, shared_->now() - exchange.begun());
-  note(exchange, response.status);
-  end_answer(keep_alive);
+  shared_->record_response(exchange.route(), response.status,
+                           shared_->now() - exchange.start_time());
+  audit_response(exchange, response.status);
+  finish_response(keep_alive);
 }
 
-void Connection::end_answer(bool keep_alive) {
+void Connection::finish_response(bool keep_alive) {
   if (keep_alive) {
-    enter(State::kIdle, shared_->options.idle_timeout);
+    enter_state(State::kIdle, shared_->options.idle_timeout);
   } else {
     end_requests();
   }
-  if (is_advancing()) {
+  if (is_processing()) {
     return;  // advance() is running, and will send the response
   }
   if (keep_alive) {
@@ -128,32 +130,33 @@ void Connection::end_answer(bool keep_alive) {
 }
 
 bool Connection::begin_stream(SocketExchange& exchange, Response response,
-                              UniqueFunction<void()> gone) {
-  if (!is(State::kHandling)) {
+                              UniqueFunction<void()> on_disconnect) {
+  if (!is_in_state(State::kHandling)) {
     return false;
   }
-  shared_->count(exchange.route(), response.status, shared_->now() - exchange.begun());
-  note(exchange, response.status);
-  stream_chunked_ = !exchange.old_version();
+  shared_->record_response(exchange.route(), response.status,
+                           shared_->now() - exchange.start_time());
+  audit_response(exchange, response.status);
+  stream_chunked_ = !exchange.is_http_1_0();
   stream_keep_alive_ = stream_chunked_ && exchange.keep_alive() && !shared_->is_draining();
-  stream_events_ = response.content_type == "text/event-stream";
+  stream_is_sse_ = response.content_type == "text/event-stream";
   const std::string first = std::move(response.body);
   response.body.clear();
-  name_cluster(exchange.request(), shared_->options, response);
+  add_cluster_header(exchange.request(), shared_->options, response);
   append_head(response, stream_keep_alive_,
               stream_chunked_ ? BodyFraming::kChunked : BodyFraming::kUntilClose);
   state_ = State::kStreaming;
   set_deadline(Instant::never());
-  if (stream_events_) {
-    ping_at_ = shared_->now() + shared_->options.stream_ping;
+  if (stream_is_sse_) {
+    ping_at_ = shared_->now() + shared_->options.stream_ping_interval;
   } else {
     ping_at_ = Instant::never();
   }
-  gone_ = std::move(gone);
+  on_disconnect_ = std::move(on_disconnect);
   append_chunk(first);
   flush();
   read();
-  return is(State::kStreaming);
+  return is_in_state(State::kStreaming);
 }
 
 void Connection::append_chunk(std::string_view bytes) {
@@ -173,7 +176,7 @@ void Connection::append_chunk(std::string_view bytes) {
 }
 
 bool Connection::write_stream(std::string_view bytes) {
-  if (!is(State::kStreaming)) {
+  if (!is_in_state(State::kStreaming)) {
     return false;
   }
   if (output_bytes() > limits::kHttpStreamBytesMax) {
@@ -182,16 +185,16 @@ bool Connection::write_stream(std::string_view bytes) {
   }
   append_chunk(bytes);
   flush();
-  return is(State::kStreaming);
+  return is_in_state(State::kStreaming);
 }
 
 void Connection::finish_stream() {
-  ASSERT(is(State::kStreaming));
+  ASSERT(is_in_state(State::kStreaming));
   if (stream_chunked_) {
     output().add("0\r\n\r\n");
   }
-  gone_ = nullptr;
-  end_answer(stream_keep_alive_ && !shared_->is_draining());
+  on_disconnect_ = nullptr;
+  finish_response(stream_keep_alive_ && !shared_->is_draining());
 }
 
 // Sends an error for invalid input, and ends the connection, because we cannot tell where the next
@@ -205,9 +208,9 @@ void Connection::fail(int status, Code code, std::string text) {
 void Connection::fail(Response response) {
   append_head(response, false, BodyFraming::kKnown);
   output().add(std::move(response.body));
-  shared_->count(nullptr, response.status, Duration());
+  shared_->record_response(nullptr, response.status, Duration());
   parser_.reset();  // frees a partly received body before the response is sent
-  taken_bytes_ = 0;
+  parsed_bytes_ = 0;
   end_requests();
   drop_input();
   flush();

@@ -56,10 +56,10 @@ std::optional<RequestTarget> parse_target(std::string_view text) {
     return std::nullopt;
   }
   RequestTarget target;
-  const size_t question = text.find('?');
+  const size_t query_start = text.find('?');
   std::string_view path =
-      text.substr(1, question == std::string_view::npos ? question : question - 1);
-  if (question != std::string_view::npos && !parse_query(text.substr(question + 1), target)) {
+      text.substr(1, query_start == std::string_view::npos ? query_start : query_start - 1);
+  if (query_start != std::string_view::npos && !parse_query(text.substr(query_start + 1), target)) {
     return std::nullopt;
   }
   target.segments.reserve(6);  // one allocation for most paths
@@ -81,32 +81,33 @@ bool is_parameter(std::string_view segment) {
   return segment.size() > 2 && segment.front() == '{' && segment.back() == '}';
 }
 
-bool takes_many(std::string_view segment) {
+bool is_wildcard(std::string_view segment) {
   return is_parameter(segment) && segment.ends_with("...}");
 }
 
 std::string_view parameter_name(std::string_view segment) {
-  return segment.substr(1, segment.size() - (takes_many(segment) ? 5 : 2));
+  return segment.substr(1, segment.size() - (is_wildcard(segment) ? 5 : 2));
 }
 
 // True if the route accepts this method. A GET route also accepts HEAD, unless the route modifies
 // data. For example, a HEAD request must not consume a queue message, because the response has no
 // body in which to deliver the message.
-bool takes(const RouteDoc& text, Method method) {
-  return text.method == method ||
-         (method == Method::kHead && text.method == Method::kGet && !text.changes);
+bool accepts_method(const RouteDoc& doc, Method method) {
+  return doc.method == method ||
+         (method == Method::kHead && doc.method == Method::kGet && !doc.is_mutating_get);
 }
 
 // Returns the number of matching literal segments, or -1 if the route does not match. The first
 // segment of a path parameter must not be empty, so "/v1/kv/" is not a request for the key "".
-int count_literals(const Router::Route& route, const Segments& path) {
+int count_matching_literals(const Router::Route& route, const Segments& path) {
   const Segments& pattern = route.segments;
-  if (route.takes_many ? path.size() < pattern.size() : path.size() != pattern.size()) {
+  if (route.has_wildcard ? path.size() < pattern.size() : path.size() != pattern.size()) {
     return -1;
   }
   // Reject most routes with one comparison. Patterns share their first segments ("/v1/..."), so the
   // last literal before the first parameter is the most likely to differ.
-  if (route.leading > 0 && path[route.leading - 1] != pattern[route.leading - 1]) {
+  if (route.literal_prefix_length > 0 &&
+      path[route.literal_prefix_length - 1] != pattern[route.literal_prefix_length - 1]) {
     return -1;
   }
   // The routes of one service differ mostly in their last segment, such as "ack".
@@ -118,10 +119,10 @@ int count_literals(const Router::Route& route, const Segments& path) {
   size_t at = 0;
   for (const std::string_view segment : pattern) {
     if (is_parameter(segment)) {
-      if (path[at].empty() && !(takes_many(segment) && extra > 0)) {
+      if (path[at].empty() && !(is_wildcard(segment) && extra > 0)) {
         return -1;
       }
-      at += takes_many(segment) ? extra + 1 : 1;
+      at += is_wildcard(segment) ? extra + 1 : 1;
     } else if (path[at++] == segment) {
       ++literals;
     } else {
@@ -133,7 +134,7 @@ int count_literals(const Router::Route& route, const Segments& path) {
 
 // Returns `count` segments as one string, with their slashes. The segments are views into the same
 // path, so nothing is copied.
-std::string_view join(const Segments& path, size_t begin, size_t count) {
+std::string_view join_segments(const Segments& path, size_t begin, size_t count) {
   const std::string_view last = path[begin + count - 1];
   return {path[begin].data(), last.data() + last.size()};
 }
@@ -142,9 +143,9 @@ void read_parameters(const Segments& pattern, const Segments& path, Router::Matc
   const size_t extra = path.size() - pattern.size();
   size_t at = 0;
   for (const std::string_view segment : pattern) {
-    const size_t count = takes_many(segment) ? extra + 1 : 1;
+    const size_t count = is_wildcard(segment) ? extra + 1 : 1;
     if (is_parameter(segment)) {
-      std::optional<std::string> value = percent_decode(join(path, at, count));
+      std::optional<std::string> value = percent_decode(join_segments(path, at, count));
       match.bad_encoding |= !value.has_value();
       match.parameters.emplace_back(parameter_name(segment), std::move(value).value_or(""));
     }
@@ -173,19 +174,20 @@ constexpr ConditionalHeader kGuards[] = {{"quorate-keyspace", "keyspace"},
 
 // True if the header is allowed on every route. Any other Quorate- header that a route does not
 // support is refused: it is misspelled, or it belongs to a later release and must not be ignored.
-bool is_universal(std::string_view header, Method method) {
+bool is_allowed_on_all_routes(std::string_view header, Method method) {
   // A read may ignore If-None-Match, since the full response is always correct.
-  const bool reads = method == Method::kGet || method == Method::kHead;
-  return is_word(header, "quorate-timeout") || is_word(header, "quorate-cluster") ||
-         (reads && is_word(header, "if-none-match"));
+  const bool is_read = method == Method::kGet || method == Method::kHead;
+  return equals_ignore_case(header, "quorate-timeout") ||
+         equals_ignore_case(header, "quorate-cluster") ||
+         (is_read && equals_ignore_case(header, "if-none-match"));
 }
 
-bool lists(const RouteDoc& route, const ConditionalHeader& guard) {
-  return std::ranges::any_of(route.parameters, [&guard](const ParameterDoc& each) {
+bool declares_header(const RouteDoc& route, const ConditionalHeader& conditional) {
+  return std::ranges::any_of(route.parameters, [&conditional](const ParameterDoc& each) {
     if (each.in == ParameterLocation::kHeader) {
-      return is_word(each.name, guard.header);
+      return equals_ignore_case(each.name, conditional.header);
     }
-    return each.in == ParameterLocation::kQuery && each.name == guard.parameter;
+    return each.in == ParameterLocation::kQuery && each.name == conditional.parameter;
   });
 }
 
@@ -193,27 +195,29 @@ bool lists(const RouteDoc& route, const ConditionalHeader& guard) {
 
 Status resolve_headers(const RouteDoc& route, Request& request) {
   for (const auto& [name, value] : request.headers) {
-    const bool is_candidate =
-        is_word(name.substr(0, 8), "quorate-") || is_word(name.substr(0, 3), "if-");
-    if (!is_candidate || is_universal(name, request.method)) {
+    const bool is_candidate = equals_ignore_case(name.substr(0, 8), "quorate-") ||
+                              equals_ignore_case(name.substr(0, 3), "if-");
+    if (!is_candidate || is_allowed_on_all_routes(name, request.method)) {
       continue;
     }
-    const ConditionalHeader* const guard = std::ranges::find_if(
-        kGuards,
-        [&name = name](const ConditionalHeader& each) { return is_word(name, each.header); });
-    const bool is_guard = guard != std::end(kGuards);
-    if (!is_guard && is_word(name.substr(0, 3), "if-")) {
+    const ConditionalHeader* const conditional =
+        std::ranges::find_if(kGuards, [&name = name](const ConditionalHeader& each) {
+          return equals_ignore_case(name, each.header);
+        });
+    const bool is_conditional = conditional != std::end(kGuards);
+    if (!is_conditional && equals_ignore_case(name.substr(0, 3), "if-")) {
       continue;  // If-Modified-Since and If-Range are only optimizations
     }
-    if (!is_guard || !lists(route, *guard)) {
+    if (!is_conditional || !declares_header(route, *conditional)) {
       return Status(Code::kInvalidArgument,
                     "this route does not support the header " + std::string(name));
     }
-    const bool has_parameter = !guard->parameter.empty();
-    const auto given = has_parameter ? request.query_value(guard->parameter) : request.header(name);
-    if (!given.has_value()) {
-      request.query.emplace_back(guard->parameter, value);
-    } else if (*given != value) {
+    const bool has_parameter = !conditional->parameter.empty();
+    const auto existing_value =
+        has_parameter ? request.query_value(conditional->parameter) : request.header(name);
+    if (!existing_value.has_value()) {
+      request.query.emplace_back(conditional->parameter, value);
+    } else if (*existing_value != value) {
       return Status(Code::kInvalidArgument,
                     "the header " + std::string(name) +
                         " conflicts with an earlier header or with a query parameter");
@@ -222,22 +226,23 @@ Status resolve_headers(const RouteDoc& route, Request& request) {
   return Status::success();
 }
 
-void Router::add(const RouteDoc& text, Handler handler) {
-  const std::optional<RequestTarget> target = parse_target(text.pattern);
+void Router::add(const RouteDoc& doc, Handler handler) {
+  const std::optional<RequestTarget> target = parse_target(doc.pattern);
   ASSERT(target.has_value(), "a route's pattern must be a valid absolute path");
   for (const Route& route : routes_) {
-    ASSERT(route.text.method != text.method || route.text.pattern != text.pattern,
+    ASSERT(route.doc.method != doc.method || route.doc.pattern != doc.pattern,
            "a route with this method and pattern is already registered");
   }
   const Segments& segments = target->segments;
   const auto first = std::find_if(segments.begin(), segments.end(), is_parameter);
-  routes_.push_back({.text = text,
+  routes_.push_back({.doc = doc,
                      .segments = segments,
-                     .leading = static_cast<size_t>(first - segments.begin()),
-                     .takes_many = std::any_of(first, segments.end(), takes_many),
+                     .literal_prefix_length = static_cast<size_t>(first - segments.begin()),
+                     .has_wildcard = std::any_of(first, segments.end(), is_wildcard),
                      .handler = std::move(handler)});
   Route& route = routes_.back();
-  (route.leading >= 2 ? by_service_[route.segments[1]] : others_).push_back(&route);
+  (route.literal_prefix_length >= 2 ? by_service_[route.segments[1]] : unindexed_routes_)
+      .push_back(&route);
 }
 
 // Routes are selected by path first, and only then by HTTP method. For example, the best match for
@@ -245,34 +250,34 @@ void Router::add(const RouteDoc& text, Handler handler) {
 // "jobs/ack". A client must write such a name as "jobs%2Fack".
 Router::Match Router::find(Method method, const RequestTarget& target) {
   Match match;
-  match.allowed.reserve(8);
+  match.allowed_methods.reserve(8);
   int best = -1;
   const auto match_routes = [&](const std::vector<Route*>& routes) {
     for (Route* const route : routes) {
-      const int literals = count_literals(*route, target.segments);
+      const int literals = count_matching_literals(*route, target.segments);
       if (literals < 0 || literals < best) {
         continue;
       }
       if (literals > best) {
         best = literals;
         match.route = nullptr;
-        match.allowed.clear();
+        match.allowed_methods.clear();
       }
-      match.allowed.push_back(route->text.method);
-      if (takes(route->text, Method::kHead)) {
-        match.allowed.push_back(Method::kHead);
+      match.allowed_methods.push_back(route->doc.method);
+      if (accepts_method(route->doc, Method::kHead)) {
+        match.allowed_methods.push_back(Method::kHead);
       }
-      if (takes(route->text, method)) {
+      if (accepts_method(route->doc, method)) {
         match.route = route;
       }
     }
   };
-  const auto of_service =
+  const auto service_routes =
       target.segments.size() < 2 ? by_service_.end() : by_service_.find(target.segments[1]);
-  if (of_service != by_service_.end()) {
-    match_routes(of_service->second);
+  if (service_routes != by_service_.end()) {
+    match_routes(service_routes->second);
   }
-  match_routes(others_);
+  match_routes(unindexed_routes_);
   if (match.route != nullptr) {
     read_parameters(match.route->segments, target.segments, match);
   }

@@ -59,41 +59,41 @@ struct RouteDoc {
   std::span<const ParameterDoc> parameters = {};
   BodyKind body = BodyKind::kNone;
   std::string_view body_example = {};
-  std::string_view answer_example = {};
+  std::string_view response_example = {};
   RouteAccess access = RouteAccess::kKnown;
   // A JSON object with examples of the body's other fields, which `body_example` leaves out. It
   // completes the OpenAPI schema. A null value means that the field may have any type.
-  std::string_view body_more = {};
-  bool answers_raw = false;  // it responds with the raw value, unless the client accepts JSON
-  bool changes = false;      // a GET that modifies data
-  bool waits = false;        // requests may block, so their latency says nothing about the server
-  bool reads = false;        // a POST that modifies nothing
+  std::string_view body_extra_fields = {};
+  bool returns_raw_value = false;  // it responds with the raw value, unless the client accepts JSON
+  bool is_mutating_get = false;    // a GET that modifies data
+  bool may_block = false;  // requests may block, so their latency says nothing about the server
+  bool is_read_only_post = false;  // a POST that modifies nothing
   bool administers = false;  // it configures or removes an object, so the audit log records it
   // True if the response is a stream of server-sent events. A route that can also stream JSON lines
-  // documents that by giving JSON in `answer_example`.
+  // documents that by giving JSON in `response_example`.
   bool streams = false;
-  bool destroys = false;  // it deletes a whole range of data, so the audit log records it
-  // A JSON object with examples of the response fields that `answer_example` leaves out. It
+  bool is_destructive = false;  // it deletes a whole range of data, so the audit log records it
+  // A JSON object with examples of the response fields that `response_example` leaves out. It
   // completes the OpenAPI schema.
-  std::string_view answer_more = {};
+  std::string_view response_extra_fields = {};
   // True for a route that a running backup or restore calls constantly. The audit log omits these
   // calls.
-  bool is_routine = false;
+  bool skips_audit = false;
   // True for a route that returns stored data without a request to its group.
-  bool exports = false;
+  bool exports_data = false;
 };
-[[nodiscard]] constexpr RouteDoc waiting(RouteDoc text) {
-  text.waits = true;
-  return text;
+[[nodiscard]] constexpr RouteDoc as_blocking(RouteDoc doc) {
+  doc.may_block = true;
+  return doc;
 }
-[[nodiscard]] constexpr RouteDoc streaming(RouteDoc text) {
-  text.streams = true;
-  return waiting(text);
+[[nodiscard]] constexpr RouteDoc as_streaming(RouteDoc doc) {
+  doc.streams = true;
+  return as_blocking(doc);
 }
 
-[[nodiscard]] constexpr RouteDoc reading(RouteDoc text) {
-  text.reads = true;
-  return text;
+[[nodiscard]] constexpr RouteDoc as_read_only(RouteDoc doc) {
+  doc.is_read_only_post = true;
+  return doc;
 }
 
 // Checks the headers that change the meaning of a request, such as If-Match or Quorate-Keyspace, so
@@ -107,21 +107,21 @@ class Router {
   using Handler = UniqueFunction<void(const Request&, Responder)>;
 
   struct Route {
-    RouteDoc text;
+    RouteDoc doc;
     std::vector<std::string_view> segments;
-    size_t leading = 0;       // the number of literal segments before the first parameter
-    bool takes_many = false;  // a parameter matches several segments
+    size_t literal_prefix_length = 0;  // the number of literal segments before the first parameter
+    bool has_wildcard = false;         // a parameter matches several segments
     Handler handler;
   };
   struct Match {
-    Route* route = nullptr;       // null if no route matches
-    std::vector<Method> allowed;  // the methods of this path; empty for an unknown path
+    Route* route = nullptr;               // null if no route matches
+    std::vector<Method> allowed_methods;  // the methods of this path; empty for an unknown path
     std::vector<std::pair<std::string_view, std::string>> parameters;
     bool bad_encoding = false;
   };
 
   // REQUIRES: no route has the same method and pattern, and the server has not started yet.
-  void add(const RouteDoc& text, Handler handler);
+  void add(const RouteDoc& doc, Handler handler);
   // A HEAD request uses the GET route, unless that route modifies data.
   [[nodiscard]] Match find(Method method, const RequestTarget& target);
   [[nodiscard]] const std::deque<Route>& routes() const { return routes_; }
@@ -132,7 +132,7 @@ class Router {
   // "/v1/queues/...". A request is compared only with the routes of its service, and with those
   // that have no literal second segment.
   std::unordered_map<std::string_view, std::vector<Route*>> by_service_;
-  std::vector<Route*> others_;
+  std::vector<Route*> unindexed_routes_;
 };
 
 }  // namespace quorate::http

@@ -61,7 +61,7 @@ TEST(router, finds_the_best_matching_route) {
     const Router::Match match = router.find(row.method, *target);
     ASSERT_EQ(match.route != nullptr, *row.pattern != '\0') << row.target;
     if (match.route != nullptr) {
-      EXPECT_EQ(match.route->text.pattern, row.pattern) << row.target;
+      EXPECT_EQ(match.route->doc.pattern, row.pattern) << row.target;
       const std::string value = match.parameters.empty() ? "" : match.parameters[0].second;
       EXPECT_STREQ(value.c_str(), row.parameter) << row.target;
     }
@@ -73,21 +73,21 @@ TEST(router, an_unsupported_method_gets_the_list_of_allowed_methods) {
   router.add({.method = Method::kPut, .pattern = "/a/{b}"}, [](const Request&, Responder) {});
   const Router::Match wrong = router.find(Method::kGet, *parse_target("/a/b"));
   EXPECT_EQ(wrong.route, nullptr);
-  EXPECT_EQ(wrong.allowed, std::vector<Method>{Method::kPut});
-  EXPECT_TRUE(router.find(Method::kGet, *parse_target("/b")).allowed.empty());
+  EXPECT_EQ(wrong.allowed_methods, std::vector<Method>{Method::kPut});
+  EXPECT_TRUE(router.find(Method::kGet, *parse_target("/b")).allowed_methods.empty());
   EXPECT_TRUE(router.find(Method::kPut, *parse_target("/a/%zz")).bad_encoding);
 }
 
 TEST(router, a_head_request_does_not_reach_a_get_that_changes_anything) {
   Router router;
   router.add({.method = Method::kGet, .pattern = "/look"}, [](const Request&, Responder) {});
-  router.add({.method = Method::kGet, .pattern = "/take", .changes = true},
+  router.add({.method = Method::kGet, .pattern = "/take", .is_mutating_get = true},
              [](const Request&, Responder) {});
   EXPECT_NE(router.find(Method::kHead, *parse_target("/look")).route, nullptr);
   EXPECT_NE(router.find(Method::kGet, *parse_target("/take")).route, nullptr);
   const Router::Match wrong = router.find(Method::kHead, *parse_target("/take"));
   EXPECT_EQ(wrong.route, nullptr);
-  EXPECT_EQ(wrong.allowed, std::vector<Method>{Method::kGet});
+  EXPECT_EQ(wrong.allowed_methods, std::vector<Method>{Method::kGet});
 }
 
 TEST(router, an_action_suffix_with_a_wrong_method_is_not_parsed_as_part_of_a_name) {
@@ -97,7 +97,7 @@ TEST(router, an_action_suffix_with_a_wrong_method_is_not_parsed_as_part_of_a_nam
              [](const Request&, Responder) {});
   const Router::Match wrong = router.find(Method::kPut, *parse_target("/q/jobs/ack"));
   EXPECT_EQ(wrong.route, nullptr);
-  EXPECT_EQ(wrong.allowed, std::vector<Method>{Method::kPost});
+  EXPECT_EQ(wrong.allowed_methods, std::vector<Method>{Method::kPost});
 }
 
 TEST(url, any_bytes_survive_percent_encoding) {
@@ -185,17 +185,17 @@ TEST(json, utf8_is_distinguished_from_binary_data) {
 }
 
 TEST(errors, each_code_has_its_http_status_and_a_body_that_parses) {
-  for (const StatusCodeInfo& row : code_table()) {
-    if (row.code == Code::kOk) {
+  for (const StatusCodeInfo& info : code_table()) {
+    if (info.code == Code::kOk) {
       continue;
     }
-    const Response response = error_response(Status(row.code, "say \"no\" \xff"), "{\"n\":1}");
-    EXPECT_EQ(response.status, row.http);
+    const Response response = error_response(Status(info.code, "say \"no\" \xff"), "{\"n\":1}");
+    EXPECT_EQ(response.status, info.http);
     const boost::json::value body = boost::json::parse(response.body);
     const boost::json::object& error = body.at("error").as_object();
-    EXPECT_EQ(error.at("code").as_string(), boost::json::string_view(row.name));
+    EXPECT_EQ(error.at("code").as_string(), boost::json::string_view(info.name));
     EXPECT_EQ(error.at("message").as_string(), "say \"no\" ?");
-    EXPECT_EQ(error.at("retry").as_string(), boost::json::string_view(name_of(row.retry)));
+    EXPECT_EQ(error.at("retry").as_string(), boost::json::string_view(name_of(info.retry)));
     EXPECT_EQ(error.at("details").at("n").as_int64(), 1);
   }
 }

@@ -12,31 +12,32 @@ namespace quorate::http {
 // `Context` is the state that all handlers in one table share.
 template <class Context>
 struct RouteDefinition {
-  RouteDoc text;
+  RouteDoc doc;
   // Responds now or later; returns an error if the request is invalid.
-  Status (*run)(Context& context, const Request& request, const Responder& responder);
+  Status (*handler)(Context& context, const Request& request, const Responder& responder);
   // If true, unknown query parameters are ignored. This is for health checks and metrics scrapers,
   // which may add parameters of their own.
-  bool takes_any_query = false;
+  bool ignores_unknown_query = false;
 };
 
 // The rows must outlive the router, and so must the context if `Pointer` is a raw pointer.
 template <class Context, size_t kCount, class Pointer>
-void add_routes(const RouteDefinition<Context> (&rows)[kCount], const Pointer& context,
+void add_routes(const RouteDefinition<Context> (&definitions)[kCount], const Pointer& context,
                 Router& router) {
-  for (const RouteDefinition<Context>& row : rows) {
-    router.add(row.text, [context, &row](const Request& request, const Responder& responder) {
-      Status status;
-      if (!row.takes_any_query) {
-        status = check_query(request, row.text.parameters);
-      }
-      if (status.ok()) {
-        status = row.run(*context, request, responder);
-      }
-      if (!status.ok()) {
-        responder.fail(status);
-      }
-    });
+  for (const RouteDefinition<Context>& definition : definitions) {
+    router.add(definition.doc,
+               [context, &definition](const Request& request, const Responder& responder) {
+                 Status status;
+                 if (!definition.ignores_unknown_query) {
+                   status = check_query(request, definition.doc.parameters);
+                 }
+                 if (status.ok()) {
+                   status = definition.handler(*context, request, responder);
+                 }
+                 if (!status.ok()) {
+                   responder.fail(status);
+                 }
+               });
   }
 }
 

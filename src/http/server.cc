@@ -15,10 +15,10 @@ namespace {
 
 std::string http_date(Stamp wall) {
   const auto seconds = static_cast<time_t>(wall.millis() / 1000);
-  tm parts{};
-  gmtime_r(&seconds, &parts);
+  tm utc{};
+  gmtime_r(&seconds, &utc);
   char text[40];
-  const size_t size = strftime(text, sizeof text, "%a, %d %b %Y %H:%M:%S GMT", &parts);
+  const size_t size = strftime(text, sizeof text, "%a, %d %b %Y %H:%M:%S GMT", &utc);
   return std::string(text, size);
 }
 
@@ -26,7 +26,7 @@ std::string name_of(const Router::Route* route) {
   if (route == nullptr) {
     return "none";
   }
-  return std::string(http::name_of(route->text.method)) + " " + std::string(route->text.pattern);
+  return std::string(http::name_of(route->doc.method)) + " " + std::string(route->doc.pattern);
 }
 
 listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
@@ -39,26 +39,27 @@ listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
           .write_timeout = options.write_timeout,
           .shortest_timeout =
               std::min({options.idle_timeout, options.header_timeout, options.body_timeout,
-                        options.write_timeout, options.stream_ping}),
+                        options.write_timeout, options.stream_ping_interval}),
           .replaceable_connections = kOperatorConnections};
 }
 
 // The result is never SharedState::kLargeBodies.
-uint32_t flow_of(const SocketExchange& exchange) {
+uint32_t queue_id_of(const SocketExchange& exchange) {
   const Caller* const caller = exchange.request().caller.get();
   if (caller != nullptr) {
     return user_hash_of(caller);
   }
-  return user_hash_of(exchange.route()->text.pattern);
+  return user_hash_of(exchange.route()->doc.pattern);
 }
 
 }  // namespace
 
 Server::SharedState::SharedState(boost::asio::io_context& loop, const env::Clock& clock,
-                                 Router& table, const ServerOptions& limit, Metrics* registry)
-    : listener::ConnectionSet(loop, clock, limits_of(limit)),
-      router(table),
-      options(limit),
+                                 Router& routes, const ServerOptions& server_options,
+                                 Metrics* registry)
+    : listener::ConnectionSet(loop, clock, limits_of(server_options)),
+      router(routes),
+      options(server_options),
       metrics(registry),
       date(http_date(clock.wall())) {
   if (metrics != nullptr) {
@@ -69,45 +70,46 @@ Server::SharedState::SharedState(boost::asio::io_context& loop, const env::Clock
 }
 
 std::shared_ptr<listener::Connection> Server::SharedState::make(
-    std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) {
+    std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo accept_info) {
   return std::make_shared<Connection>(std::static_pointer_cast<SharedState>(shared_from_this()),
-                                      std::move(stream), origin);
+                                      std::move(stream), accept_info);
 }
 
 void Server::SharedState::on_sweep() { date = http_date(clock_.wall()); }
 
-void Server::SharedState::queue_work(uint32_t flow, UniqueFunction<void()> next) {
-  if (work.empty()) {
-    run_work();
+void Server::SharedState::queue_work(uint32_t queue_id, UniqueFunction<void()> next) {
+  if (work_queues.empty()) {
+    schedule_queued_work();
   }
-  work[flow].push_back(std::move(next));
+  work_queues[queue_id].push_back(std::move(next));
 }
 
 void Server::SharedState::run_handler(const std::shared_ptr<SocketExchange>& exchange) {
   constexpr Duration kSlowHandler = Duration::micros(100);
-  const Instant begun = now();
+  const Instant started_at = now();
   exchange->route()->handler(exchange->request(), Responder(exchange));
-  const Duration took = now() - begun;
+  const Duration elapsed = now() - started_at;
   // Queueing only pays if such handlers follow each other closely.
-  if (took >= kSlowHandler && begun - std::exchange(slow_handler_end, begun + took) < took) {
-    queue_work(flow_of(*exchange), [] {});
+  if (elapsed >= kSlowHandler &&
+      started_at - std::exchange(slow_handler_end, started_at + elapsed) < elapsed) {
+    queue_work(queue_id_of(*exchange), [] {});
   }
 }
 
 bool Server::SharedState::must_queue(const SocketExchange& exchange) const {
-  return !work.empty() && work.contains(flow_of(exchange));
+  return !work_queues.empty() && work_queues.contains(queue_id_of(exchange));
 }
 
 void Server::SharedState::queue_request(const std::shared_ptr<SocketExchange>& exchange,
                                         UniqueFunction<void()> resume) {
   // The request's own timeout only starts with its handler.
   constexpr Duration kWaitMax = Duration::seconds(4);
-  queue_work(flow_of(*exchange), [this, exchange, resume = std::move(resume),
-                                  latest = now() + kWaitMax]() mutable {
+  queue_work(queue_id_of(*exchange), [this, exchange, resume = std::move(resume),
+                                      deadline = now() + kWaitMax]() mutable {
     if (is_draining()) {
       exchange->send(
           error_response(Status(Code::kUnavailable, "this node is stopping; try another node")));
-    } else if (now() > latest) {
+    } else if (now() > deadline) {
       exchange->send(error_response(Status(Code::kResourceExhausted,
                                            "too many slow requests are queued; nothing was changed",
                                            Reason::kOverloaded)));
@@ -117,48 +119,50 @@ void Server::SharedState::queue_request(const std::shared_ptr<SocketExchange>& e
   });
 }
 
-void Server::SharedState::run_work() {
+void Server::SharedState::schedule_queued_work() {
   loop_.post([self = weak_from_this()] {
     constexpr Duration kTurn = Duration::millis(2);
     const auto shared = std::static_pointer_cast<SharedState>(self.lock());
-    if (!shared || shared->work.empty()) {
+    if (!shared || shared->work_queues.empty()) {
       return;
     }
-    const auto next = shared->work.upper_bound(shared->last_flow);
-    auto& [flow, tasks] = next == shared->work.end() ? *shared->work.begin() : *next;
-    shared->last_flow = flow;
+    const auto next = shared->work_queues.upper_bound(shared->last_queue_id);
+    auto& [queue_id, tasks] =
+        next == shared->work_queues.end() ? *shared->work_queues.begin() : *next;
+    shared->last_queue_id = queue_id;
     const Instant end = shared->now() + kTurn;
     for (; !tasks.empty() && shared->now() < end; tasks.pop_front()) {
       tasks.front()();
     }
     if (tasks.empty()) {
-      shared->work.erase(shared->last_flow);
+      shared->work_queues.erase(shared->last_queue_id);
     }
-    if (!shared->work.empty()) {
-      shared->run_work();
+    if (!shared->work_queues.empty()) {
+      shared->schedule_queued_work();
     }
   });
 }
 
-void Server::SharedState::count(const Router::Route* route, int status, Duration took) {
+void Server::SharedState::record_response(const Router::Route* route, int status,
+                                          Duration elapsed) {
   if (metrics == nullptr) {
     return;
   }
-  RouteMetrics& row = by_route[route];
-  const auto hundreds = static_cast<size_t>(std::clamp(status / 100, 1, 5));
-  if (row.by_class[hundreds] == nullptr) {
-    row.by_class[hundreds] =
-        &metrics->counter("quorate_http_requests_total", "HTTP requests answered.",
-                          {{"route", name_of(route)}, {"status", std::to_string(hundreds) + "xx"}});
+  RouteMetrics& entry = route_metrics[route];
+  const auto status_class = static_cast<size_t>(std::clamp(status / 100, 1, 5));
+  if (entry.requests_by_status_class[status_class] == nullptr) {
+    entry.requests_by_status_class[status_class] = &metrics->counter(
+        "quorate_http_requests_total", "HTTP requests answered.",
+        {{"route", name_of(route)}, {"status", std::to_string(status_class) + "xx"}});
   }
-  if (row.seconds == nullptr) {
-    row.seconds =
+  if (entry.latency == nullptr) {
+    entry.latency =
         &metrics->histogram("quorate_http_request_seconds",
                             "Time from receiving the complete request to sending the response.",
                             HistogramUnit::kNanos, {{"route", name_of(route)}});
   }
-  row.by_class[hundreds]->add();
-  row.seconds->record(took);
+  entry.requests_by_status_class[status_class]->add();
+  entry.latency->record(elapsed);
 }
 
 Server::Server(boost::asio::io_context& loop, const env::Clock& clock, Router& router,
@@ -169,7 +173,7 @@ Server::Server(boost::asio::io_context& loop, const env::Clock& clock, Router& r
 
 Server::~Server() {
   shared_->stop();
-  shared_->work.clear();
+  shared_->work_queues.clear();
 }
 
 void Server::set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn) {

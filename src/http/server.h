@@ -60,8 +60,8 @@ struct ServerOptions {
   Duration write_timeout = Duration::seconds(60);  // how long a write may make no progress
   // A stream of server-sent events gets a comment line at this interval, so that proxies do not
   // close it as idle.
-  Duration stream_ping = Duration::seconds(15);
-  listener::Authenticator* gate = nullptr;  // null: access is not controlled
+  Duration stream_ping_interval = Duration::seconds(15);
+  listener::Authenticator* authenticator = nullptr;  // null: access is not controlled
   // The names that the Host header may have if access control is off, as a defence against DNS
   // rebinding. If unset, any name is accepted.
   std::optional<HostAllowlist> hosts;
@@ -69,7 +69,8 @@ struct ServerOptions {
   std::function<std::string()> identity = [] { return std::string(); };
   // Called for a response with a timed_out_group, unless the request has waited on purpose. May be
   // empty. `caller` is null if access control is off.
-  std::function<void(GroupId group, Instant begun, const RouteDoc& route, const Caller* caller)>
+  std::function<void(GroupId group, Instant started_at, const RouteDoc& route,
+                     const Caller* caller)>
       on_timeout = {};
 };
 

@@ -114,7 +114,7 @@ class HttpServer : public ::testing::Test {
     });
     add(Method::kGet, "/hello/{name}", [](const Request& request, Responder responder) {
       responder.send(
-          {.body = "hello " + request.parameter("name"), .headers = {{"X-Evil", "a\r\nb"}}});
+          {.body = "hello " + request.path_parameter("name"), .headers = {{"X-Evil", "a\r\nb"}}});
     });
     add(Method::kGet, "/later", [this](const Request&, Responder responder) {
       boost::asio::post(loop_, [responder] { responder.send({.body = "later"}); });
@@ -132,7 +132,7 @@ class HttpServer : public ::testing::Test {
         [this](const Request&, Responder responder) { held_.push_back(responder); });
     add(Method::kGet, "/wait", [this](const Request&, Responder responder) {
       held_.push_back(responder);
-      responder.on_gone([this, responder] {
+      responder.on_disconnect([this, responder] {
         responder.fail(Status(Code::kUnavailable, "given up"));
         gone_.set_value();
       });

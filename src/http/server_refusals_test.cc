@@ -71,7 +71,7 @@ TEST_F(HttpServer, cross_origin_writes_are_refused) {
       {"Origin: http://a\r\n", "403"},
       {"Origin: null\r\n", "403"},
   };
-  router_.add({.method = Method::kGet, .pattern = "/take", .changes = true},
+  router_.add({.method = Method::kGet, .pattern = "/take", .is_mutating_get = true},
               [](const Request&, Responder responder) { responder.send({}); });
   const uint16_t port = start();
   for (const SiteRow& row : rows) {

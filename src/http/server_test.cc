@@ -25,17 +25,17 @@ TEST_F(HttpServer, bodies_are_compressed_if_both_sides_support_it) {
     client.send(std::string(headers) + "\r\n" + std::string(content));
     return client.read_all();
   };
-  for (const ContentEncoding coding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
-    const std::string name(name_of(coding));
+  for (const ContentEncoding encoding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
+    const std::string name(name_of(encoding));
     const std::string in = "Content-Encoding: " + name + "\r\n";
     std::string packed;
-    ASSERT_TRUE(pack(coding, body, packed));
+    ASSERT_TRUE(compress_body(encoding, body, packed));
     const std::string plain = post(in, packed);
     EXPECT_NE(plain.find("\r\n\r\n" + body), std::string::npos) << plain.substr(0, 300);
     EXPECT_NE(plain.find("Vary: Accept-Encoding\r\n"), std::string::npos);
     const std::string both = post(in + "Accept-Encoding: " + name + "\r\n", packed);
     EXPECT_NE(both.find(in), std::string::npos);
-    EXPECT_EQ(*unpack(coding, both.substr(both.find("\r\n\r\n") + 4), 5'100), body);
+    EXPECT_EQ(*decompress_body(encoding, both.substr(both.find("\r\n\r\n") + 4), 5'100), body);
     const std::string small = post("Accept-Encoding: " + name + "\r\n", "small");
     EXPECT_EQ(small.find("Content-Encoding"), std::string::npos);
 
@@ -44,7 +44,7 @@ TEST_F(HttpServer, bodies_are_compressed_if_both_sides_support_it) {
     EXPECT_NE(neither.find(" 415 "), std::string::npos);
     EXPECT_NE(neither.find("Accept-Encoding: gzip, zstd\r\n"), std::string::npos);
     std::string bomb;
-    ASSERT_TRUE(pack(coding, std::string(10'000'000, 'x'), bomb));
+    ASSERT_TRUE(compress_body(encoding, std::string(10'000'000, 'x'), bomb));
     ASSERT_LT(bomb.size(), 100'000u);
     EXPECT_NE(post(in, bomb).find(" 413 "), std::string::npos);
   }
@@ -105,7 +105,7 @@ TEST_F(HttpServer, pipelined_requests_are_answered_in_order) {
 TEST_F(HttpServer, a_long_pipeline_yields_to_other_connections) {
   std::vector<std::string> order;
   add(Method::kGet, "/n/{name}", [&order](const Request& request, Responder responder) {
-    order.push_back(request.parameter("name"));
+    order.push_back(request.path_parameter("name"));
     responder.send({.body = order.back()});
   });
   const uint16_t port = start();
@@ -244,7 +244,7 @@ TEST_F(HttpServer, a_reader_of_events_that_does_not_read_is_cut_off) {
 }
 
 TEST_F(HttpServer, a_ping_does_not_disconnect_a_client_that_is_reading_a_large_event) {
-  options_.stream_ping = options_.idle_timeout = Duration::millis(1);
+  options_.stream_ping_interval = options_.idle_timeout = Duration::millis(1);
   const uint16_t port = start();
   Client client(port);
   client.send("GET /events HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -253,7 +253,7 @@ TEST_F(HttpServer, a_ping_does_not_disconnect_a_client_that_is_reading_a_large_e
   for (int sweeps = 0; sweeps < 2; ++sweeps) {
     (void)Client(port).read_all();  // returns when the server next checks its timeouts
   }
-  run([this] { EXPECT_TRUE(stream_->open()); });
+  run([this] { EXPECT_TRUE(stream_->is_connected()); });
 }
 
 TEST_F(HttpServer, draining_finishes_the_requests_in_flight) {

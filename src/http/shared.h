@@ -16,21 +16,22 @@ namespace quorate::http {
 class SocketExchange;
 
 struct RouteMetrics {
-  Counter* by_class[6] = {};  // indexed by status / 100
-  Histogram* seconds = nullptr;
+  Counter* requests_by_status_class[6] = {};  // indexed by status / 100
+  Histogram* latency = nullptr;
 };
 
 struct Server::SharedState final : listener::ConnectionSet {
-  SharedState(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
-              const ServerOptions& limit, Metrics* registry);
+  SharedState(boost::asio::io_context& loop, const env::Clock& clock, Router& routes,
+              const ServerOptions& server_options, Metrics* registry);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
-      std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) override;
+      std::unique_ptr<listener::Stream> stream,
+      listener::Connection::AcceptInfo accept_info) override;
   void on_sweep() override;
   // Queues a task that may take milliseconds, so that the event loop serves other connections in
   // between. The flows take turns. Each user is a flow, or each route if there are no users.
   static constexpr uint32_t kLargeBodies = 0;  // the flow that parses and decompresses them
-  void queue_work(uint32_t flow, UniqueFunction<void()> work);
+  void queue_work(uint32_t queue_id, UniqueFunction<void()> work);
   // Runs the handler of a request's route. After slow ones, the next requests of the flow must be
   // queued, so that they delay neither other flows nor Raft.
   void run_handler(const std::shared_ptr<SocketExchange>& exchange);
@@ -38,18 +39,18 @@ struct Server::SharedState final : listener::ConnectionSet {
   // Calls `resume` as a task, or refuses the request if it has waited too long.
   void queue_request(const std::shared_ptr<SocketExchange>& exchange,
                      UniqueFunction<void()> resume);
-  void run_work();
+  void schedule_queued_work();
   // Records a response in the metrics. `route` is null if the request matched no route.
-  void count(const Router::Route* route, int status, Duration took);
+  void record_response(const Router::Route* route, int status, Duration elapsed);
 
   Router& router;
   const ServerOptions options;
   Metrics* const metrics;
   // The tasks of each flow. No queue is empty.
-  std::map<uint32_t, std::deque<UniqueFunction<void()>>> work;
-  uint32_t last_flow = 0;  // whose turn it was last
+  std::map<uint32_t, std::deque<UniqueFunction<void()>>> work_queues;
+  uint32_t last_queue_id = 0;  // whose turn it was last
   Instant slow_handler_end;
-  std::unordered_map<const Router::Route*, RouteMetrics> by_route;
+  std::unordered_map<const Router::Route*, RouteMetrics> route_metrics;
   std::string date;  // the value of the Date header; on_sweep() refreshes it
 };
 

@@ -9,7 +9,9 @@ namespace {
 
 namespace beast = boost::beast::http;
 
-std::string_view view(boost::beast::string_view text) { return {text.data(), text.size()}; }
+std::string_view to_string_view(boost::beast::string_view text) {
+  return {text.data(), text.size()};
+}
 
 Method method_of(beast::verb verb) {
   switch (verb) {
@@ -30,18 +32,18 @@ class SocketBodyStream final : public BodyStream {
   ~SocketBodyStream() override { finish(); }
 
   bool write(std::string_view bytes) override {
-    const std::shared_ptr<Connection> connection = live();
+    const std::shared_ptr<Connection> connection = streaming_connection();
     return connection && connection->write_stream(bytes);
   }
   void finish() override {
-    if (const std::shared_ptr<Connection> connection = live()) {
+    if (const std::shared_ptr<Connection> connection = streaming_connection()) {
       connection_.reset();
       connection->finish_stream();
     }
   }
-  [[nodiscard]] bool open() const override { return live() != nullptr; }
+  [[nodiscard]] bool is_connected() const override { return streaming_connection() != nullptr; }
   [[nodiscard]] size_t queued_bytes() const override {
-    const std::shared_ptr<Connection> connection = live();
+    const std::shared_ptr<Connection> connection = streaming_connection();
     if (!connection) {
       return 0;
     }
@@ -53,7 +55,7 @@ class SocketBodyStream final : public BodyStream {
     return limits::kHttpStreamBytesMax;
   }
   [[nodiscard]] bool notify_on_progress(UniqueFunction<void()> wake) override {
-    const std::shared_ptr<Connection> connection = live();
+    const std::shared_ptr<Connection> connection = streaming_connection();
     if (!connection || connection->output_bytes() == 0) {
       return false;
     }
@@ -64,9 +66,9 @@ class SocketBodyStream final : public BodyStream {
  private:
   // Returns the connection if it is still streaming this response, and otherwise null. finish()
   // resets connection_, so that the stream of a later request is not mistaken for this stream.
-  [[nodiscard]] std::shared_ptr<Connection> live() const {
+  [[nodiscard]] std::shared_ptr<Connection> streaming_connection() const {
     std::shared_ptr<Connection> connection = connection_.lock();
-    return connection && connection->streaming() ? connection : nullptr;
+    return connection && connection->is_streaming() ? connection : nullptr;
   }
 
   std::weak_ptr<Connection> connection_;
@@ -76,61 +78,62 @@ class SocketBodyStream final : public BodyStream {
 
 SocketExchange::SocketExchange(const std::shared_ptr<Connection>& connection,
                                Connection::Message message, std::string_view peer,
-                               listener::ByteReservation share, Instant begun)
+                               listener::ByteReservation reservation, Instant started_at)
     : connection_(connection),
       message_(std::move(message)),
       peer_(peer),
-      share_(std::move(share)),
-      begun_(begun) {
+      reservation_(std::move(reservation)),
+      started_at_(started_at) {
   request_.method = method_of(message_.method());
-  request_.target = view(message_.target());
+  request_.target = to_string_view(message_.target());
   request_.headers.reserve(8);  // one allocation for the requests of most programs
   for (const auto& field : message_) {
-    request_.headers.emplace_back(view(field.name_string()), view(field.value()));
+    request_.headers.emplace_back(to_string_view(field.name_string()),
+                                  to_string_view(field.value()));
   }
   request_.body = message_.body();
   request_.peer = peer_;
 }
 
 SocketExchange::~SocketExchange() {
-  if (!answered_) {
+  if (!has_responded_) {
     send(error_response(Status(Code::kInternal, "the request was dropped without a response")));
   }
 }
 
 void SocketExchange::note_login() {
   if (const std::shared_ptr<Connection> connection = connection_.lock()) {
-    connection->note_login();
+    connection->on_authenticated();
   }
 }
 
 void SocketExchange::set_match(Router::Route* route, RequestTarget target, Router::Match match) {
   route_ = route;
   request_.query = std::move(target.query);
-  request_.parameters = std::move(match.parameters);
+  request_.path_parameters = std::move(match.parameters);
 }
 
 std::optional<Status> SocketExchange::decode_body(size_t bytes_max) {
-  if (route_->text.access == RouteAccess::kAnyone) {
+  if (route_->doc.access == RouteAccess::kAnyone) {
     return Status::success();  // open pages ignore the body, which may be a decompression bomb
   }
   if (decompressor_ == nullptr) {
-    const std::optional<ContentEncoding> coding =
-        coding_of(request_.header("Content-Encoding").value_or("identity"));
-    if (coding == ContentEncoding::kIdentity) {
+    const std::optional<ContentEncoding> encoding =
+        parse_content_encoding(request_.header("Content-Encoding").value_or("identity"));
+    if (encoding == ContentEncoding::kIdentity) {
       return Status::success();
     }
-    if (!coding.has_value()) {
+    if (!encoding.has_value()) {
       return Status(Code::kInvalidArgument, "Content-Encoding must be gzip or zstd");
     }
-    decompressor_ = std::make_unique<Decompressor>(*coding, message_.body(), bytes_max);
+    decompressor_ = std::make_unique<Decompressor>(*encoding, message_.body(), bytes_max);
   }
-  const bool is_over = decompressor_->step();
-  if (!share_.hold(message_.body().size() + decompressor_->size())) {
+  const bool is_finished = decompressor_->step();
+  if (!reservation_.try_reserve(message_.body().size() + decompressor_->size())) {
     return Status(Code::kResourceExhausted,
                   "this node has no buffer space left to decompress the body; try later");
   }
-  if (!is_over) {
+  if (!is_finished) {
     return std::nullopt;
   }
   Result<std::string> body = decompressor_->release_body();
@@ -141,37 +144,38 @@ std::optional<Status> SocketExchange::decode_body(size_t bytes_max) {
   return Status::success();
 }
 
-bool SocketExchange::is_long_work() const {
+bool SocketExchange::has_expensive_body() const {
   constexpr size_t kLongBytes = 64 * 1024;
   return request_.body.size() >= kLongBytes ||
          (!request_.body.empty() && request_.header("Content-Encoding").has_value());
 }
 
 void SocketExchange::send(Response response) {
-  if (answered_) {
+  if (has_responded_) {
     return;
   }
-  answered_ = true;
+  has_responded_ = true;
   if (const std::shared_ptr<Connection> connection = connection_.lock()) {
-    connection->answer(*this, std::move(response));
+    connection->send_response(*this, std::move(response));
   }
 }
 
-void SocketExchange::on_gone(UniqueFunction<void()> gone) {
+void SocketExchange::on_disconnect(UniqueFunction<void()> callback) {
   is_blocking_ = true;
   const std::shared_ptr<Connection> connection = connection_.lock();
-  if (!answered_ && connection) {
-    connection->watch_client(std::move(gone));
+  if (!has_responded_ && connection) {
+    connection->watch_for_disconnect(std::move(callback));
   }
 }
 
-std::shared_ptr<BodyStream> SocketExchange::stream(Response response, UniqueFunction<void()> gone) {
+std::shared_ptr<BodyStream> SocketExchange::stream(Response response,
+                                                   UniqueFunction<void()> callback) {
   std::shared_ptr<Connection> connection;
-  if (!answered_) {
+  if (!has_responded_) {
     connection = connection_.lock();
   }
-  answered_ = true;
-  if (!connection || !connection->begin_stream(*this, std::move(response), std::move(gone))) {
+  has_responded_ = true;
+  if (!connection || !connection->begin_stream(*this, std::move(response), std::move(callback))) {
     return std::make_shared<SocketBodyStream>(std::weak_ptr<Connection>());
   }
   return std::make_shared<SocketBodyStream>(connection_);

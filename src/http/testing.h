@@ -24,7 +24,7 @@ class RecordingStream final : public BodyStream {
     return is_open;
   }
   void finish() override { is_open = false; }
-  [[nodiscard]] bool open() const override { return is_open; }
+  [[nodiscard]] bool is_connected() const override { return is_open; }
   [[nodiscard]] size_t queued_bytes() const override { return queued + bytes.size(); }
   [[nodiscard]] bool notify_on_progress(UniqueFunction<void()> wake) override {
     wake_ = std::move(wake);
@@ -56,7 +56,7 @@ class RecordingExchange final : public Exchange {
       gone_ = nullptr;
     }
   }
-  void on_gone(UniqueFunction<void()> gone) override {
+  void on_disconnect(UniqueFunction<void()> gone) override {
     if (!answered) {
       gone_ = std::move(gone);
     }
@@ -113,8 +113,8 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
     return exchange;
   }
   request.query = std::move(parsed->query);
-  request.parameters = std::move(match.parameters);
-  if (const Status status = resolve_headers(match.route->text, request); !status.ok()) {
+  request.path_parameters = std::move(match.parameters);
+  if (const Status status = resolve_headers(match.route->doc, request); !status.ok()) {
     exchange->send(error_response(status));
     return exchange;
   }

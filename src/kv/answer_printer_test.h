@@ -63,10 +63,10 @@ class AnswerPrinter {
     return std::to_string(counted.value) + " (revision " + text(counted.revision.value()) +
            ", version " + text(counted.version) + ")";
   }
-  std::string show_one(const RedisBatchResult& ran) const {
+  std::string show_one(const RedisBatchResult& result) const {
     std::string shown;
-    std::string_view replies = ran.replies;
-    for (redis::ReplyElement element; redis::take_part(replies, element);) {
+    std::string_view replies = result.replies;
+    for (redis::ReplyElement element; redis::consume_element(replies, element);) {
       shown.append(shown.empty() ? "" : " ").append(1, element.kind).append(element.text);
     }
     return shown;
@@ -115,10 +115,10 @@ class AnswerPrinter {
     }
     return lines;
   }
-  std::string show_one(const RateLimitResult& rated) const {
-    return (rated.allowed ? "allowed, " : "refused, ") + text(rated.tokens_left) + " left" +
-           (rated.allowed ? "" : ", retry after " + seconds(rated.retry_after)) + ", full after " +
-           seconds(rated.full_after);
+  std::string show_one(const RateLimitResult& result) const {
+    return (result.allowed ? "allowed, " : "refused, ") + text(result.tokens_left) + " left" +
+           (result.allowed ? "" : ", retry after " + seconds(result.retry_after)) +
+           ", full after " + seconds(result.full_after);
   }
   std::string show_one(const ChangeList& list) const {
     static const char* const kKinds[] = {"put", "delete", "expire"};
@@ -155,8 +155,8 @@ class AnswerPrinter {
            text(usage.history_begin.value()) +
            (usage.saved_bytes == 0 ? "" : ", saved " + text(usage.saved_bytes));
   }
-  std::string show_one(const AdminResult& settled) const {
-    return settled.steps == 0 ? "as it was" : "done in " + text(settled.steps);
+  std::string show_one(const AdminResult& result) const {
+    return result.steps == 0 ? "as it was" : "done in " + text(result.steps);
   }
   std::string show_one(const ExpireResult& expired) const {
     return "expired " + text(expired.count);

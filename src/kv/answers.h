@@ -212,7 +212,7 @@ using Answer =
 
 void encode(const Answer& answer, std::string& out);
 // Writes the same bytes as the overload above, without constructing an Answer. This keeps Put fast.
-void encode(const PutResult& written, std::string& out);
+void encode(const PutResult& put_result, std::string& out);
 // Decodes an answer, which may itself be an error. Returns kCorrupted if the bytes are malformed.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 

@@ -57,13 +57,13 @@ struct GroupCursor {
 // Wraps one group's part of a split request in Validated<>, the type for validated requests.
 // REQUIRES: the whole request has been validated.
 template <class Verb>
-Validated<Verb> part_of(const Verb& part) {
+Validated<Verb> as_validated(const Verb& part) {
   return Validated<Verb>::of(part).value();  // cannot fail: a part is smaller than the whole
 }
 
 template <class Verb>
 void gather(Proposer& proposer, Validated<Verb> query, const ReadOptions& options,
-            const Gather& all, GroupCursor part) {
+            const Gather& gathered, GroupCursor part) {
   std::string body;
   begin_routed(options.routing, body);
   encode(Query(*query), body);
@@ -74,7 +74,7 @@ void gather(Proposer& proposer, Validated<Verb> query, const ReadOptions& option
                 .body = body,
                 .timeout = options.timeout,
                 .user = user_hash_of(options.caller)},
-               all, part.at);
+               gathered, part.at);
 }
 
 // Decodes the answer of one group. An error is stored in `failure` and fails the whole request.
@@ -90,19 +90,19 @@ bool decode_part(const std::string& bytes, T& part, Status& failure) {
 }
 
 template <class T>
-Result<T> whole_or(const Status& failure, T whole) {
+Result<T> value_or_failure(const Status& failure, T merged) {
   if (!failure.ok()) {
     return failure;
   }
-  return whole;
+  return merged;
 }
 
 // Adapts `done` to the callback of gather_pages(), which passes the status and the page separately.
 template <class T>
-auto page_to(OnAnswer<T> done) {
+auto page_callback(OnAnswer<T> done) {
   return [done = std::move(done)](const Status& failure, const T& page,
                                   const AnswerOrigin& origin) mutable {
-    done(whole_or(failure, page), origin);
+    done(value_or_failure(failure, page), origin);
   };
 }
 
@@ -116,7 +116,7 @@ struct PageLimits {
 };
 
 template <class Asked>
-PageLimits page_bounds_of(const Asked& asked) {
+PageLimits page_limits_of(const Asked& asked) {
   return {asked.backwards, bounded(asked.limit, limits::kScanItemsMax),
           bounded(asked.bytes_max, limits::kScanBytesMax)};
 }
@@ -126,43 +126,43 @@ PageLimits page_bounds_of(const Asked& asked) {
 template <class Whole, class Each>
 struct PageAccessors {
   std::vector<Each> Whole::*list;
-  std::string_view Each::*place;
+  std::string_view Each::*position;
 };
 
 // Merges one page from each group into a single sorted page. If a group has more entries, we only
 // know its entries up to its resume position. So the result ends at the earliest resume position of
 // any group. Entries beyond that are dropped here, and fetched again for the next page.
 template <class Whole, class Each>
-Whole merge_pages(const PageLimits& bounds, std::vector<Whole> pages,
-                  PageAccessors<Whole, Each> shape) {
+Whole merge_pages(const PageLimits& page_limits, std::vector<Whole> pages,
+                  PageAccessors<Whole, Each> accessors) {
   const auto comes_before = [&](std::string_view left, std::string_view right) {
-    return bounds.backwards ? right < left : left < right;
+    return page_limits.backwards ? right < left : left < right;
   };
   Whole merged;
-  std::vector<Each>& all = merged.*shape.list;
+  std::vector<Each>& items = merged.*accessors.list;
   std::string_view bound;
   for (Whole& page : pages) {
     if (!page.resume.empty() && (bound.empty() || comes_before(page.resume, bound))) {
       bound = page.resume;
     }
-    all.insert(all.end(), (page.*shape.list).begin(), (page.*shape.list).end());
+    items.insert(items.end(), (page.*accessors.list).begin(), (page.*accessors.list).end());
   }
-  std::sort(all.begin(), all.end(), [&](const Each& left, const Each& right) {
-    return comes_before(left.*shape.place, right.*shape.place);
+  std::sort(items.begin(), items.end(), [&](const Each& left, const Each& right) {
+    return comes_before(left.*accessors.position, right.*accessors.position);
   });
-  const auto beyond = std::find_if(all.begin(), all.end(), [&](const Each& each) {
-    return !bound.empty() && comes_before(bound, each.*shape.place);
+  const auto first_excess = std::find_if(items.begin(), items.end(), [&](const Each& each) {
+    return !bound.empty() && comes_before(bound, each.*accessors.position);
   });
-  all.erase(beyond, all.end());
+  items.erase(first_excess, items.end());
   merged.resume = bound;
   uint64_t bytes = 0;
-  for (size_t at = 0; at < all.size(); ++at) {
-    if (at == bounds.items_max || bytes >= bounds.bytes_max) {
-      all.resize(at);
-      merged.resume = all.back().*shape.place;
+  for (size_t at = 0; at < items.size(); ++at) {
+    if (at == page_limits.items_max || bytes >= page_limits.bytes_max) {
+      items.resize(at);
+      merged.resume = items.back().*accessors.position;
       break;
     }
-    bytes += (all[at].*shape.place).size() + value_of(all[at]).size();
+    bytes += (items[at].*accessors.position).size() + value_of(items[at]).size();
   }
   return merged;
 }
@@ -175,18 +175,18 @@ struct PageCodec {
     (void)decode_part(bytes, page, failure);
   }
   [[nodiscard]] Whole merge(std::vector<Whole> pages) const {
-    return merge_pages(bounds, std::move(pages), shape);
+    return merge_pages(bounds, std::move(pages), accessors);
   }
   void encode(const Whole& page, std::string& out) const { kv::encode(Answer(page), out); }
 
   PageLimits bounds;
-  PageAccessors<Whole, Each> shape;
+  PageAccessors<Whole, Each> accessors;
 };
 
 // Merges the status of an index in one group into the list for the whole keyspace. The entry counts
 // are summed. The index is "ready" only if it is ready in all groups, and it is "failed" if it has
 // failed in any group, even while others are still building.
-void join_index(const IndexList::Index& part, IndexList& list) {
+void merge_index_status(const IndexList::Index& part, IndexList& list) {
   const auto found =
       std::find_if(list.indexes.begin(), list.indexes.end(),
                    [&](const IndexList::Index& index) { return index.name == part.name; });
@@ -211,7 +211,7 @@ void join_index(const IndexList::Index& part, IndexList& list) {
 }
 
 // True if the prefix contains a complete hash tag, so that all keys with it share one slot.
-bool has_whole_tag(std::string_view prefix) {
+bool has_complete_hash_tag(std::string_view prefix) {
   const size_t open = prefix.find('{');
   const size_t close = open == std::string_view::npos ? open : prefix.find('}', open + 1);
   return close != std::string_view::npos && close > open + 1;
@@ -227,38 +227,39 @@ struct Api::FanOut {
 
   void on_part(const Result<T>& part, const AnswerOrigin& part_origin) {
     const Status& status = part.status();
-    ASSERT(left > 0);
+    ASSERT(groups_left > 0);
     if (status.ok()) {
       ++succeeded;
       add(*part, sum);
       if (failure.ok()) {
         merge_origin(part_origin, origin);
       }
-    } else if (failure.ok() || row_of(failure.code()).retry == RetrySafety::kNo ||
+    } else if (failure.ok() || info_of(failure.code()).retry == RetrySafety::kNo ||
                status.code() == Code::kUnknownOutcome) {
       failure = status;
       origin = part_origin;
     }
-    if (--left > 0) {
+    if (--groups_left > 0) {
       return;
     }
     if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
       // The batch was partly applied. A permanent error keeps its code, since a retry would fail
       // again. Any other error becomes kUnknownOutcome, since a retry can complete the batch.
-      const bool is_final = row_of(failure.code()).retry == RetrySafety::kNo;
+      const bool is_final = info_of(failure.code()).retry == RetrySafety::kNo;
       if (is_final) {
-        failure = failure.saying(failure.message() + "; the batch was applied in only some groups");
+        failure =
+            failure.with_message(failure.message() + "; the batch was applied in only some groups");
       } else {
-        failure = recoded(failure, Code::kUnknownOutcome,
-                          "only part of the batch was applied: " +
-                              std::string(row_of(failure.code()).name) + ": ");
+        failure = with_code(failure, Code::kUnknownOutcome,
+                            "only part of the batch was applied: " +
+                                std::string(info_of(failure.code()).name) + ": ");
       }
     }
-    done(whole_or(failure, sum), origin);
+    done(value_or_failure(failure, sum), origin);
   }
 
   DoneOf<Verb> done;
-  size_t left = 0;
+  size_t groups_left = 0;
   size_t succeeded = 0;
   Status failure;
   T sum;
@@ -273,7 +274,7 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
     done(Status(Code::kInvalidArgument, kSeveralGroups), {});
     return;
   }
-  WriteOptions each = options;
+  WriteOptions part_options = options;
   if (parts.size() > 1 && !options.key.none()) {
     // Each group deduplicates on its own. To detect a different batch that reuses the idempotency
     // key, record the key in every group of the keyspace. A group that this batch does not write to
@@ -281,39 +282,41 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
     //
     // A split batch records a value derived from the idempotency key. The original value could
     // clash with the record that an earlier, unsplit batch has left in just one group.
-    each.key = options.key.in_epoch(UINT64_MAX);
+    part_options.key = options.key.for_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
       if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
-        send_control(group, SweepDeleted{.limit = 0}, {.key = each.key, .timeout = each.timeout},
+        send_control(group, SweepDeleted{.limit = 0},
+                     {.key = part_options.key, .timeout = part_options.timeout},
                      [](const Result<AdminResult>&, const AnswerOrigin&) {});
       }
     }
   }
   auto fan_out = std::make_shared<FanOut<Verb>>();
   fan_out->done = std::move(done);
-  fan_out->left = parts.size();
+  fan_out->groups_left = parts.size();
   for (const auto& [group, part] : parts) {
-    propose(group, part_of(part), each, [fan_out](const auto& answer, const AnswerOrigin& origin) {
-      fan_out->on_part(answer, origin);
-    });
+    propose(group, as_validated(part), part_options,
+            [fan_out](const auto& answer, const AnswerOrigin& origin) {
+              fan_out->on_part(answer, origin);
+            });
   }
 }
 
-bool Api::shrinks(GroupId group, Validated<Put> command) {
-  const LocalReadView here =
+bool Api::reduces_size(GroupId group, Validated<Put> command) {
+  const LocalReadView view =
       proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
-  const State* const state = typed<State>(here.machine);
+  const State* const state = machine_cast<State>(view.machine);
   if (state == nullptr) {
     return false;
   }
-  const Item before = state->get_more({command->keyspace, command->key, false}, here.now);
+  const Item before = state->get_additional({command->keyspace, command->key, false}, view.now);
   return before.found() && command->value.size() <= before.value_bytes;
 }
 
 // A request that the cache service sends carries the version of the cache settings by which it was
 // routed (state/routing.h). Returns true if this node's replica of `group` has the same version.
 // REQUIRES: that replica may serve reads.
-bool Api::is_current_here(GroupId group, const RoutingHeader& routing) {
+bool Api::is_routing_current(GroupId group, const RoutingHeader& routing) {
   const AnyMachine* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
   return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
@@ -364,8 +367,8 @@ void Api::touch_many(const TouchMany& command, const WriteOptions& options,
 }
 
 template <class Verb>
-void Api::tell_all(const Verb& command, const Range& range, const WriteOptions& options,
-                   DoneOf<Verb> done) {
+void Api::broadcast_to_range(const Verb& command, const Range& range, const WriteOptions& options,
+                             DoneOf<Verb> done) {
   const auto checked = admit(command, options.caller, done);
   if (!checked) {
     return;
@@ -379,12 +382,12 @@ void Api::tell_all(const Verb& command, const Range& range, const WriteOptions& 
 
 void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
                        DoneOf<DeleteRange> done) {
-  tell_all(command, command.range, options, std::move(done));
+  broadcast_to_range(command, command.range, options, std::move(done));
 }
 
 void Api::reset_fence(const ResetFence& command, const WriteOptions& options,
                       DoneOf<ResetFence> done) {
-  tell_all(command, {}, options, std::move(done));
+  broadcast_to_range(command, {}, options, std::move(done));
 }
 
 void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done) {
@@ -394,17 +397,17 @@ void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done)
   }
   GroupId group;
   bool is_one_group = true;
-  const auto take = [&](std::string_view key) {
-    const GroupId its_group = group_of(command.keyspace, key);
-    is_one_group = is_one_group && (group.none() || group == its_group);
-    group = its_group;
+  const auto add_key = [&](std::string_view key) {
+    const GroupId key_group = group_of(command.keyspace, key);
+    is_one_group = is_one_group && (group.none() || group == key_group);
+    group = key_group;
   };
   for (const Compare& compare : command.compares) {
-    take(compare.key);
+    add_key(compare.key);
   }
   for (const auto* ops : {&command.then, &command.otherwise}) {
     for (const Txn::Op& op : *ops) {
-      std::visit([&](const auto& fields) { take(fields.key); }, op);
+      std::visit([&](const auto& fields) { add_key(fields.key); }, op);
     }
   }
   if (!is_one_group) {
@@ -421,30 +424,30 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
   }
   std::map<GroupId, GetMany> parts;
   // For each key: its group, and its position in the query that goes to that group.
-  std::vector<std::pair<GroupId, size_t>> places;
-  places.reserve(query.keys.size());
+  std::vector<std::pair<GroupId, size_t>> positions;
+  positions.reserve(query.keys.size());
   for (const std::string_view key : query.keys) {
     const GroupId group = group_of(query.keyspace, key);
     GetMany& part = parts[group];
     part.keyspace = query.keyspace;
     part.with_values = query.with_values;
-    places.emplace_back(group, part.keys.size());
+    positions.emplace_back(group, part.keys.size());
     part.keys.push_back(key);
   }
-  auto all = std::make_shared<GatheredAnswers>(parts.size());
+  auto gathered = std::make_shared<GatheredAnswers>(parts.size());
   std::vector<GroupId> groups;
   for (const auto& [group, part] : parts) {
     groups.push_back(group);
   }
-  all->finish = [groups, places = std::move(places),
-                 done = std::move(done)](GatheredAnswers& it) mutable {
+  gathered->finish = [groups, positions = std::move(positions),
+                      done = std::move(done)](GatheredAnswers& it) mutable {
     std::map<GroupId, GetManyResult> by_group;
     for (size_t at = 0; at < groups.size() && it.failure.ok(); ++at) {
       (void)decode_part(it.answers[at], by_group[groups[at]], it.failure);
     }
     GetManyResult items;
     size_t bytes = 0;  // the response limit also applies to the sum of all groups
-    for (const auto& [group, number] : places) {
+    for (const auto& [group, number] : positions) {
       if (it.failure.ok() && number >= by_group[group].items.size()) {
         it.failure = Status(Code::kCorrupted, "the response of a group has too few items");
       }
@@ -456,18 +459,18 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
         it.failure = Status(Code::kTooLarge, kTooManyBytes);
       }
     }
-    done(whole_or(it.failure, std::move(items)), it.origin);
+    done(value_or_failure(it.failure, std::move(items)), it.origin);
   };
   // `merge` is called if the collected answers grow too large. Unlike a scan, get_many cannot
   // return a partial result, so the answers are freed and the request fails.
-  all->merge = [](GatheredAnswers& it) {
+  gathered->merge = [](GatheredAnswers& it) {
     it.failure = Status(Code::kTooLarge, kTooManyBytes);
     std::vector<std::string>(it.answers.size()).swap(it.answers);
     it.bytes = 0;
   };
   size_t at = 0;
   for (const auto& [group, part] : parts) {
-    gather(proposer_, part_of(part), options, all, {at++, group});
+    gather(proposer_, as_validated(part), options, gathered, {at++, group});
   }
 }
 
@@ -478,14 +481,14 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, query.range);
   if (groups.size() == 1) {
-    ask(groups.front(), *checked, options, std::move(done));
+    send_query(groups.front(), *checked, options, std::move(done));
     return;
   }
-  auto all = std::make_shared<GatheredAnswers>(groups.size());
-  gather_pages(PageCodec<ScanPage, Item>{page_bounds_of(query), {&ScanPage::items, &Item::key}},
-               page_to(std::move(done)), *all);
+  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
+  gather_pages(PageCodec<ScanPage, Item>{page_limits_of(query), {&ScanPage::items, &Item::key}},
+               page_callback(std::move(done)), *gathered);
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, *checked, options, all, {at, groups[at]});
+    gather(proposer_, *checked, options, gathered, {at, groups[at]});
   }
 }
 
@@ -498,12 +501,12 @@ void Api::create_index(const CreateIndex& command, const WriteOptions& options,
          {});
     return;
   }
-  tell_all(command, {}, options, std::move(done));
+  broadcast_to_range(command, {}, options, std::move(done));
 }
 
 void Api::drop_index(const DropIndex& command, const WriteOptions& options,
                      DoneOf<DropIndex> done) {
-  tell_all(command, {}, options, std::move(done));
+  broadcast_to_range(command, {}, options, std::move(done));
 }
 
 void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done) {
@@ -512,21 +515,21 @@ void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Index
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
-  auto all = std::make_shared<GatheredAnswers>(groups.size());
-  all->finish = [done = std::move(done)](GatheredAnswers& it) mutable {
+  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
+  gathered->finish = [done = std::move(done)](GatheredAnswers& it) mutable {
     IndexList list;
     for (size_t at = 0; at < it.answers.size() && it.failure.ok(); ++at) {
       IndexList part;
       if (decode_part(it.answers[at], part, it.failure)) {
         for (const IndexList::Index& index : part.indexes) {
-          join_index(index, list);
+          merge_index_status(index, list);
         }
       }
     }
-    done(whole_or(it.failure, std::move(list)), it.origin);
+    done(value_or_failure(it.failure, std::move(list)), it.origin);
   };
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, *checked, options, all, {at, groups[at]});
+    gather(proposer_, *checked, options, gathered, {at, groups[at]});
   }
 }
 
@@ -537,15 +540,15 @@ void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done)
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
   if (groups.size() == 1) {
-    ask(groups.front(), *checked, options, std::move(done));
+    send_query(groups.front(), *checked, options, std::move(done));
     return;
   }
-  auto all = std::make_shared<GatheredAnswers>(groups.size());
+  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
   gather_pages(
-      PageCodec<FindResult, IndexHit>{page_bounds_of(query), {&FindResult::hits, &IndexHit::place}},
-      page_to(std::move(done)), *all);
+      PageCodec<FindResult, IndexHit>{page_limits_of(query), {&FindResult::hits, &IndexHit::place}},
+      page_callback(std::move(done)), *gathered);
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, *checked, options, all, {at, groups[at]});
+    gather(proposer_, *checked, options, gathered, {at, groups[at]});
   }
 }
 
@@ -557,42 +560,43 @@ void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> do
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
   auto fan_out = std::make_shared<FanOut<Stats>>();
   fan_out->done = std::move(done);
-  fan_out->left = groups.size();
+  fan_out->groups_left = groups.size();
   for (const GroupId group : groups) {
-    ask(group, *checked, options,
-        [fan_out](const Result<KeyspaceUsage>& usage, const AnswerOrigin& origin) {
-          fan_out->on_part(usage, origin);
-        });
+    send_query(group, *checked, options,
+               [fan_out](const Result<KeyspaceUsage>& usage, const AnswerOrigin& origin) {
+                 fan_out->on_part(usage, origin);
+               });
   }
 }
 
 void Api::stats_of(GroupId group, const Stats& query, const ReadOptions& options,
                    DoneOf<Stats> done) {
-  ask_one(group, query, options, std::move(done));
+  query_group(group, query, options, std::move(done));
 }
 
 void Api::changes(GroupId group, const Changes& query, const ReadOptions& options,
                   DoneOf<Changes> done) {
-  ask_one(group, query, options, std::move(done));
+  query_group(group, query, options, std::move(done));
 }
 
-void Api::trail(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
-                DoneOf<ReadChangeFeed> done) {
-  ask_one(group, query, {options.mode, options.timeout}, std::move(done));
+void Api::read_change_feed(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
+                           DoneOf<ReadChangeFeed> done) {
+  query_group(group, query, {options.mode, options.timeout}, std::move(done));
 }
 
 template <class Verb>
-void Api::ask_one(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done) {
+void Api::query_group(GroupId group, const Verb& query, const ReadOptions& options,
+                      DoneOf<Verb> done) {
   if (const auto checked = admit(query, options.caller, done)) {
-    ask(group, *checked, options, std::move(done));
+    send_query(group, *checked, options, std::move(done));
   }
 }
 
-void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
+void Api::set_partitions(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
   if (!partitions.empty()) {
     partitions_[keyspace] = partitions;
     if (keyspace.none()) {
-      home_ = partitions.size() == 1 ? partitions.front() : GroupId();
+      home_group_ = partitions.size() == 1 ? partitions.front() : GroupId();
     }
   }
 }
@@ -603,15 +607,15 @@ bool Api::has_absolute_expiry(const PutMany& command) {
   });
 }
 
-void Api::insert_fingerprint(RedisBatch run, size_t at, std::string& body) {
-  run.level = state::kFirstLevel;
-  run.is_clock_skewed = false;
+void Api::insert_fingerprint(RedisBatch batch, size_t at, std::string& body) {
+  batch.level = state::kFirstLevel;
+  batch.is_clock_skewed = false;
   std::string original = body.substr(at);
-  encode(run, original);
+  encode(batch, original);
   state::BatchCommand command;
   command.service = ServiceId::kKv;
   command.body = original;
-  body.insert(at, state::begin_stand_in(command));
+  body.insert(at, state::begin_substitute(command));
 }
 
 void Api::send_control(GroupId group, const Command& command, const WriteOptions& options,
@@ -629,8 +633,8 @@ GroupId Api::group_in(KeyspaceId keyspace, std::string_view key) const {
 }
 
 GroupId Api::only_group_of(KeyspaceId keyspace) const {
-  if (keyspace.none() && !home_.none()) {
-    return home_;
+  if (keyspace.none() && !home_group_.none()) {
+    return home_group_;
   }
   const auto found = partitions_.find(parent_keyspace(keyspace));
   const size_t count = found == partitions_.end() ? proposer_.groups() : found->second.size();
@@ -650,7 +654,7 @@ GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
 }
 
 std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) const {
-  if (has_whole_tag(range.begin) && range.end == prefix_end(range.begin)) {
+  if (has_complete_hash_tag(range.begin) && range.end == prefix_end(range.begin)) {
     return {group_of(keyspace, range.begin)};
   }
   if (const auto found = partitions_.find(parent_keyspace(keyspace)); found != partitions_.end()) {
@@ -674,9 +678,10 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
   if (caller == nullptr) {
     return Status::success();
   }
-  const Caller::AccessScope place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
-  if ((command.flags & redis::kDangerous) != 0 && !caller->may(rights::kDangerous, place, "")) {
-    return not_permitted(*caller, command.name, "");
+  const Caller::AccessScope scope{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  if ((command.flags & redis::kDangerous) != 0 &&
+      !caller->is_allowed(rights::kDangerous, scope, "")) {
+    return permission_error(*caller, command.name, "");
   }
   redis::KeyUses uses;
   command.add_keys(arguments, uses);
@@ -684,17 +689,17 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
     uses.push_back({"", command.may_change() ? rights::kWrite : rights::kRead});
   }
   for (const redis::KeyUse& use : uses) {
-    if (use.rights != 0 && !caller->may(use.rights, place, use.key)) {
-      return not_permitted(*caller, command.name, use.key);
+    if (use.rights != 0 && !caller->is_allowed(use.rights, scope, use.key)) {
+      return permission_error(*caller, command.name, use.key);
     }
   }
   // Even for a command without keys, the caller must have at least one grant in the keyspace. If
   // the check above has passed for some key, such a grant exists and need not be looked up.
-  const bool is_stranger =
+  const bool lacks_any_grant =
       std::ranges::all_of(uses, [](const redis::KeyUse& use) { return use.rights == 0; }) &&
-      caller->grants_in(place).empty();
-  if (is_stranger) {
-    return not_permitted(*caller, command.name, "");
+      caller->grants_in(scope).empty();
+  if (lacks_any_grant) {
+    return permission_error(*caller, command.name, "");
   }
   return Status::success();
 }
@@ -704,21 +709,21 @@ redis::ClientAccess Api::access_of(const Caller* caller, KeyspaceId keyspace, ui
   const auto found = partitions_.find(parent_keyspace(keyspace));
   const auto shares =
       found == partitions_.end() ? proposer_.groups() : static_cast<uint32_t>(found->second.size());
-  const uint32_t share = share_of_slot(slot, shares);
+  const uint32_t share = partition_of_slot(slot, shares);
   redis::ClientAccess access{.first_slot = first_slot_of(share, shares),
                              .end_slot = first_slot_of(share + 1, shares)};
   if (caller == nullptr) {
     return access;
   }
-  const Caller::AccessScope place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
-  access.is_limited = !caller->may(redis::kReadWrite, place, "");
+  const Caller::AccessScope scope{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  access.is_limited = !caller->is_allowed(redis::kReadWrite, scope, "");
   if (with_grants) {
     access.user = caller->name();
-    access.denied = caller->denied_in(place);
-    for (const Caller::Grant* const grant : caller->grants_in(place)) {
+    access.denied = caller->denied_categories(scope);
+    for (const Caller::Grant* const grant : caller->grants_in(scope)) {
       access.grants.push_back({grant->prefix, grant->rights});
     }
-  } else if (access.is_limited && caller->may(rights::kRead, place, "")) {
+  } else if (access.is_limited && caller->is_allowed(rights::kRead, scope, "")) {
     access.grants.push_back({"", rights::kRead});  // SORT checks for read access to all keys
   }
   return access;
@@ -728,21 +733,22 @@ void Api::propose_request(GroupId group, const TranslatedRequest& request,
                           const WriteOptions& options,
                           UniqueFunction<void(const TranslatedResult&, const AnswerOrigin&)> done) {
   const RedisTranslator operations(request);
-  run(group, operations.run(), options,
-      [decoder = operations.decoder(), done = std::move(done)](const Result<RedisBatchResult>& ran,
-                                                               const AnswerOrigin& origin) mutable {
-        done(ran.ok() ? decoder.decode(*ran) : TranslatedResult(ran.status()), origin);
+  run(group, operations.batch(), options,
+      [decoder = operations.decoder(), done = std::move(done)](
+          const Result<RedisBatchResult>& result, const AnswerOrigin& origin) mutable {
+        done(result.ok() ? decoder.decode(*result) : TranslatedResult(result.status()), origin);
       });
 }
 
 void Api::run_query(GroupId group, const RedisBatch& query, const ReadOptions& options,
                     DoneOf<RedisBatch> done) {
   if (const auto checked = admit(query, nullptr, done)) {
-    ask(group, *checked, options, std::move(done));
+    send_query(group, *checked, options, std::move(done));
   }
 }
 
-void Api::listen(GroupId group, const RenewSubscriptions& query, DoneOf<RenewSubscriptions> done) {
+void Api::renew_subscriptions(GroupId group, const RenewSubscriptions& query,
+                              DoneOf<RenewSubscriptions> done) {
   std::string body;
   encode(Query(query), body);
   proposer_.heartbeat({.group = group, .service = ServiceId::kKv, .mode = {}, .body = body},

@@ -103,7 +103,7 @@ class Api {
   }
   // Like write(), for a caller that already knows the group of the key.
   template <class F>
-  void write_to(GroupId group, const Put& command, const WriteOptions& options, F&& done) {
+  void write_to_group(GroupId group, const Put& command, const WriteOptions& options, F&& done) {
     if (const auto checked = admit(command, options.caller, done)) {
       propose(group, *checked, options, std::forward<F>(done));
     }
@@ -117,16 +117,16 @@ class Api {
       return;
     }
     const GroupId group = route(*checked);
-    if (!try_serve_here(group, *checked, options, done)) {
-      ask(group, *checked, options, std::forward<F>(done));
+    if (!try_serve_locally(group, *checked, options, done)) {
+      send_query(group, *checked, options, std::forward<F>(done));
     }
   }
   // Like get(), but never waits or sends a message. It calls `done` before it returns, or not at
   // all if the local replica cannot serve the read right now.
   template <class F>
-  void try_get_here(const Get& query, const ReadOptions& options, F done) {
+  void try_get_locally(const Get& query, const ReadOptions& options, F done) {
     if (const auto checked = admit(query, options.caller, done)) {
-      try_serve_here(route(*checked), *checked, options, done);
+      try_serve_locally(route(*checked), *checked, options, done);
     }
   }
 
@@ -142,20 +142,20 @@ class Api {
   // result points into `caller`.
   [[nodiscard]] redis::ClientAccess access_of(const Caller* caller, KeyspaceId keyspace,
                                               uint16_t slot, bool with_grants) const;
-  // run(), run_query() and listen() send a request to the given group. They do not check the
-  // client's rights for the keys; call permit() first. run() proposes Redis commands to the log,
-  // and run_query() runs them as a read. listen() is the heartbeat that keeps a node's Pub/Sub
-  // subscriptions alive.
+  // run(), run_query() and renew_subscriptions() send a request to the given group. They do not
+  // check the client's rights for the keys; call permit() first. run() proposes Redis commands to
+  // the log, and run_query() runs them as a read. renew_subscriptions() is the heartbeat that keeps
+  // a node's Pub/Sub subscriptions alive.
   template <class F>
   void run(GroupId group, const RedisBatch& command, const WriteOptions& options, F&& done) {
-    if (const Status known = command.check_known(); !known.ok()) {
-      return done(Result<RedisBatchResult>(Status(Code::kInvalidArgument, known.message())),
+    if (const Status level_status = command.check_supported(); !level_status.ok()) {
+      return done(Result<RedisBatchResult>(Status(Code::kInvalidArgument, level_status.message())),
                   AnswerOrigin{});
     }
     if (proposer_.is_clock_skewed() && !command.is_clock_skewed) {
-      RedisBatch marked = command;
-      marked.is_clock_skewed = true;
-      return run(group, marked, options, std::forward<F>(done));
+      RedisBatch marked_batch = command;
+      marked_batch.is_clock_skewed = true;
+      return run(group, marked_batch, options, std::forward<F>(done));
     }
     if (const auto checked = admit(command, nullptr, done)) {
       propose(group, *checked, options, std::forward<F>(done));
@@ -163,7 +163,8 @@ class Api {
   }
   void run_query(GroupId group, const RedisBatch& query, const ReadOptions& options,
                  DoneOf<RedisBatch> done);
-  void listen(GroupId group, const RenewSubscriptions& query, DoneOf<RenewSubscriptions> done);
+  void renew_subscriptions(GroupId group, const RenewSubscriptions& query,
+                           DoneOf<RenewSubscriptions> done);
 
   // --- Several keys --------------------------------------------------------------------------
 
@@ -208,14 +209,14 @@ class Api {
   void find(const Find& query, const ReadOptions& options, DoneOf<Find> done);
 
   // Reads the recent changes of one group in all keyspaces, without checking rights.
-  void trail(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
-             DoneOf<ReadChangeFeed> done);
+  void read_change_feed(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
+                        DoneOf<ReadChangeFeed> done);
 
   // ---- Keyspaces ------------------------------------------------------------------------------
 
   // Tells the Api which group stores each partition of a keyspace. With an empty list, the keys are
   // spread over all groups by hash slot. Call it before any other call that names the keyspace.
-  void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
+  void set_partitions(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
   // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, AcknowledgePops,
   // DropSubscriptions, SweepDeleted or SetEvictionTarget) to one group, without checking rights.
   void send_control(GroupId group, const Command& command, const WriteOptions& options,
@@ -228,10 +229,10 @@ class Api {
     return group_in(keyspace, key);
   }
   [[nodiscard]] GroupId group_of(std::string_view key) const {
-    if (home_.none()) {
+    if (home_group_.none()) {
       return group_in({}, key);
     }
-    return home_;
+    return home_group_;
   }
   // Returns the group of a keyspace that has one partition, and otherwise a zero GroupId.
   [[nodiscard]] GroupId only_group_of(KeyspaceId keyspace) const;
@@ -266,22 +267,23 @@ class Api {
 
   // Returns true if the local replica has served the read.
   template <class F>
-  bool try_serve_here(GroupId group, Validated<Get> query, const ReadOptions& options, F& done) {
-    const LocalReadView here = proposer_.read_here(group, ServiceId::kKv, options.mode);
-    const State* const state = typed<State>(here.machine);
-    if (state == nullptr || (!options.routing.none() && !is_current_here(group, options.routing))) {
+  bool try_serve_locally(GroupId group, Validated<Get> query, const ReadOptions& options, F& done) {
+    const LocalReadView view = proposer_.read_here(group, ServiceId::kKv, options.mode);
+    const State* const state = machine_cast<State>(view.machine);
+    if (state == nullptr ||
+        (!options.routing.none() && !is_routing_current(group, options.routing))) {
       return false;
     }
-    GetResult found{state->get(query->keyspace, query->key, here.now)};
+    GetResult found{state->get(query->keyspace, query->key, view.now)};
     if (!query->with_value) {
       found.item.value = {};
     }
     if (query->with_value && found.item.is_collection()) {
-      done(Result<GetResult>(Status(Reason::kWrongType)), here.origin);
+      done(Result<GetResult>(Status(Reason::kWrongType)), view.origin);
     } else if (found.item.found()) {
-      done(Result<GetResult>(found), here.origin);
+      done(Result<GetResult>(found), view.origin);
     } else {
-      done(Result<GetResult>(Status(Reason::kNoSuchKey)), here.origin);
+      done(Result<GetResult>(Status(Reason::kNoSuchKey)), view.origin);
     }
     return true;
   }
@@ -307,7 +309,7 @@ class Api {
   void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     const V& command = *checked;
     if (proposer_.is_short_of_memory(ServiceId::kKv) &&
-        ((may_grow(command) && !shrinks(group, checked)) ||
+        ((may_grow(command) && !reduces_size(group, checked)) ||
          (!proposer_.has_memory_reserve() && (uses_reserve(command) || !options.fence.none())))) {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), AnswerOrigin{});
     }
@@ -345,14 +347,14 @@ class Api {
   }
   // A group checks that a retry with an idempotency key equals the original request. But the node
   // may set RedisBatch::level and RedisBatch::is_clock_skewed differently in a retry. So this
-  // inserts a hash of the other fields of `run` into `body` at offset `at`, and the group compares
-  // that hash (see "stand-in" in state/batch.h). REQUIRES: `body` has the routing and fence
-  // prefixes, but not yet the encoded RedisBatch.
-  static void insert_fingerprint(RedisBatch run, size_t at, std::string& body);
+  // inserts a hash of the other fields of `batch` into `body` at offset `at`, and the group
+  // compares that hash (see "stand-in" in state/batch.h). REQUIRES: `body` has the routing and
+  // fence prefixes, but not yet the encoded RedisBatch.
+  static void insert_fingerprint(RedisBatch batch, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
-  [[nodiscard]] bool shrinks(GroupId group, Validated<Put> command);
-  [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
+  [[nodiscard]] bool reduces_size(GroupId group, Validated<Put> command);
+  [[nodiscard]] static bool reduces_size(GroupId, const auto&) { return false; }
   // True for commands that add only a little data. A node that is short of memory has a reserve for
   // such commands, and rejects them only when the reserve is used up. A command with a fencing
   // token needs the reserve too (see propose()), because the group stores the token.
@@ -369,7 +371,7 @@ class Api {
   }
   [[nodiscard]] static bool has_absolute_expiry(const PutMany& command);
   [[nodiscard]] static bool has_absolute_expiry(const auto&) { return false; }
-  [[nodiscard]] bool is_current_here(GroupId group, const RoutingHeader& routing);
+  [[nodiscard]] bool is_routing_current(GroupId group, const RoutingHeader& routing);
   struct EncodedCommand {
     std::string_view bytes;
     uint8_t level;  // the format version that every replica must support to decode it
@@ -413,7 +415,7 @@ class Api {
     return Status::success();
   }
   template <class Verb, class F>
-  void ask(GroupId group, Validated<Verb> query, const ReadOptions& options, F&& done) {
+  void send_query(GroupId group, Validated<Verb> query, const ReadOptions& options, F&& done) {
     using T = typename Verb::Answer;
     std::string body;
     begin_routed(options.routing, body);
@@ -435,11 +437,11 @@ class Api {
   }
 
   template <class Verb>
-  void ask_one(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done);
+  void query_group(GroupId group, const Verb& query, const ReadOptions& options, DoneOf<Verb> done);
   // Sends the command to every group that may hold keys of the range.
   template <class Verb>
-  void tell_all(const Verb& command, const Range& range, const WriteOptions& options,
-                DoneOf<Verb> done);
+  void broadcast_to_range(const Verb& command, const Range& range, const WriteOptions& options,
+                          DoneOf<Verb> done);
   // Splits the command's keys by group, and sends each group a copy of the command with its own
   // keys.
   template <class Verb>
@@ -455,7 +457,7 @@ class Api {
   Proposer& proposer_;
   std::map<KeyspaceId, std::vector<GroupId>> partitions_;
   // The only group of the default keyspace, or zero if that keyspace has several partitions.
-  GroupId home_;
+  GroupId home_group_;
   std::string scratch_;  // encoding buffer, reused to avoid allocations
 };
 

@@ -320,9 +320,10 @@ TEST_F(ApiTest, a_scan_reports_the_staleness_of_its_stalest_group) {
 
 TEST_F(ApiTest, rate_limits_and_change_queries_go_to_a_single_group) {
   bool allowed = false;
-  api.write(
-      RateLimit{.name = "login"}, {},
-      [&](const Result<RateLimitResult>& rated, const AnswerOrigin&) { allowed = rated->allowed; });
+  api.write(RateLimit{.name = "login"}, {},
+            [&](const Result<RateLimitResult>& result, const AnswerOrigin&) {
+              allowed = result->allowed;
+            });
   EXPECT_TRUE(allowed);
   put("a", "1");
   size_t seen = 0;

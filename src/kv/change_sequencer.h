@@ -35,7 +35,7 @@ class ChangeSequencer {
   // The history has size limits per entry and per command (history.h), and starts counting again.
   void begin_entry() { history_.begin_entry(); }
   void begin_command(Stamp at) {
-    at_ = at;
+    command_time_ = at;
     history_.begin_command();
     messages_.begin_command();
   }
@@ -43,7 +43,7 @@ class ChangeSequencer {
   // the history.
   void append(ChangeHistory::Entry&& entry) {
     entry.change.revision = ++revision_;
-    entry.at = at_;
+    entry.at = command_time_;
     if (is_speculating_) {
       return;
     }
@@ -54,14 +54,15 @@ class ChangeSequencer {
     }
     history_.append(entry);
   }
-  // Shorthand for append(), for a change without compressed values. Callers use note() for changes
-  // that watchers of keys do not receive, such as a new TTL, a Pub/Sub message or changed settings.
-  void note(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
+  // Shorthand for append(), for a change without compressed values. Callers use record_change() for
+  // changes that watchers of keys do not receive, such as a new TTL, a Pub/Sub message or changed
+  // settings.
+  void record_change(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
     append({.keyspace = keyspace, .change = change, .expires = expires});
   }
   // Records a change of an internal record (a "row"), such as an element of a collection. Advances
   // the revision but adds nothing to the history, because watchers only receive changes of keys.
-  void note_rows(uint64_t count) {
+  void record_row_changes(uint64_t count) {
     revision_ = revision_ + count;
     if (!is_speculating_) {
       history_.skip_to(revision_);
@@ -70,12 +71,12 @@ class ChangeSequencer {
   void bump_wake_count() { ++wake_count_; }
   // The leader runs some commands, such as scripts, before replicating them (speculative
   // execution). Watchers must not see those changes, so they get revisions but are not written to
-  // the history. The caller must roll them back afterwards (see return_to()).
+  // the history. The caller must roll them back afterwards (see roll_back_to()).
   void set_speculating(bool is_speculating) { is_speculating_ = is_speculating; }
-  void return_to(const Savepoint& mark) {
-    revision_ = mark.revision;
-    history_.return_to(mark.history);
-    messages_.return_to(mark.messages);
+  void roll_back_to(const Savepoint& savepoint) {
+    revision_ = savepoint.revision;
+    history_.roll_back_to(savepoint.history);
+    messages_.roll_back_to(savepoint.messages);
   }
   // Drops the history. The next change gets the revision that follows `revision`.
   void reset(Revision revision) {
@@ -84,7 +85,9 @@ class ChangeSequencer {
     messages_.reset(revision);
   }
 
-  [[nodiscard]] Savepoint mark() const { return {revision_, history_.mark(), messages_.mark()}; }
+  [[nodiscard]] Savepoint savepoint() const {
+    return {revision_, history_.savepoint(), messages_.savepoint()};
+  }
   [[nodiscard]] Revision revision() const { return revision_; }
   [[nodiscard]] const ChangeHistory& history() const { return history_; }
   // The history of Pub/Sub messages, which is kept apart from history(). It includes the events
@@ -92,7 +95,7 @@ class ChangeSequencer {
   // dropped).
   [[nodiscard]] const ChangeHistory& messages() const { return messages_; }
   // The time of the current command.
-  [[nodiscard]] Stamp at() const { return at_; }
+  [[nodiscard]] Stamp command_time() const { return command_time_; }
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
   // command such as BLPOP. It is local to this replica.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
@@ -100,7 +103,7 @@ class ChangeSequencer {
 
  private:
   Revision revision_;
-  Stamp at_;
+  Stamp command_time_;
   uint64_t wake_count_ = 0;
   bool is_speculating_ = false;
   ChangeHistory history_;

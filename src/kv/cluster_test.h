@@ -24,8 +24,8 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
  public:
   // `registry` may contain additional services.
   explicit Cluster(const State::Options& options = {}, Registry registry = Registry()) {
-    registry.add(ServiceId::kKv, [options] { return host<State>(options); });
-    registry.add(ServiceId::kMeta, [] { return host<meta::State>(); });
+    registry.add(ServiceId::kKv, [options] { return make_machine_adapter<State>(options); });
+    registry.add(ServiceId::kMeta, [] { return make_machine_adapter<meta::State>(); });
     for (uint32_t number = 0; number <= kGroups; ++number) {
       machines_.push_back(std::make_unique<GroupMachine>(registry, GroupId(number)));
     }

@@ -35,7 +35,8 @@ bool all_commands(std::string_view commands, Accepts&& accepts) {
 
 // Parses a JSON scalar, and encodes it as an index stores it (ordered.h). Returns an empty string
 // if `value` is unset. `name` is the name of the field, for the error message.
-Result<std::string> ordered(const std::optional<std::string_view>& value, const char* name) {
+Result<std::string> encode_index_value(const std::optional<std::string_view>& value,
+                                       const char* name) {
   constexpr size_t kFramingBytes = 3;  // the type and the terminator of a text
   std::string bytes;
   if (value.has_value() && !append_ordered(parse_scalar(*value), bytes)) {
@@ -52,17 +53,17 @@ Result<std::string> ordered(const std::optional<std::string_view>& value, const 
 // ---- bytes --------------------------------------------------------------------------------------
 
 uint8_t encode(const Command& command, std::string& out) {
-  const RedisBatch* const run = run_of(command);
-  return std::max(write_verb<Command>(command, out), run == nullptr ? uint8_t{0} : run->level);
+  const RedisBatch* const batch = redis_batch_of(command);
+  return std::max(write_verb<Command>(command, out), batch == nullptr ? uint8_t{0} : batch->level);
 }
 uint8_t encode(const Put& put, std::string& out) { return write_verb<Command>(put, out); }
-uint8_t encode(const RedisBatch& run, std::string& out) {
-  return std::max(write_verb<Command>(run, out), run.level);
+uint8_t encode(const RedisBatch& batch, std::string& out) {
+  return std::max(write_verb<Command>(batch, out), batch.level);
 }
 void encode(const Query& query, std::string& out) { (void)write_verb<Query>(query, out); }
 void encode(const Get& get, std::string& out) { (void)write_verb<Query>(get, out); }
 
-const RedisBatch* run_of(const Command& command) {
+const RedisBatch* redis_batch_of(const Command& command) {
   const auto* const fenced = std::get_if<Fenced>(&command);
   if (fenced == nullptr) {
     return std::get_if<RedisBatch>(&command);
@@ -99,15 +100,15 @@ bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& 
 
 void encode(const Answer& answer, std::string& out) { write_answer(answer, out); }
 
-void encode(const PutResult& written, std::string& out) {
+void encode(const PutResult& put_result, std::string& out) {
   FixedBufferWriter<64> numbers;
   numbers.u8(static_cast<uint8_t>(Code::kOk));
   numbers.u8(position_of<PutResult, Answer>());
-  numbers.id(written.revision);
-  numbers.varint(written.version);
-  numbers.varint(written.value_bytes);
+  numbers.id(put_result.revision);
+  numbers.varint(put_result.version);
+  numbers.varint(put_result.value_bytes);
   numbers.move_to(out);
-  write_value(written.previous, out);
+  write_value(put_result.previous, out);
 }
 
 Answer decode_answer(std::string_view bytes) { return read_answer<Answer>(bytes); }
@@ -143,12 +144,12 @@ FieldError RedisBatch::error() const {
   return FieldError();
 }
 
-Status RedisBatch::check_known() const {
+Status RedisBatch::check_supported() const {
   if (level > state::kFormatLevel) {
     return Status(Code::kCorrupted, "Redis commands of format level " + std::to_string(level));
   }
   for (const std::string_view list : {commands, otherwise}) {
-    if (const std::optional<std::string> name = redis::first_unknown(list, level)) {
+    if (const std::optional<std::string> name = redis::first_unknown_command(list, level)) {
       return Status(Code::kCorrupted, "there is no Redis command " + *name + " at format level " +
                                           std::to_string(level));
     }
@@ -184,10 +185,10 @@ FieldError Txn::error() const {
     return too_large("the batch has too many items");
   }
   for (const auto* ops : {&then, &otherwise}) {
-    const auto is_elsewhere = [this](const Op& op) {
+    const auto is_in_other_keyspace = [this](const Op& op) {
       return std::visit([](const auto& verb) { return verb.keyspace; }, op) != keyspace;
     };
-    if (std::any_of(ops->begin(), ops->end(), is_elsewhere)) {
+    if (std::any_of(ops->begin(), ops->end(), is_in_other_keyspace)) {
       return invalid("all operations of a transaction must use its keyspace");
     }
   }
@@ -225,11 +226,11 @@ Stamp Expiration::end(Stamp at, Stamp current) const {
 // ---- ranges -------------------------------------------------------------------------------------
 
 Result<IndexScanRange> bounds_of(const IndexValueRange& range) {
-  const Result<std::string> equals = ordered(range.equals, "equals");
-  const Result<std::string> from = ordered(range.from, "from");
-  const Result<std::string> above = ordered(range.above, "above");
-  const Result<std::string> to = ordered(range.to, "to");
-  const Result<std::string> below = ordered(range.below, "below");
+  const Result<std::string> equals = encode_index_value(range.equals, "equals");
+  const Result<std::string> from = encode_index_value(range.from, "from");
+  const Result<std::string> above = encode_index_value(range.above, "above");
+  const Result<std::string> to = encode_index_value(range.to, "to");
+  const Result<std::string> below = encode_index_value(range.below, "below");
   for (const auto* bound : {&equals, &from, &above, &to, &below}) {
     RETURN_IF_ERROR(*bound);
   }
@@ -245,30 +246,31 @@ Result<IndexScanRange> bounds_of(const IndexValueRange& range) {
   if (!equals->empty()) {
     return IndexScanRange{*equals, prefix_end(*equals)};
   }
-  if (!begin.empty() && !end.empty() && begin_of_kind(begin) != begin_of_kind(end)) {
+  if (!begin.empty() && !end.empty() && type_lower_bound(begin) != type_lower_bound(end)) {
     return Status(Code::kInvalidArgument, "both ends of the range must have the same type");
   }
   IndexScanRange bounds;
   if (!begin.empty()) {
     bounds.begin = from->empty() ? prefix_end(*above) : *from;
-    bounds.end = end_of_kind(begin);
+    bounds.end = type_upper_bound(begin);
   }
   if (!end.empty()) {
     bounds.end = to->empty() ? *below : prefix_end(*to);
     if (begin.empty()) {
-      bounds.begin = begin_of_kind(end);
+      bounds.begin = type_lower_bound(end);
     }
   }
   return bounds;
 }
 
-Range range_behind(const Range& range, std::string_view last, bool backwards, std::string& kept) {
-  kept = last;
+Range remaining_range(const Range& range, std::string_view last, bool backwards,
+                      std::string& storage) {
+  storage = last;
   if (backwards) {
-    return {range.begin, kept};
+    return {range.begin, storage};
   }
-  kept.push_back('\0');  // the smallest key after `last`
-  return {kept, range.end};
+  storage.push_back('\0');  // the smallest key after `last`
+  return {storage, range.end};
 }
 
 std::string prefix_end(std::string_view prefix) {

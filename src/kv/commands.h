@@ -67,13 +67,13 @@ uint8_t encode(const Command& command, std::string& out);
 // These write the same bytes as encoding a Command or Query, but avoid constructing the variant for
 // the most frequent requests.
 uint8_t encode(const Put& put, std::string& out);
-uint8_t encode(const RedisBatch& run, std::string& out);
+uint8_t encode(const RedisBatch& batch, std::string& out);
 void encode(const Query& query, std::string& out);
 void encode(const Get& get, std::string& out);
 
 // If `command` is a batch of Redis commands (a RedisBatch), possibly wrapped in a Fenced, returns
 // that batch. Otherwise returns null.
-[[nodiscard]] const RedisBatch* run_of(const Command& command);
+[[nodiscard]] const RedisBatch* redis_batch_of(const Command& command);
 
 // Appends the beginning of a Fenced command: its tag and the fence. The caller completes it by
 // appending the encoded inner command.

@@ -21,24 +21,24 @@ namespace quorate::kv {
 namespace {
 
 std::vector<Command> commands() {
-  const KeyspaceId space(300);
+  const KeyspaceId keyspace(300);
   return {
       Put{.key = "k", .value = "v"},
-      Put{space,
+      Put{keyspace,
           "k",
           std::string_view("\0x", 2),
-          Expiration::lasting(Duration::seconds(5)),
+          Expiration::with_ttl(Duration::seconds(5)),
           {WriteCondition::Kind::kValue, 0, "old"},
           true},
-      Put{space,
+      Put{keyspace,
           "k",
           "",
           Expiration::until(Stamp::from_millis(77)),
           {WriteCondition::Kind::kVersion, 9, {}},
           false},
-      Put{space, "k", "", Expiration::keep(), {WriteCondition::Kind::kAbsent, 0, {}}, false},
+      Put{keyspace, "k", "", Expiration::keep_ttl(), {WriteCondition::Kind::kAbsent, 0, {}}, false},
       kv::RedisBatch{.is_speculative = true,
-                     .keyspace = space,
+                     .keyspace = keyspace,
                      .seed = 9,
                      .commands = "\1\4ping",
                      .access = {"ann", true, {{"a", 3}}, 5, 9},
@@ -59,38 +59,38 @@ std::vector<Command> commands() {
       AcknowledgePops{{"a", "b"}, true},
       SweepDeleted{12},
       DropSubscriptions{1u << 30},
-      Evict{space, {"a"}},
+      Evict{keyspace, {"a"}},
       SetEvictionTarget{uint64_t{1} << 36},
-      PutMany{space, true, {{"a", "1"}, {"b", "2"}}},
-      PutMany{space, false, {{"a", "1", Expiration::keep()}, {"b", "2"}}},
-      DeleteRange{space, {"a", "b"}, 12, true},
-      RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
+      PutMany{keyspace, true, {{"a", "1"}, {"b", "2"}}},
+      PutMany{keyspace, false, {{"a", "1", Expiration::keep_ttl()}, {"b", "2"}}},
+      DeleteRange{keyspace, {"a", "b"}, 12, true},
+      RateLimit{keyspace, "n", 10, 3, Duration::seconds(60), 2},
       ExpireDue{Stamp::from_micros(123), 45},
-      SetKeyspace{space, 3, 1'000, 1u << 30},
-      SetCompression{space, 4, 1'024},
-      CreateIndex{space, "mails", "user.mail", true},
-      DropIndex{space, "mails"},
-      ResetFence{space, "report", 3},
-      DropKeyspace{space},
+      SetKeyspace{keyspace, 3, 1'000, 1u << 30},
+      SetCompression{keyspace, 4, 1'024},
+      CreateIndex{keyspace, "mails", "user.mail", true},
+      DropIndex{keyspace, "mails"},
+      ResetFence{keyspace, "report", 3},
+      DropKeyspace{keyspace},
       Cleanup{99},
       Fenced{{DomainId(3), "report", Token(1u << 20)},
-             Put{space, "k", "v", {}, {WriteCondition::Kind::kVersion, 9, {}}, true}},
+             Put{keyspace, "k", "v", {}, {WriteCondition::Kind::kVersion, 9, {}}, true}},
       Fenced{{DomainId(), "r", Token(1)},
-             kv::RedisBatch{.keyspace = space, .commands = "\2\3del\1k"}},
+             kv::RedisBatch{.keyspace = keyspace, .commands = "\2\3del\1k"}},
   };
 }
 
 std::vector<Query> queries() {
-  const KeyspaceId space(1);
+  const KeyspaceId keyspace(1);
   return {Get{.key = "k"},
-          Get{space, "k", false},
-          GetMany{space, {"a", "b"}, false},
-          Scan{space, {"a", "b"}, true, false, 7, 9, 11},
-          Changes{space, "p", Revision(8), 9, 10},
-          Stats{space},
-          Find{space, "mails", "b", "e", "a", true, false, 7, 9},
-          Indexes{space},
-          kv::RedisBatch{.keyspace = space, .commands = "\1\4ping"},
+          Get{keyspace, "k", false},
+          GetMany{keyspace, {"a", "b"}, false},
+          Scan{keyspace, {"a", "b"}, true, false, 7, 9, 11},
+          Changes{keyspace, "p", Revision(8), 9, 10},
+          Stats{keyspace},
+          Find{keyspace, "mails", "b", "e", "a", true, false, 7, 9},
+          Indexes{keyspace},
+          kv::RedisBatch{.keyspace = keyspace, .commands = "\1\4ping"},
           RenewSubscriptions{7},
           ReadChangeFeed{Revision(9), 5, 6}};
 }
@@ -158,7 +158,7 @@ std::string bytes_of(const T& value) {
 }
 
 TEST(kv_codec, the_fast_paths_encode_the_same_bytes) {
-  const Put put{.key = "k", .value = "v", .lifetime = Expiration::keep()};
+  const Put put{.key = "k", .value = "v", .lifetime = Expiration::keep_ttl()};
   const Get get{.key = "k"};
   EXPECT_EQ(bytes_of(put), bytes_of(Command(put)));
   EXPECT_EQ(bytes_of(get), bytes_of(Query(get)));
@@ -181,15 +181,15 @@ TEST(kv_codec, the_encoding_of_version_0_is_stable) {
 }
 
 TEST(kv_codec, records_of_all_releases_are_read) {
-  const KeyspaceId space(2);
+  const KeyspaceId keyspace(2);
   const std::string packed(200, 'a');
   expect_image<State>(
-      {SetKeyspace{space, 3, 1'000, 1u << 20}, SetCompression{space, 4, 64},
-       CreateIndex{space, "mails", "mail", true}, Cleanup{99},
-       Put{space, "j", R"({"mail":"a@b"})", Expiration::lasting(Duration::seconds(5))},
-       Put{space, "p", packed}, Put{.key = "k", .value = "v"},
-       RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
-       Fenced{{DomainId(3), "report", Token(7)}, Put{space, "k", "v"}}},
+      {SetKeyspace{keyspace, 3, 1'000, 1u << 20}, SetCompression{keyspace, 4, 64},
+       CreateIndex{keyspace, "mails", "mail", true}, Cleanup{99},
+       Put{keyspace, "j", R"({"mail":"a@b"})", Expiration::with_ttl(Duration::seconds(5))},
+       Put{keyspace, "p", packed}, Put{.key = "k", .value = "v"},
+       RateLimit{keyspace, "n", 10, 3, Duration::seconds(60), 2},
+       Fenced{{DomainId(3), "report", Token(7)}, Put{keyspace, "k", "v"}}},
       "0507000000000000000305006b0006000176031a106a01040001284f4c00000000007b226d61696c223a"
       "22614062227d0305106b00070001760311107002050001c8011f610100af5061616161610315116e409c"
       "710200000000e80300000000000080a4e803000a091200037265706f727407e8a3e3d08c000000070912"
@@ -276,7 +276,7 @@ TEST(kv_codec, a_field_over_its_limit_is_refused) {
       {"the greatest batch", batch, Code::kOk},
       {"a batch too long", long_batch, Code::kTooLarge},
       {"an empty batch", PutMany{}, Code::kInvalidArgument},
-      {"a time to live of nothing", Put{.key = "k", .lifetime = Expiration::lasting(Duration())},
+      {"a time to live of nothing", Put{.key = "k", .lifetime = Expiration::with_ttl(Duration())},
        Code::kInvalidArgument},
       {"a keyspace too great", Put{.keyspace = KeyspaceId(kDatabaseIdMax + 1), .key = "k"},
        Code::kInvalidArgument},

@@ -21,8 +21,8 @@ class Expiration {
 
   constexpr Expiration() = default;
   // Keeps the key's current expiry time, like KEEPTTL in Redis. A new key gets no TTL.
-  [[nodiscard]] static constexpr Expiration keep() { return {Kind::kKeep, 0}; }
-  [[nodiscard]] static constexpr Expiration lasting(Duration ttl) {
+  [[nodiscard]] static constexpr Expiration keep_ttl() { return {Kind::kKeep, 0}; }
+  [[nodiscard]] static constexpr Expiration with_ttl(Duration ttl) {
     return {Kind::kFor, ttl.micros()};
   }
   [[nodiscard]] static constexpr Expiration until(Stamp end) {

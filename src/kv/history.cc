@@ -38,9 +38,9 @@ class UncheckedWriter {
     }
     u8(static_cast<uint8_t>(value));
   }
-  void value(std::string_view value, uint64_t packed_from) {
-    if (packed_from > 0) {
-      varint(packed_from);
+  void value(std::string_view value, uint64_t uncompressed_size) {
+    if (uncompressed_size > 0) {
+      varint(uncompressed_size);
     }
     varint(value.size());
     raw(value);
@@ -58,24 +58,25 @@ class UncheckedWriter {
   char* at_;
 };
 
-void unpack_into(uint64_t size, std::string_view& value, std::deque<std::string>& unpacked) {
+void decompress_into(uint64_t size, std::string_view& value,
+                     std::deque<std::string>& decompressed) {
   if (size == 0) {
     return;
   }
-  std::string& bytes = unpacked.emplace_back();
-  const bool is_whole = unpack(value, static_cast<size_t>(size), bytes);
-  ASSERT(is_whole, "cannot decompress a value that the state machine compressed");
+  std::string& bytes = decompressed.emplace_back();
+  const bool is_valid = unpack(value, static_cast<size_t>(size), bytes);
+  ASSERT(is_valid, "cannot decompress a value that the state machine compressed");
   value = bytes;
 }
 
 }  // namespace
 
-char* ChangeHistory::AppendBuffer::open_end(size_t room) {
-  if (capacity_ - size_ < room) {
-    capacity_ = std::max(2 * capacity_, size_ + room);
-    auto wider = std::make_unique_for_overwrite<char[]>(capacity_);
-    std::memcpy(wider.get(), data_.get(), size_);
-    data_ = std::move(wider);
+char* ChangeHistory::AppendBuffer::begin_append(size_t bytes_needed) {
+  if (capacity_ - size_ < bytes_needed) {
+    capacity_ = std::max(2 * capacity_, size_ + bytes_needed);
+    auto larger = std::make_unique_for_overwrite<char[]>(capacity_);
+    std::memcpy(larger.get(), data_.get(), size_);
+    data_ = std::move(larger);
   }
   return data_.get() + size_;
 }
@@ -85,7 +86,7 @@ char* ChangeHistory::AppendBuffer::open_end(size_t room) {
 // previous change.
 void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, AppendBuffer& out) {
   const Change& change = entry.change;
-  const bool has_end = entry.expires != Stamp::never();
+  const bool has_expiry = entry.expires != Stamp::never();
   unsigned tag = static_cast<unsigned>(change.type) << kTypeShift;
   if (change.had_previous) {
     tag |= kHadPrevious;
@@ -93,17 +94,17 @@ void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, Ap
   if (change.value_omitted) {
     tag |= kValueOmitted;
   }
-  if (entry.packed.value > 0) {
+  if (entry.uncompressed_sizes.value > 0) {
     tag |= kValueIsPacked;
   }
-  if (entry.packed.previous > 0) {
+  if (entry.uncompressed_sizes.previous > 0) {
     tag |= kPreviousIsPacked;
   }
-  if (has_end) {
+  if (has_expiry) {
     tag |= kEnds;
   }
-  UncheckedWriter writer(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
-                                      change.previous.size()));
+  UncheckedWriter writer(out.begin_append(kFieldsBytesMax + change.key.size() +
+                                          change.value.size() + change.previous.size()));
   writer.u8(static_cast<uint8_t>(tag));
   writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) | (skipped > 0 ? kSkips : 0)));
   if (skipped > 0) {
@@ -113,18 +114,18 @@ void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, Ap
   writer.varint(entry.keyspace.value());
   writer.value(change.key, 0);
   if (change.type == redis::Type::kString) {
-    writer.value(change.value, entry.packed.value);
+    writer.value(change.value, entry.uncompressed_sizes.value);
   } else {
     writer.varint(change.count);
   }
   writer.varint(change.version);
   if (change.had_previous) {
-    writer.value(change.previous, entry.packed.previous);
+    writer.value(change.previous, entry.uncompressed_sizes.previous);
   }
-  if (has_end) {
+  if (has_expiry) {
     writer.u64(static_cast<uint64_t>(entry.expires.micros()));
   }
-  out.close_end(writer.end());
+  out.end_append(writer.end());
 }
 
 ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stamp before) {
@@ -139,7 +140,7 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
   entry.at = before + Duration::micros(read_signed(reader));
   entry.keyspace = reader.id<KeyspaceId>();
   entry.change.key = reader.bytes();
-  entry.packed.value = (tag & kValueIsPacked) != 0 ? reader.varint() : 0;
+  entry.uncompressed_sizes.value = (tag & kValueIsPacked) != 0 ? reader.varint() : 0;
   if (entry.change.type == redis::Type::kString) {
     entry.change.value = reader.bytes();
   } else {
@@ -147,7 +148,7 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
   }
   entry.change.version = reader.varint();
   if (entry.change.had_previous) {
-    entry.packed.previous = (tag & kPreviousIsPacked) != 0 ? reader.varint() : 0;
+    entry.uncompressed_sizes.previous = (tag & kPreviousIsPacked) != 0 ? reader.varint() : 0;
     entry.change.previous = reader.bytes();
   }
   if ((tag & kEnds) != 0) {
@@ -159,98 +160,98 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
 
 void ChangeHistory::append(const Entry& entry) {
   ASSERT(entry.change.revision > end_);
-  if (entry.change.previous.size() > previous_left_) {
-    Entry shorter = entry;
-    shorter.change.previous = {};
-    shorter.change.had_previous = false;
-    shorter.packed.previous = 0;
-    append(shorter);
+  if (entry.change.previous.size() > previous_bytes_left_) {
+    Entry truncated = entry;
+    truncated.change.previous = {};
+    truncated.change.had_previous = false;
+    truncated.uncompressed_sizes.previous = 0;
+    append(truncated);
     return;
   }
   if (blocks_.empty() || blocks_.back().bytes.view().size() >= kBlockBytes) {
-    blocks_.push_back(
-        {stored_, entry.at, AppendBuffer(std::min(kBlockBytes, counted_max_) + 1'024)});
+    blocks_.push_back({stored_revision_, entry.at,
+                       AppendBuffer(std::min(kBlockBytes, charged_bytes_max_) + 1'024)});
     last_ = entry.at;
   }
   Block& block = blocks_.back();
   const size_t before = block.bytes.view().size();
-  const uint64_t skipped = entry.change.revision.value() - stored_.value() - 1;
+  const uint64_t skipped = entry.change.revision.value() - stored_revision_.value() - 1;
   write(entry, skipped, last_, block.bytes);
   const size_t size = block.bytes.view().size() - before;
-  const size_t counted = std::min(size, countable_left_);
-  countable_left_ -= counted;
-  previous_left_ -= entry.change.previous.size();
-  block.counted += counted;
-  counted_ += counted;
+  const size_t charged_bytes = std::min(size, command_bytes_left_);
+  command_bytes_left_ -= charged_bytes;
+  previous_bytes_left_ -= entry.change.previous.size();
+  block.charged_bytes += charged_bytes;
+  charged_bytes_ += charged_bytes;
   bytes_ += size;
-  end_ = stored_ = entry.change.revision;
+  end_ = stored_revision_ = entry.change.revision;
   last_ = entry.at;
-  make_room();
+  evict_old_blocks();
 }
 
-void ChangeHistory::make_room() {
-  while ((counted_ > counted_max_ || bytes_ > kBytesMax) && !blocks_.empty()) {
+void ChangeHistory::evict_old_blocks() {
+  while ((charged_bytes_ > charged_bytes_max_ || bytes_ > kBytesMax) && !blocks_.empty()) {
     bytes_ -= blocks_.front().bytes.view().size();
-    counted_ -= blocks_.front().counted;
+    charged_bytes_ -= blocks_.front().charged_bytes;
     blocks_.pop_front();
-    begin_ = blocks_.empty() ? stored_ : blocks_.front().before;
+    begin_ = blocks_.empty() ? stored_revision_ : blocks_.front().base_revision;
   }
 }
 
-ChangeHistory::Savepoint ChangeHistory::mark() const {
-  return {end_, stored_, last_, blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
-          blocks_.empty() ? 0 : blocks_.back().counted};
+ChangeHistory::Savepoint ChangeHistory::savepoint() const {
+  return {end_, stored_revision_, last_, blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
+          blocks_.empty() ? 0 : blocks_.back().charged_bytes};
 }
 
-// Removes the changes that were appended after `mark`. The marked position is found by its revision
-// instead of a block index, because make_room() may have dropped old blocks in the meantime,
-// including the marked block itself.
-void ChangeHistory::return_to(const Savepoint& mark) {
-  while (!blocks_.empty() && stored_ > mark.stored) {
+// Removes the changes that were appended after `savepoint`. The marked position is found by its
+// revision instead of a block index, because evict_old_blocks() may have dropped old blocks in the
+// meantime, including the marked block itself.
+void ChangeHistory::roll_back_to(const Savepoint& savepoint) {
+  while (!blocks_.empty() && stored_revision_ > savepoint.stored_revision) {
     Block& block = blocks_.back();
-    const bool stays = block.before < mark.stored;
-    bytes_ -= block.bytes.view().size() - (stays ? mark.bytes : 0);
-    counted_ -= block.counted - (stays ? mark.counted : 0);
-    if (stays) {
-      block.bytes.close_end(block.bytes.view().data() + mark.bytes);
-      block.counted = mark.counted;
+    const bool keeps_block = block.base_revision < savepoint.stored_revision;
+    bytes_ -= block.bytes.view().size() - (keeps_block ? savepoint.bytes : 0);
+    charged_bytes_ -= block.charged_bytes - (keeps_block ? savepoint.charged_bytes : 0);
+    if (keeps_block) {
+      block.bytes.end_append(block.bytes.view().data() + savepoint.bytes);
+      block.charged_bytes = savepoint.charged_bytes;
       break;
     }
-    stored_ = block.before;
+    stored_revision_ = block.base_revision;
     blocks_.pop_back();
   }
   if (blocks_.empty()) {
-    begin_ = mark.stored;
+    begin_ = savepoint.stored_revision;
   }
-  end_ = mark.end;
-  stored_ = mark.stored;
-  last_ = mark.last;
+  end_ = savepoint.end;
+  stored_revision_ = savepoint.stored_revision;
+  last_ = savepoint.last;
 }
 
 void ChangeHistory::reset(Revision revision) {
   blocks_.clear();
   bytes_ = 0;
-  counted_ = 0;
+  charged_bytes_ = 0;
   begin_ = revision;
-  end_ = stored_ = revision;
+  end_ = stored_revision_ = revision;
 }
 
-bool ChangeHistory::visit(Revision after, const std::function<bool(Entry&)>& see) const {
+bool ChangeHistory::visit(Revision after, const std::function<bool(Entry&)>& visitor) const {
   ASSERT(begin_ <= after);
   auto block = std::upper_bound(blocks_.begin(), blocks_.end(), after,
-                                [](Revision it, const Block& at) { return it < at.before; });
+                                [](Revision it, const Block& at) { return it < at.base_revision; });
   if (block != blocks_.begin()) {
     --block;
   }
   for (; block != blocks_.end(); ++block) {
     Reader reader(block->bytes.view());
-    Revision revision = block->before;
+    Revision revision = block->base_revision;
     Stamp at = block->begin;
-    while (reader.left() > 0) {
+    while (reader.remaining() > 0) {
       Entry entry = read_one(reader, revision, at);
       at = entry.at;
       revision = entry.change.revision;
-      if (revision > after && !see(entry)) {
+      if (revision > after && !visitor(entry)) {
         return false;
       }
     }
@@ -258,14 +259,14 @@ bool ChangeHistory::visit(Revision after, const std::function<bool(Entry&)>& see
   return true;
 }
 
-void ChangeHistory::open(Entry& entry, std::deque<std::string>& unpacked) {
-  unpack_into(entry.packed.value, entry.change.value, unpacked);
+void ChangeHistory::decompress_value(Entry& entry, std::deque<std::string>& decompressed) {
+  decompress_into(entry.uncompressed_sizes.value, entry.change.value, decompressed);
 }
 
 void ChangeHistory::read(const Changes& query, ChangeList& list,
-                         std::deque<std::string>& unpacked) const {
+                         std::deque<std::string>& decompressed) const {
   const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
-  PageBudget room(query.bytes_max);
+  PageBudget budget(query.bytes_max);
   list.through = query.after;
   const bool is_complete = visit(query.after, [&](Entry& entry) {
     if (list.changes.size() == max) {
@@ -274,9 +275,9 @@ void ChangeHistory::read(const Changes& query, ChangeList& list,
     Change& change = entry.change;
     if (entry.keyspace == query.keyspace && change.kind <= Change::Kind::kExpire &&
         change.key.starts_with(query.prefix)) {
-      open(entry, unpacked);
-      unpack_into(entry.packed.previous, change.previous, unpacked);
-      if (!room.try_reserve(change.key.size() + change.value.size() + change.previous.size())) {
+      decompress_value(entry, decompressed);
+      decompress_into(entry.uncompressed_sizes.previous, change.previous, decompressed);
+      if (!budget.try_reserve(change.key.size() + change.value.size() + change.previous.size())) {
         return false;
       }
       list.changes.push_back(change);

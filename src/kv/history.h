@@ -43,16 +43,16 @@ class PageBudget {
   // A `bytes_max` of 0 selects the largest allowed page.
   explicit PageBudget(uint64_t bytes_max) : bytes_max_(bounded(bytes_max, limits::kScanBytesMax)) {}
   [[nodiscard]] bool try_reserve(uint64_t bytes) {
-    if (taken_ > 0 && taken_ + bytes > bytes_max_) {
+    if (used_bytes_ > 0 && used_bytes_ + bytes > bytes_max_) {
       return false;
     }
-    taken_ += bytes;
+    used_bytes_ += bytes;
     return true;
   }
 
  private:
   const uint64_t bytes_max_;
-  uint64_t taken_ = 0;
+  uint64_t used_bytes_ = 0;
 };
 
 class ChangeHistory {
@@ -69,8 +69,8 @@ class ChangeHistory {
   // the largest command.
   static constexpr size_t kBytesMax = 6 * limits::kValueBytesMax;
 
-  explicit ChangeHistory(size_t counted_max = limits::kKvHistoryBytesMax)
-      : counted_max_(counted_max) {}
+  explicit ChangeHistory(size_t charged_bytes_max = limits::kKvHistoryBytesMax)
+      : charged_bytes_max_(charged_bytes_max) {}
 
   // The sizes of compressed values before compression; 0 if a value is not compressed.
   struct UncompressedSizes {
@@ -80,29 +80,30 @@ class ChangeHistory {
   struct Entry {
     KeyspaceId keyspace = {};
     Change change = {};
-    UncompressedSizes packed = {};
+    UncompressedSizes uncompressed_sizes = {};
     Stamp at = {};                   // the timestamp of the command
     Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
   };
   // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
   // They reset the byte budgets per entry (kPreviousBytesMax) and per command (kCommandCountedMax).
-  void begin_entry() { previous_left_ = kPreviousBytesMax; }
-  void begin_command() { countable_left_ = kCommandCountedMax; }
+  void begin_entry() { previous_bytes_left_ = kPreviousBytesMax; }
+  void begin_command() { command_bytes_left_ = kCommandCountedMax; }
   // REQUIRES: revisions increase. Gaps are allowed, because key changes and Pub/Sub messages share
   // one sequence of revisions but are stored in separate ChangeHistory objects.
   void append(const Entry& entry);
   // Advances end() past a revision that changed no key, and so has nothing to report to watchers.
   void skip_to(Revision revision) { end_ = revision; }
-  // A saved position. If a command is undone, return_to() removes the changes that came after it.
+  // A saved position. If a command is undone, roll_back_to() removes the changes that came after
+  // it.
   struct Savepoint {
     Revision end;
-    Revision stored;
+    Revision stored_revision;
     Stamp last;
     size_t bytes;  // the size of the last block
-    size_t counted;
+    size_t charged_bytes;
   };
-  [[nodiscard]] Savepoint mark() const;
-  void return_to(const Savepoint& mark);
+  [[nodiscard]] Savepoint savepoint() const;
+  void roll_back_to(const Savepoint& savepoint);
   // Drops everything; the next change has the revision after `revision`.
   void reset(Revision revision);
 
@@ -112,29 +113,29 @@ class ChangeHistory {
   [[nodiscard]] Revision end() const { return end_; }
 
   // Adds one page of the changes that match the query to `list`. The next call continues after
-  // `list.through`. The views in `list` are valid until the history changes or `unpacked`, which
-  // holds the decompressed values, is destroyed. REQUIRES: begin() <= query.after.
-  void read(const Changes& query, ChangeList& list, std::deque<std::string>& unpacked) const;
+  // `list.through`. The views in `list` are valid until the history changes or `decompressed`,
+  // which holds the decompressed values, is destroyed. REQUIRES: begin() <= query.after.
+  void read(const Changes& query, ChangeList& list, std::deque<std::string>& decompressed) const;
 
-  // Calls `see` for every change after the revision `after`, in all keyspaces, until `see` returns
-  // false. Values are passed as they are stored, so they may be compressed. Returns true if all
-  // changes were visited. REQUIRES: begin() <= after.
-  bool visit(Revision after, const std::function<bool(Entry& entry)>& see) const;
+  // Calls `visitor` for every change after the revision `after`, in all keyspaces, until `visitor`
+  // returns false. Values are passed as they are stored, so they may be compressed. Returns true if
+  // all changes were visited. REQUIRES: begin() <= after.
+  bool visit(Revision after, const std::function<bool(Entry& entry)>& visitor) const;
   // Decompresses the new value of an entry, if it is compressed. The entry then points into
-  // `unpacked`.
-  static void open(Entry& entry, std::deque<std::string>& unpacked);
+  // `decompressed`.
+  static void decompress_value(Entry& entry, std::deque<std::string>& decompressed);
 
   // These load memory into the CPU cache for an upcoming append(). Call prefetch_block() first,
   // because prefetch_end() reads the block to find the end of its bytes.
   void prefetch_block() const {
     if (!blocks_.empty()) {
-      fetch_ahead(&blocks_.back());
+      prefetch_address(&blocks_.back());
     }
   }
   void prefetch_end() const {
     if (!blocks_.empty()) {
       const std::string_view bytes = blocks_.back().bytes.view();
-      fetch_ahead(bytes.data() + bytes.size(), kUsualBytes);
+      prefetch_address(bytes.data() + bytes.size(), kUsualBytes);
     }
   }
 
@@ -148,10 +149,10 @@ class ChangeHistory {
     explicit AppendBuffer(size_t capacity)
         : data_(std::make_unique_for_overwrite<char[]>(capacity)), capacity_(capacity) {}
     [[nodiscard]] std::string_view view() const { return {data_.get(), size_}; }
-    // open_end() returns a pointer to the end, with space for `room` more bytes. After writing
-    // there, pass the new end to close_end().
-    [[nodiscard]] char* open_end(size_t room);
-    void close_end(const char* end) { size_ = static_cast<size_t>(end - data_.get()); }
+    // begin_append() returns a pointer to the end, with space for `bytes_needed` more bytes. After
+    // writing there, pass the new end to end_append().
+    [[nodiscard]] char* begin_append(size_t bytes_needed);
+    void end_append(const char* end) { size_ = static_cast<size_t>(end - data_.get()); }
 
    private:
     std::unique_ptr<char[]> data_;
@@ -159,30 +160,30 @@ class ChangeHistory {
     size_t capacity_;
   };
   struct Block {
-    Revision before;  // revision before the block's first change
-    Stamp begin;      // time of the block's first change
+    Revision base_revision;  // revision before the block's first change
+    Stamp begin;             // time of the block's first change
     AppendBuffer bytes;
-    size_t counted = 0;
+    size_t charged_bytes = 0;
   };
   static constexpr size_t kBlockBytes = 64 * 1024;
   static constexpr size_t kUsualBytes = 192;  // the typical size of an encoded change
 
   static void write(const Entry& entry, uint64_t skipped, Stamp before, AppendBuffer& out);
   [[nodiscard]] static Entry read_one(Reader& reader, Revision last, Stamp before);
-  void make_room();
+  void evict_old_blocks();
 
-  const size_t counted_max_;
+  const size_t charged_bytes_max_;
   std::deque<Block> blocks_;
   size_t bytes_ = 0;
-  size_t counted_ = 0;
+  size_t charged_bytes_ = 0;
   // The remaining byte budgets of the current command (see kCommandCountedMax) and of the current
   // log entry (see kPreviousBytesMax).
-  size_t countable_left_ = kCommandCountedMax;
-  size_t previous_left_ = kPreviousBytesMax;
+  size_t command_bytes_left_ = kCommandCountedMax;
+  size_t previous_bytes_left_ = kPreviousBytesMax;
   Revision begin_;
   Revision end_;
-  Revision stored_;  // the revision of the last change that was not skipped
-  Stamp last_;       // the timestamp of the last change
+  Revision stored_revision_;  // the revision of the last change that was not skipped
+  Stamp last_;                // the timestamp of the last change
 };
 
 }  // namespace quorate::kv

@@ -21,8 +21,8 @@ std::vector<ChangeHistory::Entry> entries_of(const ChangeHistory& history) {
 void expect_equal(const ChangeHistory::Entry& found, const ChangeHistory::Entry& given) {
   EXPECT_EQ(found.keyspace, given.keyspace);
   EXPECT_EQ(found.change, given.change);
-  EXPECT_EQ(found.packed.value, given.packed.value);
-  EXPECT_EQ(found.packed.previous, given.packed.previous);
+  EXPECT_EQ(found.uncompressed_sizes.value, given.uncompressed_sizes.value);
+  EXPECT_EQ(found.uncompressed_sizes.previous, given.uncompressed_sizes.previous);
   EXPECT_EQ(found.at, given.at);
   EXPECT_EQ(found.expires, given.expires);
 }
@@ -39,7 +39,7 @@ TEST(kv_history, every_field_of_a_recorded_change_is_read_back_unchanged) {
                               .version = kGreat,
                               .previous = "packed too",
                               .had_previous = true},
-                   .packed = {.value = kGreat, .previous = 200},
+                   .uncompressed_sizes = {.value = kGreat, .previous = 200},
                    .at = Stamp::from_micros(900),
                    .expires = Stamp::from_micros(5'000)});
   given.push_back({.change = {.kind = Change::Kind::kDelete,

@@ -22,7 +22,7 @@ using Stage = IndexStage;
 constexpr uint64_t kBytesPerStep = 1'024;
 
 // True if writes must keep the entries of the index up to date.
-bool is_kept(Stage stage) {
+bool needs_updates(Stage stage) {
   return (stage == Stage::kBuilding && !MUTANT(index_builds_without_writers)) ||
          stage == Stage::kReady;
 }
@@ -33,20 +33,20 @@ bool needs_work(Stage stage) {
 
 // Extracts the indexed field from the JSON `value`, and returns it in the order-preserving encoding
 // of ordered.h. Returns an empty string if there is nothing to index.
-std::string ordered_of(const IndexRecord& index, std::string_view value) {
-  std::string ordered;
-  (void)append_ordered(find_field(value, index.path), ordered);
-  return ordered;
+std::string encode_indexed_field(const IndexRecord& index, std::string_view value) {
+  std::string encoded;
+  (void)append_ordered(find_field(value, index.path), encoded);
+  return encoded;
 }
 
 struct IndexedValues {
-  std::array<std::string, limits::kKvIndexesMax> ordered;  // ordered_of() for each index
+  std::array<std::string, limits::kKvIndexesMax> encoded;  // encode_indexed_field() for each index
   // An index that cannot hold its value, because that is too long or the document is too deep.
-  const SecondaryIndexes::Index* exceeded = nullptr;
+  const SecondaryIndexes::Index* over_limit_index = nullptr;
 };
 
-bool is_maintained(const IndexRecord& index) { return is_kept(index.stage); }
-bool is_enforced(const IndexRecord& index) { return index.unique && is_kept(index.stage); }
+bool is_maintained(const IndexRecord& index) { return needs_updates(index.stage); }
+bool is_enforced(const IndexRecord& index) { return index.unique && needs_updates(index.stage); }
 
 // Parses `value` once for all indexes for which `is_wanted` is true. The others get an empty
 // string.
@@ -63,17 +63,17 @@ IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
   }
   IndexedValues values;
   if (!find_fields(value, std::span(fields).first(count))) {
-    values.exceeded = &indexes[count - 1];
+    values.over_limit_index = &indexes[count - 1];
   }
   for (size_t at = 0; at < count; ++at) {
     // Indexes may share a path, and encoding a number with millions of digits is slow.
     const auto first = static_cast<size_t>(
         std::ranges::find(fields, fields[at].path, &JsonField::path) - fields.begin());
     if (first < at) {
-      values.ordered[at] = values.ordered[first];
+      values.encoded[at] = values.encoded[first];
     } else if (fields[at].value.kind != JsonScalar::Kind::kNone &&
-               !append_ordered(fields[at].value, values.ordered[at])) {
-      values.exceeded = &indexes[at];
+               !append_ordered(fields[at].value, values.encoded[at])) {
+      values.over_limit_index = &indexes[at];
     }
   }
   if (yielder != nullptr && value.size() >= SecondaryIndexes::kLargeDocumentBytes) {
@@ -82,13 +82,13 @@ IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
   return values;
 }
 
-Status not_unique(std::string_view name) {
+Status unique_violation_error(std::string_view name) {
   return Status(Code::kAlreadyExists,
                 "another key has this value, and the index '" + std::string(name) + "' is unique",
                 Reason::kNotUnique);
 }
 
-Status not_indexable(std::string_view name) {
+Status not_indexable_error(std::string_view name) {
   static_assert(limits::kKvIndexedBytesMax == 512 && limits::kJsonDepthMax == 32);
   return Status(Code::kTooLarge,
                 "the unique index '" + std::string(name) +
@@ -98,7 +98,7 @@ Status not_indexable(std::string_view name) {
 
 // Returns the smallest index number that is unused in the keyspace. An index that is being dropped
 // keeps its number until its entries are gone.
-uint16_t free_number(std::span<const SecondaryIndexes::Index> indexes) {
+uint16_t unused_index_number(std::span<const SecondaryIndexes::Index> indexes) {
   for (uint16_t number = 0;; ++number) {
     if (std::none_of(indexes.begin(), indexes.end(),
                      [number](const auto& it) { return it.record.number == number; })) {
@@ -109,7 +109,7 @@ uint16_t free_number(std::span<const SecondaryIndexes::Index> indexes) {
 
 }  // namespace
 
-std::span<const SecondaryIndexes::Index> SecondaryIndexes::of(KeyspaceId keyspace) const {
+std::span<const SecondaryIndexes::Index> SecondaryIndexes::indexes_of(KeyspaceId keyspace) const {
   const auto found = indexes_.find(keyspace);
   if (found == indexes_.end()) {
     return std::span<const Index>();
@@ -117,7 +117,7 @@ std::span<const SecondaryIndexes::Index> SecondaryIndexes::of(KeyspaceId keyspac
   return found->second;
 }
 
-std::span<SecondaryIndexes::Index> SecondaryIndexes::changeable(KeyspaceId keyspace) {
+std::span<SecondaryIndexes::Index> SecondaryIndexes::mutable_indexes_of(KeyspaceId keyspace) {
   const auto found = indexes_.find(keyspace);
   if (found == indexes_.end()) {
     return std::span<Index>();
@@ -127,7 +127,7 @@ std::span<SecondaryIndexes::Index> SecondaryIndexes::changeable(KeyspaceId keysp
 
 const SecondaryIndexes::Index* SecondaryIndexes::find(KeyspaceId keyspace,
                                                       std::string_view name) const {
-  const std::span<const Index> all = of(keyspace);
+  const std::span<const Index> all = indexes_of(keyspace);
   const auto found = std::ranges::find(all, name, &Index::name);
   if (found == all.end()) {
     return nullptr;
@@ -164,27 +164,27 @@ std::vector<KeyspaceId> SecondaryIndexes::keyspaces() const {
 uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
                                 std::string_view after) {
   ASSERT(planned_.empty());
-  const std::span<Index> indexes = changeable(keyspace);
+  const std::span<Index> indexes = mutable_indexes_of(keyspace);
   const IndexedValues old_values = indexed_values(indexes, is_maintained, before, yielder_);
   const IndexedValues new_values = indexed_values(indexes, is_maintained, after, yielder_);
   uint64_t work = 0;
   for (size_t at = 0; at < indexes.size(); ++at) {
     Index& index = indexes[at];
-    if (!is_kept(index.record.stage)) {
+    if (!needs_updates(index.record.stage)) {
       continue;
     }
     work += before.size() + after.size();
-    const std::string& old_place = old_values.ordered[at];
-    const std::string& new_place = new_values.ordered[at];
-    if (old_place == new_place) {
+    const std::string& old_encoded = old_values.encoded[at];
+    const std::string& new_encoded = new_values.encoded[at];
+    if (old_encoded == new_encoded) {
       continue;
     }
     const std::string prefix = entry_prefix(keyspace, index.record.number);
-    if (!old_place.empty() && !MUTANT(index_keeps_old_entries)) {
-      planned_.push_back({&index, (prefix + old_place).append(key), false});
+    if (!old_encoded.empty() && !MUTANT(index_keeps_old_entries)) {
+      planned_.push_back({&index, (prefix + old_encoded).append(key), false});
     }
-    if (!new_place.empty()) {
-      planned_.push_back({&index, (prefix + new_place).append(key), true});
+    if (!new_encoded.empty()) {
+      planned_.push_back({&index, (prefix + new_encoded).append(key), true});
     }
   }
   return work;
@@ -198,7 +198,7 @@ void SecondaryIndexes::charge(std::string_view entry) const {
 void SecondaryIndexes::write_planned() {
   for (const PlannedUpdate& change : planned_) {
     charge(change.entry);
-    if (change.adds) {
+    if (change.is_insert) {
       change_cost_.charge_insert(change.entry.size(), 0);
       add_entry(*change.index, change.entry);
     } else if (table_.erase(change.entry)) {
@@ -210,9 +210,9 @@ void SecondaryIndexes::write_planned() {
 }
 
 void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
-  const Table::LookupHint place = table_.locate(entry);
-  if (!place.found()) {
-    table_.put(place, {});
+  const Table::LookupHint hint = table_.locate(entry);
+  if (!hint.found()) {
+    table_.put(hint, {});
     ++index.entries;
   }
 }
@@ -220,8 +220,8 @@ void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
 // Returns true if a key other than `key` already has a given indexed value. Expired keys are
 // ignored. `prefix` identifies the index and the value: it consists of the index's entry_prefix()
 // and the encoded value.
-bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
-                                std::string_view key, Stamp at) const {
+bool SecondaryIndexes::is_value_taken(KeyspaceId keyspace, const std::string& prefix,
+                                      std::string_view key, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(prefix);
        entry.valid() && entry.key().starts_with(prefix); entry.next()) {
     charge(entry.key());
@@ -236,17 +236,17 @@ bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
 
 Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
                                       std::string_view value, Stamp at) const {
-  const std::span<const Index> indexes = of(keyspace);
+  const std::span<const Index> indexes = indexes_of(keyspace);
   const IndexedValues values = indexed_values(indexes, is_enforced, value, yielder_);
-  if (values.exceeded != nullptr) {
-    return not_indexable(values.exceeded->name);
+  if (values.over_limit_index != nullptr) {
+    return not_indexable_error(values.over_limit_index->name);
   }
   for (size_t number = 0; number < indexes.size(); ++number) {
     const Index& index = indexes[number];
-    const std::string& ordered = values.ordered[number];
-    if (!ordered.empty() && !MUTANT(index_lets_twins_in) &&
-        is_taken(keyspace, entry_prefix(keyspace, index.record.number) + ordered, key, at)) {
-      return not_unique(index.name);
+    const std::string& encoded = values.encoded[number];
+    if (!encoded.empty() && !MUTANT(index_lets_twins_in) &&
+        is_value_taken(keyspace, entry_prefix(keyspace, index.record.number) + encoded, key, at)) {
+      return unique_violation_error(index.name);
     }
   }
   return Status::success();
@@ -255,7 +255,7 @@ Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
 // Checks the batch against the unique indexes. Each item's indexed value must differ from the
 // values of other existing keys, and from those of the other items in the batch.
 Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext& context) const {
-  const std::span<const Index> indexes = of(command.keyspace);
+  const std::span<const Index> indexes = indexes_of(command.keyspace);
   if (std::ranges::none_of(indexes, is_enforced, &Index::record) ||
       MUTANT(unique_ignores_batches)) {
     return Status::success();
@@ -263,21 +263,21 @@ Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext
   std::vector<std::map<std::string, std::string_view>> owners(indexes.size());
   for (const PutMany::Item& item : command.items) {
     const IndexedValues values = indexed_values(indexes, is_enforced, item.value, yielder_);
-    if (values.exceeded != nullptr) {
-      return not_indexable(values.exceeded->name);
+    if (values.over_limit_index != nullptr) {
+      return not_indexable_error(values.over_limit_index->name);
     }
     for (size_t number = 0; number < indexes.size(); ++number) {
-      const std::string& ordered = values.ordered[number];
-      if (ordered.empty()) {
+      const std::string& encoded = values.encoded[number];
+      if (encoded.empty()) {
         continue;
       }
       const std::string prefix =
-          entry_prefix(command.keyspace, indexes[number].record.number) + ordered;
-      const auto [owner, is_new] = owners[number].try_emplace(ordered, item.key);
+          entry_prefix(command.keyspace, indexes[number].record.number) + encoded;
+      const auto [owner, is_new] = owners[number].try_emplace(encoded, item.key);
       // Look each value up only once, because thousands of expired keys may have it.
-      if (is_new ? is_taken(command.keyspace, prefix, item.key, context.at)
+      if (is_new ? is_value_taken(command.keyspace, prefix, item.key, context.at)
                  : owner->second != item.key) {
-        return not_unique(indexes[number].name);
+        return unique_violation_error(indexes[number].name);
       }
     }
     if (context.yielder != nullptr) {
@@ -309,18 +309,18 @@ Result<bool> SecondaryIndexes::create(const CreateIndex& command, bool has_keys)
   }
   Index index;
   index.name = command.index;
-  index.record.number = free_number(all);
+  index.record.number = unused_index_number(all);
   index.record.unique = command.unique;
   index.record.path = command.path;
   index.record.stage = has_keys ? Stage::kBuilding : Stage::kReady;
   put_definition(command.keyspace, index);
-  const auto behind = std::ranges::upper_bound(all, index.name, {}, &Index::name);
-  all.insert(behind, std::move(index));
+  const auto position = std::ranges::upper_bound(all, index.name, {}, &Index::name);
+  all.insert(position, std::move(index));
   return true;
 }
 
 bool SecondaryIndexes::drop(const DropIndex& command) {
-  for (Index& index : changeable(command.keyspace)) {
+  for (Index& index : mutable_indexes_of(command.keyspace)) {
     if (index.name == command.index && index.record.stage != Stage::kDropping) {
       index.record.stage = Stage::kDropping;
       put_definition(command.keyspace, index);
@@ -331,13 +331,13 @@ bool SecondaryIndexes::drop(const DropIndex& command) {
 }
 
 void SecondaryIndexes::drop_all(KeyspaceId keyspace) {
-  for (Index& index : changeable(keyspace)) {
+  for (Index& index : mutable_indexes_of(keyspace)) {
     index.record.stage = Stage::kDropping;  // writes no longer maintain its entries
     put_definition(keyspace, index);
   }
 }
 
-void SecondaryIndexes::forget(KeyspaceId keyspace, std::string_view table_key) {
+void SecondaryIndexes::erase_index(KeyspaceId keyspace, std::string_view table_key) {
   const auto found = indexes_.find(keyspace);
   if (found == indexes_.end()) {
     return;
@@ -359,20 +359,21 @@ void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
 // true if no work remains. If the build of a unique index refuses a value, the entries
 // built so far are removed, and the index remains in the stage kFailed.
 bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
-  for (size_t number = 0; number < of(keyspace).size();) {
-    Index& index = changeable(keyspace)[number];
+  for (size_t number = 0; number < indexes_of(keyspace).size();) {
+    Index& index = mutable_indexes_of(keyspace)[number];
     if (index.record.stage == Stage::kBuilding && !build(keyspace, index, at, left)) {
       return false;
     }
-    const bool goes = index.record.stage == Stage::kDropping;
-    if ((goes || index.record.stage == Stage::kClearing) && !clear_entries(keyspace, index, left)) {
+    const bool is_dropping = index.record.stage == Stage::kDropping;
+    if ((is_dropping || index.record.stage == Stage::kClearing) &&
+        !clear_entries(keyspace, index, left)) {
       return false;
     }
-    if (goes) {
+    if (is_dropping) {
       const std::string key = definition_key(keyspace, index.name);
-      const bool was_there = table_.erase(key);
-      ASSERT(was_there);
-      forget(keyspace, key);
+      const bool existed = table_.erase(key);
+      ASSERT(existed);
+      erase_index(keyspace, key);
     } else {
       ++number;
     }
@@ -386,9 +387,9 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
   const std::string prefix = entry_prefix(keyspace, index.record.number);
   const TableKey begin(keyspace, RecordKind::kKey, {});
   while (left > 0) {
-    const TableKey behind(keyspace, RecordKind::kKey, index.record.cursor);
-    Table::Cursor next = table_.at_or_after(behind.view());
-    if (next.valid() && next.key() == behind.view()) {
+    const TableKey end_key(keyspace, RecordKind::kKey, index.record.cursor);
+    Table::Cursor next = table_.at_or_after(end_key.view());
+    if (next.valid() && next.key() == end_key.view()) {
       next.next();
     }
     if (!next.valid() || !next.key().starts_with(begin.prefix())) {
@@ -397,20 +398,20 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
       break;
     }
     index.record.cursor = next.key().substr(begin.prefix().size());
-    std::string unpacked;
-    const Item item = opened(key_record_of(next.record()), unpacked);
+    std::string decompressed;
+    const Item item = item_with_value(key_record_of(next.record()), decompressed);
     left -= std::min(left, 1 + item.value_bytes / kBytesPerStep);
     const IndexedValues values = indexed_values(
         {&index, 1}, [](const IndexRecord&) { return true; }, item.value, yielder_);
-    const std::string& ordered = values.ordered.front();
+    const std::string& encoded = values.encoded.front();
     if (index.record.unique && item.expires > at &&
-        (ordered.empty() ? values.exceeded != nullptr
-                         : is_taken(keyspace, prefix + ordered, index.record.cursor, at))) {
+        (encoded.empty() ? values.over_limit_index != nullptr
+                         : is_value_taken(keyspace, prefix + encoded, index.record.cursor, at))) {
       index.record.stage = Stage::kClearing;
       break;
     }
-    if (!ordered.empty()) {
-      add_entry(index, prefix + ordered + index.record.cursor);
+    if (!encoded.empty()) {
+      add_entry(index, prefix + encoded + index.record.cursor);
     }
   }
   put_definition(keyspace, index);
@@ -427,8 +428,8 @@ bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t
     const Table::Cursor first = table_.at_or_after(prefix);
     ASSERT(first.valid() && first.key().starts_with(prefix));
     const std::string entry(first.key());
-    const bool was_there = table_.erase(entry);
-    ASSERT(was_there);
+    const bool existed = table_.erase(entry);
+    ASSERT(existed);
     --index.entries;
   }
   if (index.record.stage == Stage::kClearing) {
@@ -439,17 +440,19 @@ bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t
 }
 
 bool SecondaryIndexes::has_work(KeyspaceId keyspace) const {
-  return std::ranges::any_of(of(keyspace),
+  return std::ranges::any_of(indexes_of(keyspace),
                              [](const Index& index) { return needs_work(index.record.stage); });
 }
 
 // ---- restore, invariants -----------------------------------------------------------------------
 
-bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view record, int64_t sign) {
+bool SecondaryIndexes::update_derived_state(const TableKeyParts& parts, std::string_view record,
+                                            int64_t sign) {
   if (parts.name.front() == kDefinition) {
     Index index;
     index.name = parts.name.substr(1);
-    if (!parse_index(record, index.record) || of(parts.keyspace).size() == limits::kKvIndexesMax) {
+    if (!parse_index(record, index.record) ||
+        indexes_of(parts.keyspace).size() == limits::kKvIndexesMax) {
       return false;
     }
     indexes_[parts.keyspace].push_back(std::move(index));
@@ -458,10 +461,10 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
   // This record is an index entry. A restore reads records in key order, and index definitions sort
   // before entries, so the entry's index is already known.
   IndexEntryKey entry;
-  if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.place) == 0) {
+  if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.position) == 0) {
     return false;
   }
-  for (Index& index : changeable(parts.keyspace)) {
+  for (Index& index : mutable_indexes_of(parts.keyspace)) {
     if (index.record.number == entry.number) {
       index.entries += static_cast<uint64_t>(sign);
       return true;
@@ -472,31 +475,31 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
 
 void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {
   const TableKey begin(keyspace, RecordKind::kKey, {});
-  for (const Index& index : of(keyspace)) {
+  for (const Index& index : indexes_of(keyspace)) {
     const std::string prefix = entry_prefix(keyspace, index.record.number);
     std::set<std::string> expected;
-    std::set<std::string> due;  // entries that the build must already have added
+    std::set<std::string> required;  // entries that the build must already have added
     for (Table::Cursor at = table_.at_or_after(begin.view());
          at.valid() && at.key().starts_with(begin.prefix()); at.next()) {
-      std::string unpacked;
+      std::string decompressed;
       const std::string_view key = at.key().substr(begin.prefix().size());
-      const std::string ordered =
-          ordered_of(index.record, opened(key_record_of(at.record()), unpacked).value);
-      if (!ordered.empty() && is_kept(index.record.stage)) {
-        expected.insert(prefix + ordered + std::string(key));
+      const std::string encoded = encode_indexed_field(
+          index.record, item_with_value(key_record_of(at.record()), decompressed).value);
+      if (!encoded.empty() && needs_updates(index.record.stage)) {
+        expected.insert(prefix + encoded + std::string(key));
         if (index.record.stage == Stage::kReady || key <= index.record.cursor) {
-          due.insert(prefix + ordered + std::string(key));
+          required.insert(prefix + encoded + std::string(key));
         }
       }
     }
     uint64_t entries = 0;
     for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
          at.next()) {
-      ASSERT(!is_kept(index.record.stage) || expected.contains(std::string(at.key())));
-      due.erase(std::string(at.key()));
+      ASSERT(!needs_updates(index.record.stage) || expected.contains(std::string(at.key())));
+      required.erase(std::string(at.key()));
       ++entries;
     }
-    ASSERT(due.empty());
+    ASSERT(required.empty());
     ASSERT(entries == index.entries);
     ASSERT(index.record.stage != Stage::kFailed || entries == 0);
   }

@@ -51,9 +51,9 @@ class SecondaryIndexes {
   // Returns false if there is no such index, or it is being dropped already.
   [[nodiscard]] bool drop(const DropIndex& command);
   // drop_all() stops maintaining the indexes of a dropped keyspace. The caller then erases their
-  // records from the group's table, and passes the key of each erased record to forget().
+  // records from the group's table, and passes the key of each erased record to erase_index().
   void drop_all(KeyspaceId keyspace);
-  void forget(KeyspaceId keyspace, std::string_view table_key);
+  void erase_index(KeyspaceId keyspace, std::string_view table_key);
   // Does background work on the keyspace's indexes: builds new ones, and removes the entries of
   // dropped or failed ones. Each step decrements `left`. Returns true if no work remains.
   [[nodiscard]] bool maintain(KeyspaceId keyspace, Stamp at, uint64_t& left);
@@ -69,12 +69,13 @@ class SecondaryIndexes {
   // Updates the in-memory list of indexes and their entry counts when a table record is added
   // (`sign` is 1) or removed (-1). Called while a snapshot is restored or changes are rolled back.
   // Returns false if the record is malformed.
-  [[nodiscard]] bool derive(const TableKeyParts& parts, std::string_view record, int64_t sign);
+  [[nodiscard]] bool update_derived_state(const TableKeyParts& parts, std::string_view record,
+                                          int64_t sign);
   void clear() { indexes_.clear(); }
 
   [[nodiscard]] bool empty() const { return indexes_.empty(); }
   // The indexes of a keyspace, in the order of their names.
-  [[nodiscard]] std::span<const Index> of(KeyspaceId keyspace) const;
+  [[nodiscard]] std::span<const Index> indexes_of(KeyspaceId keyspace) const;
   // Fails if the index does not exist, is still being built, or has failed.
   [[nodiscard]] Result<const Index*> find_ready(KeyspaceId keyspace, std::string_view name) const;
   [[nodiscard]] bool has_work(KeyspaceId keyspace) const;
@@ -90,16 +91,16 @@ class SecondaryIndexes {
   struct PlannedUpdate {
     Index* index;
     std::string entry;
-    bool adds;
+    bool is_insert;
   };
 
-  [[nodiscard]] std::span<Index> changeable(KeyspaceId keyspace);
+  [[nodiscard]] std::span<Index> mutable_indexes_of(KeyspaceId keyspace);
   [[nodiscard]] const Index* find(KeyspaceId keyspace, std::string_view name) const;
   void charge(std::string_view entry) const;
   void put_definition(KeyspaceId keyspace, const Index& index);
   void add_entry(Index& index, const std::string& entry);
-  [[nodiscard]] bool is_taken(KeyspaceId keyspace, const std::string& prefix, std::string_view key,
-                              Stamp at) const;
+  [[nodiscard]] bool is_value_taken(KeyspaceId keyspace, const std::string& prefix,
+                                    std::string_view key, Stamp at) const;
   [[nodiscard]] bool build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left);
   [[nodiscard]] bool clear_entries(KeyspaceId keyspace, Index& index, uint64_t& left);
 

@@ -69,8 +69,8 @@ TEST_F(KvIndexes, building_a_unique_index_over_duplicates_fails_and_names_the_ke
   set("b", R"({"n":1})");
   ASSERT_TRUE(*indexes.create(by_n, true));
   EXPECT_TRUE(maintain(10));
-  EXPECT_EQ(indexes.of(kShop)[0].record.stage, IndexStage::kFailed);
-  EXPECT_EQ(indexes.of(kShop)[0].record.cursor, "b");
+  EXPECT_EQ(indexes.indexes_of(kShop)[0].record.stage, IndexStage::kFailed);
+  EXPECT_EQ(indexes.indexes_of(kShop)[0].record.cursor, "b");
   EXPECT_EQ(indexes.create(by_n, true).status().code(), Code::kPreconditionFailed);
 }
 

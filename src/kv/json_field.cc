@@ -41,7 +41,7 @@ uint32_t code_unit(std::string_view text, size_t at) {
 class JsonFieldParser {
  public:
   JsonFieldParser(std::string_view json, std::span<JsonField> fields)
-      : left_(json), fields_(fields) {
+      : rest_(json), fields_(fields) {
     for (size_t at = 0; at < fields.size(); ++at) {
       for (std::string_view rest = fields[at].path; !rest.empty();) {
         const std::string_view name = rest.substr(0, rest.find('.'));
@@ -57,16 +57,16 @@ class JsonFieldParser {
       return false;
     }
     skip_blanks();
-    return left_.empty();
+    return rest_.empty();
   }
   // Parses a text that consists of one scalar.
   bool run_scalar(JsonScalar& found) {
     skip_blanks();
-    if (left_.empty() || !scalar(found)) {
+    if (rest_.empty() || !scalar(found)) {
       return false;
     }
     skip_blanks();
-    return left_.empty();
+    return rest_.empty();
   }
   [[nodiscard]] bool is_too_deep() const { return is_too_deep_; }
 
@@ -78,14 +78,14 @@ class JsonFieldParser {
   };
 
   bool value(PathMatch match, size_t depth) {
-    if (left_.empty() || depth > limits::kJsonDepthMax) {
-      is_too_deep_ = !left_.empty();
+    if (rest_.empty() || depth > limits::kJsonDepthMax) {
+      is_too_deep_ = !rest_.empty();
       return false;
     }
-    if (left_.front() == '{') {
+    if (rest_.front() == '{') {
       return object(match, depth);
     }
-    if (left_.front() == '[') {
+    if (rest_.front() == '[') {
       return array(depth);
     }
     JsonScalar found;
@@ -141,8 +141,8 @@ class JsonFieldParser {
     for (uint32_t bits = outer.fields & candidates_[bucket_of(name)]; bits != 0; bits &= bits - 1) {
       const auto at = static_cast<size_t>(std::countr_zero(bits));
       const std::string_view path = fields_[at].path;
-      const bool ends_there = path.size() == end || (path.size() > end && path[end] == '.');
-      if (ends_there &&
+      const bool segment_ends = path.size() == end || (path.size() > end && path[end] == '.');
+      if (segment_ends &&
           std::ranges::equal(name, path.substr(outer.bytes, name.size()), std::equal_to())) {
         inner.fields |= uint32_t{1} << at;
         fields_[at].value = {};
@@ -168,7 +168,7 @@ class JsonFieldParser {
   }
 
   bool scalar(JsonScalar& it) {
-    switch (left_.front()) {
+    switch (rest_.front()) {
       case '"': it.kind = JsonScalar::Kind::kString; break;
       case 't': it.kind = JsonScalar::Kind::kTrue; break;
       case 'f': it.kind = JsonScalar::Kind::kFalse; break;
@@ -189,38 +189,38 @@ class JsonFieldParser {
       return false;
     }
     size_t at = 0;
-    while (at < left_.size() && left_[at] != '"') {
-      if (static_cast<unsigned char>(left_[at]) < 0x20) {
+    while (at < rest_.size() && rest_[at] != '"') {
+      if (static_cast<unsigned char>(rest_[at]) < 0x20) {
         return false;
       }
-      const size_t length = left_[at] == '\\' ? escape(at) : 1;
+      const size_t length = rest_[at] == '\\' ? escape(at) : 1;
       if (length == 0) {
         return false;
       }
       at += length;
     }
-    if (at >= left_.size()) {
+    if (at >= rest_.size()) {
       return false;
     }
-    text = left_.substr(0, at);
-    left_.remove_prefix(at + 1);
+    text = rest_.substr(0, at);
+    rest_.remove_prefix(at + 1);
     return true;
   }
 
   // The length of the escape sequence at `at`, or 0 if it is invalid.
   [[nodiscard]] size_t escape(size_t at) const {
-    const char c = at + 1 < left_.size() ? left_[at + 1] : '\0';
+    const char c = at + 1 < rest_.size() ? rest_[at + 1] : '\0';
     if (c != 'u') {
       if (std::string_view("\"\\/bfnrt").find(c) == std::string_view::npos) {
         return 0;
       }
       return 2;
     }
-    if (at + 6 > left_.size()) {
+    if (at + 6 > rest_.size()) {
       return 0;
     }
     for (size_t digit = at + 2; digit < at + 6; ++digit) {
-      if (hex_value(left_[digit]) < 0) {
+      if (hex_value(rest_[digit]) < 0) {
         return 0;
       }
     }
@@ -228,7 +228,7 @@ class JsonFieldParser {
   }
 
   bool number(std::string_view& text) {
-    const char* const begin = left_.data();
+    const char* const begin = rest_.data();
     (void)consume('-');
     if (!consume('0') && !digits()) {
       return false;
@@ -242,37 +242,37 @@ class JsonFieldParser {
         return false;
       }
     }
-    text = {begin, left_.data()};
+    text = {begin, rest_.data()};
     return true;
   }
 
   bool digits() {
     size_t count = 0;
-    while (count < left_.size() && is_digit(left_[count])) {
+    while (count < rest_.size() && is_digit(rest_[count])) {
       ++count;
     }
-    left_.remove_prefix(count);
+    rest_.remove_prefix(count);
     return count > 0;
   }
 
   bool word(std::string_view expected) {
-    const bool is_it = left_.starts_with(expected);
-    left_.remove_prefix(is_it ? expected.size() : 0);
-    return is_it;
+    const bool matches = rest_.starts_with(expected);
+    rest_.remove_prefix(matches ? expected.size() : 0);
+    return matches;
   }
 
   bool consume(char c) {
-    if (left_.empty() || left_.front() != c) {
+    if (rest_.empty() || rest_.front() != c) {
       return false;
     }
-    left_.remove_prefix(1);
+    rest_.remove_prefix(1);
     return true;
   }
 
   void skip_blanks() {
-    while (!left_.empty() && (left_.front() == ' ' || left_.front() == '\t' ||
-                              left_.front() == '\n' || left_.front() == '\r')) {
-      left_.remove_prefix(1);
+    while (!rest_.empty() && (rest_.front() == ' ' || rest_.front() == '\t' ||
+                              rest_.front() == '\n' || rest_.front() == '\r')) {
+      rest_.remove_prefix(1);
     }
   }
 
@@ -284,7 +284,7 @@ class JsonFieldParser {
     return (name.size() * 11 + static_cast<uint8_t>(name.back())) % kBuckets;
   }
 
-  std::string_view left_;
+  std::string_view rest_;
   // For each hash of a name, the fields whose paths contain such a name, as in PathMatch::fields.
   std::array<uint32_t, kBuckets> candidates_ = {};
   const std::span<JsonField> fields_;
@@ -292,21 +292,21 @@ class JsonFieldParser {
   bool is_too_deep_ = false;
 };
 
-void append_utf8(uint32_t point, std::string& out) {
+void append_utf8(uint32_t code_point, std::string& out) {
   const auto tail = [&](unsigned shift) {
-    out.push_back(static_cast<char>(0x80 | (point >> shift & 0x3f)));
+    out.push_back(static_cast<char>(0x80 | (code_point >> shift & 0x3f)));
   };
-  if (point < 0x80) {
-    out.push_back(static_cast<char>(point));
-  } else if (point < 0x800) {
-    out.push_back(static_cast<char>(0xc0 | point >> 6));
+  if (code_point < 0x80) {
+    out.push_back(static_cast<char>(code_point));
+  } else if (code_point < 0x800) {
+    out.push_back(static_cast<char>(0xc0 | code_point >> 6));
     tail(0);
-  } else if (point < 0x10000) {
-    out.push_back(static_cast<char>(0xe0 | point >> 12));
+  } else if (code_point < 0x10000) {
+    out.push_back(static_cast<char>(0xe0 | code_point >> 12));
     tail(6);
     tail(0);
   } else {
-    out.push_back(static_cast<char>(0xf0 | point >> 18));
+    out.push_back(static_cast<char>(0xf0 | code_point >> 18));
     tail(12);
     tail(6);
     tail(0);
@@ -334,13 +334,13 @@ size_t append_escaped(std::string_view text, size_t at, std::string& out) {
 
 bool find_fields(std::string_view json, std::span<JsonField> fields) {
   ASSERT(fields.size() < 32);
-  JsonFieldParser walk(json, fields);
-  if (!fields.empty() && !walk.run()) {
+  JsonFieldParser parser(json, fields);
+  if (!fields.empty() && !parser.run()) {
     for (JsonField& field : fields) {
       field.value = {};
     }
   }
-  return !walk.is_too_deep();
+  return !parser.is_too_deep();
 }
 
 JsonScalar find_field(std::string_view json, std::string_view path) {

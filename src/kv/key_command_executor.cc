@@ -15,25 +15,25 @@ namespace quorate::kv {
 // ---- one key ------------------------------------------------------------------------------------
 
 Answer KeyCommandExecutor::run(const Put& command, const ApplyContext& context) {
-  PutResult written;
-  RETURN_IF_ERROR(put(command, context, written));
-  return written;
+  PutResult put_result;
+  RETURN_IF_ERROR(put(command, context, put_result));
+  return put_result;
 }
 
 Status KeyCommandExecutor::put(const Put& command, const ApplyContext& context,
-                               PutResult& written) {
+                               PutResult& put_result) {
   KeyHandle handle(command.keyspace, command.key);
   RETURN_IF_ERROR(find_if(handle, command.condition, command.with_previous, context.at));
   RETURN_IF_ERROR(keys_.check_write(handle, command.value, context.at));
   if (command.with_previous && handle.item.found()) {
-    written.previous = handle.item;
-    written.previous.value = previous_.assign(handle.item.value);
+    put_result.previous = handle.item;
+    put_result.previous.value = previous_.assign(handle.item.value);
   }
   // Compute the write's revision before the write. Afterwards the group's revision may be higher,
   // because each keyspace notification increments it too.
-  written.revision = revision().next();
-  written.version = handle.item.version + 1;
-  written.value_bytes = command.value.size();
+  put_result.revision = revision().next();
+  put_result.version = handle.item.version + 1;
+  put_result.value_bytes = command.value.size();
   write(handle, command.value, command.lifetime, context.at);
   return Status::success();
 }
@@ -46,7 +46,7 @@ inline Status KeyCommandExecutor::find_if(KeyHandle& handle, const WriteConditio
     return Status(Reason::kWrongType);
   }
   if (with_previous || condition.kind == WriteCondition::Kind::kValue) {
-    keys_.open(handle);
+    keys_.load_value(handle);
   }
   if (condition.kind == WriteCondition::Kind::kNone) {
     return Status::success();
@@ -81,12 +81,12 @@ Answer KeyCommandExecutor::run(const PutMany& command, const ApplyContext& conte
   constexpr size_t kNear = 4;
   std::array<uint64_t, kFar> hashes{};
   const size_t count = command.items.size() - (MUTANT(batch_drops_its_last_item) ? 1 : 0);
-  for (size_t at = 0, begun = 0; at < count; ++at) {
-    for (; begun < std::min(count, at + kFar); ++begun) {
-      const TableKey key(command.keyspace, RecordKind::kKey, command.items[begun].key);
-      hashes[begun % kFar] = keys_.table().prefetch(key.view());
+  for (size_t at = 0, prefetched = 0; at < count; ++at) {
+    for (; prefetched < std::min(count, at + kFar); ++prefetched) {
+      const TableKey key(command.keyspace, RecordKind::kKey, command.items[prefetched].key);
+      hashes[prefetched % kFar] = keys_.table().prefetch(key.view());
     }
-    if (at + kNear < begun) {
+    if (at + kNear < prefetched) {
       keys_.table().prefetch_entry(hashes[(at + kNear) % kFar]);
     }
     const PutMany::Item& item = command.items[at];
@@ -102,15 +102,15 @@ Answer KeyCommandExecutor::run(const PutMany& command, const ApplyContext& conte
 Status KeyCommandExecutor::check_many(const PutMany& command, const ApplyContext& context) {
   uint64_t keys = 0;
   int64_t bytes = 0;
-  const bool is_limited = keys_.spaces().has_quota(command.keyspace);
+  const bool is_limited = keys_.keyspaces().has_quota(command.keyspace);
   const bool surely_fits =
       nominal_bytes(keys_.table()) + limits::kRequestBytesMax <= kNominalBytesMax;
   // The size check may count every key as new, which saves a lookup per key. Lookups are only
   // needed if if_all_absent is set, the keyspace has a quota, or the table is nearly full.
   const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
   std::set<std::string_view> seen;
-  for (size_t at_item = command.items.size(); at_item > 0; --at_item) {
-    const PutMany::Item& item = command.items[at_item - 1];
+  for (size_t item_index = command.items.size(); item_index > 0; --item_index) {
+    const PutMany::Item& item = command.items[item_index - 1];
     if (is_limited && !seen.insert(item.key).second) {
       continue;
     }
@@ -140,10 +140,10 @@ Status KeyCommandExecutor::check_many(const PutMany& command, const ApplyContext
 void KeyCommandExecutor::find_item(KeyHandle& handle, const ApplyContext& context) {
   if (context.yielder != nullptr &&
       (!keys_.indexes().empty() ||
-       (keys_.next_expiry() <= context.at && keys_.spaces().has_quota(handle.keyspace)))) {
+       (keys_.next_expiry() <= context.at && keys_.keyspaces().has_quota(handle.keyspace)))) {
     (void)context.yielder->maybe_yield();
   }
-  if (keys_.must_stop()) {
+  if (keys_.is_work_limit_reached()) {
     keys_.find_without_cleanup(handle, context.at);
   } else {
     keys_.find(handle, context.at);
@@ -155,7 +155,7 @@ void KeyCommandExecutor::find_item(KeyHandle& handle, const ApplyContext& contex
 // limit already bounds the work. The estimate is only needed if indexes must parse the values, or
 // if the batch may overwrite a lot of data.
 Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
-  const uint64_t parsing_work = kIndexingWork * keys_.indexes().of(command.keyspace).size();
+  const uint64_t parsing_work = kIndexingWork * keys_.indexes().indexes_of(command.keyspace).size();
   const uint64_t replaced_bytes_max =
       std::min<uint64_t>(keys_.table().bytes(), command.items.size() * limits::kValueBytesMax);
   if (command.items.size() <= 1 ||
@@ -191,7 +191,7 @@ namespace {
 
 // Copies the names of the first few keys from `begin` on, in descending order, and prefetches their
 // hash buckets. A removal invalidates every cursor, so this saves a search for each key.
-void read_ahead(const Table& table, const TableKey& begin, std::vector<std::string>& names) {
+void prefetch_ahead(const Table& table, const TableKey& begin, std::vector<std::string>& names) {
   constexpr size_t kNamesMax = 16;
   for (Table::Cursor at = table.at_or_after(begin.view());
        names.size() < kNamesMax && at.valid() && at.key().starts_with(begin.prefix()); at.next()) {
@@ -208,9 +208,9 @@ Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& c
   const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
   DeleteResult removed;
   std::vector<std::string> names;
-  for (uint64_t passed = 0;; ++passed, names.pop_back()) {
+  for (uint64_t visited = 0;; ++visited, names.pop_back()) {
     if (names.empty()) {
-      read_ahead(keys_.table(), begin, names);
+      prefetch_ahead(keys_.table(), begin, names);
     }
     if (names.empty()) {
       break;
@@ -219,7 +219,7 @@ Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& c
     if (!command.range.end.empty() && name >= command.range.end) {
       break;
     }
-    if (passed == max || keys_.must_stop()) {
+    if (visited == max || keys_.is_work_limit_reached()) {
       removed.more = true;
       break;
     }
@@ -245,7 +245,7 @@ Answer KeyCommandExecutor::run(const ExpireDue& command, const ApplyContext& con
   ExpireResult expired;
   uint64_t requeued = 0;
   while (expired.count < max && expired.count + requeued < limits::kExpireItemsMax &&
-         keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
+         keys_.next_expiry() != Stamp::never() && !keys_.is_work_limit_reached() &&
          (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
     if (keys_.expire_first()) {
       ++expired.count;
@@ -265,7 +265,7 @@ Answer KeyCommandExecutor::run(const ExpireDue& command, const ApplyContext& con
 namespace {
 
 template <class T>
-bool relates(Compare::Relation relation, const T& left, const T& right) {
+bool relation_holds(Compare::Relation relation, const T& left, const T& right) {
   switch (relation) {
     case Compare::Relation::kEqual: return left == right;
     case Compare::Relation::kNotEqual: return left != right;
@@ -275,59 +275,61 @@ bool relates(Compare::Relation relation, const T& left, const T& right) {
   return false;
 }
 
-std::string mark_key(KeyspaceId keyspace, const Fence& fence) {
-  return std::string(TableKey(keyspace, RecordKind::kSpace, kMark + mark_name(fence)).view());
+std::string fence_watermark_key(KeyspaceId keyspace, const Fence& fence) {
+  return std::string(TableKey(keyspace, RecordKind::kSpace, kMark + watermark_name(fence)).view());
 }
 
 }  // namespace
 
 // ---- compares -----------------------------------------------------------------------------------
 
-bool holds(const KeyStore& keys, const Compare& compare, KeyspaceId keyspace, Stamp at) {
+bool compare_holds(const KeyStore& keys, const Compare& compare, KeyspaceId keyspace, Stamp at) {
   const KeyRecord record = keys.read(keyspace, compare.key, at);
   const Item& item = record.item;
   switch (compare.what) {
     case Compare::Property::kVersion:
-      return relates(compare.relation, item.version, compare.number);
+      return relation_holds(compare.relation, item.version, compare.number);
     case Compare::Property::kCreated:
-      return relates(compare.relation, item.created.value(), compare.number);
+      return relation_holds(compare.relation, item.created.value(), compare.number);
     case Compare::Property::kModified:
-      return relates(compare.relation, item.modified.value(), compare.number);
-    case Compare::Property::kEnds: return relates(compare.relation, item.ends(), compare.number);
+      return relation_holds(compare.relation, item.modified.value(), compare.number);
+    case Compare::Property::kEnds:
+      return relation_holds(compare.relation, item.expiry_micros(), compare.number);
     case Compare::Property::kValue: break;
   }
-  std::string unpacked;
+  std::string decompressed;
   if (item.found() && !item.is_collection()) {
-    return relates(compare.relation, opened(record, unpacked).value, compare.value);
+    return relation_holds(compare.relation, item_with_value(record, decompressed).value,
+                          compare.value);
   }
   return compare.relation == Compare::Relation::kNotEqual;
 }
 
 // ---- fences -------------------------------------------------------------------------------------
 
-Status pass_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence, Stamp at) {
-  RETURN_IF_ERROR(keys.spaces().check_lives(keyspace));
-  const std::string key = mark_key(keyspace, fence);
-  const Table::LookupHint place = keys.table().locate(key);
+Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence, Stamp at) {
+  RETURN_IF_ERROR(keys.keyspaces().check_not_dropped(keyspace));
+  const std::string key = fence_watermark_key(keyspace, fence);
+  const Table::LookupHint hint = keys.table().locate(key);
   const FenceWatermark before =
-      place.found() ? mark_of(keys.table().record(place)) : FenceWatermark{};
-  const Result<FenceWatermark> after = pass(fence, before, at);
+      hint.found() ? watermark_of(keys.table().record(hint)) : FenceWatermark{};
+  const Result<FenceWatermark> after = check_fence(fence, before, at);
   RETURN_IF_ERROR(after);
   if (*after == before) {
     return Status::success();
   }
-  if (!place.found() && nominal_bytes(keys.table()) + key.size() > kNominalBytesMax) {
-    return group_is_full();
+  if (!hint.found() && nominal_bytes(keys.table()) + key.size() > kNominalBytesMax) {
+    return group_full_error();
   }
-  keys.put_expiring(place, encode_mark(*after), place.found() ? before.end : Stamp::never(),
+  keys.put_expiring(hint, encode_watermark(*after), hint.found() ? before.end : Stamp::never(),
                     after->end);
   return Status::success();
 }
 
 Answer KeyCommandExecutor::run(const ResetFence& command, const ApplyContext&) {
-  RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
+  RETURN_IF_ERROR(keys_.keyspaces().check_not_dropped(command.keyspace));
   const verb::DomainId domain(static_cast<uint32_t>(command.domain));
-  const std::string key = mark_key(command.keyspace, {domain, command.lock});
+  const std::string key = fence_watermark_key(command.keyspace, {domain, command.lock});
   if (!keys_.table().locate(key).found()) {
     return AdminResult{};
   }
@@ -355,26 +357,27 @@ uint64_t period_of(const RateLimit& command) {
 }
 
 void refill(TokenBucket& bucket, const RateLimit& command, Stamp at) {
-  const uint64_t full = command.burst * kMicro;
+  const uint64_t capacity = command.burst * kMicro;
   const uint64_t period = period_of(command);
   const Duration elapsed = std::max(at - bucket.filled_at, Duration());
-  const Wide carried = bucket.remainder < period ? bucket.remainder : 0;
-  const Wide gained = static_cast<Wide>(elapsed.micros()) * (command.tokens * kMicro) + carried;
+  const Wide remainder = bucket.remainder < period ? bucket.remainder : 0;
+  const Wide gained = static_cast<Wide>(elapsed.micros()) * (command.tokens * kMicro) + remainder;
   const Wide sum = bucket.micro_tokens + gained / period;
   bucket.filled_at = std::max(at, bucket.filled_at);
-  bucket.micro_tokens = static_cast<uint64_t>(std::min<Wide>(sum, full));
-  bucket.remainder = sum >= full ? 0 : static_cast<uint64_t>(gained % period);
+  bucket.micro_tokens = static_cast<uint64_t>(std::min<Wide>(sum, capacity));
+  bucket.remainder = sum >= capacity ? 0 : static_cast<uint64_t>(gained % period);
 }
 
 // The time until the bucket holds `micro_tokens`, rounded up.
-Duration wait_for(const TokenBucket& bucket, const RateLimit& command, uint64_t micro_tokens) {
+Duration time_until_tokens(const TokenBucket& bucket, const RateLimit& command,
+                           uint64_t micro_tokens) {
   if (bucket.micro_tokens >= micro_tokens) {
     return {};
   }
-  const Wide lacking =
+  const Wide deficit =
       static_cast<Wide>(micro_tokens - bucket.micro_tokens) * period_of(command) - bucket.remainder;
   const Wide per_micro = command.tokens * kMicro;
-  const Wide micros = (lacking + per_micro - 1) / per_micro;
+  const Wide micros = (deficit + per_micro - 1) / per_micro;
   return Duration::micros(static_cast<int64_t>(std::min<Wide>(micros, kWaitMicrosMax)));
 }
 
@@ -385,36 +388,36 @@ Stamp rounded_up(Stamp end) {
 }  // namespace
 
 Answer take_tokens(KeyStore& keys, const RateLimit& command, Stamp at) {
-  RETURN_IF_ERROR(keys.spaces().check_room(command.keyspace, 0, 0));
+  RETURN_IF_ERROR(keys.keyspaces().check_quota(command.keyspace, 0, 0));
   const TableKey key(command.keyspace, RecordKind::kBucket, command.name);
-  const Table::LookupHint place = keys.table().locate(key.view());
-  if (!place.found()) {
-    RETURN_IF_ERROR(keys.spaces().check_room_for_bucket(key.view()));
+  const Table::LookupHint hint = keys.table().locate(key.view());
+  if (!hint.found()) {
+    RETURN_IF_ERROR(keys.keyspaces().check_quota_for_bucket(key.view()));
   }
-  const TokenBucket before = place.found() ? bucket_of(keys.table().record(place)) : TokenBucket{};
+  const TokenBucket before = hint.found() ? bucket_of(keys.table().record(hint)) : TokenBucket{};
   TokenBucket bucket = before;
-  if (place.found()) {
+  if (hint.found()) {
     refill(bucket, command, at);
   } else {
     bucket = {Stamp::never(), at, command.burst * kMicro, 0};
   }
-  RateLimitResult rated;
+  RateLimitResult result;
   const uint64_t cost = command.cost * kMicro;
-  rated.allowed = bucket.micro_tokens >= cost;
-  if (rated.allowed) {
+  result.allowed = bucket.micro_tokens >= cost;
+  if (result.allowed) {
     bucket.micro_tokens -= cost;
   }
-  rated.tokens_left = bucket.micro_tokens / kMicro;
-  rated.retry_after = rated.allowed ? Duration() : wait_for(bucket, command, cost);
-  rated.full_after = wait_for(bucket, command, command.burst * kMicro);
-  if (!rated.allowed || cost == 0 || MUTANT(bucket_forgets)) {
-    return rated;
+  result.tokens_left = bucket.micro_tokens / kMicro;
+  result.retry_after = result.allowed ? Duration() : time_until_tokens(bucket, command, cost);
+  result.full_after = time_until_tokens(bucket, command, command.burst * kMicro);
+  if (!result.allowed || cost == 0 || MUTANT(bucket_forgets)) {
+    return result;
   }
   // A missing record counts as a full bucket, so the record can expire when the bucket is full.
-  bucket.end = rounded_up(at + rated.full_after);
-  keys.put_expiring(place, encode_bucket(bucket), place.found() ? before.end : Stamp::never(),
+  bucket.end = rounded_up(at + result.full_after);
+  keys.put_expiring(hint, encode_bucket(bucket), hint.found() ? before.end : Stamp::never(),
                     bucket.end);
-  return rated;
+  return result;
 }
 
 }  // namespace quorate::kv

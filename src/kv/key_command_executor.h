@@ -29,9 +29,9 @@ class KeyCommandExecutor {
       std::string().swap(previous_);
     }
   }
-  // Does the same as run() for a Put, but avoids constructing an Answer. REQUIRES: `written` is
+  // Does the same as run() for a Put, but avoids constructing an Answer. REQUIRES: `put_result` is
   // default-constructed.
-  [[nodiscard]] Status put(const Put& command, const ApplyContext& context, PutResult& written);
+  [[nodiscard]] Status put(const Put& command, const ApplyContext& context, PutResult& put_result);
   Answer run(const Put& command, const ApplyContext& context);
   Answer run(const PutMany& command, const ApplyContext& context);
   Answer run(const DeleteRange& command, const ApplyContext& context);
@@ -47,17 +47,18 @@ class KeyCommandExecutor {
   void find_item(KeyHandle& handle, const ApplyContext& context);
   [[nodiscard]] Status check_work(const PutMany& command, Stamp at) const;
   void write(KeyHandle& handle, std::string_view value, const Expiration& lifetime, Stamp at);
-  [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
+  [[nodiscard]] Revision revision() const { return keys_.sequencer().revision(); }
 
   KeyStore& keys_;
   std::string previous_;  // the replaced value, if the current Put returns it
 };
 
 // Returns true if this comparison of a transaction holds.
-[[nodiscard]] bool holds(const KeyStore& keys, const Compare& compare, KeyspaceId keyspace,
-                         Stamp at);
+[[nodiscard]] bool compare_holds(const KeyStore& keys, const Compare& compare, KeyspaceId keyspace,
+                                 Stamp at);
 // Records a fencing token. Fails if a larger token of the same lock was recorded before.
-[[nodiscard]] Status pass_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence, Stamp at);
+[[nodiscard]] Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence,
+                                            Stamp at);
 [[nodiscard]] Answer take_tokens(KeyStore& keys, const RateLimit& command, Stamp at);
 
 }  // namespace quorate::kv

@@ -50,18 +50,18 @@ TEST_F(KeyCommandExecutorTest, removing_small_keys_counts_against_the_work_limit
       std::get<DeleteResult>(commands.run(DeleteRange{.keyspace = kShop}, context));
   EXPECT_TRUE(removed.count == 10 && removed.more) << removed.count;
   context.at = second(101);
-  spaces.put(kShop, {.keys_max = 1'500});
+  keyspaces.put(kShop, {.keys_max = 1'500});
   const PutMany batch = {.keyspace = kShop, .items = {{"a", "1"}}};
   EXPECT_EQ(refusal_of(commands.run(batch, context)), Code::kResourceExhausted);
   EXPECT_EQ(refusal_of(run(batch)), Code::kOk);
 }
 
 TEST_F(KeyCommandExecutorTest, a_batch_beyond_the_quota_writes_nothing) {
-  spaces.put(kShop, {.keys_max = 2});
+  keyspaces.put(kShop, {.keys_max = 2});
   EXPECT_EQ(
       refusal_of(run(PutMany{.keyspace = kShop, .items = {{"a", "1"}, {"b", "2"}, {"c", "3"}}})),
       Code::kQuotaExceeded);
-  EXPECT_EQ(log.revision(), Revision());
+  EXPECT_EQ(sequencer.revision(), Revision());
   EXPECT_EQ(
       refusal_of(run(PutMany{.keyspace = kShop, .items = {{"a", "1"}, {"b", "2"}, {"a", "3"}}})),
       Code::kOk);

@@ -16,31 +16,31 @@ constexpr size_t kUnpackedMax = 1;         // earlier decompressed values that g
 
 }  // namespace
 
-Item KeyQueryExecutor::shown(const KeyRecord& record, bool with_value) const {
+Item KeyQueryExecutor::to_item(const KeyRecord& record, bool with_value) const {
   if (!with_value) {
     Item item = record.item;
     item.value = {};
     return item;
   }
-  if (record.is_packed) {
-    return opened(record, unpacked_.emplace_back());
+  if (record.is_compressed) {
+    return item_with_value(record, decompressed_.emplace_back());
   }
   return record.item;
 }
 
 Item KeyQueryExecutor::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
-  while (unpacked_.size() > kUnpackedMax) {
-    unpacked_.pop_front();
+  while (decompressed_.size() > kUnpackedMax) {
+    decompressed_.pop_front();
   }
-  return shown(keys_.read(keyspace, key, now), true);
+  return to_item(keys_.read(keyspace, key, now), true);
 }
 
-Item KeyQueryExecutor::get_more(const Get& query, Stamp now) const {
-  return shown(keys_.read(query.keyspace, query.key, now), query.with_value);
+Item KeyQueryExecutor::get_additional(const Get& query, Stamp now) const {
+  return to_item(keys_.read(query.keyspace, query.key, now), query.with_value);
 }
 
 Answer KeyQueryExecutor::answer(const Get& query, Stamp now) const {
-  const Item item = get_more(query, now);
+  const Item item = get_additional(query, now);
   if (query.with_value && item.is_collection()) {
     return Status(Reason::kWrongType);
   }
@@ -61,7 +61,7 @@ Answer KeyQueryExecutor::answer(const GetMany& query, Stamp now) const {
     if (bytes > limits::kRequestBytesMax) {
       return Status(Code::kTooLarge, "the response would be too large; ask for fewer keys");
     }
-    answer.items.push_back(shown(record, query.with_values));
+    answer.items.push_back(to_item(record, query.with_values));
   }
   return answer;
 }
@@ -69,11 +69,11 @@ Answer KeyQueryExecutor::answer(const GetMany& query, Stamp now) const {
 Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
   const TableKey begin(scan.keyspace, RecordKind::kKey, scan.range.begin);
   const TableKey end(scan.keyspace, RecordKind::kKey, scan.range.end);
-  std::string behind;
+  std::string range_storage;
   if (scan.range.end.empty()) {
-    behind = prefix_end(begin.prefix());
+    range_storage = prefix_end(begin.prefix());
   }
-  const std::string_view limit_key = scan.range.end.empty() ? behind : end.view();
+  const std::string_view limit_key = scan.range.end.empty() ? range_storage : end.view();
   const uint64_t items_max = bounded(scan.limit, limits::kScanItemsMax);
   const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
   ScanPage page;
@@ -82,12 +82,13 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
   // times before falling back to an ordinary scan.
   constexpr uint64_t kTries = 16;
   for (uint64_t attempted = 0; scan.random != 0 && attempted < kTries; ++attempted) {
-    const Table::Cursor any =
-        keys_.table().any_between(begin.view(), limit_key, scan.random + attempted);
-    const KeyRecord record = any.valid() ? key_record_of(any.record()) : KeyRecord();
+    const Table::Cursor random_entry =
+        keys_.table().random_between(begin.view(), limit_key, scan.random + attempted);
+    const KeyRecord record =
+        random_entry.valid() ? key_record_of(random_entry.record()) : KeyRecord();
     if (record.item.found() && !has_expired(record.item, now)) {
-      page.items.push_back(shown(record, scan.with_values));
-      page.items.back().key = any.key().substr(begin.prefix().size());
+      page.items.push_back(to_item(record, scan.with_values));
+      page.items.back().key = random_entry.key().substr(begin.prefix().size());
       return page;
     }
   }
@@ -103,7 +104,7 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
     page.resume = at.key().substr(begin.prefix().size());
     const KeyRecord record = key_record_of(at.record());
     if (!has_expired(record.item, now)) {
-      Item item = shown(record, scan.with_values);
+      Item item = to_item(record, scan.with_values);
       item.key = page.resume;
       bytes += item.key.size() + item.value.size() + kItemOverheadBytes;
       page.items.push_back(item);
@@ -136,21 +137,21 @@ Answer KeyQueryExecutor::answer(const Changes& query, Stamp) const {
                                                 ? std::max(query.after, history().begin())
                                                 : query.after));
   ChangeList list;
-  history().read(query, list, unpacked_);
+  history().read(query, list, decompressed_);
   if (MUTANT(watch_skips_what_is_left)) {
     list.through = revision();
   }
   list.revision = revision();
-  list.is_dropped = list.through == revision() && is_removed(query.keyspace);
+  list.is_dropped = list.through == revision() && is_dropped(query.keyspace);
   return list;
 }
 
 Answer KeyQueryExecutor::answer(const ReadChangeFeed& query, Stamp) const {
-  const ChangeHistory& source = query.only_messages ? keys_.log().messages() : history();
+  const ChangeHistory& source = query.only_messages ? keys_.sequencer().messages() : history();
   RETURN_IF_ERROR(check_position(source, query.after));
   const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
   ChangeFeedPage feed_page{.through = query.after, .revision = revision()};
-  PageBudget room(query.bytes_max);
+  PageBudget budget(query.bytes_max);
   const bool is_complete = source.visit(query.after, [&](const ChangeHistory::Entry& entry) {
     Change change = entry.change;
     if (change.kind < Change::Kind::kMessage) {
@@ -159,7 +160,7 @@ Answer KeyQueryExecutor::answer(const ReadChangeFeed& query, Stamp) const {
     change.previous = {};
     change.had_previous = false;
     if (feed_page.entries.size() == max ||
-        !room.try_reserve(change.key.size() + change.value.size() + kItemOverheadBytes)) {
+        !budget.try_reserve(change.key.size() + change.value.size() + kItemOverheadBytes)) {
       return false;
     }
     feed_page.through = change.revision;
@@ -172,13 +173,13 @@ Answer KeyQueryExecutor::answer(const ReadChangeFeed& query, Stamp) const {
   return feed_page;
 }
 
-bool KeyQueryExecutor::is_removed(KeyspaceId keyspace) const {
+bool KeyQueryExecutor::is_dropped(KeyspaceId keyspace) const {
   return !keyspace.none() &&
-         keys_.spaces().record(keyspace).drop_state == KeyspaceRecord::DropState::kRemoved;
+         keys_.keyspaces().record(keyspace).drop_state == KeyspaceRecord::DropState::kRemoved;
 }
 
 Answer KeyQueryExecutor::answer(const Stats& query, Stamp) const {
-  KeyspaceUsage usage = keys_.spaces().usage(query.keyspace);
+  KeyspaceUsage usage = keys_.keyspaces().usage(query.keyspace);
   usage.revision = revision();
   usage.history_begin = history().begin();
   return usage;
@@ -188,7 +189,7 @@ Answer KeyQueryExecutor::answer(const Stats& query, Stamp) const {
 
 Answer KeyQueryExecutor::answer(const Indexes& query, Stamp) const {
   IndexList list;
-  for (const SecondaryIndexes::Index& index : keys_.indexes().of(query.keyspace)) {
+  for (const SecondaryIndexes::Index& index : keys_.indexes().indexes_of(query.keyspace)) {
     list.indexes.push_back({.name = index.name,
                             .path = index.record.path,
                             .unique = index.record.unique,
@@ -228,7 +229,7 @@ Answer KeyQueryExecutor::answer(const Find& query, Stamp now) const {
     const std::string_view key = hit.place.substr(ordered_size(hit.place));
     const KeyRecord record = keys_.read(query.keyspace, key, now);
     if (record.item.found()) {
-      hit.item = shown(record, query.with_values);
+      hit.item = to_item(record, query.with_values);
       bytes += hit.place.size() + hit.item.value.size();
       hits.hits.push_back(hit);
     }

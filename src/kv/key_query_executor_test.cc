@@ -16,7 +16,7 @@ class KeyQueryExecutorTest : public KvComponentTest {
 };
 
 TEST_F(KeyQueryExecutorTest, a_decompressed_value_stays_valid_while_a_second_key_is_read) {
-  spaces.put(kShop, {.compress_revision = 1, .compress_above = 1'000});
+  keyspaces.put(kShop, {.compress_revision = 1, .compress_above = 1'000});
   set("a", std::string(5'000, 'a'));
   set("b", std::string(5'000, 'b'));
   const Item first = queries.get(kShop, "a", context.at);
@@ -39,7 +39,7 @@ TEST_F(KeyQueryExecutorTest, a_scan_skips_expired_keys_and_changes_nothing) {
 }
 
 TEST_F(KeyQueryExecutorTest, change_queries_must_start_within_the_retained_history) {
-  log.reset(Revision(5));
+  sequencer.reset(Revision(5));
   set("a", "1");
   for (const auto& [after, code] : {std::pair(4u, Code::kPreconditionFailed),
                                     {5u, Code::kOk},

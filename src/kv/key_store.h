@@ -7,10 +7,11 @@
 //   1. An expired key counts as missing. A read skips it, and a write first removes it and logs
 //      that removal as a separate change. So no result depends on how soon the leader proposes the
 //      removal of expired keys.
-//   2. The expiry queue due_ has exactly one (time, table key) pair for each key, rate limit bucket
+//   2. The expiry queue expiry_queue_ has exactly one (time, table key) pair for each key, rate
+//   limit bucket
 //      and fencing token that expires. The time is its expiry time, or for a key an earlier one
 //      (KeyExpiry). Records are still removed in the order of their expiry times.
-//   3. fields_due_ has exactly one such pair for each hash whose fields have TTLs, with the
+//   3. field_expiry_queue_ has exactly one such pair for each hash whose fields have TTLs, with the
 //      earliest expiry time of its fields.
 #pragma once
 
@@ -51,20 +52,20 @@ inline constexpr size_t kPrefetchedKeysMax = 16;
 
 // A key that is about to be written. KeyStore::find() fills in its current record and its position
 // in the table; the record stays empty if the key is missing or has expired. If the value is
-// compressed, it reads as empty until KeyStore::open() has decompressed it. A handle may be used
-// for many lookups, which cost nothing while no key has changed.
+// compressed, it reads as empty until KeyStore::load_value() has decompressed it. A handle may be
+// used for many lookups, which cost nothing while no key has changed.
 struct KeyHandle : KeyRecord {
-  KeyHandle(KeyspaceId space, std::string_view called)
-      : keyspace(space),
-        key(space, RecordKind::kKey, called),
+  KeyHandle(KeyspaceId keyspace_id, std::string_view key_name)
+      : keyspace(keyspace_id),
+        key(keyspace_id, RecordKind::kKey, key_name),
         name(key.view().substr(key.prefix().size())) {}
   KeyHandle(const KeyHandle&) = delete;
   KeyHandle& operator=(const KeyHandle&) = delete;
   KeyspaceId keyspace;
   TableKey key;
   std::string_view name;  // points into `key`
-  Table::LookupHint place;
-  std::string unpacked;
+  Table::LookupHint hint;
+  std::string decompressed;
 };
 
 class KeyStore {
@@ -79,9 +80,13 @@ class KeyStore {
                              const KeyHandle& handle) = 0;
   };
 
-  KeyStore(Table& table, ChangeSequencer& log, RedisRows& rows, KeyspaceTable& spaces,
+  KeyStore(Table& table, ChangeSequencer& sequencer, RedisRows& rows, KeyspaceTable& keyspaces,
            SecondaryIndexes& indexes)
-      : table_(table), log_(log), rows_(rows), spaces_(spaces), indexes_(indexes) {}
+      : table_(table),
+        sequencer_(sequencer),
+        rows_(rows),
+        keyspaces_(keyspaces),
+        indexes_(indexes) {}
   void set_publisher(EventPublisher* publisher) { publisher_ = publisher; }
 
   // Begins a command. Returns false if the current log entry has used up its work limit.
@@ -96,10 +101,10 @@ class KeyStore {
   }
   void charge_bulk_removal() { work_ += kBulkRemovalWork; }
 
-  // find() looks the key up for a write, and removes it if it has expired. open() decompresses its
-  // value.
+  // find() looks the key up for a write, and removes it if it has expired. load_value()
+  // decompresses its value.
   void find(KeyHandle& handle, Stamp at);
-  void open(KeyHandle& handle);
+  void load_value(KeyHandle& handle);
   // Like find(), but never removes other expired keys to make room under a quota.
   void find_without_cleanup(KeyHandle& handle, Stamp at);
   // Creates or replaces the key. Afterwards `handle` still has the key's previous version and
@@ -122,7 +127,7 @@ class KeyStore {
   // Besides users' keys, the table stores rate limit buckets and fencing tokens, which also expire.
   // Writes such a record, and moves its expiry time from `before` to `after`. `before` is never()
   // for a new record.
-  void put_expiring(const Table::LookupHint& place, std::string_view record, Stamp before,
+  void put_expiring(const Table::LookupHint& hint, std::string_view record, Stamp before,
                     Stamp after);
   // Removes any record from the table: a user's key, a rate limit bucket, a fencing token or an
   // index record. The removal of a user's key, even an expired one, is added to the change log as
@@ -140,7 +145,8 @@ class KeyStore {
   // Updates the derived in-memory data, such as the expiry queue and the sizes of keyspaces, when a
   // table record is added (`sign` is 1) or removed (-1). Called while a snapshot is restored, and
   // when UndoLog rolls back changes. Returns false if the record is malformed.
-  [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
+  [[nodiscard]] bool update_derived_state(std::string_view key, std::string_view record,
+                                          int64_t sign);
   // Clears all in-memory data that is derived from the table, before a snapshot is restored.
   void clear();
 
@@ -158,10 +164,10 @@ class KeyStore {
   // Fails if writing `value` to the key would exceed the quota or violate a unique index.
   [[nodiscard]] Status check_write(const KeyHandle& handle, std::string_view value, Stamp at) const;
   [[nodiscard]] bool has_listeners() const {
-    return !rows_.listeners().empty() && publisher_ != nullptr;
+    return !rows_.subscribed_nodes().empty() && publisher_ != nullptr;
   }
   // No record expires before this time.
-  [[nodiscard]] Stamp next_expiry() const { return due_.next(); }
+  [[nodiscard]] Stamp next_expiry() const { return expiry_queue_.next(); }
   // The work that the commands of the current log entry have done so far, in the unit of copied
   // bytes. It includes writing, compressing and parsing values.
   [[nodiscard]] uint64_t work() const { return work_ + indexes_.work(); }
@@ -180,31 +186,33 @@ class KeyStore {
   [[nodiscard]] uint64_t expired_keys() const { return expired_keys_; }
   // True if the current log entry has done so much work that an incremental command, such as
   // DeleteRange, must stop and leave the rest to a later command.
-  [[nodiscard]] bool must_stop() const { return work() >= limits::kKvWorkBytesMax; }
+  [[nodiscard]] bool is_work_limit_reached() const { return work() >= limits::kKvWorkBytesMax; }
   [[nodiscard]] uint64_t digest() const;
   [[nodiscard]] const Table& table() const { return table_; }
-  [[nodiscard]] const DeadlineQueue& due() const { return due_; }
-  [[nodiscard]] const DeadlineQueue& fields_due() const { return fields_due_; }
-  [[nodiscard]] const ChangeSequencer& log() const { return log_; }
-  [[nodiscard]] const KeyspaceTable& spaces() const { return spaces_; }
+  [[nodiscard]] const DeadlineQueue& expiry_queue() const { return expiry_queue_; }
+  [[nodiscard]] const DeadlineQueue& field_expiry_queue() const { return field_expiry_queue_; }
+  [[nodiscard]] const ChangeSequencer& sequencer() const { return sequencer_; }
+  [[nodiscard]] const KeyspaceTable& keyspaces() const { return keyspaces_; }
   [[nodiscard]] const SecondaryIndexes& indexes() const { return indexes_; }
   [[nodiscard]] redis::CardinalityCache& cardinalities() { return cardinalities_; }
   // Checks the invariants of the table and of all data that is derived from it.
   void check_invariants() const;
   [[nodiscard]] bool wants_compaction() const {
-    return table_.wants_compaction() || due_.wants_compaction() || fields_due_.wants_compaction();
+    return table_.wants_compaction() || expiry_queue_.wants_compaction() ||
+           field_expiry_queue_.wants_compaction();
   }
   void compact() {
     if (table_.wants_compaction()) {
       table_.compact();
-    } else if (due_.wants_compaction()) {
-      due_.compact();
+    } else if (expiry_queue_.wants_compaction()) {
+      expiry_queue_.compact();
     } else {
-      fields_due_.compact();
+      field_expiry_queue_.compact();
     }
   }
   [[nodiscard]] size_t memory_bytes() const {
-    return due_.memory_bytes() + fields_due_.memory_bytes() + stored_.capacity();
+    return expiry_queue_.memory_bytes() + field_expiry_queue_.memory_bytes() +
+           value_buffer_.capacity();
   }
 
  private:
@@ -212,15 +220,15 @@ class KeyStore {
   void make_room(KeyspaceId keyspace, Stamp at);
   void charge_write(const KeyHandle& handle, uint64_t new_bytes);
   void patch_header(KeyHandle& handle, const KeyHeader& header);
-  [[nodiscard]] bool packs(KeyspaceId keyspace, std::string_view value);
-  [[nodiscard]] bool plan_entries(KeyHandle& handle, std::string_view value);
+  [[nodiscard]] bool try_compress(KeyspaceId keyspace, std::string_view value);
+  [[nodiscard]] bool plan_index_updates(KeyHandle& handle, std::string_view value);
   void count_if_bucket(std::string_view table_key, int64_t sign);
   void check_field_ttls(std::string_view table_key, const KeyRecord& record) const;
 
   Table& table_;
-  ChangeSequencer& log_;
+  ChangeSequencer& sequencer_;
   RedisRows& rows_;
-  KeyspaceTable& spaces_;
+  KeyspaceTable& keyspaces_;
   SecondaryIndexes& indexes_;
   EventPublisher* publisher_ = nullptr;
   Index entry_;  // log index of the current command
@@ -229,9 +237,9 @@ class KeyStore {
   uint64_t steps_ = 0;
   uint64_t total_steps_ = 0;
   uint64_t expired_keys_ = 0;
-  std::string stored_;  // the value of the current write, if it is compressed or copied
-  DeadlineQueue due_;
-  DeadlineQueue fields_due_;
+  std::string value_buffer_;  // the value of the current write, if it is compressed or copied
+  DeadlineQueue expiry_queue_;
+  DeadlineQueue field_expiry_queue_;
   redis::CardinalityCache cardinalities_;
 };
 

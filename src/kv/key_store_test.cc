@@ -27,20 +27,20 @@ TEST_F(KeyStoreTest, a_write_to_an_expired_key_records_the_expiry_as_a_separate_
 }
 
 TEST_F(KeyStoreTest, a_compressed_value_counts_with_its_original_size_and_survives_a_touch) {
-  spaces.put(kShop, {.compress_revision = 1, .compress_above = 1'000});
+  keyspaces.put(kShop, {.compress_revision = 1, .compress_above = 1'000});
   const std::string value(5'000, 'x');
   set("a", value);
   KeyHandle handle(kShop, "a");
   keys.find(handle, next().at);
-  EXPECT_TRUE(handle.is_packed);
+  EXPECT_TRUE(handle.is_compressed);
   keys.touch(handle, second(200));
   EXPECT_EQ(value_of("a"), value);
-  EXPECT_EQ(spaces.usage(kShop).bytes, 5'001u);
+  EXPECT_EQ(keyspaces.usage(kShop).bytes, 5'001u);
   EXPECT_EQ(keys.next_expiry(), second(200));
 }
 
 TEST_F(KeyStoreTest, expired_keys_make_room_in_a_keyspace_with_a_quota) {
-  spaces.put(kShop, {.keys_max = 1});
+  keyspaces.put(kShop, {.keys_max = 1});
   set("a", "1", second(101));
   KeyHandle handle(kShop, "b");
   keys.find(handle, context.at);
@@ -56,7 +56,7 @@ TEST_F(KeyStoreTest, records_expire_in_the_order_of_their_times) {
                     second(200));
   keys.expire_first();
   EXPECT_EQ(value_of("a"), "1");
-  EXPECT_EQ(log.revision(), Revision(1)) << "a bucket is no key";
+  EXPECT_EQ(sequencer.revision(), Revision(1)) << "a bucket is no key";
   keys.expire_first();
   EXPECT_EQ(table.size(), 0u);
 }
@@ -75,7 +75,7 @@ TEST_F(KeyStoreTest, extending_a_ttl_rarely_moves_the_key_in_the_queue_and_needs
   EXPECT_EQ(table.bytes(), bytes);
   EXPECT_FALSE(keys.expire_first());
   EXPECT_EQ(keys.next_expiry(), second(3'800));
-  EXPECT_EQ(log.revision(), Revision(101)) << "requeuing is no change of the key";
+  EXPECT_EQ(sequencer.revision(), Revision(101)) << "requeuing is no change of the key";
 }
 
 TEST_F(KeyStoreTest, keys_with_extended_ttls_expire_on_time_and_in_order) {
@@ -91,7 +91,7 @@ TEST_F(KeyStoreTest, keys_with_extended_ttls_expire_on_time_and_in_order) {
     set(name, std::string(prng.below(2) * kInPlaceBytesMin, 'v'), model[name]);
     context.at = context.at + Duration::seconds(step % 50 == 0 ? 30 : 0);
     while (keys.next_expiry() <= context.at) {
-      const std::string first(parts_of(keys.due().first_item()).name);
+      const std::string first(parts_of(keys.expiry_queue().first_item()).name);
       if (!keys.expire_first()) {
         ++requeued;
         continue;

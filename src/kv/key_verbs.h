@@ -122,7 +122,7 @@ struct Increment {
   KeyspaceId keyspace = {};
   std::string_view key = {};
   int64_t delta = 1;
-  Expiration lifetime = Expiration::keep();
+  Expiration lifetime = Expiration::keep_ttl();
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);

@@ -18,9 +18,9 @@ namespace quorate::kv {
 
 class KeyspaceExecutor {
  public:
-  KeyspaceExecutor(KeyStore& keys, ChangeSequencer& log, RedisRows& rows, KeyspaceTable& spaces,
-                   SecondaryIndexes& indexes)
-      : keys_(keys), log_(log), rows_(rows), spaces_(spaces), indexes_(indexes) {}
+  KeyspaceExecutor(KeyStore& keys, ChangeSequencer& sequencer, RedisRows& rows,
+                   KeyspaceTable& keyspaces, SecondaryIndexes& indexes)
+      : keys_(keys), sequencer_(sequencer), rows_(rows), keyspaces_(keyspaces), indexes_(indexes) {}
 
   Answer run(const SetKeyspace& command, const ApplyContext& context);
   Answer run(const SetCompression& command, const ApplyContext& context);
@@ -30,21 +30,21 @@ class KeyspaceExecutor {
   Answer run(const Cleanup& command, const ApplyContext& context);
   // Recomputes which keyspaces have background work left (their removal, or index work), which
   // Cleanup commands do. Call it after the state has been cleared or restored from a snapshot.
-  void find_work() { needs_cleanup_ = with_work(); }
+  void recompute_pending_work() { needs_cleanup_ = keyspaces_with_work(); }
 
   [[nodiscard]] bool has_work() const { return !needs_cleanup_.empty(); }
-  void check_invariants() const { ASSERT(needs_cleanup_ == with_work()); }
+  void check_invariants() const { ASSERT(needs_cleanup_ == keyspaces_with_work()); }
 
  private:
   Answer store_settings(KeyspaceId keyspace, const KeyspaceRecord& record, uint64_t revision);
-  [[nodiscard]] bool clean_up_dropped(KeyspaceId keyspace, uint64_t& left);
-  [[nodiscard]] bool clear_database(KeyspaceId keyspace, uint64_t& left);
-  [[nodiscard]] std::set<KeyspaceId> with_work() const;
+  [[nodiscard]] bool clean_up_dropped(KeyspaceId keyspace, uint64_t& items_left);
+  [[nodiscard]] bool clear_database(KeyspaceId keyspace, uint64_t& items_left);
+  [[nodiscard]] std::set<KeyspaceId> keyspaces_with_work() const;
 
   KeyStore& keys_;
-  ChangeSequencer& log_;
+  ChangeSequencer& sequencer_;
   RedisRows& rows_;
-  KeyspaceTable& spaces_;
+  KeyspaceTable& keyspaces_;
   SecondaryIndexes& indexes_;
   std::set<KeyspaceId> needs_cleanup_;
 };

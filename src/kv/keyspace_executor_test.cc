@@ -17,15 +17,15 @@ class KeyspaceExecutorTest : public KvComponentTest {
     return std::get<AdminResult>(answer).steps;
   }
 
-  KeyspaceExecutor commands{keys, log, rows, spaces, indexes};
+  KeyspaceExecutor commands{keys, sequencer, rows, keyspaces, indexes};
 };
 
 TEST_F(KeyspaceExecutorTest, quota_and_compression_settings_are_versioned_independently) {
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 5, .keys_max = 9}), 1u);
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 4, .keys_max = 1}), 0u);
   EXPECT_EQ(steps_of(SetCompression{.keyspace = kShop, .revision = 3, .above = 64}), 1u);
-  EXPECT_EQ(spaces.record(kShop).keys_max, 9u);
-  EXPECT_EQ(spaces.record(kShop).compress_above, 64u);
+  EXPECT_EQ(keyspaces.record(kShop).keys_max, 9u);
+  EXPECT_EQ(keyspaces.record(kShop).compress_above, 64u);
 }
 
 TEST_F(KeyspaceExecutorTest, a_dropped_keyspace_is_deleted_incrementally_but_keeps_its_record) {
@@ -42,7 +42,7 @@ TEST_F(KeyspaceExecutorTest, a_dropped_keyspace_is_deleted_incrementally_but_kee
   }
   EXPECT_FALSE(commands.has_work());
   EXPECT_EQ(table.size(), 1u);
-  EXPECT_EQ(spaces.record(kShop).drop_state, KeyspaceRecord::DropState::kRemoved);
+  EXPECT_EQ(keyspaces.record(kShop).drop_state, KeyspaceRecord::DropState::kRemoved);
 }
 
 TEST_F(KeyspaceExecutorTest, dropping_a_keyspace_deletes_only_its_own_redis_databases) {
@@ -53,16 +53,16 @@ TEST_F(KeyspaceExecutorTest, dropping_a_keyspace_deletes_only_its_own_redis_data
     keys.find(handle, next().at);
     keys.write(handle, R"({"n":1})", Stamp::never());
   }
-  EXPECT_EQ(spaces.against_quota(kShop).keys, 1);
+  EXPECT_EQ(keyspaces.quota_usage(kShop).keys, 1);
   EXPECT_EQ(steps_of(CreateIndex{.keyspace = own, .index = "n", .path = "n"}), 1u);
   EXPECT_EQ(steps_of(DropKeyspace{kShop}), 1u);
-  EXPECT_EQ(spaces.check_lives(own).code(), Code::kNotFound);
+  EXPECT_EQ(keyspaces.check_not_dropped(own).code(), Code::kNotFound);
   while (commands.has_work()) {
     EXPECT_EQ(steps_of(Cleanup{1}), 1u);
     keys.check_invariants();
   }
   EXPECT_EQ(table.size(), 2u);
-  EXPECT_EQ(spaces.usage(neighbour).keys, 1u);
+  EXPECT_EQ(keyspaces.usage(neighbour).keys, 1u);
 }
 
 TEST(KvDatabases, each_database_has_its_own_id_and_only_the_rights_of_its_keyspace) {
@@ -74,8 +74,8 @@ TEST(KvDatabases, each_database_has_its_own_id_and_only_the_rights_of_its_keyspa
       const KeyspaceId id = keyspace_of(KeyspaceId(number), db);
       EXPECT_EQ(parent_keyspace(id), KeyspaceId(number));
       EXPECT_EQ(db_of(id), db);
-      EXPECT_TRUE(owner.may(rights::kRead, {service, id.value()}, "k"));
-      EXPECT_FALSE(other.may(rights::kRead, {service, id.value()}, "k"));
+      EXPECT_TRUE(owner.is_allowed(rights::kRead, {service, id.value()}, "k"));
+      EXPECT_FALSE(other.is_allowed(rights::kRead, {service, id.value()}, "k"));
     }
   }
 }
@@ -83,7 +83,7 @@ TEST(KvDatabases, each_database_has_its_own_id_and_only_the_rights_of_its_keyspa
 TEST_F(KeyspaceExecutorTest, an_unfinished_index_build_is_found_and_resumed) {
   set("a", "1");
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, true));
-  commands.find_work();
+  commands.recompute_pending_work();
   EXPECT_TRUE(commands.has_work());
   EXPECT_EQ(steps_of(Cleanup{10}), 1u);
   EXPECT_FALSE(commands.has_work());

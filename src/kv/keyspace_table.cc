@@ -17,11 +17,13 @@ constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
 
 constexpr KeyspaceRecord kDefaultSpace;
 
-bool is_limited(const KeyspaceRecord& record) {
+bool defines_quota(const KeyspaceRecord& record) {
   return record.keys_max > 0 || record.bytes_max > 0;
 }
 
-TableKey space_key(KeyspaceId keyspace) { return {keyspace, RecordKind::kSpace, kSpaceName}; }
+TableKey keyspace_record_key(KeyspaceId keyspace) {
+  return {keyspace, RecordKind::kSpace, kSpaceName};
+}
 
 uint64_t nominal_size(int64_t keys, int64_t bytes) {
   return static_cast<uint64_t>(keys) * kNominalOverheadBytes + static_cast<uint64_t>(bytes);
@@ -34,24 +36,24 @@ KeyspaceUsage usage_of(const UsageDelta& used) {
   KeyspaceUsage usage;
   usage.keys = static_cast<uint64_t>(used.keys);
   usage.bytes = static_cast<uint64_t>(used.bytes);
-  usage.saved_bytes = static_cast<uint64_t>(used.saved);
+  usage.saved_bytes = static_cast<uint64_t>(used.saved_bytes);
   usage.expiring = static_cast<uint64_t>(used.expiring);
   return usage;
 }
 
 }  // namespace
 
-Status group_is_full() {
+Status group_full_error() {
   return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
 }
 
-void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& grown) {
-  KeyspaceState& space = spaces_[keyspace];
-  space.used.add(grown);
-  if (space.used.keys == 0) {
-    ASSERT(space.used == UsageDelta());
-    if (!space.has_record) {
-      spaces_.erase(keyspace);
+void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& delta) {
+  KeyspaceState& state = keyspaces_[keyspace];
+  state.used.add(delta);
+  if (state.used.keys == 0) {
+    ASSERT(state.used == UsageDelta());
+    if (!state.has_record) {
+      keyspaces_.erase(keyspace);
     }
   }
 }
@@ -65,9 +67,9 @@ void KeyspaceTable::count_bucket(std::string_view table_key, int64_t sign) {
   }
 }
 
-Status KeyspaceTable::check_room_for_bucket(std::string_view table_key) const {
+Status KeyspaceTable::check_quota_for_bucket(std::string_view table_key) const {
   if (nominal_bytes(table_) > kNominalBytesMax) {
-    return group_is_full();
+    return group_full_error();
   }
   const KeyspaceId parent = parent_keyspace(parts_of(table_key).keyspace);
   const auto found = bucket_bytes_.find(parent);
@@ -80,13 +82,13 @@ Status KeyspaceTable::check_room_for_bucket(std::string_view table_key) const {
 }
 
 void KeyspaceTable::put(KeyspaceId keyspace, const KeyspaceRecord& record) {
-  table_.put(space_key(keyspace).view(), encode_space(record));
+  table_.put(keyspace_record_key(keyspace).view(), encode_keyspace_record(record));
   set_record(keyspace, record);
 }
 
 bool KeyspaceTable::restore(KeyspaceId keyspace, std::string_view record) {
   KeyspaceRecord parsed;
-  const bool is_valid = parse_space(record, parsed) && db_of(keyspace) == 0;
+  const bool is_valid = parse_keyspace_record(record, parsed) && db_of(keyspace) == 0;
   set_record(keyspace, parsed);
   return is_valid;
 }
@@ -94,77 +96,78 @@ bool KeyspaceTable::restore(KeyspaceId keyspace, std::string_view record) {
 // Sets a keyspace's settings, and updates has_any_quota_. All keyspaces are scanned only when a
 // quota is removed. A scan on every call would make restoring many keyspaces take quadratic time.
 void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record) {
-  KeyspaceState& space = spaces_[keyspace];
-  const bool was_limited = is_limited(space.record);
-  space.has_record = true;
-  space.record = record;
-  if (is_limited(record)) {
+  KeyspaceState& state = keyspaces_[keyspace];
+  const bool had_quota = defines_quota(state.record);
+  state.has_record = true;
+  state.record = record;
+  if (defines_quota(record)) {
     has_any_quota_ = true;
-  } else if (was_limited) {
-    has_any_quota_ = std::any_of(spaces_.begin(), spaces_.end(),
-                                 [](const auto& each) { return is_limited(each.second.record); });
+  } else if (had_quota) {
+    has_any_quota_ = std::any_of(keyspaces_.begin(), keyspaces_.end(), [](const auto& each) {
+      return defines_quota(each.second.record);
+    });
   }
 }
 
 void KeyspaceTable::clear() {
-  spaces_.clear();
+  keyspaces_.clear();
   bucket_bytes_.clear();
   has_any_quota_ = false;
 }
 
 const KeyspaceRecord& KeyspaceTable::record(KeyspaceId keyspace) const {
-  const auto found = spaces_.find(parent_keyspace(keyspace));
-  return found == spaces_.end() ? kDefaultSpace : found->second.record;
+  const auto found = keyspaces_.find(parent_keyspace(keyspace));
+  return found == keyspaces_.end() ? kDefaultSpace : found->second.record;
 }
 
-Status KeyspaceTable::check_lives(KeyspaceId keyspace) const {
-  if (!lives(keyspace)) {
+Status KeyspaceTable::check_not_dropped(KeyspaceId keyspace) const {
+  if (!is_live(keyspace)) {
     return Status(Reason::kKeyspaceDropped);
   }
   return Status::success();
 }
 
-std::vector<KeyspaceId> KeyspaceTable::being_removed() const {
+std::vector<KeyspaceId> KeyspaceTable::dropping_keyspaces() const {
   std::vector<KeyspaceId> found;
-  for (const auto& [keyspace, space] : spaces_) {
-    if (space.record.drop_state == KeyspaceRecord::DropState::kIsRemoved) {
+  for (const auto& [keyspace, state] : keyspaces_) {
+    if (state.record.drop_state == KeyspaceRecord::DropState::kIsRemoved) {
       found.push_back(keyspace);
     }
   }
   return found;
 }
 
-bool KeyspaceTable::has_quota(KeyspaceId keyspace) const { return is_limited(record(keyspace)); }
+bool KeyspaceTable::has_quota(KeyspaceId keyspace) const { return defines_quota(record(keyspace)); }
 
-Status KeyspaceTable::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
-                                 bool has_grown) const {
-  const uint64_t grown = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
-  if (!has_grown && grown > 0) {
-    if (nominal_bytes(table_) + grown > kNominalBytesMax) {
-      return group_is_full();
+Status KeyspaceTable::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
+                                  bool has_grown) const {
+  const uint64_t delta = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
+  if (!has_grown && delta > 0) {
+    if (nominal_bytes(table_) + delta > kNominalBytesMax) {
+      return group_full_error();
     }
     if (is_eviction_behind()) {
       return Status(Reason::kOverloaded);
     }
   }
-  const auto found = spaces_.find(parent_keyspace(keyspace));
-  if (found == spaces_.end() || !found->second.has_record) {
+  const auto found = keyspaces_.find(parent_keyspace(keyspace));
+  if (found == keyspaces_.end() || !found->second.has_record) {
     return Status::success();
   }
   const KeyspaceRecord& quota = found->second.record;
   if (quota.drop_state != KeyspaceRecord::DropState::kLives) {
     return Status(Reason::kKeyspaceDropped);
   }
-  UsageDelta used = against_quota(found->first);
+  UsageDelta used = quota_usage(found->first);
   if (!has_grown) {
     used.keys += static_cast<int64_t>(keys);
-    used.bytes += static_cast<int64_t>(grown);
+    used.bytes += static_cast<int64_t>(delta);
   }
   // Eviction lags behind writes, so a keyspace with evictable keys may grow to twice its quota plus
   // some slack. To allow that, subtract the slack from the usage and halve the rest. A write that
   // alone fills the quota gets no such allowance, since eviction cannot make room for it. (Without
   // a byte quota, bytes_max - 1 wraps around, so no write counts as that large.)
-  if (eviction_.may_evict(found->first, used.expiring) && grown <= quota.bytes_max - 1) {
+  if (eviction_.may_evict(found->first, used.expiring) && delta <= quota.bytes_max - 1) {
     used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
     used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;
   }
@@ -173,17 +176,17 @@ Status KeyspaceTable::check_room(KeyspaceId keyspace, uint64_t keys, int64_t byt
   if (keys > 0 && quota.keys_max > 0 && is_full) {
     return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of keys");
   }
-  if (grown > 0 && quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max) {
+  if (delta > 0 && quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max) {
     return Status(Code::kQuotaExceeded, "the keyspace has reached its quota of bytes");
   }
   return Status::success();
 }
 
-UsageDelta KeyspaceTable::against_quota(KeyspaceId keyspace) const {
-  const auto found = spaces_.find(keyspace);
-  UsageDelta sum = found == spaces_.end() ? UsageDelta() : found->second.used;
-  for (auto db = spaces_.lower_bound(keyspace_of(keyspace, 1));
-       db != spaces_.end() && db->first <= keyspace_of(keyspace, kExtraDatabases); ++db) {
+UsageDelta KeyspaceTable::quota_usage(KeyspaceId keyspace) const {
+  const auto found = keyspaces_.find(keyspace);
+  UsageDelta sum = found == keyspaces_.end() ? UsageDelta() : found->second.used;
+  for (auto db = keyspaces_.lower_bound(keyspace_of(keyspace, 1));
+       db != keyspaces_.end() && db->first <= keyspace_of(keyspace, kExtraDatabases); ++db) {
     sum.add(db->second.used);
   }
   return sum;
@@ -200,11 +203,11 @@ uint64_t KeyspaceTable::evictable_bytes(KeyspaceId parent) const {
   if (policy == eviction_.policies().end()) {
     return 0;
   }
-  const UsageDelta used = against_quota(parent);
+  const UsageDelta used = quota_usage(parent);
   if (policy->second.starts_with("volatile")) {
     return nominal_size(used.expiring, used.expiring_bytes);
   }
-  return nominal_size(used.keys, used.bytes - used.saved);
+  return nominal_size(used.keys, used.bytes - used.saved_bytes);
 }
 
 uint64_t KeyspaceTable::evictable_bytes() const {
@@ -217,15 +220,15 @@ uint64_t KeyspaceTable::evictable_bytes() const {
 
 uint64_t KeyspaceTable::key_bytes() const {
   uint64_t bytes = 0;
-  for (const auto& [keyspace, space] : spaces_) {
-    bytes += nominal_size(space.used.keys, space.used.bytes - space.used.saved);
+  for (const auto& [keyspace, state] : keyspaces_) {
+    bytes += nominal_size(state.used.keys, state.used.bytes - state.used.saved_bytes);
   }
   return bytes;
 }
 
 KeyspaceUsage KeyspaceTable::usage(KeyspaceId keyspace) const {
-  const auto found = spaces_.find(keyspace);
-  if (found == spaces_.end()) {
+  const auto found = keyspaces_.find(keyspace);
+  if (found == keyspaces_.end()) {
     return {};
   }
   KeyspaceUsage usage = usage_of(found->second.used);
@@ -236,29 +239,29 @@ KeyspaceUsage KeyspaceTable::usage(KeyspaceId keyspace) const {
 
 KeyspaceUsage KeyspaceTable::usage() const {
   UsageDelta sum;
-  for (const auto& [keyspace, space] : spaces_) {
-    sum.add(space.used);
+  for (const auto& [keyspace, state] : keyspaces_) {
+    sum.add(state.used);
   }
   return usage_of(sum);
 }
 
 void KeyspaceTable::prefetch() const {
-  if (!spaces_.empty()) {
-    fetch_ahead(&*spaces_.begin());
+  if (!keyspaces_.empty()) {
+    prefetch_address(&*keyspaces_.begin());
   }
 }
 
-void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& counted) const {
-  ASSERT(counted.size() == spaces_.size());
-  bool has_limited = false;
-  for (const auto& [keyspace, space] : spaces_) {
-    ASSERT(space.used == counted.at(keyspace));
-    ASSERT(space.has_record == table_.find(space_key(keyspace).view()).has_value());
+void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& recounted) const {
+  ASSERT(recounted.size() == keyspaces_.size());
+  bool found_quota = false;
+  for (const auto& [keyspace, state] : keyspaces_) {
+    ASSERT(state.used == recounted.at(keyspace));
+    ASSERT(state.has_record == table_.find(keyspace_record_key(keyspace).view()).has_value());
     ASSERT(record(keyspace).drop_state != KeyspaceRecord::DropState::kRemoved ||
-           space.used.keys == 0);
-    has_limited = has_limited || is_limited(space.record);
+           state.used.keys == 0);
+    found_quota = found_quota || defines_quota(state.record);
   }
-  ASSERT(has_limited == has_any_quota_);
+  ASSERT(found_quota == has_any_quota_);
   std::map<KeyspaceId, uint64_t> bucket_bytes;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     if (const TableKeyParts parts = parts_of(at.key()); parts.kind == RecordKind::kBucket) {

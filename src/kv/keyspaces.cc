@@ -14,11 +14,11 @@ namespace {
 
 constexpr uint8_t kSettingsVersion = 2;  // version 1 lacks compress_above
 
-Status no_such(const std::string& name) {
+Status not_found_error(const std::string& name) {
   return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
 }
 
-Status has_region(const std::string& name) {
+Status has_region_error(const std::string& name) {
   return Status(Code::kPreconditionFailed,
                 "the keyspace has cache settings; remove them first: quorate cache rm " + name);
 }
@@ -39,7 +39,7 @@ Keyspace default_keyspace() {
   return keyspace;
 }
 
-Result<Keyspace> catalogued(const meta::CatalogObject& object) {
+Result<Keyspace> from_catalog_object(const meta::CatalogObject& object) {
   Result<KeyspaceSettings> settings = decode_settings(object.options);
   RETURN_IF_ERROR(settings);
   Keyspace keyspace;
@@ -58,19 +58,19 @@ Result<Keyspace> catalogued(const meta::CatalogObject& object) {
 }
 
 Status check_name(const std::string& name) {
-  const auto is_good = [](char c) {
+  const auto is_valid_char = [](char c) {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' ||
            c == '_' || c == '.';
   };
   if (name.empty() || name.size() > limits::kNameBytesMax ||
-      !std::all_of(name.begin(), name.end(), is_good)) {
+      !std::all_of(name.begin(), name.end(), is_valid_char)) {
     return Status(Code::kInvalidArgument,
                   "a keyspace name must have 1 to 255 letters, digits, '-', '_' and '.'");
   }
   return Status::success();
 }
 
-uint64_t share_of(uint64_t quota, size_t groups) { return (quota + groups - 1) / groups; }
+uint64_t quota_per_group(uint64_t quota, size_t groups) { return (quota + groups - 1) / groups; }
 
 void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& settings) {
   settings.keys_max = requested.keys_max.value_or(settings.keys_max);
@@ -78,7 +78,7 @@ void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& 
   settings.compress_above = requested.compress_above.value_or(settings.compress_above);
 }
 
-meta::ChangeObject change_of(const Keyspace& keyspace) {
+meta::ChangeObject make_change_object(const Keyspace& keyspace) {
   meta::ChangeObject change;
   change.kind = ServiceId::kKv;
   change.name = keyspace.name;
@@ -89,13 +89,13 @@ meta::ChangeObject change_of(const Keyspace& keyspace) {
 
 // The meta group stores each keyspace as a generic object in its catalogue. This converts the
 // object in a response of that group to a Keyspace.
-Result<Keyspace> catalogued(const meta::Answer& answer) {
+Result<Keyspace> from_catalog_object(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   const auto* found = std::get_if<meta::ObjectFound>(&*answer);
   if (found == nullptr) {
     return Status(Code::kCorrupted, "unexpected response type");
   }
-  return catalogued(found->object);
+  return from_catalog_object(found->object);
 }
 
 }  // namespace
@@ -107,16 +107,16 @@ std::string name_of_database(uint32_t number, std::string_view keyspace) {
   return (is_default(keyspace) ? "db" : std::string(keyspace) + ":db") + std::to_string(number);
 }
 
-redis::DbIndex database_named(std::string_view name) {
+redis::DbIndex parse_database_name(std::string_view name) {
   name.remove_prefix(name.find(':') + 1);  // npos + 1 is 0
   redis::DbIndex db = 0;
-  const bool is_one = name.starts_with("db") && !name.starts_with("db0") &&
-                      read_whole(name.substr(2), db) && db < redis::kDatabases;
-  return is_one ? db : 0;
+  const bool is_database_name = name.starts_with("db") && !name.starts_with("db0") &&
+                                parse_whole_number(name.substr(2), db) && db < redis::kDatabases;
+  return is_database_name ? db : 0;
 }
 
 std::string parent_name(std::string_view name) {
-  if (database_named(name) == 0) {
+  if (parse_database_name(name) == 0) {
     return std::string(name);
   }
   const size_t colon = name.find(':');
@@ -156,10 +156,10 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
 
 // ---- reading -----------------------------------------------------------------------------------
 
-std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
-  const LocalReadView here =
+std::optional<Keyspace> Keyspaces::find_locally(const std::string& name) const {
+  const LocalReadView view =
       proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
-  const auto* const state = typed<meta::State>(here.machine);
+  const auto* const state = machine_cast<meta::State>(view.machine);
   std::optional<meta::CatalogObject> object;
   if (state != nullptr) {
     object = state->object(ServiceId::kKv, name);
@@ -167,38 +167,38 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
   if (!object.has_value()) {
     return std::nullopt;
   }
-  Result<Keyspace> keyspace = catalogued(*object);
+  Result<Keyspace> keyspace = from_catalog_object(*object);
   if (!keyspace.ok()) {
     return std::nullopt;
   }
   return std::move(*keyspace);
 }
 
-std::optional<KeyspaceId> Keyspaces::resolve_here(const std::string& name) {
-  const redis::DbIndex db = database_named(name);
+std::optional<KeyspaceId> Keyspaces::resolve_locally(const std::string& name) {
+  const redis::DbIndex db = parse_database_name(name);
   const std::string parent = parent_name(name);
   if (is_default(parent)) {
     return keyspace_of(KeyspaceId(), db);
   }
-  const std::optional<Keyspace> here = find_here(parent);
-  if (!here.has_value() || here->settings.stage != KeyspaceSettings::LifecycleStage::kReady) {
+  const std::optional<Keyspace> local = find_locally(parent);
+  if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kReady) {
     return std::nullopt;
   }
-  api_.define(here->id, here->partitions);
-  return keyspace_of(here->id, db);
+  api_.set_partitions(local->id, local->partitions);
+  return keyspace_of(local->id, db);
 }
 
 void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
-  if (const std::optional<KeyspaceId> known = resolve_here(name)) {
-    done({}, *known);
+  if (const std::optional<KeyspaceId> cached_id = resolve_locally(name)) {
+    done({}, *cached_id);
     return;
   }
-  const redis::DbIndex db = database_named(name);
+  const redis::DbIndex db = parse_database_name(name);
   const auto finish = std::make_shared<Done<Keyspace>>(
       [db, done = std::move(done)](const Status& status, const Keyspace& keyspace) mutable {
         done(status, keyspace_of(keyspace.id, db));
       });
-  find_catalogued(
+  find_in_catalog(
       parent_name(name),
       [this, finish, is_internal](const Status& status, Keyspace found) {
         // Internal work does not finish a change of the settings, which the node might refuse.
@@ -206,7 +206,7 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
           found.settings.stage = KeyspaceSettings::LifecycleStage::kReady;
         }
         if (status.ok()) {
-          enter(found, finish);
+          finish_resolve(found, finish);
         } else {
           (*finish)(status, {});
         }
@@ -214,21 +214,21 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
       is_internal);
 }
 
-void Keyspaces::enter(const Keyspace& found, const Shared& done) {
+void Keyspaces::finish_resolve(const Keyspace& found, const Shared& done) {
   switch (found.settings.stage) {
     case KeyspaceSettings::LifecycleStage::kReady:
-      api_.define(found.id, found.partitions);
+      api_.set_partitions(found.id, found.partitions);
       (*done)({}, found);
       return;
     case KeyspaceSettings::LifecycleStage::kSettling: apply_settings(found, done); return;
     case KeyspaceSettings::LifecycleStage::kDropping: break;
   }
-  (*done)(no_such(found.name), {});
+  (*done)(not_found_error(found.name), {});
 }
 
 void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
-  if (const redis::DbIndex db = database_named(name); db != 0) {
-    return find_catalogued(
+  if (const redis::DbIndex db = parse_database_name(name); db != 0) {
+    return find_in_catalog(
         parent_name(name),
         [name, db, done = std::move(done)](const Status& status, const Keyspace& parent) mutable {
           done(status, {.name = name,
@@ -237,14 +237,14 @@ void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
                         .settings = parent.settings});
         });
   }
-  find_catalogued(name, std::move(done));
+  find_in_catalog(name, std::move(done));
 }
 
-void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done, bool is_internal) {
+void Keyspaces::find_in_catalog(const std::string& name, Done<Keyspace> done, bool is_internal) {
   meta_.query(
       meta::GetObject{ServiceId::kKv, name}, {},
       [name, done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
-        Result<Keyspace> found = catalogued(answer);
+        Result<Keyspace> found = from_catalog_object(answer);
         if (found.ok()) {
           done({}, *found);
         } else if (found.status().code() != Code::kNotFound) {
@@ -252,7 +252,7 @@ void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done, bo
         } else if (is_default(name)) {
           done({}, default_keyspace());
         } else {
-          done(no_such(name), {});
+          done(not_found_error(name), {});
         }
       },
       is_internal);
@@ -282,7 +282,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage
               list.keyspaces.push_back(default_keyspace());
             }
           }
-          if (Result<Keyspace> keyspace = catalogued(object); keyspace.ok()) {
+          if (Result<Keyspace> keyspace = from_catalog_object(object); keyspace.ok()) {
             list.keyspaces.push_back(std::move(*keyspace));
           }
         }
@@ -295,64 +295,66 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage
 
 // ---- create, change ----------------------------------------------------------------------------
 
-void Keyspaces::create(const CreateRequest& creation, Done<Keyspace> done) {
+void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done) {
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
-  Status problem =
-      database_named(creation.name) != 0 ? is_database(creation.name) : check_name(creation.name);
-  if (problem.ok() && is_default(creation.name)) {
-    problem = Status(Code::kAlreadyExists, "the default keyspace always exists");
+  Status error = parse_database_name(create_request.name) != 0 ? is_database(create_request.name)
+                                                               : check_name(create_request.name);
+  if (error.ok() && is_default(create_request.name)) {
+    error = Status(Code::kAlreadyExists, "the default keyspace always exists");
   }
-  if (problem.ok() && (creation.partitions == 0 || creation.partitions > proposer_.groups())) {
-    problem = Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
-                                                 std::to_string(proposer_.groups()) +
-                                                 " partitions, at most one per Raft group");
+  if (error.ok() &&
+      (create_request.partitions == 0 || create_request.partitions > proposer_.groups())) {
+    error = Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
+                                               std::to_string(proposer_.groups()) +
+                                               " partitions, at most one per Raft group");
   }
-  if (!problem.ok()) {
-    (*shared)(problem, {});
+  if (!error.ok()) {
+    (*shared)(error, {});
     return;
   }
-  const std::optional<Keyspace> here = find_here(creation.name);
-  if (!here.has_value() || here->settings.stage != KeyspaceSettings::LifecycleStage::kDropping) {
-    create_object(creation, shared);
+  const std::optional<Keyspace> local = find_locally(create_request.name);
+  if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kDropping) {
+    create_object(create_request, shared);
     return;
   }
   // A keyspace of this name is still being dropped, perhaps by a client that has crashed. Finish
   // that drop first.
-  drop(creation.name, [this, creation, shared](const Status& status, const Keyspace&) {
+  drop(create_request.name, [this, create_request, shared](const Status& status, const Keyspace&) {
     if (status.ok() || status.code() == Code::kNotFound) {
-      create_object(creation, shared);
+      create_object(create_request, shared);
     } else {
       (*shared)(status, {});
     }
   });
 }
 
-void Keyspaces::create_object(const CreateRequest& creation, const Shared& done) {
+void Keyspaces::create_object(const CreateRequest& create_request, const Shared& done) {
   KeyspaceSettings settings;
-  apply_update(creation.requested, settings);
+  apply_update(create_request.requested, settings);
   meta_.apply(
-      meta::CreateObject{ServiceId::kKv, creation.name, creation.partitions, encode(settings)},
+      meta::CreateObject{ServiceId::kKv, create_request.name, create_request.partitions,
+                         encode(settings)},
       [this, done](const meta::Answer& answer, const AnswerOrigin&) {
-        Result<Keyspace> created = catalogued(answer);
+        Result<Keyspace> created = from_catalog_object(answer);
         if (!created.ok()) {
           (*done)(created.status(), {});
         } else {
           apply_settings(*created, done);
         }
       },
-      Duration::seconds(10), creation.key);
+      Duration::seconds(10), create_request.key);
 }
 
-void Keyspaces::change(const std::string& name, const SettingsUpdate& requested,
+void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
                        Done<Keyspace> done) {
-  if (database_named(name) != 0) {
+  if (parse_database_name(name) != 0) {
     return done(is_database(name), {});
   }
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   find(name, [this, requested, shared](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
       if (status.ok()) {
-        (*shared)(no_such(found.name), {});
+        (*shared)(not_found_error(found.name), {});
       } else {
         (*shared)(status, {});
       }
@@ -362,24 +364,25 @@ void Keyspaces::change(const std::string& name, const SettingsUpdate& requested,
     settings.stage = KeyspaceSettings::LifecycleStage::kSettling;
     ++settings.revision;
     apply_update(requested, settings);
-    write_down(found, settings, [this, shared](const Status& written, const Keyspace& changed) {
-      if (written.ok()) {
-        apply_settings(changed, shared);
-      } else {
-        (*shared)(written, {});
-      }
-    });
+    store_settings(found, settings,
+                   [this, shared](const Status& write_status, const Keyspace& changed) {
+                     if (write_status.ok()) {
+                       apply_settings(changed, shared);
+                     } else {
+                       (*shared)(write_status, {});
+                     }
+                   });
   });
 }
 
-void Keyspaces::write_down(const Keyspace& keyspace, const KeyspaceSettings& settings,
-                           Done<Keyspace> done) {
+void Keyspaces::store_settings(const Keyspace& keyspace, const KeyspaceSettings& settings,
+                               Done<Keyspace> done) {
   auto finish = [done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
-    Result<Keyspace> written = catalogued(answer);
-    if (written.ok()) {
-      done({}, *written);
+    Result<Keyspace> stored = from_catalog_object(answer);
+    if (stored.ok()) {
+      done({}, *stored);
     } else {
-      done(written.status(), {});
+      done(stored.status(), {});
     }
   };
   if (keyspace.object == 0) {  // the default keyspace is catalogued on its first change
@@ -387,56 +390,55 @@ void Keyspaces::write_down(const Keyspace& keyspace, const KeyspaceSettings& set
                 std::move(finish));
     return;
   }
-  meta::ChangeObject change = change_of(keyspace);
+  meta::ChangeObject change = make_change_object(keyspace);
   change.options = encode(settings);
   meta_.apply(change, std::move(finish));
 }
 
 void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
-  api_.define(keyspace.id, keyspace.partitions);
+  api_.set_partitions(keyspace.id, keyspace.partitions);
   const size_t groups = api_.groups_of(keyspace.id, {}).size();
   const SetKeyspace command{.keyspace = keyspace.id,
                             .revision = keyspace.settings.revision,
-                            .keys_max = share_of(keyspace.settings.keys_max, groups),
-                            .bytes_max = share_of(keyspace.settings.bytes_max, groups)};
+                            .keys_max = quota_per_group(keyspace.settings.keys_max, groups),
+                            .bytes_max = quota_per_group(keyspace.settings.bytes_max, groups)};
   const SetCompression compression{.keyspace = keyspace.id,
                                    .revision = keyspace.settings.revision,
                                    .above = keyspace.settings.compress_above};
-  tell_groups(keyspace, command,
-              [this, keyspace, compression, done](const Status& broadcast_status) {
-                if (!broadcast_status.ok()) {
-                  (*done)(broadcast_status, {});
-                  return;
-                }
-                tell_groups(keyspace, compression, [this, keyspace, done](const Status& status) {
-                  if (status.ok()) {
-                    finish_settling(keyspace, done);
-                  } else {
-                    (*done)(status, {});
-                  }
-                });
-              });
+  broadcast(keyspace, command, [this, keyspace, compression, done](const Status& broadcast_status) {
+    if (!broadcast_status.ok()) {
+      (*done)(broadcast_status, {});
+      return;
+    }
+    broadcast(keyspace, compression, [this, keyspace, done](const Status& status) {
+      if (status.ok()) {
+        finish_applying_settings(keyspace, done);
+      } else {
+        (*done)(status, {});
+      }
+    });
+  });
 }
 
-void Keyspaces::finish_settling(const Keyspace& keyspace, const Shared& done) {
+void Keyspaces::finish_applying_settings(const Keyspace& keyspace, const Shared& done) {
   KeyspaceSettings settings = keyspace.settings;
   settings.stage = KeyspaceSettings::LifecycleStage::kReady;
-  write_down(keyspace, settings,
-             [this, name = keyspace.name, done](const Status& status, const Keyspace& ready) {
-               if (status.code() != Code::kPreconditionFailed) {
-                 (*done)(status, ready);
-                 return;
-               }
-               // Another client has already stored the same or newer settings. Return those.
-               find(name,
-                    [done](const Status& found, const Keyspace& now) { (*done)(found, now); });
-             });
+  store_settings(keyspace, settings,
+                 [this, name = keyspace.name, done](const Status& status, const Keyspace& ready) {
+                   if (status.code() != Code::kPreconditionFailed) {
+                     (*done)(status, ready);
+                     return;
+                   }
+                   // Another client has already stored the same or newer settings. Return those.
+                   find(name,
+                        [done](const Status& found, const Keyspace& now) { (*done)(found, now); });
+                 });
 }
 
 // ---- drop --------------------------------------------------------------------------------------
 
 void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
-  if (database_named(name) != 0) {
+  if (parse_database_name(name) != 0) {
     return done(is_database(name), {});
   }
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
@@ -463,7 +465,7 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
                     return begin_drop(found, shared);
                   }
                   if (region.ok()) {
-                    (*shared)(has_region(found.name), {});
+                    (*shared)(has_region_error(found.name), {});
                   } else {
                     (*shared)(region.status(), {});
                   }
@@ -474,24 +476,25 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
 void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
   KeyspaceSettings settings = keyspace.settings;
   settings.stage = KeyspaceSettings::LifecycleStage::kDropping;
-  write_down(keyspace, settings, [this, done](const Status& written, const Keyspace& dropping) {
-    if (written.ok()) {
-      finish_drop(dropping, done);
-    } else {
-      (*done)(written, {});
-    }
-  });
+  store_settings(keyspace, settings,
+                 [this, done](const Status& write_status, const Keyspace& dropping) {
+                   if (write_status.ok()) {
+                     finish_drop(dropping, done);
+                   } else {
+                     (*done)(write_status, {});
+                   }
+                 });
 }
 
 void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
-  api_.define(keyspace.id, keyspace.partitions);
-  tell_groups(
+  api_.set_partitions(keyspace.id, keyspace.partitions);
+  broadcast(
       keyspace, DropKeyspace{keyspace.id}, [this, keyspace, done](const Status& broadcast_status) {
         if (!broadcast_status.ok()) {
           (*done)(broadcast_status, {});
           return;
         }
-        meta::ChangeObject change = change_of(keyspace);
+        meta::ChangeObject change = make_change_object(keyspace);
         change.remove = true;
         meta_.apply(change, [keyspace, done](const meta::Answer& answer, const AnswerOrigin&) {
           const bool is_gone = answer.ok() || answer.status().code() == Code::kNotFound;
@@ -501,24 +504,24 @@ void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
 }
 
 // Sends an idempotent command to every group of the keyspace. Reports the first failure, if any.
-void Keyspaces::tell_groups(const Keyspace& keyspace, const Command& command,
-                            UniqueFunction<void(const Status&)> done) {
+void Keyspaces::broadcast(const Keyspace& keyspace, const Command& command,
+                          UniqueFunction<void(const Status&)> done) {
   struct FanOut {
-    size_t left = 0;
+    size_t groups_left = 0;
     Status failure;
     UniqueFunction<void(const Status&)> done;
   };
   const std::vector<GroupId> groups = api_.groups_of(keyspace.id, {});
   const auto fan_out = std::make_shared<FanOut>();
-  fan_out->left = groups.size();
+  fan_out->groups_left = groups.size();
   fan_out->done = std::move(done);
   for (const GroupId group : groups) {
     api_.send_control(group, command, {},
-                      [fan_out](const Result<AdminResult>& settled, const AnswerOrigin&) {
-                        if (!settled.ok() && fan_out->failure.ok()) {
-                          fan_out->failure = settled.status();
+                      [fan_out](const Result<AdminResult>& result, const AnswerOrigin&) {
+                        if (!result.ok() && fan_out->failure.ok()) {
+                          fan_out->failure = result.status();
                         }
-                        if (--fan_out->left == 0) {
+                        if (--fan_out->groups_left == 0) {
                           fan_out->done(fan_out->failure);
                         }
                       });

@@ -41,7 +41,7 @@ inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 [[nodiscard]] std::string name_of_database(uint32_t number,
                                            std::string_view keyspace = kDefaultKeyspace);
 // Returns the database number in a name such as "shop:db3", or 0 if the name has none.
-[[nodiscard]] redis::DbIndex database_named(std::string_view name);
+[[nodiscard]] redis::DbIndex parse_database_name(std::string_view name);
 // Returns the keyspace of a database: "shop" for "shop:db3". Other names are returned unchanged.
 [[nodiscard]] std::string parent_name(std::string_view name);
 
@@ -103,31 +103,32 @@ class Keyspaces {
   // For `is_internal`, see state::Command::is_internal.
   void resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal = false);
   // Like resolve(), but returns nothing if the local copy of the catalogue is not enough.
-  [[nodiscard]] std::optional<KeyspaceId> resolve_here(const std::string& name);
+  [[nodiscard]] std::optional<KeyspaceId> resolve_locally(const std::string& name);
   // Reads the current state of the keyspace from the catalogue.
   void find(const std::string& name, Done<Keyspace> done);
   // Lists the keyspaces in the order of their names. The list includes the default keyspace, but
   // not the Redis databases 1 to 15.
   void list(const std::string& after, uint32_t limit, Done<KeyspacePage> done, ReadMode mode = {});
 
-  void create(const CreateRequest& creation, Done<Keyspace> done);
-  void change(const std::string& name, const SettingsUpdate& requested, Done<Keyspace> done);
+  void create(const CreateRequest& create_request, Done<Keyspace> done);
+  void update(const std::string& name, const SettingsUpdate& requested, Done<Keyspace> done);
   void drop(const std::string& name, Done<Keyspace> done);
 
  private:
   using Shared = std::shared_ptr<Done<Keyspace>>;
 
-  [[nodiscard]] std::optional<Keyspace> find_here(const std::string& name) const;
-  void find_catalogued(const std::string& name, Done<Keyspace> done, bool is_internal = false);
-  void enter(const Keyspace& found, const Shared& done);
+  [[nodiscard]] std::optional<Keyspace> find_locally(const std::string& name) const;
+  void find_in_catalog(const std::string& name, Done<Keyspace> done, bool is_internal = false);
+  void finish_resolve(const Keyspace& found, const Shared& done);
   void apply_settings(const Keyspace& keyspace, const Shared& done);
-  void finish_settling(const Keyspace& keyspace, const Shared& done);
+  void finish_applying_settings(const Keyspace& keyspace, const Shared& done);
   void begin_drop(const Keyspace& keyspace, const Shared& done);
   void finish_drop(const Keyspace& keyspace, const Shared& done);
-  void write_down(const Keyspace& keyspace, const KeyspaceSettings& settings, Done<Keyspace> done);
-  void tell_groups(const Keyspace& keyspace, const Command& command,
-                   UniqueFunction<void(const Status&)> done);
-  void create_object(const CreateRequest& creation, const Shared& done);
+  void store_settings(const Keyspace& keyspace, const KeyspaceSettings& settings,
+                      Done<Keyspace> done);
+  void broadcast(const Keyspace& keyspace, const Command& command,
+                 UniqueFunction<void(const Status&)> done);
+  void create_object(const CreateRequest& create_request, const Shared& done);
 
   Api& api_;
   Proposer& proposer_;

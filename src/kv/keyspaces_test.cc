@@ -111,14 +111,14 @@ TEST_P(KeyspacesTest, a_quota_is_divided_among_the_partitions_and_can_be_changed
     stored += put(id, "k" + std::to_string(number)).ok() ? 1 : 0;
   }
   EXPECT_EQ(stored, 10u);
-  keyspaces.change("small", {.keys_max = 20, .bytes_max = {}}, note());
+  keyspaces.update("small", {.keys_max = 20, .bytes_max = {}}, note());
   EXPECT_TRUE(last_status.ok());
   EXPECT_EQ(last.settings.revision, 2u);
   for (int number = 0; number < 100; ++number) {
     stored += put(id, "n" + std::to_string(number)).ok() ? 1 : 0;
   }
   EXPECT_EQ(stored, 20u);
-  keyspaces.change("default", {.keys_max = 4, .bytes_max = {}}, note());
+  keyspaces.update("default", {.keys_max = 4, .bytes_max = {}}, note());
   EXPECT_TRUE(last_status.ok()) << last_status.to_string();
   stored = 0;
   for (int number = 0; number < 100; ++number) {
@@ -176,7 +176,7 @@ TEST_P(KeyspacesTest, the_list_is_sorted_and_includes_the_default_keyspace) {
   EXPECT_EQ(names(), "ant cow default zebra ");
   EXPECT_EQ(names("cow"), "default zebra ");
   EXPECT_EQ(names("", 2), "ant cow ...");
-  keyspaces.change("default", {.keys_max = 4, .bytes_max = {}}, note());
+  keyspaces.update("default", {.keys_max = 4, .bytes_max = {}}, note());
   EXPECT_EQ(names(), "ant cow default zebra ");
 }
 

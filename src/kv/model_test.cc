@@ -61,77 +61,77 @@ class Story {
   }
   Expiration lifetime() {
     switch (prng_.below(4)) {
-      case 0: return Expiration::lasting(Duration::millis(prng_.between(1, 5'000)));
-      case 1: return Expiration::keep();
+      case 0: return Expiration::with_ttl(Duration::millis(prng_.between(1, 5'000)));
+      case 1: return Expiration::keep_ttl();
       default: return {};
     }
   }
   const RedisBatch& run_of(const TranslatedRequest& request) {
-    return operations_.emplace(request).run();
+    return operations_.emplace(request).batch();
   }
   Command command() {
     texts_.clear();
-    const KeyspaceId space(static_cast<uint32_t>(prng_.below(3)));
+    const KeyspaceId keyspace(static_cast<uint32_t>(prng_.below(3)));
     if (prng_.bernoulli(1, 50)) {
       return prng_.bernoulli(1, 3) ? index_command() : space_command();
     }
     if (prng_.bernoulli(1, 8)) {
       return Fenced{{DomainId(), prng_.bernoulli(1, 2) ? "l" : "m", Token(1 + prng_.below(40))},
-                    Put{space, key(), value(), lifetime()}};
+                    Put{keyspace, key(), value(), lifetime()}};
     }
     switch (prng_.below(12)) {
-      case 0: return run_of(Delete{space, key(), {}, prng_.bernoulli(1, 2)});
+      case 0: return run_of(Delete{keyspace, key(), {}, prng_.bernoulli(1, 2)});
       case 1:
         return run_of(
-            Touch{space, key(), lifetime(), static_cast<Touch::TtlCondition>(prng_.below(5))});
-      case 2: return run_of(Increment{space, key(), prng_.between(-9, 9), lifetime()});
-      case 3: return run_of(Append{space, key(), value()});
-      case 4: return run_of(SetRange{space, key(), prng_.below(100), value()});
+            Touch{keyspace, key(), lifetime(), static_cast<Touch::TtlCondition>(prng_.below(5))});
+      case 2: return run_of(Increment{keyspace, key(), prng_.between(-9, 9), lifetime()});
+      case 3: return run_of(Append{keyspace, key(), value()});
+      case 4: return run_of(SetRange{keyspace, key(), prng_.below(100), value()});
       case 5:
-        return PutMany{space,
+        return PutMany{keyspace,
                        prng_.bernoulli(1, 4),
                        {{key(), value(), lifetime()}, {key(), value(), lifetime()}}};
-      case 6: return run_of(DeleteMany{space, {key(), key()}});
+      case 6: return run_of(DeleteMany{keyspace, {key(), key()}});
       case 7:
-        return RateLimit{space,
+        return RateLimit{keyspace,
                          key(),
                          1 + prng_.below(5),
                          1 + prng_.below(3),
                          Duration::millis(prng_.between(1, 3'000)),
                          1};
       case 8:
-        return run_of(Txn{space,
+        return run_of(Txn{keyspace,
                           {{key()}},
-                          {Put{space, key(), value()}, Get{space, key()}},
-                          {Delete{space, key()}}});
+                          {Put{keyspace, key(), value()}, Get{keyspace, key()}},
+                          {Delete{keyspace, key()}}});
       case 9: return ExpireDue{now_, 1 + prng_.below(5)};
-      case 10: return DeleteRange{space, {key(), {}}, prng_.below(3)};
-      default: return Put{space, key(), value(), lifetime(), {}, prng_.bernoulli(1, 3)};
+      case 10: return DeleteRange{keyspace, {key(), {}}, prng_.below(3)};
+      default: return Put{keyspace, key(), value(), lifetime(), {}, prng_.bernoulli(1, 3)};
     }
   }
 
   Command index_command() {
-    const KeyspaceId space(static_cast<uint32_t>(prng_.below(6)));
+    const KeyspaceId keyspace(static_cast<uint32_t>(prng_.below(6)));
     const std::string_view index = prng_.bernoulli(1, 2) ? "first" : "second";
     switch (prng_.below(6)) {
-      case 0: return DropIndex{space, index};
+      case 0: return DropIndex{keyspace, index};
       case 1:
       case 2: return Cleanup{1 + prng_.below(30)};
-      case 3: return CreateIndex{space, index, "b.c", true};
-      default: return CreateIndex{space, index, "a", false};
+      case 3: return CreateIndex{keyspace, index, "b.c", true};
+      default: return CreateIndex{keyspace, index, "a", false};
     }
   }
 
   Command space_command() {
-    const KeyspaceId space(static_cast<uint32_t>(3 + prng_.below(40)));
+    const KeyspaceId keyspace(static_cast<uint32_t>(3 + prng_.below(40)));
     switch (prng_.below(6)) {
-      case 0: return DropKeyspace{space};
+      case 0: return DropKeyspace{keyspace};
       case 3:
       case 4:
         return SetCompression{KeyspaceId(static_cast<uint32_t>(prng_.below(4))), ++revision_,
                               prng_.below(3) * 16};
       case 1: return Cleanup{1 + prng_.below(5)};
-      case 2: return PutMany{space, false, {{key(), value(), lifetime()}, {key(), value()}}};
+      case 2: return PutMany{keyspace, false, {{key(), value(), lifetime()}, {key(), value()}}};
       default:
         return SetKeyspace{KeyspaceId(static_cast<uint32_t>(prng_.below(4))), ++revision_,
                            20 + prng_.below(60), prng_.below(2) * 3'000};
@@ -146,7 +146,7 @@ class Story {
 };
 
 std::unique_ptr<AnyMachine> make() {
-  return host<State>(State::Options{.history_bytes_max = 10'000});
+  return make_machine_adapter<State>(State::Options{.history_bytes_max = 10'000});
 }
 
 std::string image_of(AnyMachine& machine) {
@@ -302,14 +302,14 @@ TEST(kv_model, a_rate_limit_grants_exactly_the_available_tokens) {
     bool was_refused = true;
     for (int step = 0; step < 5'000; ++step) {
       now = now + Duration::micros(prng.between(0, ask.period.micros() / 4));
-      const RateLimitResult rated =
+      const RateLimitResult result =
           std::get<RateLimitResult>(state.apply(Command(ask), {now, Index(1)}));
-      granted += rated.allowed ? 1 : 0;
-      was_refused = was_refused && (rated.allowed || rated.retry_after > Duration());
+      granted += result.allowed ? 1 : 0;
+      was_refused = was_refused && (result.allowed || result.retry_after > Duration());
       const auto elapsed = static_cast<uint64_t>((now - kBegin).micros());
       ASSERT_LE(granted * period, ask.burst * period + elapsed * ask.tokens) << "seed " << seed;
-      if (!rated.allowed) {
-        const Stamp then = now + rated.retry_after;
+      if (!result.allowed) {
+        const Stamp then = now + result.retry_after;
         now = then;
         const RateLimitResult again =
             std::get<RateLimitResult>(state.apply(Command(ask), {then, Index(1)}));

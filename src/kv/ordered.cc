@@ -31,20 +31,21 @@ struct ParsedNumber {
 
 // Splits `text` into sign, digits and exponent. Returns false if the exponent is out of range.
 // REQUIRES: `text` is a JSON number.
-bool take_apart(std::string_view text, ParsedNumber& number) {
+bool split_number(std::string_view text, ParsedNumber& number) {
   number.is_negative = text.front() == '-';
   text.remove_prefix(number.is_negative ? 1 : 0);
-  const size_t mark = text.find_first_of("eE");
+  const size_t exponent_at = text.find_first_of("eE");
   int64_t exponent = 0;
-  if (mark != std::string_view::npos) {
-    std::string_view power = text.substr(mark + 1);
-    power.remove_prefix(power.front() == '+' ? 1 : 0);
-    const auto [end, error] = std::from_chars(power.data(), power.data() + power.size(), exponent);
-    if (error != std::errc() || end != power.data() + power.size()) {
+  if (exponent_at != std::string_view::npos) {
+    std::string_view exponent_text = text.substr(exponent_at + 1);
+    exponent_text.remove_prefix(exponent_text.front() == '+' ? 1 : 0);
+    const auto [end, error] = std::from_chars(
+        exponent_text.data(), exponent_text.data() + exponent_text.size(), exponent);
+    if (error != std::errc() || end != exponent_text.data() + exponent_text.size()) {
       exponent = kExponentMax * 1'000'000;  // out of range, unless the mantissa is zero
     }
   }
-  const std::string_view mantissa = text.substr(0, mark);
+  const std::string_view mantissa = text.substr(0, exponent_at);
   const size_t point = std::min(mantissa.find('.'), mantissa.size());
   number.digits = mantissa.substr(0, point);
   if (point < mantissa.size()) {
@@ -64,7 +65,7 @@ bool take_apart(std::string_view text, ParsedNumber& number) {
 
 bool append_number(std::string_view text, std::string& out) {
   ParsedNumber number;
-  if (!take_apart(text, number)) {
+  if (!split_number(text, number)) {
     return false;
   }
   if (number.digits.empty()) {
@@ -126,21 +127,21 @@ size_t string_size(std::string_view bytes) {
 }  // namespace
 
 bool append_ordered(const JsonScalar& scalar, std::string& out) {
-  const size_t before = out.size();
-  bool is_good = true;
+  const size_t old_size = out.size();
+  bool is_valid = true;
   switch (scalar.kind) {
     case JsonScalar::Kind::kNone: return false;
     case JsonScalar::Kind::kNull: out.push_back(kNull); break;
     case JsonScalar::Kind::kFalse: out.push_back(kFalse); break;
     case JsonScalar::Kind::kTrue: out.push_back(kTrue); break;
-    case JsonScalar::Kind::kNumber: is_good = append_number(scalar.text, out); break;
-    case JsonScalar::Kind::kString: is_good = append_string(scalar.text, out); break;
+    case JsonScalar::Kind::kNumber: is_valid = append_number(scalar.text, out); break;
+    case JsonScalar::Kind::kString: is_valid = append_string(scalar.text, out); break;
   }
-  if (!is_good || out.size() - before > limits::kKvIndexedBytesMax) {
-    out.resize(before);
+  if (!is_valid || out.size() - old_size > limits::kKvIndexedBytesMax) {
+    out.resize(old_size);
     return false;
   }
-  ASSERT(ordered_size(std::string_view(out).substr(before)) == out.size() - before);
+  ASSERT(ordered_size(std::string_view(out).substr(old_size)) == out.size() - old_size);
   return true;
 }
 
@@ -160,13 +161,13 @@ size_t ordered_size(std::string_view bytes) {
   }
 }
 
-std::string begin_of_kind(std::string_view ordered) {
+std::string type_lower_bound(std::string_view ordered) {
   ASSERT(!ordered.empty());
   return std::string(1, static_cast<char>(static_cast<unsigned>(ordered.front()) & kKindMask));
 }
 
-std::string end_of_kind(std::string_view ordered) {
-  std::string end = begin_of_kind(ordered);
+std::string type_upper_bound(std::string_view ordered) {
+  std::string end = type_lower_bound(ordered);
   end.front() = static_cast<char>(end.front() + 0x10);
   return end;
 }

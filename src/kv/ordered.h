@@ -32,8 +32,8 @@ namespace quorate::kv {
 
 // The exclusive upper bound of all encoded values that have the same JSON type as `ordered`. The
 // types are null, boolean, number and string. REQUIRES: `ordered` is an encoded value.
-[[nodiscard]] std::string end_of_kind(std::string_view ordered);
+[[nodiscard]] std::string type_upper_bound(std::string_view ordered);
 // The inclusive lower bound of all encoded values that have the same type as `ordered`.
-[[nodiscard]] std::string begin_of_kind(std::string_view ordered);
+[[nodiscard]] std::string type_lower_bound(std::string_view ordered);
 
 }  // namespace quorate::kv

@@ -72,8 +72,8 @@ TEST(ordered_encoding, encoded_bytes_sort_like_their_values) {
     EXPECT_LT(before, *bytes) << row;
     EXPECT_EQ(ordered_size(*bytes), bytes->size()) << row;
     EXPECT_EQ(ordered_size(*bytes + "key\xff"), bytes->size()) << row;
-    EXPECT_LE(begin_of_kind(*bytes), *bytes);
-    EXPECT_GT(end_of_kind(*bytes), *bytes);
+    EXPECT_LE(type_lower_bound(*bytes), *bytes);
+    EXPECT_GT(type_upper_bound(*bytes), *bytes);
     for (size_t cut = 0; cut < bytes->size(); ++cut) {
       EXPECT_EQ(ordered_size(std::string_view(*bytes).substr(0, cut)), 0u) << row;
     }

@@ -34,9 +34,9 @@ class ValueCompressor {
   ValueCompressor(std::string_view value, std::string& out)
       : value_(value),
         out_(out),
-        bits_(std::clamp<unsigned>(static_cast<unsigned>(std::bit_width(value.size())),
-                                   kTableBitsMin, kTableBitsMax)) {
-    std::fill_n(seen_.begin(), size_t{1} << bits_, 0);
+        table_bits_(std::clamp<unsigned>(static_cast<unsigned>(std::bit_width(value.size())),
+                                         kTableBitsMin, kTableBitsMax)) {
+    std::fill_n(hash_table_.begin(), size_t{1} << table_bits_, 0);
   }
 
   void run() {
@@ -60,12 +60,12 @@ class ValueCompressor {
   // none is known within the maximum distance. It also records `at` for later searches.
   size_t find(size_t at) {
     const uint32_t word = word_at(value_, at);
-    uint32_t& place = seen_[(word * 2'654'435'761u) >> (32 - bits_)];
-    const uint32_t before = place;  // position + 1; 0 means empty
-    place = static_cast<uint32_t>(at) + 1;
-    const bool fits =
-        before != 0 && at - (before - 1) <= kDistanceMax && word_at(value_, before - 1) == word;
-    return fits ? before - 1 : at;
+    uint32_t& slot = hash_table_[(word * 2'654'435'761u) >> (32 - table_bits_)];
+    const uint32_t candidate = slot;  // position + 1; 0 means empty
+    slot = static_cast<uint32_t>(at) + 1;
+    const bool fits = candidate != 0 && at - (candidate - 1) <= kDistanceMax &&
+                      word_at(value_, candidate - 1) == word;
+    return fits ? candidate - 1 : at;
   }
 
   [[nodiscard]] size_t match_length(size_t source, size_t at) const {
@@ -79,21 +79,21 @@ class ValueCompressor {
 
   void write_sequence(size_t at, size_t distance, size_t length) {
     ASSERT(distance >= 1 && distance <= kDistanceMax && length >= kMatchBytesMin);
-    const size_t more = length - kMatchBytesMin;
-    write_literals(at, std::min(more, kInToken));
+    const size_t extra_length = length - kMatchBytesMin;
+    write_literals(at, std::min(extra_length, kInToken));
     out_.push_back(static_cast<char>(distance & 0xff));
     out_.push_back(static_cast<char>(distance >> 8));
-    write_more(more);
+    write_extended_length(extra_length);
   }
 
   void write_literals(size_t end, size_t match) {
     const size_t count = end - begin_;
     out_.push_back(static_cast<char>(std::min(count, kInToken) << 4 | match));
-    write_more(count);
+    write_extended_length(count);
     out_.append(value_, begin_, count);
   }
 
-  void write_more(size_t count) {
+  void write_extended_length(size_t count) {
     if (count < kInToken) {
       return;
     }
@@ -107,28 +107,28 @@ class ValueCompressor {
   std::string_view value_;
   std::string& out_;
   size_t begin_ = 0;  // start of the pending literals
-  unsigned bits_;
-  std::array<uint32_t, size_t{1} << kTableBitsMax> seen_;
+  unsigned table_bits_;
+  std::array<uint32_t, size_t{1} << kTableBitsMax> hash_table_;
 };
 
 class ValueDecompressor {
  public:
-  ValueDecompressor(std::string_view packed, size_t size, std::string& out)
-      : in_(packed), out_(out), base_(out.size()), end_(out.size() + size) {
+  ValueDecompressor(std::string_view compressed, size_t size, std::string& out)
+      : in_(compressed), out_(out), base_(out.size()), end_(out.size() + size) {
     out_.reserve(end_);
   }
 
   bool run() {
     while (!in_.empty()) {
       const auto token = static_cast<uint8_t>(read_byte());
-      const size_t literals = read_more(token >> 4);
-      if (literals > in_.size() || literals > left()) {
+      const size_t literals = read_extended_length(token >> 4);
+      if (literals > in_.size() || literals > bytes_left()) {
         return false;
       }
       out_.append(in_, 0, literals);
       in_.remove_prefix(literals);
       if (in_.empty()) {
-        return left() == 0 && (token & kInToken) == 0;
+        return bytes_left() == 0 && (token & kInToken) == 0;
       }
       if (!copy_match(token & kInToken)) {
         return false;
@@ -138,7 +138,7 @@ class ValueDecompressor {
   }
 
  private:
-  [[nodiscard]] size_t left() const { return end_ - out_.size(); }
+  [[nodiscard]] size_t bytes_left() const { return end_ - out_.size(); }
 
   char read_byte() {
     const char byte = in_.front();
@@ -149,7 +149,7 @@ class ValueDecompressor {
   // Reads the rest of a literal count or match length, given its 4-bit field `count`. In LZ4, the
   // value 15 means that further bytes follow and must be added. Reading stops early if the sum
   // exceeds the size of the output.
-  size_t read_more(size_t count) {
+  size_t read_extended_length(size_t count) {
     if (count < kInToken) {
       return count;
     }
@@ -161,14 +161,14 @@ class ValueDecompressor {
     return count;
   }
 
-  bool copy_match(size_t in_token) {
+  bool copy_match(size_t token_length) {
     if (in_.size() < 2) {
       return false;
     }
     size_t distance = static_cast<uint8_t>(read_byte());
     distance |= static_cast<size_t>(static_cast<uint8_t>(read_byte())) << 8;
-    const size_t length = read_more(in_token) + kMatchBytesMin;
-    if (distance == 0 || distance > out_.size() - base_ || length > left()) {
+    const size_t length = read_extended_length(token_length) + kMatchBytesMin;
+    if (distance == 0 || distance > out_.size() - base_ || length > bytes_left()) {
       return false;
     }
     // In LZ4, a match may be longer than its distance, and then repeats the bytes that it has just
@@ -191,15 +191,15 @@ class ValueDecompressor {
 
 }  // namespace
 
-bool pack(std::string_view value, std::string& packed) {
+bool pack(std::string_view value, std::string& compressed) {
   ASSERT(value.size() < UINT32_MAX);
-  packed.clear();
-  ValueCompressor(value, packed).run();
-  return packed.size() <= value.size() - value.size() / 8 && packed.size() < value.size();
+  compressed.clear();
+  ValueCompressor(value, compressed).run();
+  return compressed.size() <= value.size() - value.size() / 8 && compressed.size() < value.size();
 }
 
-bool unpack(std::string_view packed, size_t size, std::string& value) {
-  return ValueDecompressor(packed, size, value).run();
+bool unpack(std::string_view compressed, size_t size, std::string& value) {
+  return ValueDecompressor(compressed, size, value).run();
 }
 
 }  // namespace quorate::kv

@@ -20,13 +20,14 @@
 
 namespace quorate::kv {
 
-// Compresses `value` into `packed` in linear time. Returns true if the result is at least one
+// Compresses `value` into `compressed` in linear time. Returns true if the result is at least one
 // eighth smaller.
-[[nodiscard]] bool pack(std::string_view value, std::string& packed);
+[[nodiscard]] bool pack(std::string_view value, std::string& compressed);
 
-// Decompresses `packed`, and appends the result to `value`. Returns false unless `packed` is valid
-// and decompresses to exactly `size` bytes; `value` may then have grown by up to `size` bytes.
-// REQUIRES: `size` does not exceed the maximum value size, because the memory is allocated first.
-[[nodiscard]] bool unpack(std::string_view packed, size_t size, std::string& value);
+// Decompresses `compressed`, and appends the result to `value`. Returns false unless `compressed`
+// is valid and decompresses to exactly `size` bytes; `value` may then have grown by up to `size`
+// bytes. REQUIRES: `size` does not exceed the maximum value size, because the memory is allocated
+// first.
+[[nodiscard]] bool unpack(std::string_view compressed, size_t size, std::string& value);
 
 }  // namespace quorate::kv

@@ -19,7 +19,7 @@ namespace quorate::kv {
 using KeyspaceId = StrongInteger<struct KeyspaceTag, uint32_t>;
 
 inline constexpr Rule kNotForClients = {.internal = true};
-inline constexpr Rule kExpiry = {.left = "ttl"};
+inline constexpr Rule kExpiry = {.remaining_field = "ttl"};
 
 // A key with its value and metadata.
 struct Item {
@@ -36,7 +36,7 @@ struct Item {
   [[nodiscard]] bool is_collection() const { return type != redis::Type::kString; }
   [[nodiscard]] bool found() const { return version != 0; }
   // The expiry time in Unix microseconds; 0 if the key has no TTL or does not exist.
-  [[nodiscard]] uint64_t ends() const {
+  [[nodiscard]] uint64_t expiry_micros() const {
     if (!found() || expires == Stamp::never()) {
       return 0;
     }
@@ -51,7 +51,7 @@ struct Item {
     if (self.version == 0) {
       return;
     }
-    bool has_end = self.expires != Stamp::never();
+    bool has_expiry = self.expires != Stamp::never();
     io("key", self.key);
     io("value", self.value);
     io("created", self.created);
@@ -61,8 +61,8 @@ struct Item {
     if (self.type != redis::Type::kString) {
       io("count", self.count);
     }
-    io("has_end", has_end);
-    if (has_end) {
+    io("has_end", has_expiry);
+    if (has_expiry) {
       io("expires", self.expires);
     }
   }
@@ -132,8 +132,8 @@ struct ChangeList {
 };
 
 struct KeyspaceUsage {  // the answer to stats
-  static constexpr Rule kKeys = {.view = "keys"};
-  static constexpr Rule kBytes = {.view = "bytes"};
+  static constexpr Rule kKeys = {.console_name = "keys"};
+  static constexpr Rule kBytes = {.console_name = "bytes"};
   uint64_t keys = 0;
   uint64_t bytes = 0;     // the total size of keys and values
   uint64_t expiring = 0;  // keys with a TTL

@@ -34,7 +34,7 @@ class KvComponentTest : public ::testing::Test {
   std::string value_of(std::string_view key) const {
     const KeyRecord record = keys.read(kShop, key, context.at);
     std::string unpacked;
-    return record.item.found() ? std::string(opened(record, unpacked).value) : "(none)";
+    return record.item.found() ? std::string(item_with_value(record, unpacked).value) : "(none)";
   }
   static Code refusal_of(const Answer& answer) {
     const Status* const status = std::get_if<Status>(&answer);
@@ -43,12 +43,12 @@ class KvComponentTest : public ::testing::Test {
 
   ApplyContext context{second(100), {}};
   Table table;
-  ChangeSequencer log;
-  RedisRows rows{table, log};
-  KeyspaceTable spaces{table, rows.eviction()};
+  ChangeSequencer sequencer;
+  RedisRows rows{table, sequencer};
+  KeyspaceTable keyspaces{table, rows.eviction()};
   SecondaryIndexes indexes{table};
-  KeyStore keys{table, log, rows, spaces, indexes};
-  UndoLog undo{table, log, keys};
+  KeyStore keys{table, sequencer, rows, keyspaces, indexes};
+  UndoLog undo{table, sequencer, keys};
 };
 
 }  // namespace quorate::kv

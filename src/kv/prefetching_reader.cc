@@ -21,8 +21,8 @@ std::string_view likely_key(const redis::Command& command, redis::Arguments word
 }  // namespace
 
 bool PrefetchingReader::next() {
-  if (++current_ >= count_ && reader_.left() > 0) {
-    read_ahead();
+  if (++current_ >= count_ && reader_.remaining() > 0) {
+    decode_ahead();
   }
   return current_ < count_;
 }
@@ -31,12 +31,12 @@ redis::Outcome PrefetchingReader::execute(redis::ReplyWriter& reply) const {
   const auto& [command, first_word, word_count] = decoded_[current_];
   const redis::Arguments words(&words_[first_word], word_count);
   if (command == nullptr) {
-    return redis::execute(session_, words, reply);
+    return redis::execute(context_, words, reply);
   }
-  return redis::execute(session_, *command, words, reply);
+  return redis::execute(context_, *command, words, reply);
 }
 
-void PrefetchingReader::read_ahead() {
+void PrefetchingReader::decode_ahead() {
   std::array<std::string_view, kPrefetchedKeysMax> names;
   count_ = current_ = 0;
   for (size_t first = 0; count_ < decoded_.size() && first < kReadAheadWordsMax &&
@@ -52,7 +52,7 @@ void PrefetchingReader::read_ahead() {
     }
     decoded_[count_++] = {command, first, words.size()};
   }
-  keys_.prefetch(keyspace_of(KeyspaceId(session_.view.keyspace()), session_.db),
+  keys_.prefetch(keyspace_of(KeyspaceId(context_.view.keyspace()), context_.db),
                  std::span(names).first(count_));
 }
 

@@ -18,9 +18,9 @@ namespace quorate::kv {
 class PrefetchingReader {
  public:
   // `words` is a buffer, whose capacity the caller keeps for the next batch.
-  PrefetchingReader(std::string_view commands, const KeyStore& keys, redis::BatchContext& session,
+  PrefetchingReader(std::string_view commands, const KeyStore& keys, redis::BatchContext& context,
                     std::vector<std::string_view>& words)
-      : reader_(commands), keys_(keys), session_(session), words_(words) {}
+      : reader_(commands), keys_(keys), context_(context), words_(words) {}
 
   // Moves to the next command. Returns false at the end, or at bytes that are no command.
   [[nodiscard]] bool next();
@@ -34,11 +34,11 @@ class PrefetchingReader {
     size_t word_count;
   };
 
-  void read_ahead();
+  void decode_ahead();
 
   Reader reader_;
   const KeyStore& keys_;
-  redis::BatchContext& session_;
+  redis::BatchContext& context_;
   std::vector<std::string_view>& words_;
   redis::CommandFinder finder_;
   std::array<DecodedCommand, kPrefetchedKeysMax> decoded_;

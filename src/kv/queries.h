@@ -61,7 +61,7 @@ inline constexpr Rule kKeyNames = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .example = R"(["a","b"])",
                                    .resource = ResourceRole::kName,
-                                   .each = &kKeyName};
+                                   .item_rule = &kKeyName};
 inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
 // The bound of a range may be one byte longer than the longest key. A range can then begin right
 // after any key, at that key followed by "\0".
@@ -72,7 +72,7 @@ inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .exa
 inline constexpr Rule kUnlessKeysOnly = {.text = "Return only the keys, without values."};
 inline constexpr Rule kReverse = {.text = "In descending order."};
 inline constexpr Rule kPageLimit = {
-    .text = "At most this many keys.", .example = "100", .preset = 100};
+    .text = "At most this many keys.", .example = "100", .default_value = 100};
 
 // Keys k with begin <= k < end; an empty end means the end of the keyspace.
 struct Range {
@@ -114,7 +114,7 @@ struct GetMany {
                                  .max = limits::kBatchItemsMax,
                                  .example = R"(["a",{"key_base64":"AP8="}])",
                                  .resource = ResourceRole::kName,
-                                 .each = &kKeyName};
+                                 .item_rule = &kKeyName};
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
   bool with_values = true;
@@ -137,7 +137,7 @@ struct Scan {
       .details = "Each response is one page. Send its 'resume' value to get the next page."};
   // Limits a page for HTTP clients to 1 MiB, because encoding a larger one as JSON would block the
   // event loop. A page always has at least one item.
-  static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
+  static constexpr Rule kPageBytes = {.default_value = 1 << 20, .internal = true};
   KeyspaceId keyspace = {};
   Range range = {};
   bool backwards = false;
@@ -287,9 +287,9 @@ struct IndexScanRange {
 [[nodiscard]] Result<IndexScanRange> bounds_of(const IndexValueRange& range);
 
 // Returns the part of `range` that remains to be scanned after a page that ended with the key
-// `last`. The result points into `kept`.
-[[nodiscard]] Range range_behind(const Range& range, std::string_view last, bool backwards,
-                                 std::string& kept);
+// `last`. The result points into `storage`.
+[[nodiscard]] Range remaining_range(const Range& range, std::string_view last, bool backwards,
+                                    std::string& storage);
 
 struct Indexes {
   using Answer = IndexList;

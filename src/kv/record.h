@@ -195,25 +195,25 @@ class KeyHeader {
       append_expiry(expiry);
       return;
     }
-    const bool has_end = expiry.at != Stamp::never();
-    bytes_[size_++] = has_end ? kHasEnd : 0;
+    const bool has_expiry = expiry.at != Stamp::never();
+    bytes_[size_++] = has_expiry ? kHasEnd : 0;
     append(modified.value());
     append(modified - created);
     append(version);
-    if (has_end) {
+    if (has_expiry) {
       append_expiry(expiry);
     }
   }
 
   // Marks the value that follows this header as compressed. `value_bytes` is its original size.
-  void set_packed(uint64_t value_bytes) {
+  void set_compressed(uint64_t value_bytes) {
     bytes_[0] = static_cast<char>(bytes_[0] | kIsPacked);
     append(value_bytes);
   }
 
   // Stores the earliest expiry time of a hash's fields. Does nothing if `earliest` is never().
   // REQUIRES: for a compressed value, `earliest` must be never().
-  void set_fields_expire(Stamp earliest) {
+  void set_field_expiry(Stamp earliest) {
     if (earliest != Stamp::never()) {
       bytes_[0] = static_cast<char>(bytes_[0] | kHasFieldTtls);
       append_stamp(earliest);
@@ -270,16 +270,16 @@ struct KeyRecord {
   // type-specific fields of a collection's header. The rows of a collection are charged separately.
   uint64_t logical_bytes = 0;
   uint64_t collection_id = 0;  // redis::CollectionHeader::id, or 0 for a string
-  bool is_packed = false;
+  bool is_compressed = false;
   bool has_fixed_header = false;
-  uint8_t window_bits = 0;               // see KeyExpiry
-  Stamp fields_expire = Stamp::never();  // see redis::KeyEntry
+  uint8_t window_bits = 0;              // see KeyExpiry
+  Stamp field_expiry = Stamp::never();  // see redis::KeyEntry
 
   [[nodiscard]] KeyExpiry expiry() const { return {item.expires, window_bits}; }
   [[nodiscard]] Stamp queued_at() const { return expiry().queued_at(item.created); }
   // The bytes that compression has saved.
-  [[nodiscard]] int64_t saved() const {
-    if (!is_packed) {
+  [[nodiscard]] int64_t saved_bytes() const {
+    if (!is_compressed) {
       return 0;
     }
     return static_cast<int64_t>(item.value_bytes - stored.size());
@@ -306,13 +306,13 @@ struct KeyRecord {
     }
     item.expires = Stamp::from_micros(static_cast<int64_t>(micros));
   }
-  record.is_packed = (flags & kIsPacked) != 0;
-  const uint64_t value_bytes = record.is_packed ? reader.varint() : 0;
+  record.is_compressed = (flags & kIsPacked) != 0;
+  const uint64_t value_bytes = record.is_compressed ? reader.varint() : 0;
   const bool has_field_ttls = (flags & KeyHeader::kHasFieldTtls) != 0;
-  record.fields_expire = has_field_ttls ? reader.stamp() : Stamp::never();
+  record.field_expiry = has_field_ttls ? reader.stamp() : Stamp::never();
   record.stored = reader.rest();
-  item.value = record.is_packed ? std::string_view() : record.stored;
-  item.value_bytes = record.is_packed ? value_bytes : record.stored.size();
+  item.value = record.is_compressed ? std::string_view() : record.stored;
+  item.value_bytes = record.is_compressed ? value_bytes : record.stored.size();
   item.type = static_cast<redis::Type>(flags >> KeyHeader::kTypeShift & KeyHeader::kTypeMask);
   item.count = 0;
   const bool is_valid = reader.ok() && age <= item.modified.value() && item.found() &&
@@ -323,16 +323,17 @@ struct KeyRecord {
                         (!has_field_ttls || item.type == redis::Type::kHash);
   if (!item.is_collection()) {
     record.logical_bytes = item.value_bytes;
-    return is_valid && (!record.is_packed || record.stored.size() < value_bytes);
+    return is_valid && (!record.is_compressed || record.stored.size() < value_bytes);
   }
-  redis::CollectionHeader head;
-  const bool is_head = redis::parse_head(record.stored, head) && head.bytes <= kNominalBytesMax * 2;
-  record.logical_bytes = head.fields.size();
+  redis::CollectionHeader collection_header;
+  const bool is_header = redis::parse_header(record.stored, collection_header) &&
+                         collection_header.bytes <= kNominalBytesMax * 2;
+  record.logical_bytes = collection_header.fields.size();
   item.value = {};
-  item.count = head.count;
-  record.collection_id = head.id;
-  item.value_bytes += head.bytes;
-  return is_valid && is_head && !record.is_packed && item.type <= redis::Type::kStream;
+  item.count = collection_header.count;
+  record.collection_id = collection_header.id;
+  item.value_bytes += collection_header.bytes;
+  return is_valid && is_header && !record.is_compressed && item.type <= redis::Type::kStream;
 }
 
 // Decodes the record of a client's key. REQUIRES: `bytes` is a KeyHeader followed by a value.
@@ -358,14 +359,15 @@ struct KeyRecord {
 }
 
 // Returns the record's Item, with its value filled in. A compressed value is decompressed into
-// `unpacked`.
-[[nodiscard]] inline Item opened(const KeyRecord& record, std::string& unpacked) {
+// `decompressed`.
+[[nodiscard]] inline Item item_with_value(const KeyRecord& record, std::string& decompressed) {
   Item item = record.item;
-  if (record.is_packed) {
-    unpacked.clear();
-    const bool is_whole = unpack(record.stored, static_cast<size_t>(item.value_bytes), unpacked);
-    ASSERT(is_whole, "cannot decompress a value that the state machine compressed");
-    item.value = unpacked;
+  if (record.is_compressed) {
+    decompressed.clear();
+    const bool is_valid =
+        unpack(record.stored, static_cast<size_t>(item.value_bytes), decompressed);
+    ASSERT(is_valid, "cannot decompress a value that the state machine compressed");
+    item.value = decompressed;
   }
   return item;
 }
@@ -373,12 +375,13 @@ struct KeyRecord {
 // Parses the header (redis::CollectionHeader) that is stored under a collection's key, and returns
 // the id and size of the collection without the type-specific fields. For a string, it returns an
 // empty header with id 0.
-[[nodiscard]] inline redis::CollectionHeader head_of(const KeyRecord& record) {
-  redis::CollectionHeader head;
-  const bool is_valid = !record.item.is_collection() || redis::parse_head(record.stored, head);
+[[nodiscard]] inline redis::CollectionHeader collection_header_of(const KeyRecord& record) {
+  redis::CollectionHeader collection_header;
+  const bool is_valid =
+      !record.item.is_collection() || redis::parse_header(record.stored, collection_header);
   ASSERT(is_valid);
-  head.fields = {};
-  return head;
+  collection_header.fields = {};
+  return collection_header;
 }
 
 struct TokenBucket {
@@ -433,37 +436,38 @@ inline constexpr std::string_view kSpaceName = "quota";
 inline constexpr char kMark = 0;
 inline constexpr uint8_t kSaysCompression = 4;
 
-[[nodiscard]] inline std::string encode_space(const KeyspaceRecord& space) {
+[[nodiscard]] inline std::string encode_keyspace_record(const KeyspaceRecord& keyspace_record) {
   std::string bytes;
   Writer writer(bytes);
-  const bool says_compression = space.compress_revision > 0;
-  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(space.drop_state) |
-                                 (says_compression ? kSaysCompression : 0)));
-  writer.varint(space.revision);
-  writer.varint(space.keys_max);
-  writer.varint(space.bytes_max);
-  if (says_compression) {
-    writer.varint(space.compress_revision);
-    writer.varint(space.compress_above);
+  const bool has_compression = keyspace_record.compress_revision > 0;
+  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(keyspace_record.drop_state) |
+                                 (has_compression ? kSaysCompression : 0)));
+  writer.varint(keyspace_record.revision);
+  writer.varint(keyspace_record.keys_max);
+  writer.varint(keyspace_record.bytes_max);
+  if (has_compression) {
+    writer.varint(keyspace_record.compress_revision);
+    writer.varint(keyspace_record.compress_above);
   }
   return bytes;
 }
 
-[[nodiscard]] inline bool is_mark(const TableKeyParts& parts) {
+[[nodiscard]] inline bool is_fence_watermark(const TableKeyParts& parts) {
   return parts.kind == RecordKind::kSpace && parts.name.front() == kMark;
 }
 
-[[nodiscard]] inline bool parse_space(std::string_view record, KeyspaceRecord& space) {
+[[nodiscard]] inline bool parse_keyspace_record(std::string_view record,
+                                                KeyspaceRecord& keyspace_record) {
   Reader reader(record);
   const uint8_t flags = reader.u8();
   const uint8_t drop_state = flags & static_cast<uint8_t>(~kSaysCompression);
-  space.drop_state = static_cast<KeyspaceRecord::DropState>(drop_state);
-  space.revision = reader.varint();
-  space.keys_max = reader.varint();
-  space.bytes_max = reader.varint();
+  keyspace_record.drop_state = static_cast<KeyspaceRecord::DropState>(drop_state);
+  keyspace_record.revision = reader.varint();
+  keyspace_record.keys_max = reader.varint();
+  keyspace_record.bytes_max = reader.varint();
   if ((flags & kSaysCompression) != 0) {
-    space.compress_revision = reader.varint();
-    space.compress_above = reader.varint();
+    keyspace_record.compress_revision = reader.varint();
+    keyspace_record.compress_above = reader.varint();
   }
   return reader.done() && drop_state <= static_cast<uint8_t>(KeyspaceRecord::DropState::kRemoved);
 }
@@ -524,7 +528,7 @@ inline constexpr char kEntry = 1;
 
 struct IndexEntryKey {
   uint16_t number = 0;
-  std::string_view place = {};  // encoded value, then key
+  std::string_view position = {};  // encoded value, then key
 };
 
 // Parses an entry of a secondary index. `name` is the table key of a kIndex record, without its
@@ -536,7 +540,7 @@ struct IndexEntryKey {
   }
   entry.number =
       static_cast<uint16_t>(static_cast<uint8_t>(name[1]) << 8 | static_cast<uint8_t>(name[2]));
-  entry.place = name.substr(kBegin);
+  entry.position = name.substr(kBegin);
   return true;
 }
 

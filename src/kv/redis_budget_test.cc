@@ -46,7 +46,7 @@ class RedisBudgetTest : public ::testing::Test {
   }
 
   // Spaces separate arguments, and semicolons separate commands. Returns the replies or the error.
-  std::string run(std::string_view text, kv::RedisBatch run = {}) {
+  std::string run(std::string_view text, kv::RedisBatch batch = {}) {
     std::string commands;
     std::vector<std::string_view> words;
     for (size_t begin = 0, end = 0; begin < text.size(); begin = end + 1) {
@@ -56,13 +56,13 @@ class RedisBudgetTest : public ::testing::Test {
         redis::append_command(std::exchange(words, {}), commands);
       }
     }
-    run.commands = commands;
+    batch.commands = commands;
     std::string body;
-    kv::encode(run, body);
+    kv::encode(batch, body);
     index = shares_entry ? index : index.next();
     const ApplyContext context{
         .at = Stamp::from_millis(1'000), .index = index, .yielder = &yielder};
-    if (run.is_speculative) {
+    if (batch.is_speculative) {
       SpeculationResult result;
       leader->begin_speculation();
       leader->speculate(body, context, result);
@@ -75,7 +75,7 @@ class RedisBudgetTest : public ::testing::Test {
     EXPECT_EQ(leader->digest(), follower->digest());
     const Answer answer = decode_answer(bytes);
     if (const auto* const status = std::get_if<Status>(&answer)) {
-      return "-" + std::string(row_of(status->code()).resp) + " " + status->message();
+      return "-" + std::string(info_of(status->code()).resp) + " " + status->message();
     }
     return std::string(std::get<RedisBatchResult>(answer).replies);
   }

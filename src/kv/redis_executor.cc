@@ -43,7 +43,7 @@ constexpr uint64_t kEntryStepsDivisor = 16;
 // more errors than this, the answer to a committed transaction might not fit into a frame.
 constexpr size_t kTransactionErrorsMax = 10'000;
 
-void reuse(std::string& buffer) {
+void reset_buffer(std::string& buffer) {
   buffer.clear();
   if (buffer.capacity() > kKeptBufferBytes) {
     shrink_to_fit(buffer);
@@ -64,11 +64,11 @@ bool can_be_undone(const Command& command) {
          !std::holds_alternative<DropIndex>(command);
 }
 
-Answer answer_of(Result<RedisBatchResult> ran) {
-  if (!ran.ok()) {
-    return ran.status();
+Answer answer_of(Result<RedisBatchResult> result) {
+  if (!result.ok()) {
+    return result.status();
   }
-  return std::move(*ran);
+  return std::move(*result);
 }
 
 // Stops a speculatively executed script as soon as its recorded writes (`effects`) are too large
@@ -91,12 +91,12 @@ class SpeculationYielder final : public Yielder {
 // since. EXEC must fail in that case. The table has no trace of such a key, so this searches the
 // replica's history of recent changes. If the history does not reach back far enough, it returns
 // true, and the client retries its transaction.
-bool may_have_come_and_gone(const RedisBatch& run, const ChangeHistory& history) {
+bool may_have_been_created_and_deleted(const RedisBatch& batch, const ChangeHistory& history) {
   std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
   Revision first = history.end();
-  for (const RedisBatch::WatchedKey& watched : run.watched) {
+  for (const RedisBatch::WatchedKey& watched : batch.watched) {
     if (watched.modified.none()) {
-      const KeyspaceId keyspace = keyspace_of(run.keyspace, watched.db);
+      const KeyspaceId keyspace = keyspace_of(batch.keyspace, watched.db);
       absent.try_emplace({keyspace, watched.key}, watched.since);
       first = std::min(first, watched.since);
     }
@@ -120,11 +120,11 @@ bool may_have_come_and_gone(const RedisBatch& run, const ChangeHistory& history)
   return is_found;
 }
 
-void configure_session(const RedisBatch& run, redis::BatchContext& session) {
-  session.db = run.db;
-  session.level = run.level;
-  session.seed = run.seed;
-  session.may_block = run.kind == RedisBatch::Kind::kBlocking;
+void configure_session(const RedisBatch& batch, redis::BatchContext& context) {
+  context.db = batch.db;
+  context.level = batch.level;
+  context.seed = batch.seed;
+  context.may_block = batch.kind == RedisBatch::Kind::kBlocking;
 }
 
 bool may_commit(RedisBatchResult::Outcome outcome) {
@@ -134,7 +134,7 @@ bool may_commit(RedisBatchResult::Outcome outcome) {
          outcome == RedisBatchResult::Outcome::kNoReplyMemory;
 }
 
-RedisBatchResult::Outcome early_end_of(redis::Outcome outcome) {
+RedisBatchResult::Outcome to_batch_outcome(redis::Outcome outcome) {
   switch (outcome) {
     case redis::Outcome::kWrites: return RedisBatchResult::Outcome::kWrites;
     case redis::Outcome::kLargeReply: return RedisBatchResult::Outcome::kLargeReply;
@@ -144,15 +144,16 @@ RedisBatchResult::Outcome early_end_of(redis::Outcome outcome) {
 
 // True if the batch is a transaction that only reads, or a pipeline that begins with a read. A
 // large reply can get lost, so the commands that have produced it must be safe to repeat.
-bool may_have_large_reply(const RedisBatch& run, bool held) {
+bool may_have_large_reply(const RedisBatch& batch, bool conditions_held) {
   std::vector<std::string_view> words;
   std::string error;
-  for (Reader reader(held ? run.commands : run.otherwise); redis::read_command(reader, words);) {
+  for (Reader reader(conditions_held ? batch.commands : batch.otherwise);
+       redis::read_command(reader, words);) {
     const redis::Command* const command = redis::find_command(words, error);
     if (command == nullptr || !command->is_plain_read()) {
       return false;
     }
-    if (run.kind != RedisBatch::Kind::kAtomic) {
+    if (batch.kind != RedisBatch::Kind::kAtomic) {
       break;
     }
   }
@@ -172,8 +173,8 @@ ExecutionMode RedisExecutor::effort_of(std::string_view command) {
   }
   if (position == position_of<Fenced, Command>()) {
     const Result<Command> decoded = decode_command(command);
-    const RedisBatch* const run = decoded.ok() ? run_of(*decoded) : nullptr;
-    if (run != nullptr && run->is_speculative) {
+    const RedisBatch* const batch = decoded.ok() ? redis_batch_of(*decoded) : nullptr;
+    if (batch != nullptr && batch->is_speculative) {
       return ExecutionMode::kSpeculative;
     }
     return ExecutionMode::kLong;
@@ -186,20 +187,20 @@ ExecutionMode RedisExecutor::effort_of(std::string_view command) {
   return may_yield ? ExecutionMode::kLong : ExecutionMode::kShort;
 }
 
-redis::Outcome RedisExecutor::read(const RedisBatch& run, redis::Arguments words, Stamp now,
+redis::Outcome RedisExecutor::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                                    redis::ReplyWriter& reply, redis::LookupCounters& lookups) {
-  const RedisStore view(*this, run.keyspace, now);
-  redis::BatchContext session{.view = view,
-                              .access = run.access,
+  const RedisStore view(*this, batch.keyspace, now);
+  redis::BatchContext context{.view = view,
+                              .access = batch.access,
                               .now = now,
-                              .db = run.db,
-                              .level = run.level,
-                              .seed = run.seed,
+                              .db = batch.db,
+                              .level = batch.level,
+                              .seed = batch.seed,
                               .steps_max = limits::kRedisReadStepsMax,
-                              .defers_large_reply = run.accepts_large_reply};
-  const redis::Outcome outcome = redis::execute(session, words, reply);
+                              .defers_large_reply = batch.accepts_large_reply};
+  const redis::Outcome outcome = redis::execute(context, words, reply);
   if (outcome == redis::Outcome::kDone) {
-    lookups += session.lookups;
+    lookups += context.lookups;
   }
   return outcome;
 }
@@ -214,13 +215,13 @@ Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
     return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
   }
   const RedisStore view(*this, query.keyspace, now);
-  redis::BatchContext session{
+  redis::BatchContext context{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
-  return answer_of(perform(query, session));
+  return answer_of(execute_batch(query, context));
 }
 
 Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context) {
-  if (is_entry_full() || (keys_.spaces().is_eviction_behind() &&
+  if (is_entry_full() || (keys_.keyspaces().is_eviction_behind() &&
                           command.kind != RedisBatch::Kind::kEffects && command.may_grow())) {
     return Status(Reason::kOverloaded);
   }
@@ -228,22 +229,22 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   if (command.kind == RedisBatch::Kind::kEffects) {
     return replay(command, context);
   }
-  const bool is_speculative = log_.is_speculating() && command.is_speculative;
-  RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
+  const bool is_speculative = sequencer_.is_speculating() && command.is_speculative;
+  RETURN_IF_ERROR(keys_.keyspaces().check_not_dropped(command.keyspace));
   RedisStore store(*this, command.keyspace, context.at, &command);
-  redis::BatchContext session{.view = store,
-                              .store = &store,
-                              .access = command.access,
-                              .now = context.at,
-                              .yielder = context.yielder,
-                              .steps_max = budget_.steps,
-                              .memory_bytes_max = budget_.memory_bytes,
-                              .is_clock_skewed = command.is_clock_skewed};
+  redis::BatchContext batch_context{.view = store,
+                                    .store = &store,
+                                    .access = command.access,
+                                    .now = context.at,
+                                    .yielder = context.yielder,
+                                    .steps_max = budget_.steps,
+                                    .memory_bytes_max = budget_.memory_bytes,
+                                    .is_clock_skewed = command.is_clock_skewed};
   const bool is_atomic = command.kind == RedisBatch::Kind::kAtomic;
   if (!is_speculative && !is_atomic) {
-    Result<RedisBatchResult> ran = perform(command, session);
-    keys_.add_steps(session.steps);
-    return answer_of(std::move(ran));
+    Result<RedisBatchResult> result = execute_batch(command, batch_context);
+    keys_.add_steps(batch_context.steps);
+    return answer_of(std::move(result));
   }
   SpeculationYielder yielder(context.yielder, effects_);
   if (is_speculative) {
@@ -251,9 +252,9 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
     if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
       interpreter_ = make_interpreter_();
     }
-    session.yielder = &yielder;
-    session.interpreter = interpreter_.get();
-    session.effects = &effects_;
+    batch_context.yielder = &yielder;
+    batch_context.interpreter = interpreter_.get();
+    batch_context.effects = &effects_;
   }
   // A transaction uses store.begin(), so that the quota is checked once, at its commit. Pipelined
   // commands each check the quota themselves, so they only need a savepoint for a rollback.
@@ -262,10 +263,10 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   } else {
     undo_.begin();
   }
-  Result<RedisBatchResult> ran = perform(command, session);
-  keys_.add_steps(session.steps);
-  Status refusal = ran.status();
-  if (ran.ok() && may_commit(ran->end)) {
+  Result<RedisBatchResult> result = execute_batch(command, batch_context);
+  keys_.add_steps(batch_context.steps);
+  Status refusal = result.status();
+  if (result.ok() && may_commit(result->end)) {
     if (is_atomic) {
       refusal = store.commit();
     } else {
@@ -273,15 +274,15 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
     }
     if (refusal.ok()) {
       // Report the commands that scripts have called, for the audit log and for INFO.
-      ran->destructive = std::move(session.destructive);
-      ran->script_calls = std::move(session.script_calls);
-      return std::move(*ran);
+      result->destructive = std::move(batch_context.destructive_commands);
+      result->script_calls = std::move(batch_context.script_calls);
+      return std::move(*result);
     }
   }
   undo_.undo(yielder_);
   effects_.clear();
   if (!refusal.ok()) {
-    return refusal.saying(refusal.message() + "; the transaction was undone");
+    return refusal.with_message(refusal.message() + "; the transaction was undone");
   }
   if (is_speculative && interpreter_ == nullptr) {
     return Status(Code::kInvalidArgument, "this node cannot run scripts");
@@ -294,123 +295,125 @@ bool RedisExecutor::is_entry_full() const {
   return keys_.steps() > budget_.steps / kEntryStepsDivisor;
 }
 
-uint64_t RedisExecutor::decompressed_by_compares(const RedisBatch& run, Stamp now) const {
+uint64_t RedisExecutor::decompressed_by_compares(const RedisBatch& batch, Stamp now) const {
   uint64_t bytes = 0;
-  for (const Compare& compare : run.compares) {
-    const KeyRecord record = keys_.read(keyspace_of(run.keyspace, run.db), compare.key, now);
-    if (compare.what == Compare::Property::kValue && record.is_packed) {
+  for (const Compare& compare : batch.compares) {
+    const KeyRecord record = keys_.read(keyspace_of(batch.keyspace, batch.db), compare.key, now);
+    if (compare.what == Compare::Property::kValue && record.is_compressed) {
       bytes += record.item.value_bytes;
     }
   }
   return bytes;
 }
 
-bool RedisExecutor::conditions_hold(const RedisBatch& run, Stamp now) const {
+bool RedisExecutor::conditions_hold(const RedisBatch& batch, Stamp now) const {
   const auto is_unchanged = [&](const RedisBatch::WatchedKey& watched) {
-    const Item item = keys_.read(keyspace_of(run.keyspace, watched.db), watched.key, now).item;
-    return item.modified == watched.modified && item.ends() == watched.ends;
+    const Item item = keys_.read(keyspace_of(batch.keyspace, watched.db), watched.key, now).item;
+    return item.modified == watched.modified && item.expiry_micros() == watched.ends;
   };
   const auto holds = [&](const Compare& compare) {
-    return kv::holds(keys_, compare, keyspace_of(run.keyspace, run.db), now);
+    return kv::compare_holds(keys_, compare, keyspace_of(batch.keyspace, batch.db), now);
   };
-  return std::all_of(run.watched.begin(), run.watched.end(), is_unchanged) &&
-         std::all_of(run.compares.begin(), run.compares.end(), holds);
+  return std::all_of(batch.watched.begin(), batch.watched.end(), is_unchanged) &&
+         std::all_of(batch.compares.begin(), batch.compares.end(), holds);
 }
 
-// Runs the commands of `run`. To detect a watched key that was created and deleted again, the WATCH
-// check needs the history of recent changes, which differs between replicas. So it uses the history
-// only if this replica alone runs the commands: in a read, or when the leader runs them first and
-// replicates only their writes.
-Result<RedisBatchResult> RedisExecutor::perform(const RedisBatch& run,
-                                                redis::BatchContext& session) {
-  reuse(replies_);
-  redis::ReplyWriter reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
-  configure_session(run, session);
+// Runs the commands of `batch`. To detect a watched key that was created and deleted again, the
+// WATCH check needs the history of recent changes, which differs between replicas. So it uses the
+// history only if this replica alone runs the commands: in a read, or when the leader runs them
+// first and replicates only their writes.
+Result<RedisBatchResult> RedisExecutor::execute_batch(const RedisBatch& batch,
+                                                      redis::BatchContext& context) {
+  reset_buffer(replies_);
+  redis::ReplyWriter reply(replies_, batch.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
+  configure_session(batch, context);
   has_unacked_pop_ = false;
-  const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
+  const uint64_t decompressed_bytes = decompressed_by_compares(batch, context.now);
   if (decompressed_bytes > limits::kKvWorkBytesMax) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
-  session.steps += decompressed_bytes / kWorkPerStep;
+  context.steps += decompressed_bytes / kWorkPerStep;
   // `is_local` means that no other replica runs these commands, so WATCH may use the history.
-  const bool is_local = session.store == nullptr || session.effects != nullptr;
-  RedisBatchResult ran{.held = conditions_hold(run, session.now) &&
-                               !(is_local && may_have_come_and_gone(run, keys_.log().history()))};
-  if (session.store != nullptr) {
-    ran.first_revision = log_.revision().next();
+  const bool is_local = context.store == nullptr || context.effects != nullptr;
+  RedisBatchResult result{
+      .held = conditions_hold(batch, context.now) &&
+              !(is_local && may_have_been_created_and_deleted(batch, keys_.sequencer().history()))};
+  if (context.store != nullptr) {
+    result.first_revision = sequencer_.revision().next();
   }
-  if (run.accepts_large_reply && session.effects != nullptr && large_replies_ != nullptr &&
-      may_have_large_reply(run, ran.held)) {
-    RETURN_IF_ERROR(run_large_read(run, session, reply, ran));
+  if (batch.accepts_large_reply && context.effects != nullptr && large_replies_ != nullptr &&
+      may_have_large_reply(batch, result.held)) {
+    RETURN_IF_ERROR(run_large_read(batch, context, reply, result));
   } else {
-    RETURN_IF_ERROR(run_commands(run, session, reply, ran));
+    RETURN_IF_ERROR(run_commands(batch, context, reply, result));
   }
-  if (ran.end == RedisBatchResult::Outcome::kNoReplyMemory ||
-      (run.kind == RedisBatch::Kind::kAtomic && ran.end != RedisBatchResult::Outcome::kDone)) {
-    return RedisBatchResult{.end = ran.end, .db = run.db};
+  if (result.end == RedisBatchResult::Outcome::kNoReplyMemory ||
+      (batch.kind == RedisBatch::Kind::kAtomic && result.end != RedisBatchResult::Outcome::kDone)) {
+    return RedisBatchResult{.end = result.end, .db = batch.db};
   }
-  if (session.blocked.has_value() && !replies_.starts_with('-')) {
-    describe_wait(*session.blocked, ran);
+  if (context.blocked.has_value() && !replies_.starts_with('-')) {
+    fill_blocked_result(*context.blocked, result);
   }
-  ran.db = session.db;
-  ran.revision = log_.revision();
-  ran.replies = replies_;
-  ran.has_unacked_pop = has_unacked_pop_;
-  ran.lookups = session.lookups;
-  return ran;
+  result.db = context.db;
+  result.revision = sequencer_.revision();
+  result.replies = replies_;
+  result.has_unacked_pop = has_unacked_pop_;
+  result.lookups = context.lookups;
+  return result;
 }
 
-Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& session,
-                                   redis::ReplyWriter& reply, RedisBatchResult& ran) {
-  const bool is_atomic = run.kind == RedisBatch::Kind::kAtomic;
+Status RedisExecutor::run_commands(const RedisBatch& batch, redis::BatchContext& context,
+                                   redis::ReplyWriter& reply, RedisBatchResult& result) {
+  const bool is_atomic = batch.kind == RedisBatch::Kind::kAtomic;
   const uint64_t work_max = is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes;
   uint64_t work = 0;
   const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
   size_t errors = 0;
-  for (PrefetchingReader reader(ran.held ? run.commands : run.otherwise, keys_, session, words_);
+  for (PrefetchingReader reader(result.held ? batch.commands : batch.otherwise, keys_, context,
+                                words_);
        reader.next();) {
     if (work > work_max) {
       if (is_atomic) {
-        ran.end = RedisBatchResult::Outcome::kTooLong;
+        result.end = RedisBatchResult::Outcome::kTooLong;
       }
       break;
     }
-    if (!is_atomic && session.store != nullptr) {
-      if (session.steps + session.lua_steps > budget_.steps / kPipelineStepsDivisor ||
+    if (!is_atomic && context.store != nullptr) {
+      if (context.steps + context.lua_steps > budget_.steps / kPipelineStepsDivisor ||
           keys_.change_cost().memory_bytes > bytes_max) {
         break;
       }
       // Reset the work limit for each pipelined command, so that batching cannot make it fail.
-      session.steps_max = session.steps + budget_.steps;
-      session.changed_bytes = 0;
+      context.steps_max = context.steps + budget_.steps;
+      context.changed_bytes = 0;
     }
     const size_t begin = replies_.size();
     // A read is deferred unless it is already in the place where it could get the higher limit: at
     // the start of a speculative batch. A transaction that writes never gets that limit.
     const bool is_last_attempt =
-        is_atomic ? session.store != nullptr : session.effects != nullptr && ran.sizes.empty();
-    session.defers_large_reply = run.accepts_large_reply && !is_last_attempt;
+        is_atomic ? context.store != nullptr : context.effects != nullptr && result.sizes.empty();
+    context.defers_large_reply = batch.accepts_large_reply && !is_last_attempt;
     const uint64_t work_before = keys_.work();
-    const redis::Outcome outcome = step(reader, session, reply, ran.sizes.size());
+    const redis::Outcome outcome = execute_next(reader, context, reply, result.sizes.size());
     if (const uint64_t added = keys_.work() - work_before; !is_atomic || added >= kLargeCopyBytes) {
       work += added;
     }
-    if (Status limit = std::exchange(session.limit, {}); is_atomic && !limit.ok()) {
+    if (Status limit = std::exchange(context.limit, {}); is_atomic && !limit.ok()) {
       return limit;
     }
     const bool is_stopped = outcome == redis::Outcome::kStopped;
     if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
-      ran.end = early_end_of(outcome);
+      result.end = to_batch_outcome(outcome);
       break;
     }
-    ran.sizes.push_back(replies_.size() - begin);
+    result.sizes.push_back(replies_.size() - begin);
     if (is_atomic) {
       if (replies_[begin] == '-' && ++errors > kTransactionErrorsMax) {
         return Status(Code::kTooLarge, "more than 10000 commands of the transaction have failed");
       }
       continue;
     }
-    const size_t bytes = reply.weight() + (session.effects == nullptr ? 0 : effects_.size());
+    const size_t bytes = reply.weight() + (context.effects == nullptr ? 0 : effects_.size());
     if (is_stopped || reply.is_full() || bytes > kPipelineReplyBytes) {
       break;
     }
@@ -419,43 +422,47 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
   return Status::success();
 }
 
-Status RedisExecutor::run_large_read(const RedisBatch& run, redis::BatchContext& session,
-                                     redis::ReplyWriter& reply, RedisBatchResult& ran) {
-  LargeReplyBuilder builder(*large_replies_, reply, session.yielder);
-  const Status status = run_commands(run, session, reply, ran);
-  if (status.ok() && ran.end == RedisBatchResult::Outcome::kDone) {
-    ran.large_reply_id = builder.finish();
+Status RedisExecutor::run_large_read(const RedisBatch& batch, redis::BatchContext& context,
+                                     redis::ReplyWriter& reply, RedisBatchResult& result) {
+  LargeReplyBuilder builder(*large_replies_, reply, context.yielder);
+  const Status status = run_commands(batch, context, reply, result);
+  if (status.ok() && result.end == RedisBatchResult::Outcome::kDone) {
+    result.large_reply_id = builder.finish();
   }
   if (!builder.lacks_memory()) {
     return status;
   }
-  ran.end = RedisBatchResult::Outcome::kNoReplyMemory;
+  result.end = RedisBatchResult::Outcome::kNoReplyMemory;
   return Status::success();
 }
 
-void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, RedisBatchResult& ran) {
-  again_.clear();
-  if (const std::vector<std::string>& again = blocked.again; !again.empty()) {
-    redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
+void RedisExecutor::fill_blocked_result(const redis::BlockedResult& blocked,
+                                        RedisBatchResult& result) {
+  retry_command_.clear();
+  if (const std::vector<std::string>& retry_command = blocked.retry_command;
+      !retry_command.empty()) {
+    redis::append_command(std::vector<std::string_view>(retry_command.begin(), retry_command.end()),
+                          retry_command_);
   }
-  ran.end = RedisBatchResult::Outcome::kBlocked;
-  ran.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
-  ran.again = again_;
-  ran.retry_millis = blocked.retry_millis;
+  result.end = RedisBatchResult::Outcome::kBlocked;
+  result.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
+  result.again = retry_command_;
+  result.retry_millis = blocked.retry_millis;
 }
 
 // Runs the reader's current command. If only the leader runs it, as with a script, its writes and
 // its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
 // known afterwards, so the command is undone if they turn out too large.
-redis::Outcome RedisExecutor::step(const PrefetchingReader& reader, redis::BatchContext& session,
-                                   redis::ReplyWriter& reply, size_t earlier_replies) {
+redis::Outcome RedisExecutor::execute_next(const PrefetchingReader& reader,
+                                           redis::BatchContext& context, redis::ReplyWriter& reply,
+                                           size_t earlier_replies) {
   const bool is_large_read = reply.weight_max() > limits::kRedisReplyBytesMax;
-  if (session.effects == nullptr || is_large_read) {
+  if (context.effects == nullptr || is_large_read) {
     return reader.execute(reply);
   }
-  const redis::ReplyWriter::Savepoint mark = reply.mark();
+  const redis::ReplyWriter::Savepoint savepoint = reply.savepoint();
   const size_t effects = effects_.size();
-  const redis::DbIndex effects_db = session.effects_db;
+  const redis::DbIndex effects_db = context.effects_db;
   undo_.begin();
   const redis::Outcome outcome = reader.execute(reply);
   // The answer also has the length of each reply, which takes about one byte.
@@ -465,8 +472,8 @@ redis::Outcome RedisExecutor::step(const PrefetchingReader& reader, redis::Batch
   }
   undo_.undo(yielder_);
   effects_.resize(effects);
-  session.effects_db = effects_db;
-  reply.return_to(mark);
+  context.effects_db = effects_db;
+  reply.roll_back_to(savepoint);
   reply.error("TOOLARGE the changes and the response have more than 15 MiB; nothing was changed");
   return redis::Outcome::kStopped;
 }
@@ -481,26 +488,26 @@ Answer RedisExecutor::replay(const RedisBatch& effects, const ApplyContext& cont
                   "the data changed after the command was executed speculatively; try again");
   }
   RedisStore store(*this, effects.keyspace, context.at);  // the leader has checked the quota
-  redis::BatchContext session{.view = store,
-                              .store = &store,
-                              .access = effects.access,
-                              .now = context.at,
-                              .level = effects.level,
-                              .yielder = context.yielder};
-  run_quietly(session, effects.commands);
+  redis::BatchContext batch_context{.view = store,
+                                    .store = &store,
+                                    .access = effects.access,
+                                    .now = context.at,
+                                    .level = effects.level,
+                                    .yielder = context.yielder};
+  run_without_reply(batch_context, effects.commands);
   return kv::decode_answer(effects.answer);
 }
 
-void RedisExecutor::run_quietly(redis::BatchContext& session, std::string_view commands) {
+void RedisExecutor::run_without_reply(redis::BatchContext& context, std::string_view commands) {
   redis::Outcome outcome = redis::Outcome::kDone;
-  for (PrefetchingReader reader(commands, keys_, session, words_);
+  for (PrefetchingReader reader(commands, keys_, context, words_);
        outcome == redis::Outcome::kDone && reader.next();) {
     replies_.clear();
     redis::ReplyWriter reply(replies_, 2);
     outcome = reader.execute(reply);
-    session.limit = {};
+    context.limit = {};
   }
-  keys_.add_steps(session.steps);
+  keys_.add_steps(context.steps);
 }
 
 // ---- speculative execution ----------------------------------------------------------------------
@@ -508,7 +515,7 @@ void RedisExecutor::run_quietly(redis::BatchContext& session, std::string_view c
 void RedisExecutor::begin_speculation() {
   ASSERT(undo_.is_idle());
   undo_.begin();
-  log_.set_speculating(true);
+  sequencer_.set_speculating(true);
 }
 
 void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& context,
@@ -524,11 +531,11 @@ void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& contex
     return;
   }
   const uint64_t before = digest_ = keys_.digest();
-  reuse(effects_);
+  reset_buffer(effects_);
   const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
   result = {.changes = keys_.digest() != before};
   kv::encode(answer, result.answer);
-  reuse(replies_);
+  reset_buffer(replies_);
   RedisBatch effects{.kind = RedisBatch::Kind::kEffects,
                      .commands = effects_,
                      .digest = digest_,
@@ -536,8 +543,8 @@ void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& contex
                      .answer = result.answer};
   if (command.ok()) {
     const auto* const fenced = std::get_if<Fenced>(&*command);
-    effects.keyspace = run_of(*command)->keyspace;
-    effects.level = run_of(*command)->level;
+    effects.keyspace = redis_batch_of(*command)->keyspace;
+    effects.level = redis_batch_of(*command)->level;
     if (fenced != nullptr && result.changes) {
       begin_fenced(fenced->fence, result.command);
     }
@@ -548,37 +555,37 @@ void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& contex
 void RedisExecutor::end_speculation(Yielder* yielder) {
   yielder_ = yielder;
   undo_.undo(yielder_);
-  log_.set_speculating(false);
+  sequencer_.set_speculating(false);
   keys_.end_entry();  // speculative work must not count against the entry's limit
 }
 
 // ---- the store ----------------------------------------------------------------------------------
 
-KeyHandle& RedisStore::handle_of(redis::DbKey at) const {
-  const KeyspaceId database = keyspace_of(parent_, at.db);
-  if (!handle_.has_value() || handle_->keyspace != database || handle_->name != at.key) {
-    handle_.emplace(database, at.key);
+KeyHandle& RedisStore::handle_of(redis::DbKey key) const {
+  const KeyspaceId database = keyspace_of(parent_, key.db);
+  if (!handle_.has_value() || handle_->keyspace != database || handle_->name != key.key) {
+    handle_.emplace(database, key.key);
   }
   return *handle_;
 }
 
-KeyHandle& RedisStore::find_for_write(redis::DbKey at) {
-  KeyHandle& handle = handle_of(at);
+KeyHandle& RedisStore::find_for_write(redis::DbKey key) {
+  KeyHandle& handle = handle_of(key);
   keys_.find(handle, now_);
   return handle;
 }
 
-redis::KeyEntry RedisStore::find(redis::DbKey at, bool with_value) const {
-  if (at.key.size() > limits::kKeyBytesMax || !keys_.read(handle_of(at), now_)) {
+redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
+  if (db_key.key.size() > limits::kKeyBytesMax || !keys_.read(handle_of(db_key), now_)) {
     return {};
   }
   const KeyRecord& record = *handle_;
   redis::KeyEntry key = record.item.as_redis_key();
-  key.fields_expire = record.fields_expire;
-  if (!record.is_packed) {
+  key.field_expiry = record.field_expiry;
+  if (!record.is_compressed) {
     key.value = record.stored;
   } else {
-    key.value = with_value ? opened(record, part_.unpacked_).value : "";
+    key.value = with_value ? item_with_value(record, executor_.decompressed_).value : "";
     key.was_decompressed = with_value;
   }
   return key;
@@ -586,30 +593,31 @@ redis::KeyEntry RedisStore::find(redis::DbKey at, bool with_value) const {
 
 // Returns the key's LFU counter, capped at UINT8_MAX - 1. Returns UINT8_MAX if the key is missing
 // or has expired. The lookup does not count as an access for LRU or LFU.
-uint8_t RedisStore::frequency_of(redis::DbKey at) const {
-  const TableKey key(keyspace_of(parent_, at.db), RecordKind::kKey, at.key);
+uint8_t RedisStore::frequency_of(redis::DbKey db_key) const {
+  const TableKey key(keyspace_of(parent_, db_key.db), RecordKind::kKey, db_key.key);
   if (!live_record(keys_.table(), key, now_).item.found()) {
     return UINT8_MAX;
   }
-  return std::min<uint8_t>(part_.rows_.eviction().frequency_of(key.view(), now_), UINT8_MAX - 1);
+  return std::min<uint8_t>(executor_.rows_.eviction().frequency_of(key.view(), now_),
+                           UINT8_MAX - 1);
 }
 
 std::string RedisStore::keys_prefix(redis::DbIndex db) const {
   return std::string(TableKey(keyspace_of(parent_, db), RecordKind::kKey, {}).view());
 }
 
-Status RedisStore::put(redis::DbKey at, const redis::KeyEntry& key) {
-  return write(find_for_write(at), key, true);
+Status RedisStore::put(redis::DbKey db_key, const redis::KeyEntry& key) {
+  return write(find_for_write(db_key), key, true);
 }
 
-Status RedisStore::patch(redis::DbKey at, redis::StringPatches patches) {
-  KeyHandle& handle = find_for_write(at);
+Status RedisStore::patch(redis::DbKey key, redis::StringPatches patches) {
+  KeyHandle& handle = find_for_write(key);
   if (keys_.can_patch(handle, patches)) {
     keys_.patch(handle, patches);
     return Status::success();
   }
-  keys_.open(handle);
-  std::string& value = part_.copied_.assign(handle.item.value);
+  keys_.load_value(handle);
+  std::string& value = executor_.value_copy_.assign(handle.item.value);
   for (const redis::StringPatch& each : patches) {
     value.resize(std::max<size_t>(value.size(), each.end()));
     each.bytes.copy(value.data() + each.offset, each.bytes.size());
@@ -627,75 +635,75 @@ Status RedisStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may
   return Status::success();
 }
 
-void RedisStore::remove(redis::DbKey at, bool keeps_rows) {
-  keys_.remove(find_for_write(at), Change::Kind::kDelete, keeps_rows);
+void RedisStore::remove(redis::DbKey key, bool keeps_rows) {
+  keys_.remove(find_for_write(key), Change::Kind::kDelete, keeps_rows);
 }
 
 // An unchanged expiry time gets no revision, so the command is not among the effects of a script.
 // It must then change nothing at all, and so must not work on the expiry queue.
-void RedisStore::expire(redis::DbKey at, Stamp expires) {
-  KeyHandle& handle = handle_of(at);
+void RedisStore::expire(redis::DbKey key, Stamp expires) {
+  KeyHandle& handle = handle_of(key);
   keys_.find_without_cleanup(handle, now_);
   keys_.touch(handle, expires);
 }
 
-void RedisStore::put_row(const Table::LookupHint& place, std::string_view value) {
-  part_.log_.note_rows(1);
+void RedisStore::put_row(const Table::LookupHint& hint, std::string_view value) {
+  executor_.sequencer_.record_row_changes(1);
   written_bytes_ += value.size();
-  part_.rows_.put(place, part_.copied_.assign(value));
+  executor_.rows_.put(hint, executor_.value_copy_.assign(value));
 }
 
-void RedisStore::erase_row(const Table::LookupHint& place) {
-  part_.log_.note_rows(1);
-  part_.rows_.erase(place);
+void RedisStore::erase_row(const Table::LookupHint& hint) {
+  executor_.sequencer_.record_row_changes(1);
+  executor_.rows_.erase(hint);
 }
 
 void RedisStore::insert_rows(std::span<const Table::Entry> rows) {
-  part_.log_.note_rows(rows.size());
+  executor_.sequencer_.record_row_changes(rows.size());
   for (const Table::Entry& row : rows) {
     written_bytes_ += row.record.size();
   }
-  part_.rows_.insert_all(rows);
+  executor_.rows_.insert_all(rows);
 }
 
 void RedisStore::erase_rows(std::span<const Table::Cursor> rows) {
-  part_.log_.note_rows(rows.size());
-  part_.rows_.erase_all(rows);
+  executor_.sequencer_.record_row_changes(rows.size());
+  executor_.rows_.erase_all(rows);
 }
 
 void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
   written_bytes_ += channel.size() + message.size();
-  part_.log_.bump_wake_count();
-  part_.log_.note(parent_,
-                  {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
-                   .key = channel,
-                   .value = message});
+  executor_.sequencer_.bump_wake_count();
+  executor_.sequencer_.record_change(
+      parent_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
+                .key = channel,
+                .value = message});
 }
 
 void RedisStore::add_unacked_pop(redis::DbIndex db, std::string_view command) {
-  if (run_ != nullptr && !run_->pop_id.empty()) {
-    part_.add_unacked_pop(*run_, db, command);
+  if (batch_ != nullptr && !batch_->pop_id.empty()) {
+    executor_.add_unacked_pop(*batch_, db, command);
   }
 }
 
 void RedisStore::begin() {
   if (depth_++ == 0) {
     if (has_quota()) {
-      used_before_ = keys_.spaces().against_quota(parent_);
+      used_before_ = keys_.keyspaces().quota_usage(parent_);
     } else {
       used_before_ = UsageDelta();
     }
-    drains_.reset();
+    starts_with_pop_.reset();
     nominal_bytes_before_ = nominal_bytes(keys_.table());
     memory_bytes_before_ = keys_.change_cost().memory_bytes;
   }
-  part_.undo_.begin();
+  executor_.undo_.begin();
   collected_work_ = work();
 }
 
 void RedisStore::undo() {
   --depth_;
-  part_.undo_.undo(part_.yielder_);
+  executor_.undo_.undo(executor_.yielder_);
   collected_work_ = work();
 }
 
@@ -711,21 +719,21 @@ RedisStore::WriteCost RedisStore::collect_cost() {
 // transaction. If single commands were rejected, a script could pop a job from one list and then
 // fail to push it to another.
 Status RedisStore::commit() {
-  if (depth_ == 1 && run_ != nullptr) {
+  if (depth_ == 1 && batch_ != nullptr) {
     RETURN_IF_ERROR(check_growth());
   }
   --depth_;
-  part_.undo_.end();
+  executor_.undo_.end();
   return Status::success();
 }
 
 Status RedisStore::check_growth() const {
-  const UsageDelta used = has_quota() ? keys_.spaces().against_quota(parent_) : UsageDelta();
+  const UsageDelta used = has_quota() ? keys_.keyspaces().quota_usage(parent_) : UsageDelta();
   const int64_t bytes = used.bytes - used_before_.bytes;
-  const bool drains = drains_.value_or(false);
-  if (bytes > 0 && (run_->growth == RedisBatch::GrowthPolicy::kNone ||
-                    (run_->growth == RedisBatch::GrowthPolicy::kToDrain && !drains))) {
-    return Status(Code::kQuotaExceeded, std::string(row_of(Reason::kShortOfMemory).message),
+  const bool starts_with_pop = starts_with_pop_.value_or(false);
+  if (bytes > 0 && (batch_->growth == RedisBatch::GrowthPolicy::kNone ||
+                    (batch_->growth == RedisBatch::GrowthPolicy::kToDrain && !starts_with_pop))) {
+    return Status(Code::kQuotaExceeded, std::string(info_of(Reason::kShortOfMemory).message),
                   Reason::kShortOfMemory);
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
@@ -733,9 +741,9 @@ Status RedisStore::check_growth() const {
   }
   // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the Raft group has
   // reached its size limit. So they may exceed that limit by 1/16.
-  const uint64_t bytes_max = kNominalBytesMax + (drains ? kNominalBytesMax / 16 : 0);
+  const uint64_t bytes_max = kNominalBytesMax + (starts_with_pop ? kNominalBytesMax / 16 : 0);
   if (nominal_bytes(keys_.table()) > std::max(nominal_bytes_before_, bytes_max)) {
-    return group_is_full();
+    return group_full_error();
   }
   return Status::success();
 }
@@ -762,7 +770,7 @@ class VictimSampler {
  public:
   struct Victim {
     std::string_view name = {};  // empty if there is none
-    int64_t worth = INT64_MAX;   // the key with the lowest worth is evicted
+    int64_t score = INT64_MAX;   // the key with the lowest worth is evicted
     uint64_t quota_bytes = 0;
     uint64_t nominal_bytes = 0;
   };
@@ -774,7 +782,8 @@ class VictimSampler {
         is_volatile_(policy_.starts_with("volatile")),
         // Under a volatile-* policy, sample from the expiry queue if it is smaller than the
         // database. If few keys have a TTL, a sample of all keys would rarely include one.
-        draws_from_due_(is_volatile_ && keys.due().size() < keys.spaces().usage(database).keys),
+        samples_expiring_keys_(is_volatile_ &&
+                               keys.expiry_queue().size() < keys.keyspaces().usage(database).keys),
         prefix_(TableKey(database, RecordKind::kKey, {}).view()),
         end_(prefix_end(prefix_)),
         now_(now) {}
@@ -783,19 +792,19 @@ class VictimSampler {
   Victim next(uint64_t& random) {
     Victim best;
     for (uint64_t sample = 0; sample < kSamples; ++sample) {
-      const Table::Cursor any = draw(++random);
-      if (!any.key().starts_with(prefix_)) {
+      const Table::Cursor sampled = sample_key(++random);
+      if (!sampled.key().starts_with(prefix_)) {
         continue;
       }
-      const KeyRecord record = key_record_of(any.record());
-      const std::string_view name = any.key().substr(prefix_.size());
+      const KeyRecord record = key_record_of(sampled.record());
+      const std::string_view name = sampled.key().substr(prefix_.size());
       if ((is_volatile_ && record.item.expires == Stamp::never()) || chosen_.contains(name)) {
         continue;
       }
-      if (const int64_t worth = worth_of(any.key(), record.item); worth < best.worth) {
-        best = {
-            name, worth, name.size() + record.item.value_bytes,
-            any.key().size() + any.record().size() + head_of(record).bytes + kNominalOverheadBytes};
+      if (const int64_t score = score_of(sampled.key(), record.item); score < best.score) {
+        best = {name, score, name.size() + record.item.value_bytes,
+                sampled.key().size() + sampled.record().size() +
+                    collection_header_of(record).bytes + kNominalOverheadBytes};
       }
     }
     chosen_.insert(best.name);
@@ -803,14 +812,15 @@ class VictimSampler {
   }
 
  private:
-  [[nodiscard]] Table::Cursor draw(uint64_t random) const {
-    if (draws_from_due_) {
-      return keys_.table().at_or_after(keys_.due().item_at(mix64(random) % keys_.due().size()));
+  [[nodiscard]] Table::Cursor sample_key(uint64_t random) const {
+    if (samples_expiring_keys_) {
+      return keys_.table().at_or_after(
+          keys_.expiry_queue().item_at(mix64(random) % keys_.expiry_queue().size()));
     }
-    return keys_.table().any_between(prefix_, end_, random);
+    return keys_.table().random_between(prefix_, end_, random);
   }
 
-  [[nodiscard]] int64_t worth_of(std::string_view table_key, const Item& item) const {
+  [[nodiscard]] int64_t score_of(std::string_view table_key, const Item& item) const {
     if (policy_.ends_with("ttl")) {
       return item.expires.micros();
     }
@@ -829,7 +839,7 @@ class VictimSampler {
   const EvictionState& eviction_;
   const std::string_view policy_;
   const bool is_volatile_;
-  const bool draws_from_due_;
+  const bool samples_expiring_keys_;
   const std::string prefix_;
   const std::string end_;
   const Stamp now_;
@@ -848,13 +858,13 @@ Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
 
 // ---- unacknowledged pops ------------------------------------------------------------------------
 
-void RedisExecutor::add_unacked_pop(const RedisBatch& run, redis::DbIndex db,
+void RedisExecutor::add_unacked_pop(const RedisBatch& batch, redis::DbIndex db,
                                     std::string_view command) {
-  if (redis::setting_of(RedisStore(*this, run.keyspace, {}), redis::kPopsSetting) == "once") {
+  if (redis::setting_of(RedisStore(*this, batch.keyspace, {}), redis::kPopsSetting) == "once") {
     return;
   }
-  const Stamp end = Expiration::lasting(kUnackedPopTimeout).end(log_.at(), {});
-  rows_.add_unacked_pop({end, run.keyspace, db, run.pop_id, command});
+  const Stamp end = Expiration::with_ttl(kUnackedPopTimeout).end(sequencer_.command_time(), {});
+  rows_.add_unacked_pop({end, batch.keyspace, db, batch.pop_id, command});
   has_unacked_pop_ = true;
 }
 
@@ -867,7 +877,7 @@ Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& co
     RedisRows::UnackedPop unacked;
     if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
         !MUTANT(holds_are_not_given_back)) {
-      give_back(unacked, context);
+      requeue_unacked_pop(unacked, context);
     }
   }
   return AdminResult{command.pop_ids.size()};
@@ -877,20 +887,21 @@ Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& co
 // element back, even if that exceeds the quota. If the key has been overwritten with another type
 // in the meantime, the element is dropped. The overwrite would also have destroyed it if it had
 // never been popped.
-void RedisExecutor::give_back(const RedisRows::UnackedPop& unacked, const ApplyContext& context) {
-  if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
+void RedisExecutor::requeue_unacked_pop(const RedisRows::UnackedPop& unacked,
+                                        const ApplyContext& context) {
+  if (keys_.keyspaces().check_quota(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
   }
   yielder_ = context.yielder;
   RedisStore store(*this, unacked.keyspace, context.at);
   const redis::ClientAccess access;
-  redis::BatchContext session{.view = store,
-                              .store = &store,
-                              .access = access,
-                              .now = context.at,
-                              .db = unacked.db,
-                              .yielder = context.yielder};
-  run_quietly(session, unacked.command);
+  redis::BatchContext batch_context{.view = store,
+                                    .store = &store,
+                                    .access = access,
+                                    .now = context.at,
+                                    .db = unacked.db,
+                                    .yielder = context.yielder};
+  run_without_reply(batch_context, unacked.command);
 }
 
 // ---- listeners ----------------------------------------------------------------------------------
@@ -898,18 +909,18 @@ void RedisExecutor::give_back(const RedisRows::UnackedPop& unacked, const ApplyC
 Answer RedisExecutor::run(const DropSubscriptions& command, const ApplyContext&) {
   const uint64_t count = rows_.unsubscribe(command.listener);
   if (count > 0) {
-    log_.bump_wake_count();
-    log_.note({}, {.kind = Change::Kind::kForgotten, .version = command.listener});
+    sequencer_.bump_wake_count();
+    sequencer_.record_change({}, {.kind = Change::Kind::kForgotten, .version = command.listener});
   }
   return AdminResult{count};
 }
 
 uint64_t RedisExecutor::publish(redis::KeyspaceEventClass event, std::string_view name,
                                 const KeyHandle& handle) {
-  RedisStore store(*this, parent_keyspace(handle.keyspace), log_.at());
+  RedisStore store(*this, parent_keyspace(handle.keyspace), sequencer_.command_time());
   uint64_t steps = 0;
   redis::notify(store, event, name, {db_of(handle.keyspace), handle.name},
-                [&steps](uint64_t more) { steps += more; });
+                [&steps](uint64_t added_steps) { steps += added_steps; });
   return steps;
 }
 
@@ -917,9 +928,9 @@ uint64_t RedisExecutor::publish(redis::KeyspaceEventClass event, std::string_vie
 
 // A key is evicted even if it was written after the leader chose it: a cache may lose any key.
 Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
-  AdminResult settled;
+  AdminResult result;
   for (const std::string_view key : command.keys) {
-    if (keys_.must_stop()) {
+    if (keys_.is_work_limit_reached()) {
       break;
     }
     KeyHandle handle(command.keyspace, key);
@@ -929,13 +940,13 @@ Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
         rows_.eviction().may_evict(parent, handle.item.expires == Stamp::never() ? 0 : 1)) {
       keys_.remove(handle, Change::Kind::kDelete);
       keys_.notify(redis::KeyspaceEventClass::kEvicted, "evicted", handle);
-      ++settled.steps;
+      ++result.steps;
     }
   }
-  if (!log_.is_speculating()) {
-    evicted_keys_ += settled.steps;
+  if (!sequencer_.is_speculating()) {
+    evicted_keys_ += result.steps;
   }
-  return settled;
+  return result;
 }
 
 Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& context) {
@@ -950,7 +961,7 @@ Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& 
     goal = EvictionState::TargetSize{
         .target = target,
         .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
-        .end = Expiration::lasting(kGoalLifetime).end(context.at, {})};
+        .end = Expiration::with_ttl(kGoalLifetime).end(context.at, {})};
   }
   rows_.store_goal(goal);
   return AdminResult{};
@@ -959,16 +970,16 @@ Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& 
 uint64_t RedisExecutor::bytes_over_goal() const {
   const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
   const uint64_t bytes = nominal_bytes(keys_.table());
-  if (!goal.has_value() || bytes <= goal->target || keys_.spaces().evictable_bytes() == 0) {
+  if (!goal.has_value() || bytes <= goal->target || keys_.keyspaces().evictable_bytes() == 0) {
     return 0;
   }
   return bytes - goal->target;
 }
 
 bool RedisExecutor::must_evict(KeyspaceId parent) const {
-  const UsageDelta used = keys_.spaces().against_quota(parent);
+  const UsageDelta used = keys_.keyspaces().quota_usage(parent);
   return rows_.eviction().may_evict(parent, used.expiring) &&
-         keys_.spaces().is_over_quota(parent, used);
+         keys_.keyspaces().is_over_quota(parent, used);
 }
 
 bool RedisExecutor::is_eviction_due() const {
@@ -980,13 +991,13 @@ bool RedisExecutor::is_eviction_due() const {
 // Picks the keyspace to evict from, with a probability proportional to its evictable bytes.
 // REQUIRES: some keyspace has evictable keys.
 KeyspaceId RedisExecutor::choose_keyspace(uint64_t random) const {
-  uint64_t place = random % keys_.spaces().evictable_bytes();
+  uint64_t position = random % keys_.keyspaces().evictable_bytes();
   for (auto policy = rows_.eviction().policies().begin();; ++policy) {
-    const uint64_t bytes = keys_.spaces().evictable_bytes(policy->first);
-    if (place < bytes) {
+    const uint64_t bytes = keys_.keyspaces().evictable_bytes(policy->first);
+    if (position < bytes) {
       return policy->first;
     }
-    place -= bytes;
+    position -= bytes;
   }
 }
 
@@ -994,15 +1005,15 @@ KeyspaceId RedisExecutor::choose_keyspace(uint64_t random) const {
 // REQUIRES: the keyspace has evictable keys.
 KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) const {
   const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
-  const UsageDelta used = keys_.spaces().against_quota(parent);
-  uint64_t place = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
+  const UsageDelta used = keys_.keyspaces().quota_usage(parent);
+  uint64_t position = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
   for (redis::DbIndex db = 0;; ++db) {
-    const KeyspaceUsage usage = keys_.spaces().usage(keyspace_of(parent, db));
+    const KeyspaceUsage usage = keys_.keyspaces().usage(keyspace_of(parent, db));
     const uint64_t keys = is_volatile ? usage.expiring : usage.keys;
-    if (place < keys) {
+    if (position < keys) {
       return keyspace_of(parent, db);
     }
-    place -= keys;
+    position -= keys;
   }
 }
 
@@ -1010,13 +1021,13 @@ KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) co
 // It tries to free `excess` bytes and to bring the keyspace within its quota. The chosen keys go
 // through the log, because the LRU and LFU statistics differ between replicas.
 std::string RedisExecutor::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
-  uint64_t random = mix64(seed_at(log_.revision(), now));
+  uint64_t random = mix64(seed_at(sequencer_.revision(), now));
   Evict evict{choose_database(parent, random)};
   VictimSampler sampler(keys_, rows_.eviction(), evict.keyspace, now);
-  UsageDelta used = keys_.spaces().against_quota(parent);
+  UsageDelta used = keys_.keyspaces().quota_usage(parent);
   // The attempts are bounded: under a volatile policy, a sample may contain no key with a TTL.
   for (size_t left = limits::kExpireItemsMax;
-       left > 0 && (excess > 0 || keys_.spaces().is_over_quota(parent, used)); --left) {
+       left > 0 && (excess > 0 || keys_.keyspaces().is_over_quota(parent, used)); --left) {
     if (const VictimSampler::Victim victim = sampler.next(random); !victim.name.empty()) {
       evict.keys.push_back(victim.name);
       used.keys -= 1;
@@ -1039,15 +1050,15 @@ std::string RedisExecutor::expire_fields_command(Stamp now) const {
   constexpr size_t kHashesMax = 256;
   std::optional<KeyspaceId> database;
   std::string commands;
-  size_t seen = 0;
-  (void)keys_.fields_due().walk(now, [&](Stamp, std::string_view table_key) {
+  size_t visited = 0;
+  (void)keys_.field_expiry_queue().for_each_due(now, [&](Stamp, std::string_view table_key) {
     const TableKeyParts parts = parts_of(table_key);
     if (database.value_or(parts.keyspace) == parts.keyspace &&
-        keys_.spaces().lives(parent_keyspace(parts.keyspace))) {
+        keys_.keyspaces().is_live(parent_keyspace(parts.keyspace))) {
       database = parts.keyspace;
       redis::append_command(std::array{redis::kExpireFieldsCommand, parts.name}, commands);
     }
-    return ++seen < kHashesMax;
+    return ++visited < kHashesMax;
   });
   std::string bytes;
   if (database.has_value()) {
@@ -1066,16 +1077,17 @@ std::string RedisExecutor::expire_fields_command(Stamp now) const {
 // So while any node has subscriptions, this returns "immediately", and due_step() computes how long
 // to wait.
 Stamp RedisExecutor::next_due() const {
-  const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
+  const bool has_work =
+      rows_.has_garbage() || !rows_.subscribed_nodes().empty() || is_eviction_due();
   const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
   if (has_work) {
     return Stamp();
   }
-  return std::min({rows_.next_pop_expiry(), keys_.fields_due().next(),
+  return std::min({rows_.next_pop_expiry(), keys_.field_expiry_queue().next(),
                    goal.has_value() ? goal->end : Stamp::never()});
 }
 
-ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
+ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeats,
                                        uint64_t sweep_items) const {
   ExpiryDecision step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
   AcknowledgePops release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
@@ -1083,9 +1095,10 @@ ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
     kv::encode(Command(std::move(release)), step.command);
     return step;
   }
-  for (const auto& [listener, known] : rows_.listeners()) {
-    const Duration silence = heard.silence_of(ServiceId::kKv, std::to_string(listener));
-    const Duration left = kListenerSilenceMax - std::min(silence, now - known.subscribed_at);
+  for (const auto& [listener, subscribed_node] : rows_.subscribed_nodes()) {
+    const Duration silence = heartbeats.silence_of(ServiceId::kKv, std::to_string(listener));
+    const Duration left =
+        kListenerSilenceMax - std::min(silence, now - subscribed_node.subscribed_at);
     if (left <= Duration()) {
       kv::encode(Command(DropSubscriptions{listener}), step.command);
       return step;
@@ -1110,10 +1123,10 @@ ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
   // needlessly.
   if (const uint64_t excess = bytes_over_goal();
       step.command.empty() && excess > 0 && !rows_.has_garbage()) {
-    const KeyspaceId parent = choose_keyspace(seed_at(log_.revision(), now));
+    const KeyspaceId parent = choose_keyspace(seed_at(sequencer_.revision(), now));
     step = {choose_victims(parent, excess, now), kEvictionRetryPause};
   }
-  if (const Stamp next = keys_.fields_due().next(); next > now) {
+  if (const Stamp next = keys_.field_expiry_queue().next(); next > now) {
     step.pause = std::min(now + step.pause, next) - now;
   } else if (step.command.empty() || now.micros() % 5 == 1) {
     // A full cache evicts all the time, which would starve the removal of expired hash fields. So

@@ -46,10 +46,10 @@ class RedisExecutor final : private KeyStore::EventPublisher {
     redis::WorkBudget budget = {};
     LargeReplyStore* large_replies = nullptr;
   };
-  RedisExecutor(KeyStore& keys, ChangeSequencer& log, RedisRows& rows, UndoLog& undo,
+  RedisExecutor(KeyStore& keys, ChangeSequencer& sequencer, RedisRows& rows, UndoLog& undo,
                 const Options& options)
       : keys_(keys),
-        log_(log),
+        sequencer_(sequencer),
         rows_(rows),
         undo_(undo),
         make_interpreter_(options.make_interpreter),
@@ -61,7 +61,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   // ---- commands ---------------------------------------------------------------------------------
   // These implement the corresponding methods of State.
   [[nodiscard]] static ExecutionMode effort_of(std::string_view command);
-  [[nodiscard]] redis::Outcome read(const RedisBatch& run, redis::Arguments words, Stamp now,
+  [[nodiscard]] redis::Outcome read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                                     redis::ReplyWriter& reply, redis::LookupCounters& lookups);
   [[nodiscard]] Answer run(const RedisBatch& command, const ApplyContext& context);
   [[nodiscard]] Answer run_query(const RedisBatch& query, Stamp now);
@@ -83,37 +83,39 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   [[nodiscard]] bool is_eviction_due() const;
   // Chooses the next background command that the leader should propose, if any. `sweep_items`
   // limits the steps of one SweepDeleted command (see RedisRows::sweep()).
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard,
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats,
                                         uint64_t sweep_items) const;
 
   [[nodiscard]] uint64_t evicted_keys() const { return evicted_keys_; }
   [[nodiscard]] size_t memory_bytes() const {
-    return replies_.capacity() + effects_.capacity() + copied_.capacity();
+    return replies_.capacity() + effects_.capacity() + value_copy_.capacity();
   }
 
  private:
   friend class RedisStore;
 
-  // Executes the Redis commands in `run`. Fails if a transaction (an atomic RedisBatch) exceeds a
+  // Executes the Redis commands in `batch`. Fails if a transaction (an atomic RedisBatch) exceeds a
   // limit; the caller must then undo its changes.
-  [[nodiscard]] Result<RedisBatchResult> perform(const RedisBatch& run,
-                                                 redis::BatchContext& session);
-  // These two are the parts of perform() that run the commands, and record the outcome in `ran`.
-  [[nodiscard]] Status run_commands(const RedisBatch& run, redis::BatchContext& session,
-                                    redis::ReplyWriter& reply, RedisBatchResult& ran);
-  [[nodiscard]] Status run_large_read(const RedisBatch& run, redis::BatchContext& session,
-                                      redis::ReplyWriter& reply, RedisBatchResult& ran);
-  void describe_wait(const redis::BlockedResult& blocked, RedisBatchResult& ran);
+  [[nodiscard]] Result<RedisBatchResult> execute_batch(const RedisBatch& batch,
+                                                       redis::BatchContext& context);
+  // These two are the parts of execute_batch() that run the commands, and record the outcome in
+  // `result`.
+  [[nodiscard]] Status run_commands(const RedisBatch& batch, redis::BatchContext& context,
+                                    redis::ReplyWriter& reply, RedisBatchResult& result);
+  [[nodiscard]] Status run_large_read(const RedisBatch& batch, redis::BatchContext& context,
+                                      redis::ReplyWriter& reply, RedisBatchResult& result);
+  void fill_blocked_result(const redis::BlockedResult& blocked, RedisBatchResult& result);
   [[nodiscard]] bool is_entry_full() const;
-  [[nodiscard]] uint64_t decompressed_by_compares(const RedisBatch& run, Stamp now) const;
-  [[nodiscard]] bool conditions_hold(const RedisBatch& run, Stamp now) const;
-  [[nodiscard]] redis::Outcome step(const PrefetchingReader& reader, redis::BatchContext& session,
-                                    redis::ReplyWriter& reply, size_t earlier_replies);
+  [[nodiscard]] uint64_t decompressed_by_compares(const RedisBatch& batch, Stamp now) const;
+  [[nodiscard]] bool conditions_hold(const RedisBatch& batch, Stamp now) const;
+  [[nodiscard]] redis::Outcome execute_next(const PrefetchingReader& reader,
+                                            redis::BatchContext& context, redis::ReplyWriter& reply,
+                                            size_t earlier_replies);
   [[nodiscard]] Answer replay(const RedisBatch& effects, const ApplyContext& context);
-  void run_quietly(redis::BatchContext& session, std::string_view commands);
+  void run_without_reply(redis::BatchContext& context, std::string_view commands);
 
-  void add_unacked_pop(const RedisBatch& run, redis::DbIndex db, std::string_view command);
-  void give_back(const RedisRows::UnackedPop& unacked, const ApplyContext& context);
+  void add_unacked_pop(const RedisBatch& batch, redis::DbIndex db, std::string_view command);
+  void requeue_unacked_pop(const RedisRows::UnackedPop& unacked, const ApplyContext& context);
   uint64_t publish(redis::KeyspaceEventClass event, std::string_view name,
                    const KeyHandle& handle) override;
   [[nodiscard]] std::string expire_fields_command(Stamp now) const;
@@ -127,7 +129,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   [[nodiscard]] std::string choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const;
 
   KeyStore& keys_;
-  ChangeSequencer& log_;
+  ChangeSequencer& sequencer_;
   RedisRows& rows_;
   UndoLog& undo_;
   const MakeInterpreter make_interpreter_;
@@ -141,40 +143,43 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   bool has_unacked_pop_ = false;
   std::vector<std::string_view> words_;
   std::string replies_;
-  std::string again_;
+  std::string retry_command_;
   // The write commands that a script has issued while the leader ran it speculatively. The log
   // stores these commands instead of the script.
   std::string effects_;
-  uint64_t digest_ = 0;  // the digest of the state before that script
-  std::string copied_;   // copy of a value that may have pointed into the table
-  std::string unpacked_;
+  uint64_t digest_ = 0;     // the digest of the state before that script
+  std::string value_copy_;  // copy of a value that may have pointed into the table
+  std::string decompressed_;
   uint64_t evicted_keys_ = 0;  // not replicated
 };
 
 class RedisStore final : public redis::Store {
  public:
-  // `run` is the batch of commands that is being executed. If it is null, the store enforces no
+  // `batch` is the batch of commands that is being executed. If it is null, the store enforces no
   // quota, and keeps no record for putting back the elements of a blocking pop.
-  RedisStore(RedisExecutor& part, KeyspaceId parent, Stamp now, const RedisBatch* run = nullptr)
-      : part_(part), keys_(part.keys_), parent_(parent), now_(now), run_(run) {}
+  RedisStore(RedisExecutor& executor, KeyspaceId parent, Stamp now,
+             const RedisBatch* batch = nullptr)
+      : executor_(executor), keys_(executor.keys_), parent_(parent), now_(now), batch_(batch) {}
 
-  [[nodiscard]] redis::KeyEntry find(redis::DbKey at, bool with_value) const override;
+  [[nodiscard]] redis::KeyEntry find(redis::DbKey key, bool with_value) const override;
   [[nodiscard]] const Table& table() const override { return keys_.table(); }
   [[nodiscard]] std::string keys_prefix(redis::DbIndex db) const override;
   [[nodiscard]] uint32_t keyspace() const override { return parent_.value(); }
-  [[nodiscard]] uint64_t revision() const override { return part_.log_.revision().value(); }
+  [[nodiscard]] uint64_t revision() const override {
+    return executor_.sequencer_.revision().value();
+  }
   [[nodiscard]] bool has_listeners() const override { return keys_.has_listeners(); }
-  [[nodiscard]] uint8_t frequency_of(redis::DbKey at) const override;
+  [[nodiscard]] uint8_t frequency_of(redis::DbKey key) const override;
   [[nodiscard]] redis::CardinalityCache& cardinalities() const override {
     return keys_.cardinalities();
   }
 
-  [[nodiscard]] Status put(redis::DbKey at, const redis::KeyEntry& key) override;
-  [[nodiscard]] Status patch(redis::DbKey at, redis::StringPatches patches) override;
-  void remove(redis::DbKey at, bool keeps_rows) override;
-  void expire(redis::DbKey at, Stamp expires) override;
-  void put_row(const Table::LookupHint& place, std::string_view value) override;
-  void erase_row(const Table::LookupHint& place) override;
+  [[nodiscard]] Status put(redis::DbKey db_key, const redis::KeyEntry& key) override;
+  [[nodiscard]] Status patch(redis::DbKey key, redis::StringPatches patches) override;
+  void remove(redis::DbKey key, bool keeps_rows) override;
+  void expire(redis::DbKey key, Stamp expires) override;
+  void put_row(const Table::LookupHint& hint, std::string_view value) override;
+  void erase_row(const Table::LookupHint& hint) override;
   void insert_rows(std::span<const Table::Entry> rows) override;
   void erase_rows(std::span<const Table::Cursor> rows) override;
   void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
@@ -183,17 +188,17 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] Status commit() override;
   void undo() override;
   void note_write(bool is_allowed_when_full) override {
-    drains_ = drains_.value_or(is_allowed_when_full);
+    starts_with_pop_ = starts_with_pop_.value_or(is_allowed_when_full);
   }
   [[nodiscard]] WriteCost collect_cost() override;
 
  private:
   // Both return the same handle for as long as commands name the same key.
-  [[nodiscard]] KeyHandle& handle_of(redis::DbKey at) const;
-  [[nodiscard]] KeyHandle& find_for_write(redis::DbKey at);
+  [[nodiscard]] KeyHandle& handle_of(redis::DbKey key) const;
+  [[nodiscard]] KeyHandle& find_for_write(redis::DbKey key);
   [[nodiscard]] bool has_quota() const {
-    return run_ != nullptr &&
-           (keys_.spaces().has_any_quota() || run_->growth != RedisBatch::GrowthPolicy::kAny);
+    return batch_ != nullptr &&
+           (keys_.keyspaces().has_any_quota() || batch_->growth != RedisBatch::GrowthPolicy::kAny);
   }
   [[nodiscard]] Status write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress);
   [[nodiscard]] Status check_growth() const;
@@ -203,17 +208,17 @@ class RedisStore final : public redis::Store {
     return keys_.change_cost().work + keys_.work() + written_bytes_;
   }
 
-  RedisExecutor& part_;
+  RedisExecutor& executor_;
   KeyStore& keys_;
   const KeyspaceId parent_;
   const Stamp now_;
-  const RedisBatch* const run_;
+  const RedisBatch* const batch_;
   size_t depth_ = 0;        // nesting depth of begin()
   UsageDelta used_before_;  // usage at the outermost begin(); set only if has_quota()
   // At the memory limit, a script may still be allowed to add data if its first write is a command
   // like LPOP (RedisBatch::GrowthPolicy::kToDrain). True if the first write since the outermost
   // begin() was of that kind. Unset until that write.
-  std::optional<bool> drains_;
+  std::optional<bool> starts_with_pop_;
   uint64_t nominal_bytes_before_ = 0;
   uint64_t memory_bytes_before_ = 0;
   uint64_t written_bytes_ =

@@ -19,11 +19,11 @@ class RedisExecutorTest : public KvComponentTest {
     redis::append_command(words, bytes);
     return bytes;
   }
-  std::string reply_to(const std::vector<std::string_view>& words, kv::RedisBatch run = {}) {
+  std::string reply_to(const std::vector<std::string_view>& words, kv::RedisBatch batch = {}) {
     const std::string commands = encoded_words(words);
-    run.keyspace = kShop;
-    run.commands = commands;
-    return std::string(std::get<RedisBatchResult>(part.run(run, next())).replies);
+    batch.keyspace = kShop;
+    batch.commands = commands;
+    return std::string(std::get<RedisBatchResult>(part.run(batch, next())).replies);
   }
   // Runs the command that the leader would propose.
   template <class V>
@@ -36,7 +36,7 @@ class RedisExecutorTest : public KvComponentTest {
     EXPECT_EQ(refusal_of(part.run(std::get<V>(*decode_command(bytes)), next())), Code::kOk);
   }
 
-  RedisExecutor part{keys, log, rows, undo, {}};
+  RedisExecutor part{keys, sequencer, rows, undo, {}};
 };
 
 TEST_F(RedisExecutorTest, a_read_only_pipeline_stops_at_the_first_write) {
@@ -64,12 +64,12 @@ TEST_F(RedisExecutorTest, the_leader_evicts_down_to_the_quota) {
                               static_cast<char>(redis::MetaRowKind::kSettings) +
                               std::string(redis::kPolicySetting);
   rows.put(table.locate(setting), "allkeys-random");
-  spaces.put(kShop, {.keys_max = 2});
+  keyspaces.put(kShop, {.keys_max = 2});
   for (const std::string_view key : {"a", "b", "c", "d"}) {
     EXPECT_EQ(reply_to({"SET", key, "1"}), "+OK\r\n");
   }
   run_due<Evict>();
-  EXPECT_EQ(spaces.usage(kShop).keys, 2u);
+  EXPECT_EQ(keyspaces.usage(kShop).keys, 2u);
   EXPECT_EQ(part.next_due(), Stamp::never());
 }
 

@@ -97,14 +97,14 @@ void append_row(const SetRange& op, std::string& out) {
 // returned as zero or empty.
 class RespMapReader {
  public:
-  explicit RespMapReader(std::string_view reply) : rest_(reply) { (void)next_part(); }
+  explicit RespMapReader(std::string_view reply) : rest_(reply) { (void)next_element(); }
 
   int64_t integer() { return next_value().number; }
   uint64_t count() { return static_cast<uint64_t>(integer()); }
   Revision revision() { return Revision(count()); }
   Stamp stamp() { return Stamp::from_micros(integer()); }
   // Reads a key's value and metadata from the next map entries. The order of the fields must match
-  // write_whole_key() in redis/plain/kv.cc.
+  // write_internal_item() in redis/plain/kv.cc.
   Item item() {
     return {.value = next_value().text,
             .version = count(),
@@ -119,13 +119,13 @@ class RespMapReader {
   Item nested_item() { return next_value().kind == '*' ? item() : Item(); }
 
  private:
-  redis::ReplyElement next_part() {
+  redis::ReplyElement next_element() {
     redis::ReplyElement element;
-    return redis::take_part(rest_, element) ? element : redis::ReplyElement();
+    return redis::consume_element(rest_, element) ? element : redis::ReplyElement();
   }
   redis::ReplyElement next_value() {
-    (void)next_part();  // the name
-    return next_part();
+    (void)next_element();  // the name
+    return next_element();
   }
 
   std::string_view rest_;
@@ -138,25 +138,25 @@ class RespMapReader {
 RedisTranslator::RedisTranslator(const TranslatedRequest& request) {
   std::visit(
       [this](const auto& verb) {
-        run_.keyspace = parent_keyspace(verb.keyspace);
-        run_.db = db_of(verb.keyspace);
+        batch_.keyspace = parent_keyspace(verb.keyspace);
+        batch_.db = db_of(verb.keyspace);
         add(verb);
       },
       request);
   // A request on several keys becomes several Redis commands, so it needs a transaction. A request
   // on one key is already atomic, and a transaction would add a confusing "rollback" to its errors.
   if (decoder_.shape_ != ReplyDecoder::RequestShape::kOneKey) {
-    run_.kind = RedisBatch::Kind::kAtomic;
+    batch_.kind = RedisBatch::Kind::kAtomic;
   }
-  run_.commands = then_;
-  run_.otherwise = otherwise_;
+  batch_.commands = then_;
+  batch_.otherwise = otherwise_;
 }
 
 void RedisTranslator::add(const Txn::Op& op) { decoder_.then_.push_back(append(op, then_)); }
 
 void RedisTranslator::add(const Txn& txn) {
   decoder_.shape_ = ReplyDecoder::RequestShape::kTxn;
-  run_.compares = txn.compares;
+  batch_.compares = txn.compares;
   for (const Txn::Op& op : txn.then) {
     add(op);
   }
@@ -203,16 +203,16 @@ RedisTranslator::ReplyDecoder::ResultKind RedisTranslator::append(const Txn::Op&
 
 // ---- from replies to an answer ------------------------------------------------------------------
 
-TranslatedResult RedisTranslator::ReplyDecoder::decode(const RedisBatchResult& ran) const {
+TranslatedResult RedisTranslator::ReplyDecoder::decode(const RedisBatchResult& result) const {
   std::vector<std::string_view> replies;
-  std::string_view rest = ran.replies;
-  for (const uint64_t size : ran.sizes) {
+  std::string_view rest = result.replies;
+  for (const uint64_t size : result.sizes) {
     replies.push_back(rest.substr(0, size));
     rest.remove_prefix(replies.back().size());
   }
   if (shape_ == RequestShape::kDeleteMany) {
     return DeleteResult{.count = static_cast<uint64_t>(std::ranges::count(replies, ":1\r\n")),
-                        .revision = ran.revision};
+                        .revision = result.revision};
   }
   if (shape_ == RequestShape::kTouchMany) {
     TouchResult sum;
@@ -225,11 +225,11 @@ TranslatedResult RedisTranslator::ReplyDecoder::decode(const RedisBatchResult& r
     }
     return sum;
   }
-  const std::vector<ResultKind>& kinds = ran.held ? then_ : otherwise_;
+  const std::vector<ResultKind>& kinds = result.held ? then_ : otherwise_;
   if (replies.size() != kinds.size()) {
     return Status(Code::kCorrupted, "the number of replies differs from the number of commands");
   }
-  TxnResult done{.held = ran.held, .revision = ran.revision};
+  TxnResult done{.held = result.held, .revision = result.revision};
   for (size_t at = 0; at < kinds.size(); ++at) {
     done.answers.push_back(decode_reply(kinds[at], replies[at]));
   }

@@ -25,8 +25,8 @@ class RedisTranslator {
   // request is gone.
   class ReplyDecoder {
    public:
-    // The result points into `ran`.
-    [[nodiscard]] TranslatedResult decode(const RedisBatchResult& ran) const;
+    // The result points into `result`.
+    [[nodiscard]] TranslatedResult decode(const RedisBatchResult& result) const;
 
    private:
     friend class RedisTranslator;
@@ -47,7 +47,7 @@ class RedisTranslator {
   RedisTranslator& operator=(const RedisTranslator&) = delete;
 
   // Returns the batch of Redis commands for the request. It is valid only while this object lives.
-  [[nodiscard]] const RedisBatch& run() const { return run_; }
+  [[nodiscard]] const RedisBatch& batch() const { return batch_; }
   [[nodiscard]] const ReplyDecoder& decoder() const { return decoder_; }
 
  private:
@@ -59,7 +59,7 @@ class RedisTranslator {
 
   std::string then_;
   std::string otherwise_;
-  RedisBatch run_;
+  RedisBatch batch_;
   ReplyDecoder decoder_;
 };
 

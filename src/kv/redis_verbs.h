@@ -18,7 +18,7 @@ namespace quorate::kv {
 
 inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
 inline constexpr Rule kPopId = {.max = 32};
-inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};
+inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .item_rule = &kPopId};
 // The size limit of a transaction keeps the number of its watched keys below this.
 inline constexpr Rule kWatchedKeys = {.max = 256 * 1024};
 
@@ -102,7 +102,7 @@ struct RedisBatch {
   // Checks that this release supports the format level `level`, and that all commands exist at that
   // level. Returns kCorrupted if not. A node must never propose a RedisBatch that fails this check,
   // because a replica stops at a log entry that it cannot execute.
-  [[nodiscard]] Status check_known() const;
+  [[nodiscard]] Status check_supported() const;
   [[nodiscard]] bool may_grow() const;
   // A node at its memory limit keeps a reserve for commands that add only a little data, such as
   // LMOVE. True if this RedisBatch contains such a command.

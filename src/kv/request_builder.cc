@@ -19,17 +19,17 @@ constexpr Rule kAllKeys = {.text = "Delete every key."};
 
 }  // namespace
 
-bool takes_bytes(std::string_view field) {
+bool is_bytes_field(std::string_view field) {
   return field == "key" || field == "value" || field == "if_value" || field == "prefix" ||
          field == "start" || field == "end" || field == "resume" || field == "lock";
 }
 
-bool takes_scalar(std::string_view field) {
+bool is_scalar_field(std::string_view field) {
   return field == "equals" || field == "from" || field == "above" || field == "to" ||
          field == "below";
 }
 
-bool takes_sign(std::string_view field) { return field == "by"; }
+bool is_signed_field(std::string_view field) { return field == "by"; }
 
 // ---- plain fields -------------------------------------------------------------------------------
 
@@ -45,8 +45,8 @@ void RequestBuilder::read_field(Field field, std::string_view& text) {
 
 void RequestBuilder::read_field(Field field, uint64_t& number) {
   field.is_required = &field.rule == &SetRange::kOffset;
-  if (field.rule.preset != 0) {
-    number = field.rule.preset;
+  if (field.rule.default_value != 0) {
+    number = field.rule.default_value;
   }
   if (!field.rule.internal) {
     number = source_.number(field).value_or(number);
@@ -99,22 +99,23 @@ void RequestBuilder::read_field(Field field, std::vector<PutMany::Item>& items) 
 void RequestBuilder::read_field(const Field& field, Expiration& lifetime) {
   const std::optional<Duration> ttl = source_.duration({"ttl", kTtl});
   if (ttl) {
-    lifetime = Expiration::lasting(*ttl);
+    lifetime = Expiration::with_ttl(*ttl);
   }
   if (&field.rule == &kTtlOrKeep) {
     if (source_.flag({"keep_ttl", field.rule}).value_or(false)) {
       refuse_if(ttl.has_value(), "give either 'ttl' or 'keep_ttl', not both");
-      lifetime = Expiration::keep();
+      lifetime = Expiration::keep_ttl();
     }
   } else if (&field.rule == &kTtlOrPersist) {
     const bool persists = source_.flag({"persist", field.rule}).value_or(false);
     refuse_if(ttl.has_value() == persists, "give either 'ttl' or 'persist'");
   } else if (&field.rule == &kTtlOrTime) {
     if (const std::optional<uint64_t> end = source_.number({"expires_at_ms", field.rule})) {
-      const bool is_time = *end > 0 && *end <= Expiration::kUntilMicrosMax / 1'000;
-      refuse_if(ttl.has_value() || !is_time,
+      const bool is_valid_time = *end > 0 && *end <= Expiration::kUntilMicrosMax / 1'000;
+      refuse_if(ttl.has_value() || !is_valid_time,
                 "'expires_at_ms' must be a time from 1970 to 9999, and cannot be used with 'ttl'");
-      lifetime = Expiration::until(Stamp::from_millis(is_time ? static_cast<int64_t>(*end) : 0));
+      lifetime =
+          Expiration::until(Stamp::from_millis(is_valid_time ? static_cast<int64_t>(*end) : 0));
     }
   }
 }
@@ -166,7 +167,7 @@ void RequestBuilder::complete(DeleteRange& command) {
 void RequestBuilder::complete(Scan& query) {
   const std::string_view resume = source_.text({"resume"}).value_or("");
   if (!resume.empty()) {
-    query.range = range_behind(query.range, resume, query.backwards, texts_.emplace_front());
+    query.range = remaining_range(query.range, resume, query.backwards, texts_.emplace_front());
   }
 }
 
@@ -175,16 +176,16 @@ void RequestBuilder::complete(Find& query) {
   RequestFieldReader input(source_);
   IndexValueRange::fields(values, input);
   const Result<IndexScanRange> bounds = bounds_of(values);
-  source_.note(bounds.status());
+  source_.record_error(bounds.status());
   if (bounds.ok()) {
     query.begin = texts_.emplace_front(bounds->begin);
     query.end = texts_.emplace_front(bounds->end);
   }
 }
 
-void RequestBuilder::refuse_if(bool is_wrong, const char* text) {
-  if (is_wrong) {
-    source_.note(Status(Code::kInvalidArgument, text));
+void RequestBuilder::refuse_if(bool is_invalid, const char* text) {
+  if (is_invalid) {
+    source_.record_error(Status(Code::kInvalidArgument, text));
   }
 }
 

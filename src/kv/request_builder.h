@@ -71,7 +71,7 @@ class RequestBuilder {
   void complete(Scan& query);
   void complete(Find& query);
 
-  void refuse_if(bool is_wrong, const char* text);
+  void refuse_if(bool is_invalid, const char* text);
 
   FieldSource& source_;
   const KeyspaceId keyspace_;
@@ -85,13 +85,13 @@ class RequestBuilder {
 // name, because a name has the same meaning in all requests.
 //
 // True if the field may hold arbitrary bytes, so that clients may also send it as "NAME_base64".
-[[nodiscard]] bool takes_bytes(std::string_view field);
+[[nodiscard]] bool is_bytes_field(std::string_view field);
 // True if the field accepts a JSON scalar of any type. The value is kept as JSON text, so a string
 // keeps its quotes.
-[[nodiscard]] bool takes_scalar(std::string_view field);
+[[nodiscard]] bool is_scalar_field(std::string_view field);
 // True if the field is a signed integer. A FieldSource returns numbers as unsigned, so it returns a
 // negative value in two's complement.
-[[nodiscard]] bool takes_sign(std::string_view field);
+[[nodiscard]] bool is_signed_field(std::string_view field);
 
 // Describes the command or query V at run time, for the API documentation and the command line.
 // fields_of() lists its fields.
@@ -100,12 +100,12 @@ inline constexpr VerbInfo kInfoOf = {
     .verb = V::kVerb,
     .is_query = kIsAlternative<V, Query>,
     .can_be_fenced = !kIsAlternative<V, Query> && kMayBeFenced<V>,
-    .ask =
+    .read_fields =
         [](FieldSource& source) {
           StringArena texts;
           (void)RequestBuilder(source, {}, texts).read<V>();
         },
-    .show = [](FieldSink& sink) { AnyAnswerRef(ResponseOf<V>()).print(sink); }};
+    .write_example = [](FieldSink& sink) { AnyAnswerRef(ResponseOf<V>()).print(sink); }};
 
 // True if the HTTP route of this request takes its fields as a JSON body. A request on one key
 // instead has the key in its path, the value as its body, and other fields in the query string.

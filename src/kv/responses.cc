@@ -4,7 +4,7 @@
 namespace quorate::kv {
 namespace {
 
-ResponseItem shown_previous(const Item& item) {
+ResponseItem previous_item_response(const Item& item) {
   if (!item.found()) {
     return ResponseItem();
   }
@@ -27,38 +27,38 @@ ResponseItem ResponseItem::of(std::string_view key, const Item& item, bool with_
           .is_null = !item.found()};
 }
 
-PutResponse PutResponse::of(const PutResult& written, const ResponseOptions&) {
-  return {written.version, written.revision, shown_previous(written.previous)};
+PutResponse PutResponse::of(const PutResult& put_result, const ResponseOptions&) {
+  return {put_result.version, put_result.revision, previous_item_response(put_result.previous)};
 }
 
 DeleteResponse DeleteResponse::of(const DeleteResult& removed, const ResponseOptions&) {
-  return {removed.count, removed.revision, shown_previous(removed.previous)};
+  return {removed.count, removed.revision, previous_item_response(removed.previous)};
 }
 
-ItemsResponse ItemsResponse::of(const GetManyResult& found, const ResponseOptions& wanted) {
+ItemsResponse ItemsResponse::of(const GetManyResult& found, const ResponseOptions& options) {
   ItemsResponse response;
   response.items.reserve(found.items.size());
-  for (size_t at = 0; at < found.items.size() && at < wanted.keys.size(); ++at) {
+  for (size_t at = 0; at < found.items.size() && at < options.keys.size(); ++at) {
     response.items.push_back(
-        ResponseItem::of(wanted.keys[at], found.items[at], wanted.with_values));
+        ResponseItem::of(options.keys[at], found.items[at], options.with_values));
   }
   return response;
 }
 
-PageResponse PageResponse::of(const ScanPage& page, const ResponseOptions& wanted) {
+PageResponse PageResponse::of(const ScanPage& page, const ResponseOptions& options) {
   PageResponse response{.resume = page.resume};
   response.items.reserve(page.items.size());
   for (const Item& item : page.items) {
-    response.items.push_back(ResponseItem::of(item.key, item, wanted.with_values));
+    response.items.push_back(ResponseItem::of(item.key, item, options.with_values));
   }
   return response;
 }
 
-PageResponse PageResponse::of(const FindResult& page, const ResponseOptions& wanted) {
+PageResponse PageResponse::of(const FindResult& page, const ResponseOptions& options) {
   PageResponse response{.resume = page.resume};
   response.items.reserve(page.hits.size());
   for (const IndexHit& hit : page.hits) {
-    response.items.push_back(ResponseItem::of(hit.key(), hit.item, wanted.with_values));
+    response.items.push_back(ResponseItem::of(hit.key(), hit.item, options.with_values));
   }
   return response;
 }

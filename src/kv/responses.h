@@ -60,7 +60,7 @@ struct PutResponse {
   uint64_t version = 0;
   Revision revision = {};
   ResponseItem previous = {};
-  [[nodiscard]] static PutResponse of(const PutResult& written, const ResponseOptions&);
+  [[nodiscard]] static PutResponse of(const PutResult& put_result, const ResponseOptions&);
   static void fields(auto& self, auto& io) {
     io("version", self.version);
     io("revision", self.revision);
@@ -72,8 +72,8 @@ struct ValueSizeResponse {
   uint64_t version = 0;
   uint64_t bytes = 0;
   Revision revision = {};
-  [[nodiscard]] static ValueSizeResponse of(const PutResult& written, const ResponseOptions&) {
-    return {written.version, written.value_bytes, written.revision};
+  [[nodiscard]] static ValueSizeResponse of(const PutResult& put_result, const ResponseOptions&) {
+    return {put_result.version, put_result.value_bytes, put_result.revision};
   }
   static void fields(auto& self, auto& io) {
     io("version", self.version);
@@ -118,15 +118,15 @@ struct DeleteRangeResponse {
 
 struct ChangedResponse {
   bool changed = false;
-  [[nodiscard]] static ChangedResponse of(const AdminResult& settled, const ResponseOptions&) {
-    return {settled.steps > 0};
+  [[nodiscard]] static ChangedResponse of(const AdminResult& result, const ResponseOptions&) {
+    return {result.steps > 0};
   }
   static void fields(auto& self, auto& io) { io("changed", self.changed); }
 };
 
 struct ItemsResponse {
   std::vector<ResponseItem> items = {};
-  [[nodiscard]] static ItemsResponse of(const GetManyResult& found, const ResponseOptions& wanted);
+  [[nodiscard]] static ItemsResponse of(const GetManyResult& found, const ResponseOptions& options);
   static void fields(auto& self, auto& io) { io("items", self.items); }
 };
 
@@ -134,8 +134,8 @@ struct PageResponse {
   static constexpr Rule kResume = {.example = R"("greeting")", .omit_default = true};
   std::vector<ResponseItem> items = {};
   std::string_view resume = {};
-  [[nodiscard]] static PageResponse of(const ScanPage& page, const ResponseOptions& wanted);
-  [[nodiscard]] static PageResponse of(const FindResult& page, const ResponseOptions& wanted);
+  [[nodiscard]] static PageResponse of(const ScanPage& page, const ResponseOptions& options);
+  [[nodiscard]] static PageResponse of(const FindResult& page, const ResponseOptions& options);
   static void fields(auto& self, auto& io) {
     io("items", self.items);
     io("resume", self.resume, kResume);
@@ -178,26 +178,26 @@ template <class V>
 using ResponseOf = typename ResponseType<V>::type;
 
 template <class V>
-[[nodiscard]] ResponseOptions wanted_by(const V& verb) {
-  ResponseOptions wanted;
+[[nodiscard]] ResponseOptions response_options_of(const V& verb) {
+  ResponseOptions options;
   if constexpr (requires { verb.with_values; }) {
-    wanted.with_values = verb.with_values;
+    options.with_values = verb.with_values;
   }
   if constexpr (std::same_as<ResponseOf<V>, ItemsResponse>) {
-    wanted.keys.assign(verb.keys.begin(), verb.keys.end());
+    options.keys.assign(verb.keys.begin(), verb.keys.end());
   }
-  return wanted;
+  return options;
 }
 
-// Builds the response for a client. `answer` and `wanted` must outlive the response, which points
+// Builds the response for a client. `answer` and `options` must outlive the response, which points
 // into them.
 template <class V>
 [[nodiscard]] ResponseOf<V> response_of(const typename V::Answer& answer,
-                                        const ResponseOptions& wanted) {
+                                        const ResponseOptions& options) {
   if constexpr (std::same_as<ResponseOf<V>, typename V::Answer>) {
     return answer;
   } else {
-    return ResponseOf<V>::of(answer, wanted);
+    return ResponseOf<V>::of(answer, options);
   }
 }
 

@@ -57,27 +57,27 @@ bool is_subscription(std::string_view table_key) {
 
 }  // namespace
 
-void RedisRows::put(const Table::LookupHint& place, std::string_view record) {
-  const std::string_view key = place.key();
-  const bool is_valid =
-      (!place.found() || derive(key, table_.record(place), -1)) && derive(key, record, 1);
+void RedisRows::put(const Table::LookupHint& hint, std::string_view record) {
+  const std::string_view key = hint.key();
+  const bool is_valid = (!hint.found() || update_derived_state(key, table_.record(hint), -1)) &&
+                        update_derived_state(key, record, 1);
   ASSERT(is_valid);
-  if (place.found()) {
-    change_cost_.charge_update(key.size(), table_.record(place).size(), record.size());
+  if (hint.found()) {
+    change_cost_.charge_update(key.size(), table_.record(hint).size(), record.size());
   } else {
     change_cost_.charge_insert(key.size(), record.size());
   }
-  table_.put(place, {record, {}});
+  table_.put(hint, {record, {}});
 }
 
-void RedisRows::erase(const Table::LookupHint& place) {
-  note_erased(place.key(), table_.record(place));
-  table_.erase(place);
+void RedisRows::erase(const Table::LookupHint& hint) {
+  note_erased(hint.key(), table_.record(hint));
+  table_.erase(hint);
 }
 
 void RedisRows::insert_all(std::span<const Table::Entry> rows) {
   for (const auto& [key, record] : rows) {
-    const bool is_valid = derive(key, record, 1);
+    const bool is_valid = update_derived_state(key, record, 1);
     ASSERT(is_valid);
     change_cost_.charge_insert(key.size(), record.size());
   }
@@ -92,14 +92,14 @@ void RedisRows::erase_all(std::span<const Table::Cursor> rows) {
 }
 
 void RedisRows::note_erased(std::string_view key, std::string_view record) {
-  const bool is_valid = is_element_row(key) || derive(key, record, -1);
+  const bool is_valid = is_element_row(key) || update_derived_state(key, record, -1);
   ASSERT(is_valid);
   change_cost_.charge_erase(key.size(), record.size());
 }
 
-bool RedisRows::derive(std::string_view key, std::string_view record, int64_t sign) {
+bool RedisRows::update_derived_state(std::string_view key, std::string_view record, int64_t sign) {
   if (key.starts_with(kGarbage)) {
-    garbage_ += static_cast<uint64_t>(sign);
+    garbage_count_ += static_cast<uint64_t>(sign);
     return key.size() > 4 && key[2] == redis::kRowMark;
   }
   if (key.front() != redis::kRowMark) {
@@ -122,15 +122,15 @@ bool RedisRows::derive(std::string_view key, std::string_view record, int64_t si
     if (key.size() < kMetaKindAt + sizeof(uint64_t)) {
       return false;
     }
-    const auto listener = listeners_.try_emplace(redis::listener_of(key)).first;
+    const auto listener = subscribed_nodes_.try_emplace(redis::listener_of(key)).first;
     auto& [rows, subscribed_at] = listener->second;
     if (sign > 0) {
       rows.emplace(key);
-      subscribed_at = log_.at();
+      subscribed_at = sequencer_.command_time();
     } else {
       rows.erase(rows.find(key));
       if (rows.empty()) {
-        listeners_.erase(listener);
+        subscribed_nodes_.erase(listener);
       }
     }
   } else if (is_meta_row(key, redis::MetaRowKind::kSettings) &&
@@ -147,17 +147,17 @@ bool RedisRows::derive(std::string_view key, std::string_view record, int64_t si
 }
 
 void RedisRows::clear() {
-  garbage_ = 0;
+  garbage_count_ = 0;
   unacked_pops_.clear();
-  listeners_.clear();
+  subscribed_nodes_.clear();
   eviction_.clear();
 }
 
 // ---- garbage ------------------------------------------------------------------------------------
 
-void RedisRows::drop(const redis::CollectionHeader& head) {
-  if (head.id != 0) {
-    drop_prefix(redis::rows_prefix(head.id), kRowsErasedAtOnce);
+void RedisRows::drop(const redis::CollectionHeader& collection_header) {
+  if (collection_header.id != 0) {
+    drop_prefix(redis::rows_prefix(collection_header.id), kRowsErasedAtOnce);
   }
 }
 
@@ -165,8 +165,8 @@ void RedisRows::drop_meta_rows(KeyspaceId keyspace) {
   drop_prefix(redis::meta_rows_prefix(keyspace.value()), 0);
 }
 
-void RedisRows::drop_prefix(const std::string& prefix, uint64_t at_once) {
-  if (!erase_rows(prefix, 1, at_once)) {
+void RedisRows::drop_prefix(const std::string& prefix, uint64_t immediate_rows_max) {
+  if (!erase_rows(prefix, 1, immediate_rows_max)) {
     put(kGarbage + prefix, {});
   }
 }
@@ -200,7 +200,7 @@ bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint
 
 uint64_t RedisRows::sweep(uint64_t max) {
   uint64_t left = max;
-  while (garbage_ > 0 && left > 0) {
+  while (garbage_count_ > 0 && left > 0) {
     const std::string key(table_.at_or_after(kGarbage).key());
     if (erase_rows(std::string_view(key).substr(2), kRowsPerSweepStep, left)) {
       erase(key);
@@ -241,7 +241,7 @@ bool RedisRows::remove_unacked_pop(std::string_view pop_id, std::string& record,
 
 std::vector<std::string_view> RedisRows::expired_pop_ids(Stamp now) const {
   std::vector<std::string_view> pop_ids;
-  (void)unacked_pops_.walk(now, [&](Stamp, std::string_view key) {
+  (void)unacked_pops_.for_each_due(now, [&](Stamp, std::string_view key) {
     UnackedPop unacked;
     (void)parse_unacked_pop(*table_.find(key), unacked);
     pop_ids.push_back(unacked.pop_id);
@@ -251,8 +251,8 @@ std::vector<std::string_view> RedisRows::expired_pop_ids(Stamp now) const {
 }
 
 uint64_t RedisRows::subscriptions_of(uint64_t listener) const {
-  const auto found = listeners_.find(listener);
-  if (found == listeners_.end()) {
+  const auto found = subscribed_nodes_.find(listener);
+  if (found == subscribed_nodes_.end()) {
     return 0;
   }
   return found->second.rows.size();
@@ -261,7 +261,7 @@ uint64_t RedisRows::subscriptions_of(uint64_t listener) const {
 uint64_t RedisRows::unsubscribe(uint64_t listener) {
   const uint64_t count = std::min<uint64_t>(subscriptions_of(listener), limits::kExpireItemsMax);
   for (uint64_t done = 0; done < count; ++done) {
-    erase(std::string(*listeners_.at(listener).rows.begin()));
+    erase(std::string(*subscribed_nodes_.at(listener).rows.begin()));
   }
   return count;
 }
@@ -275,8 +275,10 @@ void RedisRows::check_invariants() const {
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     const RecordKind kind = parts_of(at.key()).kind;
     if (kind == RecordKind::kKey) {
-      const redis::CollectionHeader head = head_of(key_record_of(at.record()));
-      const bool is_new = head.id == 0 || owned.insert(redis::rows_prefix(head.id)).second;
+      const redis::CollectionHeader collection_header =
+          collection_header_of(key_record_of(at.record()));
+      const bool is_new = collection_header.id == 0 ||
+                          owned.insert(redis::rows_prefix(collection_header.id)).second;
       ASSERT(is_new, "a key's collection id is used by another key or marked for deletion");
     } else if (kind == RecordKind::kRow && at.key()[1] != 0) {
       with_rows.emplace(at.key().substr(0, 2 + static_cast<uint8_t>(at.key()[1])));
@@ -290,7 +292,7 @@ void RedisRows::check_invariants() const {
   }
   ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
          "found collection elements that belong to no key");
-  ASSERT(garbage == garbage_ && unacked_pops == unacked_pops_.size());
+  ASSERT(garbage == garbage_count_ && unacked_pops == unacked_pops_.size());
   ASSERT(eviction_.goal().has_value() == table_.find(kEvictionGoal).has_value());
 }
 
@@ -317,13 +319,15 @@ void EvictionState::add_policy(KeyspaceId keyspace, std::string_view policy) {
   }
 }
 
-void EvictionState::record_use(size_t slot, Stamp now) const {
+void EvictionState::update_slot(size_t slot, Stamp now) const {
   if (!counts_.empty()) {
     uint8_t count = decayed_count(slot, now);
     if (count < kCountOfNewKey) {
       count = kCountOfNewKey;
     } else if (count < UINT8_MAX &&
-               mix64(++draws_) % ((uint64_t{count} - kCountOfNewKey) * kCountLogFactor + 1) == 0) {
+               mix64(++random_state_) %
+                       ((uint64_t{count} - kCountOfNewKey) * kCountLogFactor + 1) ==
+                   0) {
       ++count;
     }
     counts_[slot] = count;

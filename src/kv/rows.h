@@ -60,9 +60,9 @@ class EvictionState {
     goal_.reset();
   }
   // Records a read or write of a key, for LRU and LFU. These statistics are local to this replica.
-  void note_use(std::string_view table_key, Stamp now) const {
+  void record_access(std::string_view table_key, Stamp now) const {
     if (!used_at_.empty()) {
-      record_use(slot_of(table_key), now);
+      update_slot(slot_of(table_key), now);
     }
   }
 
@@ -86,7 +86,7 @@ class EvictionState {
   }
 
  private:
-  void record_use(size_t slot, Stamp now) const;
+  void update_slot(size_t slot, Stamp now) const;
   [[nodiscard]] uint8_t decayed_count(size_t slot, Stamp now) const;
   [[nodiscard]] size_t slot_of(std::string_view table_key) const;
   [[nodiscard]] static uint32_t tick_of(Stamp now) {
@@ -99,7 +99,7 @@ class EvictionState {
   mutable std::vector<uint32_t> used_at_;
   // The logarithmic LFU counters, indexed like used_at_. Empty until an LFU policy is set.
   mutable std::vector<uint8_t> counts_;
-  mutable uint64_t draws_ = 0;  // random state for the probabilistic LFU increments
+  mutable uint64_t random_state_ = 0;  // random state for the probabilistic LFU increments
   std::optional<TargetSize> goal_;
 };
 
@@ -119,15 +119,16 @@ class RedisRows {
     Stamp subscribed_at;                      // a new subscription counts as a heartbeat
   };
 
-  RedisRows(Table& table, const ChangeSequencer& log) : table_(table), log_(log) {}
+  RedisRows(Table& table, const ChangeSequencer& sequencer)
+      : table_(table), sequencer_(sequencer) {}
 
-  void put(const Table::LookupHint& place, std::string_view record);
-  void erase(const Table::LookupHint& place);
+  void put(const Table::LookupHint& hint, std::string_view record);
+  void erase(const Table::LookupHint& hint);
   void insert_all(std::span<const Table::Entry> rows);
   void erase_all(std::span<const Table::Cursor> rows);
   // Erases the rows (elements) of a deleted collection. It only erases a few at once, and marks the
   // rest as garbage for sweep().
-  void drop(const redis::CollectionHeader& head);
+  void drop(const redis::CollectionHeader& collection_header);
   void drop_meta_rows(KeyspaceId keyspace);
   // Erases leftover elements of deleted collections, for at most `max` steps of work: one per
   // 16 rows, plus one per 8 KiB. Returns the number of steps taken.
@@ -147,16 +148,19 @@ class RedisRows {
   void store_goal(const std::optional<EvictionState::TargetSize>& goal);
   // Keeps the in-memory indexes and counters in sync with the table when a record is added (`sign`
   // is 1) or removed (-1). Returns false if the record is malformed.
-  [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
+  [[nodiscard]] bool update_derived_state(std::string_view key, std::string_view record,
+                                          int64_t sign);
   void clear();
 
   [[nodiscard]] ChangeCost change_cost() const { return change_cost_; }
-  [[nodiscard]] bool has_garbage() const { return garbage_ > 0; }
+  [[nodiscard]] bool has_garbage() const { return garbage_count_ > 0; }
   [[nodiscard]] Stamp next_pop_expiry() const { return unacked_pops_.next(); }
   // The ids of up to kExpireItemsMax blocking pops that were not acknowledged in time, and whose
   // elements must therefore be put back.
   [[nodiscard]] std::vector<std::string_view> expired_pop_ids(Stamp now) const;
-  [[nodiscard]] const std::map<uint64_t, SubscribedNode>& listeners() const { return listeners_; }
+  [[nodiscard]] const std::map<uint64_t, SubscribedNode>& subscribed_nodes() const {
+    return subscribed_nodes_;
+  }
   [[nodiscard]] uint64_t subscriptions_of(uint64_t listener) const;
   [[nodiscard]] const EvictionState& eviction() const { return eviction_; }
   void check_invariants() const;
@@ -168,16 +172,16 @@ class RedisRows {
   void put(std::string_view key, std::string_view record) { put(table_.locate(key), record); }
   void erase(std::string_view key) { erase(table_.locate(key)); }
   void note_erased(std::string_view key, std::string_view record);
-  void drop_prefix(const std::string& prefix, uint64_t at_once);
+  void drop_prefix(const std::string& prefix, uint64_t immediate_rows_max);
   // Erases rows with the prefix until `left` steps are used up. Every `rows_per_step` rows cost a
   // step, and so do every 8 KiB. Returns true if no row with the prefix remains.
   [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& left);
 
   Table& table_;
-  const ChangeSequencer& log_;
+  const ChangeSequencer& sequencer_;
   ChangeCost change_cost_;
-  uint64_t garbage_ = 0;
-  std::map<uint64_t, SubscribedNode> listeners_;
+  uint64_t garbage_count_ = 0;
+  std::map<uint64_t, SubscribedNode> subscribed_nodes_;
   EvictionState eviction_;
   DeadlineQueue unacked_pops_;
 };

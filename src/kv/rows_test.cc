@@ -25,8 +25,8 @@ class RedisRowsTest : public ::testing::Test {
   }
 
   Table table;
-  ChangeSequencer log;
-  RedisRows rows{table, log};
+  ChangeSequencer sequencer;
+  RedisRows rows{table, sequencer};
 };
 
 TEST_F(RedisRowsTest, a_small_collection_is_deleted_at_once_and_a_large_one_incrementally) {
@@ -63,11 +63,11 @@ TEST_F(RedisRowsTest, only_the_last_pop_of_a_connection_stays_unacknowledged) {
 TEST_F(RedisRowsTest, a_subscriber_is_tracked_until_it_unsubscribes) {
   const std::string key = meta_row_key(redis::MetaRowKind::kSubscriptions, "cnews12345678");
   const uint64_t listener = redis::listener_of(key);
-  log.begin_command(Stamp::from_micros(5));
+  sequencer.begin_command(Stamp::from_micros(5));
   put(key);
-  EXPECT_EQ(rows.listeners().at(listener).subscribed_at, Stamp::from_micros(5));
+  EXPECT_EQ(rows.subscribed_nodes().at(listener).subscribed_at, Stamp::from_micros(5));
   EXPECT_EQ(rows.unsubscribe(listener), 1u);
-  EXPECT_TRUE(rows.listeners().empty());
+  EXPECT_TRUE(rows.subscribed_nodes().empty());
   EXPECT_EQ(table.size(), 0u);
 }
 
@@ -80,7 +80,7 @@ TEST_F(RedisRowsTest, eviction_follows_the_stored_policy_setting) {
   EXPECT_FALSE(eviction.may_evict(KeyspaceId(8), 1));
   put(key, "allkeys-lru");
   EXPECT_TRUE(eviction.may_evict(KeyspaceId(7), 0));
-  eviction.note_use("k", Stamp() + Duration::millis(4));
+  eviction.record_access("k", Stamp() + Duration::millis(4));
   EXPECT_EQ(eviction.age_of("k", Stamp() + Duration::millis(44)), 10u);
   put(key, "noeviction");
   EXPECT_TRUE(eviction.policies().empty());

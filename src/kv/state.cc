@@ -28,9 +28,9 @@ uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
 
 State::State(const Options& options)
     : table_(redis::kRowMark),
-      log_(options.history_bytes_max),
+      sequencer_(options.history_bytes_max),
       redis_(std::make_unique<RedisExecutor>(
-          keys_, log_, rows_, undo_,
+          keys_, sequencer_, rows_, undo_,
           RedisExecutor::Options{options.make_interpreter, options.budget, options.large_replies})),
       cleanup_items_(options.cleanup_items) {}
 
@@ -38,8 +38,8 @@ State::~State() = default;
 
 Result<Command> State::decode_command(std::string_view bytes) {
   Result<kv::Command> command = kv::decode_command(bytes);
-  if (const RedisBatch* const run = command.ok() ? run_of(*command) : nullptr) {
-    if (Status status = run->check_known(); !status.ok()) {
+  if (const RedisBatch* const batch = command.ok() ? redis_batch_of(*command) : nullptr) {
+    if (Status status = batch->check_supported(); !status.ok()) {
       command = std::move(status);
     }
   }
@@ -62,7 +62,7 @@ Answer State::run(const V& command, const ApplyContext& context) {
     // Record the fencing token before the command runs. The token proves that this client is the
     // newest holder of the lock, so older tokens must be rejected even if the command fails.
     const KeyspaceId keyspace = std::visit([](const auto& op) { return op.keyspace; }, command.op);
-    RETURN_IF_ERROR(pass_fence(keys_, keyspace, command.fence, context.at));
+    RETURN_IF_ERROR(check_and_record_fence(keys_, keyspace, command.fence, context.at));
     return std::visit([&](const auto& op) { return run(op, context); }, command.op);
   } else if constexpr (std::is_same_v<V, RateLimit>) {
     return take_tokens(keys_, command, context.at);
@@ -91,18 +91,18 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 
 // A Put bypasses the Command and Answer variants, because constructing, moving and destroying them
 // costs as much as the update of the table.
-bool State::apply_quickly(std::string_view bytes, const ApplyContext& context,
-                          std::string* answer) {
+bool State::try_fast_apply(std::string_view bytes, const ApplyContext& context,
+                           std::string* answer) {
   Put put;
   if (!decode(bytes, put)) {
     return false;
   }
-  PutResult written;
+  PutResult put_result;
   const Status refusal =
-      begin(context) ? key_commands_.put(put, context, written) : Status(Reason::kOverloaded);
+      begin(context) ? key_commands_.put(put, context, put_result) : Status(Reason::kOverloaded);
   if (answer != nullptr) {
     if (refusal.ok()) {
-      kv::encode(written, *answer);
+      kv::encode(put_result, *answer);
     } else {
       encode_status(refusal, *answer);
     }
@@ -126,9 +126,9 @@ Answer State::query(const Query& query, Stamp now) const {
 
 // ---- Redis --------------------------------------------------------------------------------------
 
-redis::Outcome State::read(const RedisBatch& run, redis::Arguments words, Stamp now,
+redis::Outcome State::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                            redis::ReplyWriter& reply, redis::LookupCounters& lookups) const {
-  return redis_->read(run, words, now, reply, lookups);
+  return redis_->read(batch, words, now, reply, lookups);
 }
 
 ExecutionMode State::effort_of(std::string_view command) {
@@ -146,16 +146,16 @@ void State::speculate(std::string_view command, const ApplyContext& context,
 void State::end_speculation(Yielder* yielder) { redis_->end_speculation(yielder); }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
-  if (const auto* const listen = std::get_if<RenewSubscriptions>(&query)) {
-    if (rows_.subscriptions_of(listen->listener) > 0) {
-      out.push_back(std::to_string(listen->listener));
+  if (const auto* const renewal = std::get_if<RenewSubscriptions>(&query)) {
+    if (rows_.subscriptions_of(renewal->listener) > 0) {
+      out.push_back(std::to_string(renewal->listener));
     }
   }
 }
 
 bool State::has_subject(std::string_view subject) const {
   uint64_t listener = 0;
-  return read_whole(subject, listener) && rows_.subscriptions_of(listener) > 0;
+  return parse_whole_number(subject, listener) && rows_.subscriptions_of(listener) > 0;
 }
 
 // ---- scheduling of background work --------------------------------------------------------------
@@ -178,7 +178,7 @@ Stamp State::next_due() const {
 //
 //   - Eviction may delay expiry by up to kExpiryDelayMax.
 //   - Half of the calls try other work first. The microseconds of `now` serve as the coin flip.
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
   ExpiryDecision step;
@@ -189,7 +189,7 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
     kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
   } else if (turn >= 4 || expiry > now ||
              (expiry > now - kExpiryDelayMax && redis_->is_eviction_due())) {
-    step = redis_->due_step(now, heard, cleanup_items_);
+    step = redis_->due_step(now, heartbeats, cleanup_items_);
   }
   if (step.command.empty() && expiry <= now) {
     step = {};
@@ -220,11 +220,11 @@ std::string State::due_command(Stamp now) const {
 
 void State::prefetch_self(int step) const {
   if (step == 0) {
-    fetch_whole(*this);
+    prefetch_object(*this);
   } else if (step == 1) {
     table_.prefetch_roots();
     history().prefetch_block();
-    spaces_.prefetch();
+    keyspaces_.prefetch();
   } else {
     table_.prefetch_ends();
     history().prefetch_end();
@@ -253,21 +253,21 @@ std::unique_ptr<SnapshotSource> State::freeze() {
 void State::restore_begin() {
   ASSERT(undo_.is_idle(), "cannot restore during a command or a speculative execution");
   table_.restore_begin(kImageHeaderBytes);
-  log_.reset({});
+  sequencer_.reset({});
   keys_.clear();
-  keyspace_commands_.find_work();
+  keyspace_commands_.recompute_pending_work();
 }
 
 bool State::on_header(std::string_view header) {
   Reader reader(header);
   const uint8_t version = reader.u8();
-  log_.reset(Revision(reader.u64()));
+  sequencer_.reset(Revision(reader.u64()));
   return version == kImageVersion;
 }
 
 Status State::restore_end() {
   RETURN_IF_ERROR(table_.restore_end());
-  keyspace_commands_.find_work();
+  keyspace_commands_.recompute_pending_work();
   return Status::success();
 }
 
@@ -288,13 +288,14 @@ size_t State::memory_bytes() const {
 // push a history above that size, and counting the excess would trigger further evictions.
 State::MemoryStats State::memory() const {
   const uint64_t records = record_memory_bytes();
-  const uint64_t evictable = spaces_.evictable_bytes();
-  return {.used_bytes = records + rows_.memory_bytes() +
-                        std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
-                        std::min(messages().memory_bytes(), limits::kKvHistoryBytesMax),
-          .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, spaces_.key_bytes()),
-          .evicted_keys = redis_->evicted_keys(),
-          .expired_keys = keys_.expired_keys()};
+  const uint64_t evictable = keyspaces_.evictable_bytes();
+  return {
+      .used_bytes = records + rows_.memory_bytes() +
+                    std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
+                    std::min(messages().memory_bytes(), limits::kKvHistoryBytesMax),
+      .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, keyspaces_.key_bytes()),
+      .evicted_keys = redis_->evicted_keys(),
+      .expired_keys = keys_.expired_keys()};
 }
 
 SetEvictionTarget State::shrink_by(uint64_t bytes) const {

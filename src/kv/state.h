@@ -73,8 +73,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // A fast path for Put, the most frequent command: decodes it, applies it and encodes the answer.
   // Returns false, and does nothing, for any other command. See the concept `HasFastPath` in
   // registry.h.
-  [[nodiscard]] bool apply_quickly(std::string_view bytes, const ApplyContext& context,
-                                   std::string* answer);
+  [[nodiscard]] bool try_fast_apply(std::string_view bytes, const ApplyContext& context,
+                                    std::string* answer);
   // The hooks for speculative execution and prefetching. They are documented in the interface
   // AnyMachine (state/machine.h).
   [[nodiscard]] static ExecutionMode effort_of(std::string_view command);
@@ -100,30 +100,32 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Like get(), but keeps the items from earlier calls valid, so that several keys can be read
   // together. The items stay valid until the next get() or query(). An item includes the key's
   // value only if `query.with_value` is set.
-  [[nodiscard]] Item get_more(const Get& query, Stamp now) const {
-    return queries_.get_more(query, now);
+  [[nodiscard]] Item get_additional(const Get& query, Stamp now) const {
+    return queries_.get_additional(query, now);
   }
-  // Runs one Redis command as a read, using the keyspace and rights in `run`. If the outcome is
+  // Runs one Redis command as a read, using the keyspace and rights in `batch`. If the outcome is
   // kDone, the command's keyspace hits and misses are added to `lookups`.
-  [[nodiscard]] redis::Outcome read(const RedisBatch& run, redis::Arguments words, Stamp now,
+  [[nodiscard]] redis::Outcome read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                                     redis::ReplyWriter& reply,
                                     redis::LookupCounters& lookups) const;
 
-  [[nodiscard]] Revision revision() const { return log_.revision(); }
+  [[nodiscard]] Revision revision() const { return sequencer_.revision(); }
   [[nodiscard]] const Table& table() const { return table_; }
-  [[nodiscard]] const ChangeHistory& history() const { return log_.history(); }
-  [[nodiscard]] const ChangeHistory& messages() const { return log_.messages(); }
+  [[nodiscard]] const ChangeHistory& history() const { return sequencer_.history(); }
+  [[nodiscard]] const ChangeHistory& messages() const { return sequencer_.messages(); }
   // The usage of one keyspace, as in the answer to Stats but without the group's revisions.
-  [[nodiscard]] KeyspaceUsage usage(KeyspaceId keyspace) const { return spaces_.usage(keyspace); }
+  [[nodiscard]] KeyspaceUsage usage(KeyspaceId keyspace) const {
+    return keyspaces_.usage(keyspace);
+  }
   // The number of keys and bytes in all keyspaces.
-  [[nodiscard]] KeyspaceUsage usage() const { return spaces_.usage(); }
+  [[nodiscard]] KeyspaceUsage usage() const { return keyspaces_.usage(); }
   // True if the keyspace was dropped and its last key is gone.
-  [[nodiscard]] bool is_removed(KeyspaceId keyspace) const { return queries_.is_removed(keyspace); }
+  [[nodiscard]] bool is_dropped(KeyspaceId keyspace) const { return queries_.is_dropped(keyspace); }
 
   // Returns the time at which background work is next due. It is capped at the year 2262, so that
   // the time until then fits into a Duration.
   [[nodiscard]] Stamp next_due() const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
   // A node process keeps its Pub/Sub subscriptions alive with heartbeats, like a lease. If `query`
   // is such a heartbeat, appends the name of that lease (its "subject": the id of the process) to
@@ -132,7 +134,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] bool has_subject(std::string_view subject) const;
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
   // command such as BLPOP.
-  [[nodiscard]] uint64_t wake_count() const { return log_.wake_count(); }
+  [[nodiscard]] uint64_t wake_count() const { return sequencer_.wake_count(); }
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin() override;
@@ -142,14 +144,14 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] Status restore_end();
   // Raises the revision to at least `floor`, and drops the history. This bypasses the log, so it
   // may only be used to prepare a backup for a restore, before the state is replicated.
-  void raise_revision(Revision floor) { log_.reset(std::max(floor, revision())); }
+  void raise_revision(Revision floor) { sequencer_.reset(std::max(floor, revision())); }
   [[nodiscard]] bool is_in_use() const { return usage().keys > 0; }
   [[nodiscard]] uint64_t digest() const { return keys_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
   [[nodiscard]] uint64_t steps() const { return keys_.total_steps(); }
   [[nodiscard]] bool has_indexes(KeyspaceId keyspace) const {
-    return !indexes_.of(keyspace).empty();
+    return !indexes_.indexes_of(keyspace).empty();
   }
   [[nodiscard]] size_t memory_bytes() const;
   struct MemoryStats {
@@ -174,22 +176,23 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // The memory that the table's records and expiry queues occupy on this replica. It is roughly
   // proportional to the table's logical size, nominal_bytes().
   [[nodiscard]] uint64_t record_memory_bytes() const {
-    return table_.used_bytes() + keys_.due().used_bytes() + keys_.fields_due().used_bytes();
+    return table_.used_bytes() + keys_.expiry_queue().used_bytes() +
+           keys_.field_expiry_queue().used_bytes();
   }
   bool on_header(std::string_view header) override;
   bool on_restored(std::string_view key, std::string_view record) override {
-    return keys_.derive(key, record, 1);
+    return keys_.update_derived_state(key, record, 1);
   }
 
   Table table_;
-  ChangeSequencer log_;
-  RedisRows rows_{table_, log_};
-  KeyspaceTable spaces_{table_, rows_.eviction()};
+  ChangeSequencer sequencer_;
+  RedisRows rows_{table_, sequencer_};
+  KeyspaceTable keyspaces_{table_, rows_.eviction()};
   SecondaryIndexes indexes_{table_};
-  KeyStore keys_{table_, log_, rows_, spaces_, indexes_};
-  UndoLog undo_{table_, log_, keys_};
+  KeyStore keys_{table_, sequencer_, rows_, keyspaces_, indexes_};
+  UndoLog undo_{table_, sequencer_, keys_};
   KeyCommandExecutor key_commands_{keys_};
-  KeyspaceExecutor keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
+  KeyspaceExecutor keyspace_commands_{keys_, sequencer_, rows_, keyspaces_, indexes_};
   KeyQueryExecutor queries_{keys_};
   std::unique_ptr<RedisExecutor> redis_;
   // work() counts the table lookups and cursor steps that block the event loop. This is the number

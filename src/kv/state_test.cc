@@ -54,7 +54,7 @@ class KvScript final : public testing::TranscriptInterpreter {
 
  private:
   static std::unique_ptr<AnyMachine> make() {
-    return host<State>(State::Options{.history_bytes_max = 4'096});
+    return make_machine_adapter<State>(State::Options{.history_bytes_max = 4'096});
   }
 
   Answer apply(const Line& line, const Command& command) {
@@ -72,10 +72,10 @@ class KvScript final : public testing::TranscriptInterpreter {
       return status.to_string();
     }
     const RedisTranslator operations(request);
-    const Answer answer = apply(line, Command(operations.run()));
-    const RedisBatchResult* const ran = std::get_if<RedisBatchResult>(&answer);
-    return ran == nullptr ? shown(answer)
-                          : AnswerPrinter(now_).text_of(operations.decoder().decode(*ran));
+    const Answer answer = apply(line, Command(operations.batch()));
+    const RedisBatchResult* const result = std::get_if<RedisBatchResult>(&answer);
+    return result == nullptr ? shown(answer)
+                             : AnswerPrinter(now_).text_of(operations.decoder().decode(*result));
   }
 
   // Applies due commands as the leader does, until none is left.
@@ -112,7 +112,7 @@ class KvScript final : public testing::TranscriptInterpreter {
     if (line.has("until")) {
       return {Expiration::Kind::kUntil, testing::parse_duration_micros(line.option("until"))};
     }
-    return has_word(line, "keep") ? Expiration::keep() : otherwise;
+    return has_word(line, "keep") ? Expiration::keep_ttl() : otherwise;
   }
   static WriteCondition condition_of(const Line& line) {
     if (line.has("version")) {
@@ -145,17 +145,14 @@ class KvScript final : public testing::TranscriptInterpreter {
   }
 
   std::optional<Txn::Op> make_op(const Line& line) {
-    const KeyspaceId space = keyspace_of(line);
+    const KeyspaceId keyspace = keyspace_of(line);
     if (line.verb == "put") {
-      return Put{space,
-                 line.arg(0),
-                 line.arg(1),
-                 lifetime_of(line, {}),
-                 condition_of(line),
-                 has_word(line, "previous")};
+      return Put{keyspace,           line.arg(0),
+                 line.arg(1),        lifetime_of(line, {}),
+                 condition_of(line), has_word(line, "previous")};
     }
     if (line.verb == "delete") {
-      return Delete{space, line.arg(0), condition_of(line), has_word(line, "previous")};
+      return Delete{keyspace, line.arg(0), condition_of(line), has_word(line, "previous")};
     }
     if (line.verb == "touch" || line.verb == "persist") {
       static const std::map<std::string, Touch::TtlCondition> kWhens = {
@@ -164,20 +161,20 @@ class KvScript final : public testing::TranscriptInterpreter {
           {"ending", Touch::TtlCondition::kIfEnding},
           {"later", Touch::TtlCondition::kIfLater},
           {"sooner", Touch::TtlCondition::kIfSooner}};
-      return Touch{space, line.arg(0), lifetime_of(line, {}), kWhens.at(line.option("if", ""))};
+      return Touch{keyspace, line.arg(0), lifetime_of(line, {}), kWhens.at(line.option("if", ""))};
     }
     if (line.verb == "incr") {
-      return Increment{space, line.arg(0), signed_option(line, "by", 1),
-                       lifetime_of(line, Expiration::keep())};
+      return Increment{keyspace, line.arg(0), signed_option(line, "by", 1),
+                       lifetime_of(line, Expiration::keep_ttl())};
     }
     if (line.verb == "append") {
-      return Append{space, line.arg(0), line.arg(1)};
+      return Append{keyspace, line.arg(0), line.arg(1)};
     }
     if (line.verb == "set_range") {
-      return SetRange{space, line.arg(0), line.arg_number(1), line.arg(2)};
+      return SetRange{keyspace, line.arg(0), line.arg_number(1), line.arg(2)};
     }
     if (line.verb == "get") {
-      return Get{space, line.arg(0), !has_word(line, "bare")};
+      return Get{keyspace, line.arg(0), !has_word(line, "bare")};
     }
     return std::nullopt;
   }
@@ -205,27 +202,27 @@ class KvScript final : public testing::TranscriptInterpreter {
 
   std::string commands_;
   Command make_command(const Line& line) {
-    const KeyspaceId space = keyspace_of(line);
+    const KeyspaceId keyspace = keyspace_of(line);
     if (line.verb == "put") {
       return std::get<Put>(*make_op(line));
     }
     if (line.verb == "redis") {
       commands_.clear();
       redis::append_command(keys_of(line), commands_);
-      return kv::RedisBatch{.keyspace = space, .commands = commands_};
+      return kv::RedisBatch{.keyspace = keyspace, .commands = commands_};
     }
     if (line.verb == "put_many") {
-      PutMany command{space, line.option("if", "") == "absent", {}};
+      PutMany command{keyspace, line.option("if", "") == "absent", {}};
       for (size_t at = 0; at + 1 < line.args.size(); at += 2) {
         command.items.push_back({line.args[at], line.args[at + 1], lifetime_of(line, {})});
       }
       return command;
     }
     if (line.verb == "delete_range") {
-      return DeleteRange{space, range_of(line), line.option_number("limit", 0)};
+      return DeleteRange{keyspace, range_of(line), line.option_number("limit", 0)};
     }
     if (line.verb == "rate_limit") {
-      return RateLimit{space,
+      return RateLimit{keyspace,
                        line.arg(0),
                        line.option_number("burst"),
                        line.option_number("tokens", 1),
@@ -233,20 +230,20 @@ class KvScript final : public testing::TranscriptInterpreter {
                        line.option_number("cost", 1)};
     }
     if (line.verb == "set_keyspace") {
-      return SetKeyspace{space, line.option_number("revision"), line.option_number("keys", 0),
+      return SetKeyspace{keyspace, line.option_number("revision"), line.option_number("keys", 0),
                          line.option_number("bytes", 0)};
     }
     if (line.verb == "set_compression") {
-      return SetCompression{space, line.option_number("revision"), line.option_number("above")};
+      return SetCompression{keyspace, line.option_number("revision"), line.option_number("above")};
     }
     if (line.verb == "create_index") {
-      return CreateIndex{space, line.arg(0), line.arg(1), has_word(line, "unique")};
+      return CreateIndex{keyspace, line.arg(0), line.arg(1), has_word(line, "unique")};
     }
     if (line.verb == "drop_index") {
-      return DropIndex{space, line.arg(0)};
+      return DropIndex{keyspace, line.arg(0)};
     }
     if (line.verb == "drop_keyspace") {
-      return DropKeyspace{space};
+      return DropKeyspace{keyspace};
     }
     if (line.verb == "tend") {
       return Cleanup{line.option_number("limit")};
@@ -315,15 +312,15 @@ class KvScript final : public testing::TranscriptInterpreter {
   }
 
   std::optional<Query> make_query(const Line& line) {
-    const KeyspaceId space = keyspace_of(line);
+    const KeyspaceId keyspace = keyspace_of(line);
     if (line.verb == "get") {
-      return Get{space, line.arg(0), !has_word(line, "bare")};
+      return Get{keyspace, line.arg(0), !has_word(line, "bare")};
     }
     if (line.verb == "get_many") {
-      return GetMany{space, keys_of(line)};
+      return GetMany{keyspace, keys_of(line)};
     }
     if (line.verb == "scan") {
-      return Scan{space,
+      return Scan{keyspace,
                   range_of(line),
                   has_word(line, "backwards"),
                   !has_word(line, "bare"),
@@ -331,7 +328,7 @@ class KvScript final : public testing::TranscriptInterpreter {
                   line.option_number("bytes", 0)};
     }
     if (line.verb == "changes") {
-      return Changes{space, begin_ = line.option("prefix", ""),
+      return Changes{keyspace, begin_ = line.option("prefix", ""),
                      Revision(line.option_number("after", 0)), line.option_number("limit", 0),
                      line.option_number("bytes", 0)};
     }
@@ -340,10 +337,10 @@ class KvScript final : public testing::TranscriptInterpreter {
                             line.option_number("limit", 0), line.option_number("bytes", 0)};
     }
     if (line.verb == "stats") {
-      return Stats{space};
+      return Stats{keyspace};
     }
     if (line.verb == "indexes") {
-      return Indexes{space};
+      return Indexes{keyspace};
     }
     if (line.verb == "find") {
       return make_find(line);
@@ -367,10 +364,12 @@ class KvScript final : public testing::TranscriptInterpreter {
       }
       if (name == "equals" || name == "from" || name == "above") {
         begin_ = name == "above" ? prefix_end(ordered) : ordered;
-        end_ = name == "equals" ? prefix_end(ordered) : end_.empty() ? end_of_kind(ordered) : end_;
+        end_ = name == "equals" ? prefix_end(ordered)
+               : end_.empty()   ? type_upper_bound(ordered)
+                                : end_;
       } else {
         end_ = name == "to" ? prefix_end(ordered) : ordered;
-        begin_ = begin_.empty() ? begin_of_kind(ordered) : begin_;
+        begin_ = begin_.empty() ? type_lower_bound(ordered) : begin_;
       }
     }
     return Find{keyspace_of(line),

@@ -17,12 +17,12 @@ class StringPatchTest : public ::testing::Test {
  protected:
   using Words = std::vector<std::string>;
 
-  const State& state() const { return rig_.leader.machine(); }
-  Item item() const { return state().get({}, "k", rig_.now); }
+  const State& state() const { return harness_.leader.machine(); }
+  Item item() const { return state().get({}, "k", harness_.now); }
   Answer apply(const Command& command) {
     std::string bytes;
     encode(command, bytes);
-    return decode_answer(rig_.apply(bytes));
+    return decode_answer(harness_.apply(bytes));
   }
   void run_transaction(const std::vector<Words>& all) {
     std::string commands;
@@ -35,18 +35,18 @@ class StringPatchTest : public ::testing::Test {
   std::string read(const std::vector<std::string_view>& words) {
     std::string commands;
     redis::append_command(words, commands);
-    const Answer answer = state().query(RedisBatch{.commands = commands}, rig_.now);
+    const Answer answer = state().query(RedisBatch{.commands = commands}, harness_.now);
     return std::string(std::get<RedisBatchResult>(answer).replies);
   }
   std::string image() {
     std::string bytes;
-    for (const auto source = rig_.leader.freeze(); source->next(1 << 20, bytes);) {
+    for (const auto source = harness_.leader.freeze(); source->next(1 << 20, bytes);) {
     }
     return bytes;
   }
   void restore(std::string_view bytes) {
-    rig_.leader.restore_begin();
-    EXPECT_TRUE(rig_.leader.restore_piece(bytes).ok() && rig_.leader.restore_end().ok());
+    harness_.leader.restore_begin();
+    EXPECT_TRUE(harness_.leader.restore_piece(bytes).ok() && harness_.leader.restore_end().ok());
   }
 
   // Returns a random command on the key "k", and makes the same change in `model`.
@@ -77,7 +77,7 @@ class StringPatchTest : public ::testing::Test {
     return words;
   }
 
-  redis::Harness rig_;
+  redis::Harness harness_;
   Prng prng_{testing::seed(29)};
 };
 
@@ -86,7 +86,7 @@ TEST_F(StringPatchTest, random_changes_agree_with_a_model_across_rollbacks_and_s
   for (uint64_t round = 1; round <= 1'000; ++round) {
     apply(SetCompression{.revision = round, .above = prng_.below(2) * 1'000});
     const std::string before = image();
-    std::unique_ptr<SnapshotSource> snapshot = rig_.leader.freeze();
+    std::unique_ptr<SnapshotSource> snapshot = harness_.leader.freeze();
     std::string changed = model;
     std::vector<Words> commands = {any_change(changed), any_change(changed), any_change(changed)};
     const bool is_undone = prng_.bernoulli(1, 3);
@@ -110,11 +110,11 @@ TEST_F(StringPatchTest, random_changes_agree_with_a_model_across_rollbacks_and_s
 }
 
 TEST_F(StringPatchTest, a_change_in_place_is_one_version_whose_event_omits_the_value) {
-  rig_.run({"set", "k", std::string(kInPlaceBytesMin - 1, 'v'), "ex", "9"});
-  rig_("append k x");
-  rig_("bitfield k set u8 0 65 set u8 #3000 66");
-  EXPECT_EQ(rig_("ttl k"), ":9");
-  const auto list = std::get<ChangeList>(state().query(Changes{}, rig_.now));
+  harness_.run({"set", "k", std::string(kInPlaceBytesMin - 1, 'v'), "ex", "9"});
+  harness_("append k x");
+  harness_("bitfield k set u8 0 65 set u8 #3000 66");
+  EXPECT_EQ(harness_("ttl k"), ":9");
+  const auto list = std::get<ChangeList>(state().query(Changes{}, harness_.now));
   ASSERT_EQ(list.changes.size(), 3u);
   EXPECT_TRUE(!list.changes[1].value_omitted && list.changes[1].value.ends_with("vx"));
   const Change last{.revision = item().modified, .key = "k", .version = 3, .value_omitted = true};
@@ -125,28 +125,28 @@ TEST_F(StringPatchTest, a_change_in_place_is_one_version_whose_event_omits_the_v
 TEST_F(StringPatchTest, a_unique_index_sees_a_change_of_part_of_a_large_document) {
   apply(CreateIndex{.index = "ids", .path = "id", .unique = true});
   apply(Cleanup{10});
-  rig_(R"(set other {"id":1})");
-  rig_(R"(set k {"id":2,"text":")" + std::string(9'000, 'x') + R"("})");
-  EXPECT_TRUE(rig_("setrange k 6 1").starts_with("-EXISTS"));
-  EXPECT_TRUE(rig_("setrange k 6 3").starts_with(':'));
-  EXPECT_EQ(rig_(R"(set other {"id":2})"), "+OK");
+  harness_(R"(set other {"id":1})");
+  harness_(R"(set k {"id":2,"text":")" + std::string(9'000, 'x') + R"("})");
+  EXPECT_TRUE(harness_("setrange k 6 1").starts_with("-EXISTS"));
+  EXPECT_TRUE(harness_("setrange k 6 3").starts_with(':'));
+  EXPECT_EQ(harness_(R"(set other {"id":2})"), "+OK");
 }
 
 TEST_F(StringPatchTest, a_string_cannot_grow_in_place_beyond_the_quota) {
   apply(SetKeyspace{.revision = 1, .bytes_max = 9'002});
-  rig_("setrange k 8999 x");
-  EXPECT_TRUE(rig_("append k yz").starts_with('-'));
-  EXPECT_EQ(rig_("append k y"), ":9001");
+  harness_("setrange k 8999 x");
+  EXPECT_TRUE(harness_("append k yz").starts_with('-'));
+  EXPECT_EQ(harness_("append k y"), ":9001");
 }
 
 TEST_F(StringPatchTest, a_series_of_appends_rarely_moves_the_string) {
-  rig_.checks_invariants = false;
-  rig_("setrange k 100000 x");
+  harness_.checks_invariants = false;
+  harness_("setrange k 100000 x");
   int moves = 0;
   for (int count = 0; count < 1'000; ++count) {
     const char* const before = item().value.data();
     // A script is undone once, and then applied.
-    rig_.run({"eval", "redis.call('append', 'k', ARGV[1])", "0", std::string(100, 'x')});
+    harness_.run({"eval", "redis.call('append', 'k', ARGV[1])", "0", std::string(100, 'x')});
     moves += item().value.data() != before;
   }
   EXPECT_EQ(item().value_bytes, 200'001u);
@@ -156,13 +156,13 @@ TEST_F(StringPatchTest, a_series_of_appends_rarely_moves_the_string) {
 TEST_F(StringPatchTest, single_additions_give_the_same_hyperloglog_as_one_large_addition) {
   Words all = {"pfadd", "whole"};
   for (int number = 1; number <= 2'500; ++number) {
-    rig_.run({"pfadd", "k", all.emplace_back(std::to_string(prng_.next()))});
+    harness_.run({"pfadd", "k", all.emplace_back(std::to_string(prng_.next()))});
     if (number % 100 == 0) {
-      rig_.run(all);
-      ASSERT_EQ(read({"pfcount", "k"}), rig_.run({"pfcount", "whole"})) << number;
+      harness_.run(all);
+      ASSERT_EQ(read({"pfcount", "k"}), harness_.run({"pfcount", "whole"})) << number;
     }
   }
-  EXPECT_TRUE(rig_("get k") == rig_("get whole"));
+  EXPECT_TRUE(harness_("get k") == harness_("get whole"));
 }
 
 TEST_F(StringPatchTest, a_cached_cardinality_survives_neither_a_rollback_nor_a_restore) {
@@ -172,7 +172,7 @@ TEST_F(StringPatchTest, a_cached_cardinality_survives_neither_a_rollback_nor_a_r
   for (const auto source = other.leader.freeze(); source->next(1 << 20, bytes);) {
   }
   run_transaction({{"pfadd", "k", "a"}, {"pfcount", "k"}, {"set", "", "refused"}});
-  rig_("pfadd k a b");
+  harness_("pfadd k a b");
   EXPECT_EQ(read({"pfcount", "k"}), ":2\r\n");
   EXPECT_EQ(read({"pfcount", "k"}), ":2\r\n");
   restore(bytes);
@@ -181,12 +181,12 @@ TEST_F(StringPatchTest, a_cached_cardinality_survives_neither_a_rollback_nor_a_r
 
 TEST_F(StringPatchTest, a_script_reads_parts_of_several_compressed_values) {
   apply(SetCompression{.revision = 1, .above = 1'000});
-  rig_.run({"mset", "a", std::string(5'000, 'a'), "b", std::string(5'000, 'b')});
+  harness_.run({"mset", "a", std::string(5'000, 'a'), "b", std::string(5'000, 'b')});
   EXPECT_GT(state().usage().saved_bytes, 0u);
   const std::string script =
       "return redis.call('getrange', 'a', -2, -1) .. redis.call('getrange', 'b', 0, 1)";
-  EXPECT_EQ(rig_.run({"eval", script, "0"}), "$4\r\naabb\r\n");
-  EXPECT_EQ(rig_("strlen a"), ":5000");
+  EXPECT_EQ(harness_.run({"eval", script, "0"}), "$4\r\naabb\r\n");
+  EXPECT_EQ(harness_("strlen a"), ":5000");
 }
 
 }  // namespace

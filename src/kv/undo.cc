@@ -16,21 +16,21 @@ constexpr size_t kUndoBytesPerStep = 256;
 
 void UndoLog::begin() {
   table_.set_journal(&journal_);
-  marks_.push_back({journal_.size(), log_.mark()});
+  savepoints_.push_back({journal_.size(), sequencer_.savepoint()});
 }
 
 void UndoLog::end() {
-  marks_.pop_back();
-  if (marks_.empty()) {
+  savepoints_.pop_back();
+  if (savepoints_.empty()) {
     table_.set_journal(nullptr);
     journal_.clear();
   }
 }
 
 void UndoLog::undo(Yielder* yielder) {
-  const Savepoint mark = marks_.back();
+  const Savepoint savepoint = savepoints_.back();
   table_.set_journal(nullptr);  // the rollback itself must not be journaled
-  for (size_t steps = 0; journal_.size() > mark.journal; journal_.remove_last()) {
+  for (size_t steps = 0; journal_.size() > savepoint.journal; journal_.remove_last()) {
     steps += 1 + restore(journal_.last()) / kUndoBytesPerStep;
     if (yielder != nullptr && steps >= kUndoStepsPerYield) {
       steps = 0;
@@ -39,34 +39,34 @@ void UndoLog::undo(Yielder* yielder) {
     }
   }
   table_.set_journal(&journal_);
-  log_.return_to(mark.log);
+  sequencer_.roll_back_to(savepoint.sequencer);
   end();
 }
 
 // Undoes one change. Returns the number of bytes that it has removed and written.
-size_t UndoLog::restore(const UndoJournal::UndoRecord& old) {
-  const auto derive = [&](std::string_view record, int64_t sign) {
-    const bool is_derived = keys_.derive(old.key, record, sign);
+size_t UndoLog::restore(const UndoJournal::UndoRecord& undo_record) {
+  const auto update_derived_state = [&](std::string_view record, int64_t sign) {
+    const bool is_derived = keys_.update_derived_state(undo_record.key, record, sign);
     ASSERT(is_derived, "the rollback found an invalid record");
   };
-  Table::LookupHint place = table_.locate(old.key);
+  Table::LookupHint hint = table_.locate(undo_record.key);
   size_t bytes = 0;
-  if (place.found()) {
-    bytes = table_.record(place).size();
-    derive(table_.record(place), -1);
+  if (hint.found()) {
+    bytes = table_.record(hint).size();
+    update_derived_state(table_.record(hint), -1);
   }
-  if (old.patch.has_value()) {
-    table_.patch(place, *old.patch);
-    derive(table_.record(place), 1);
-    return bytes - old.patch->record_bytes + 2 * old.patch->bytes.size();
+  if (undo_record.patch.has_value()) {
+    table_.patch(hint, *undo_record.patch);
+    update_derived_state(table_.record(hint), 1);
+    return bytes - undo_record.patch->record_bytes + 2 * undo_record.patch->bytes.size();
   }
-  if (!old.record.has_value()) {
-    table_.erase(place);
+  if (!undo_record.record.has_value()) {
+    table_.erase(hint);
     return bytes;
   }
-  derive(*old.record, 1);
-  table_.put(place, {*old.record, {}});
-  return bytes + old.record->size();
+  update_derived_state(*undo_record.record, 1);
+  table_.put(hint, {*undo_record.record, {}});
+  return bytes + undo_record.record->size();
 }
 
 }  // namespace quorate::kv

@@ -20,8 +20,8 @@ namespace quorate::kv {
 
 class UndoLog {
  public:
-  UndoLog(Table& table, ChangeSequencer& log, KeyStore& keys)
-      : table_(table), log_(log), keys_(keys) {}
+  UndoLog(Table& table, ChangeSequencer& sequencer, KeyStore& keys)
+      : table_(table), sequencer_(sequencer), keys_(keys) {}
 
   // begin() sets a savepoint. end() removes the last savepoint and keeps the changes made since
   // then. Savepoints may be nested.
@@ -31,21 +31,21 @@ class UndoLog {
   // through `yielder`, unless that is null.
   void undo(Yielder* yielder);
 
-  [[nodiscard]] bool is_idle() const { return marks_.empty() && journal_.size() == 0; }
+  [[nodiscard]] bool is_idle() const { return savepoints_.empty() && journal_.size() == 0; }
 
  private:
   struct Savepoint {
     size_t journal;
-    ChangeSequencer::Savepoint log;
+    ChangeSequencer::Savepoint sequencer;
   };
 
-  [[nodiscard]] size_t restore(const UndoJournal::UndoRecord& old);
+  [[nodiscard]] size_t restore(const UndoJournal::UndoRecord& undo_record);
 
   Table& table_;
-  ChangeSequencer& log_;
+  ChangeSequencer& sequencer_;
   KeyStore& keys_;
   UndoJournal journal_;
-  std::vector<Savepoint> marks_;
+  std::vector<Savepoint> savepoints_;
 };
 
 }  // namespace quorate::kv

@@ -16,16 +16,16 @@ TEST_F(UndoLogTest, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, false));
   set("a", R"({"n":1})", second(200));
   const uint64_t digest = keys.digest();
-  const KeyspaceUsage usage = spaces.usage(kShop);
+  const KeyspaceUsage usage = keyspaces.usage(kShop);
   undo.begin();
   set("a", "no field");
   set("b", R"({"n":2})", second(150));
   set("c", R"({"n":3})");
   undo.undo(nullptr);
   EXPECT_EQ(keys.digest(), digest);
-  EXPECT_EQ(spaces.usage(kShop), usage);
+  EXPECT_EQ(keyspaces.usage(kShop), usage);
   EXPECT_EQ(keys.next_expiry(), second(200));
-  EXPECT_EQ(indexes.of(kShop)[0].entries, 1u);
+  EXPECT_EQ(indexes.indexes_of(kShop)[0].entries, 1u);
   EXPECT_TRUE(undo.is_idle());
 }
 
@@ -41,7 +41,7 @@ TEST_F(UndoLogTest, rolling_back_a_transaction_also_undoes_its_committed_nested_
   undo.end();
   undo.undo(nullptr);
   EXPECT_EQ(table.size(), 0u);
-  EXPECT_EQ(log.revision(), Revision());
+  EXPECT_EQ(sequencer.revision(), Revision());
 }
 
 TEST_F(UndoLogTest, a_long_undo_yields) {

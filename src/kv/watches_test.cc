@@ -18,7 +18,7 @@ using Positions = std::vector<Watches::GroupRevision>;
 class Notes final : public Watches::Sink {
  public:
   [[nodiscard]] bool has_room() const override { return room; }
-  [[nodiscard]] bool has_left() const override { return left; }
+  [[nodiscard]] bool is_disconnected() const override { return left; }
   [[nodiscard]] bool notify_on_room(UniqueFunction<void()> callback) override {
     wake = std::move(callback);
     return announces_room;
@@ -112,7 +112,7 @@ TEST_P(WatchesTest, changes_arrive_in_order_with_their_previous_values) {
   EXPECT_EQ(notes->positions.size(), 1u) << "a whole tag is one group";
   put("{a}1", "new");
   put("{b}1", "another prefix");
-  put("{a}2", "x", Expiration::lasting(Duration::seconds(1)));
+  put("{a}2", "x", Expiration::with_ttl(Duration::seconds(1)));
   remove("{a}1");
   cluster.now = cluster.now + Duration::seconds(2);
   put("{a}2", "y");

@@ -31,9 +31,9 @@ class WorkLimitTest : public ::testing::Test {
   }
   Code request_with_the_last(const TranslatedRequest& request) {
     const RedisTranslator operations(request);
-    const Answer answer = apply_with_the_last(operations.run());
-    const RedisBatchResult* const ran = std::get_if<RedisBatchResult>(&answer);
-    return ran == nullptr ? code_of(answer) : code_of(operations.decoder().decode(*ran));
+    const Answer answer = apply_with_the_last(operations.batch());
+    const RedisBatchResult* const result = std::get_if<RedisBatchResult>(&answer);
+    return result == nullptr ? code_of(answer) : code_of(operations.decoder().decode(*result));
   }
   void put(std::string_view key, size_t bytes) {
     const std::string value(bytes, 'v');
@@ -84,7 +84,7 @@ TEST_F(WorkLimitTest, a_touch_of_many_large_values_does_not_copy_them) {
   for (const std::string_view key : keys) {
     put(key, 8 * kMebibyte);
   }
-  const Expiration minute = Expiration::lasting(Duration::seconds(60));
+  const Expiration minute = Expiration::with_ttl(Duration::seconds(60));
   EXPECT_EQ(request(TouchMany{.lifetime = minute, .keys = keys}), Code::kOk);
   EXPECT_EQ(state_.usage().expiring, keys.size());
 }

@@ -23,7 +23,7 @@ struct Credentials {
   std::string user;  // empty: `secret` is a token
   std::string secret;
 
-  [[nodiscard]] bool none() const { return user.empty() && secret.empty(); }
+  [[nodiscard]] bool empty() const { return user.empty() && secret.empty(); }
 };
 
 class Authenticator {
@@ -41,18 +41,20 @@ class Authenticator {
   // Checks the credentials, and calls `done` with the Caller, or with kUnauthenticated if they are
   // invalid. A token is checked synchronously. A password that was not seen before is checked on
   // another thread. `peer` is the client's "address:port", for the audit log.
-  virtual void admit(const Credentials& credentials, std::string_view peer, Admitted done) = 0;
+  virtual void authenticate(const Credentials& credentials, std::string_view peer,
+                            Admitted done) = 0;
   // Returns the name of the keyspace that a Redis connection uses after login, or "" for the
-  // default keyspace. REQUIRES: admit() has just produced this Caller from these Credentials.
-  [[nodiscard]] virtual std::string home_of(const Credentials&, const Caller&) { return {}; }
+  // default keyspace. REQUIRES: authenticate() has just produced this Caller from these
+  // Credentials.
+  [[nodiscard]] virtual std::string login_keyspace(const Credentials&, const Caller&) { return {}; }
   // Returns an error if the caller's rights may have been revoked without this node's knowledge.
-  [[nodiscard]] virtual Status may_trust(const Caller&) const { return {}; }
+  [[nodiscard]] virtual Status check_rights_current(const Caller&) const { return {}; }
   // Returns an error if this node must not change the cluster's configuration at present, for
   // example because it cannot write its audit log.
-  [[nodiscard]] virtual Status may_change() const { return {}; }
+  [[nodiscard]] virtual Status check_config_change_allowed() const { return {}; }
   // Adds an administrative action to the audit log, whether it has succeeded or not.
-  virtual void note(std::string_view caller, std::string_view peer, std::string_view action,
-                    std::string_view outcome) = 0;
+  virtual void audit(std::string_view caller, std::string_view peer, std::string_view action,
+                     std::string_view outcome) = 0;
 };
 
 }  // namespace quorate::listener

@@ -33,13 +33,13 @@ class ByteBudget {
 
   explicit ByteBudget(size_t bytes_max) : bytes_max_(bytes_max) {}
 
-  [[nodiscard]] size_t held() const { return held_; }
-  [[nodiscard]] size_t room() const { return bytes_max_ - held_; }
+  [[nodiscard]] size_t reserved() const { return reserved_; }
+  [[nodiscard]] size_t available() const { return bytes_max_ - reserved_; }
 
  private:
   friend class ByteReservation;
   const size_t bytes_max_;
-  size_t held_ = 0;
+  size_t reserved_ = 0;
 };
 
 class ByteReservation {
@@ -48,29 +48,29 @@ class ByteReservation {
   // Takes over the reservation of `other`. Afterwards `other` has no bytes reserved, but can still
   // be used.
   ByteReservation(ByteReservation&& other) noexcept
-      : budget_(other.budget_), counted_(std::exchange(other.counted_, 0)) {}
+      : budget_(other.budget_), charged_(std::exchange(other.charged_, 0)) {}
   ByteReservation& operator=(ByteReservation&&) = delete;
-  ~ByteReservation() { budget_->held_ -= counted_; }
+  ~ByteReservation() { budget_->reserved_ -= charged_; }
 
   // Sets how many bytes the connection uses. Returns false and changes nothing if there is no room
   // for them.
-  [[nodiscard]] bool hold(size_t bytes) {
-    const size_t counted = bytes > ByteBudget::kFreeBytes ? bytes - ByteBudget::kFreeBytes : 0;
-    if (counted > counted_ && counted - counted_ > budget_->room()) {
+  [[nodiscard]] bool try_reserve(size_t bytes) {
+    const size_t charged = bytes > ByteBudget::kFreeBytes ? bytes - ByteBudget::kFreeBytes : 0;
+    if (charged > charged_ && charged - charged_ > budget_->available()) {
       return false;
     }
-    budget_->held_ = budget_->held_ - counted_ + counted;
-    counted_ = counted;
+    budget_->reserved_ = budget_->reserved_ - charged_ + charged;
+    charged_ = charged;
     return true;
   }
-  void drop() {
-    const bool held = hold(0);
-    ASSERT(held, "releasing memory must not exceed the budget");
+  void release() {
+    const bool ok = try_reserve(0);
+    ASSERT(ok, "releasing memory must not exceed the budget");
   }
 
  private:
   const std::shared_ptr<ByteBudget> budget_;
-  size_t counted_ = 0;
+  size_t charged_ = 0;
 };
 
 // A client that has read nothing for this long is disconnected if other clients need the memory.

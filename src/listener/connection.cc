@@ -32,11 +32,11 @@ constexpr size_t kPieceBytesMin = 64;
 }  // namespace
 
 std::string& OutputBuffer::end() {
-  if (pieces_.size() == writing_ || pieces_.back().shared != nullptr ||
-      pieces_.back().own.size() >= kPieceBytes) {
-    pieces_.emplace_back().own.reserve(kPieceBytesMin);
+  if (chunks_.size() == chunks_in_flight_ || chunks_.back().shared != nullptr ||
+      chunks_.back().owned.size() >= kPieceBytes) {
+    chunks_.emplace_back().owned.reserve(kPieceBytesMin);
   }
-  return pieces_.back().own;
+  return chunks_.back().owned;
 }
 
 void OutputBuffer::add(std::string&& bytes) {
@@ -47,59 +47,59 @@ void OutputBuffer::add(std::string&& bytes) {
   } else if (last.empty()) {
     last = std::exchange(bytes, {});
   } else {
-    pieces_.push_back({.own = std::exchange(bytes, {})});
+    chunks_.push_back({.owned = std::exchange(bytes, {})});
   }
 }
 
 void OutputBuffer::add_shared(std::shared_ptr<const std::string> bytes) {
-  pieces_.push_back({.shared = std::move(bytes)});
+  chunks_.push_back({.shared = std::move(bytes)});
 }
 
 size_t OutputBuffer::bytes() const {
   size_t size = 0;
-  for (const Chunk& piece : pieces_) {
-    size += piece.bytes().size();
+  for (const Chunk& chunk : chunks_) {
+    size += chunk.bytes().size();
   }
   return size - offset_;
 }
 
 boost::asio::const_buffer OutputBuffer::first() const {
-  const std::string& piece = pieces_.front().bytes();
-  return {piece.data() + offset_, std::min(piece.size() - offset_, kWriteBytesMax)};
+  const std::string& chunk = chunks_.front().bytes();
+  return {chunk.data() + offset_, std::min(chunk.size() - offset_, kWriteBytesMax)};
 }
 
 std::vector<boost::asio::const_buffer> OutputBuffer::begin_write() {
-  ASSERT(writing_ == 0, "a write is already in progress");
+  ASSERT(chunks_in_flight_ == 0, "a write is already in progress");
   std::vector<boost::asio::const_buffer> buffers;
   size_t left = kWriteBytesMax;
   size_t skip = offset_;
-  while (writing_ < pieces_.size() && left > 0 && buffers.size() < kWritePiecesMax) {
-    const std::string& piece = pieces_[writing_++].bytes();
-    buffers.emplace_back(piece.data() + skip, std::min(piece.size() - skip, left));
+  while (chunks_in_flight_ < chunks_.size() && left > 0 && buffers.size() < kWritePiecesMax) {
+    const std::string& chunk = chunks_[chunks_in_flight_++].bytes();
+    buffers.emplace_back(chunk.data() + skip, std::min(chunk.size() - skip, left));
     left -= buffers.back().size();
     skip = 0;
   }
   return buffers;
 }
 
-void OutputBuffer::sent(size_t size) {
-  writing_ = 0;
+void OutputBuffer::on_sent(size_t size) {
+  chunks_in_flight_ = 0;
   offset_ += size;
-  size_t gone = 0;
-  while (gone < pieces_.size() && offset_ >= pieces_[gone].bytes().size()) {
-    offset_ -= pieces_[gone++].bytes().size();
+  size_t sent_chunks = 0;
+  while (sent_chunks < chunks_.size() && offset_ >= chunks_[sent_chunks].bytes().size()) {
+    offset_ -= chunks_[sent_chunks++].bytes().size();
   }
-  if (gone == pieces_.size() && gone > 0 && pieces_.back().shared == nullptr &&
-      pieces_.back().own.capacity() <= kKeptBytesMax) {
-    pieces_.back().own.clear();
-    --gone;
+  if (sent_chunks == chunks_.size() && sent_chunks > 0 && chunks_.back().shared == nullptr &&
+      chunks_.back().owned.capacity() <= kKeptBytesMax) {
+    chunks_.back().owned.clear();
+    --sent_chunks;
   }
-  pieces_.erase(pieces_.begin(), pieces_.begin() + static_cast<std::ptrdiff_t>(gone));
+  chunks_.erase(chunks_.begin(), chunks_.begin() + static_cast<std::ptrdiff_t>(sent_chunks));
 }
 
 void OutputBuffer::drop() {
-  pieces_.resize(writing_);
-  if (writing_ == 0) {
+  chunks_.resize(chunks_in_flight_);
+  if (chunks_in_flight_ == 0) {
     offset_ = 0;
   }
 }
@@ -120,57 +120,58 @@ constexpr size_t kMeteredOutputBytesMax = 16 * 1024;
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<ConnectionSet> all, std::unique_ptr<Stream> stream,
-                       AcceptInfo origin)
-    : all_(std::move(all)),
+Connection::Connection(std::shared_ptr<ConnectionSet> connection_set,
+                       std::unique_ptr<Stream> stream, AcceptInfo accept_info)
+    : connection_set_(std::move(connection_set)),
       stream_(std::move(stream)),
-      origin_(origin),
+      accept_info_(accept_info),
       peer_(stream_->peer()),
-      since_(all_->now()),
-      used_at_(since_),
-      input_share_(all_->input()),
-      output_share_(all_->output()) {}
+      connected_at_(connection_set_->now()),
+      last_active_at_(connected_at_),
+      input_reservation_(connection_set_->input_budget()),
+      output_reservation_(connection_set_->output_budget()) {}
 
 Connection::~Connection() = default;
 
 void Connection::start() {
-  if (all_->logins() != nullptr && (stream_->is_encrypted() || needs_login())) {
-    ticket_ = all_->logins()->admit(peer_, [this] { close(); });
+  if (connection_set_->login_budget() != nullptr && (stream_->is_encrypted() || needs_login())) {
+    ticket_ = connection_set_->login_budget()->admit(peer_, [this] { close(); });
     stream_->set_ticket(ticket_);
   } else {
-    deadline_ = since_ + all_->limits().handshake_timeout;
+    deadline_ = connected_at_ + connection_set_->limits().handshake_timeout;
   }
   stream_->handshake([self = shared_from_this()](const IoError& error) {
-    const bool is_clear = error == in_the_clear();
-    if ((error && !is_clear) || self->phase_ != Phase::kHandshake) {
+    const bool is_plaintext = error == plaintext_on_tls_error();
+    if ((error && !is_plaintext) || self->phase_ != Phase::kHandshake) {
       self->close();
       return;
     }
     self->phase_ = Phase::kOpen;
     self->deadline_ = Instant::never();
-    if (is_clear) {
+    if (is_plaintext) {
       self->refuse(RejectReason::kTlsExpected);
       return;
     }
     if (!self->needs_login()) {
-      self->note_login();
+      self->on_authenticated();
     }
     self->on_open();
     self->read();
   });
 }
 
-void Connection::note_login() {
+void Connection::on_authenticated() {
   if (ticket_ != nullptr) {
-    std::exchange(ticket_, nullptr)->log_in();
+    std::exchange(ticket_, nullptr)->on_authenticated();
   }
   if (is_open()) {
-    stream_->note_login();
+    stream_->on_authenticated();
   }
 }
 
 bool Connection::is_login_overdue() const {
-  return ticket_ != nullptr && all_->now() - since_ >= all_->logins()->timeout() / 2;
+  return ticket_ != nullptr &&
+         connection_set_->now() - connected_at_ >= connection_set_->login_budget()->timeout() / 2;
 }
 
 void Connection::reject() {
@@ -183,96 +184,98 @@ void Connection::reject() {
 
 // ---- requests -----------------------------------------------------------------------------------
 
-bool Connection::is_full() const {
+bool Connection::is_output_full() const {
   if (is_metered()) {
     return output_bytes() >= kMeteredOutputBytesMax;
   }
-  const ConnectionSet::Limits& limits = all_->limits();
-  return expected_bytes_ >= limits.answer_bytes_max ||
-         output_bytes() + expected_bytes_ >= limits.unread_bytes_max;
+  const ConnectionSet::Limits& limits = connection_set_->limits();
+  return pending_response_bytes_ >= limits.answer_bytes_max ||
+         output_bytes() + pending_response_bytes_ >= limits.unread_bytes_max;
 }
 
-void Connection::advance() {
-  if (advancing_) {
+void Connection::process_requests() {
+  if (processing_) {
     return;
   }
   bool made_room = false;
   int left = kRequestsAtOnce;
-  const size_t output_max = output_bytes() + all_->limits().answer_bytes_max;
+  const size_t output_max = output_bytes() + connection_set_->limits().answer_bytes_max;
   do {
-    advancing_ = true;
+    processing_ = true;
     do {
-      while (left > 0 && can_take() && (ticket_ != nullptr ? take_metered() : take_next())) {
+      while (left > 0 && can_start_request() &&
+             (ticket_ != nullptr ? process_next_metered() : process_next_request())) {
         left = output_bytes() < output_max ? left - 1 : 0;
       }
-    } while (on_pause());
-    advancing_ = false;
+    } while (on_input_paused());
+    processing_ = false;
     if (left == 0 && input_bytes() > 0 && is_open()) {
       flush();
-      queue_up();
+      yield_to_others();
       return;
     }
     // Stop accepting requests once the client has closed its side, because a partial request can
     // then never be completed. During a server shutdown, stop as soon as no request is partly
     // received.
-    const bool is_over =
-        input_ended_ || (all_->is_draining() && input_bytes() == 0 && !is_within_request());
-    if (is_over && can_take() && wants_input()) {
+    const bool is_input_finished = input_ended_ || (connection_set_->is_draining() &&
+                                                    input_bytes() == 0 && !is_within_request());
+    if (is_input_finished && can_start_request() && wants_input()) {
       end_requests();
     }
-    const bool was_full = is_full();
+    const bool was_full = is_output_full();
     flush();
-    made_room = was_full && can_take();
+    made_room = was_full && can_start_request();
   } while (made_room);
   read();
 }
 
-// Like take_next(), but also charges the costs that the loop's processor time does not show.
-bool Connection::take_metered() {
+// Like process_next_request(), but also charges the costs that the loop's processor time does not
+// show.
+bool Connection::process_next_metered() {
   const size_t before = output_bytes();
-  const bool has_taken = take_next();
+  const bool has_processed = process_next_request();
   if (ticket_ != nullptr) {
     ticket_->charge_memory(std::max(output_bytes(), before) - before);
-    if (is_open() && !may_take()) {  // before a login, a request waits mainly for this
+    if (is_open() && !is_ready_for_request()) {  // before a login, a request waits mainly for this
       ticket_->charge_password_check();
     }
   }
-  return has_taken;
+  return has_processed;
 }
 
-void Connection::queue_up() {
+void Connection::yield_to_others() {
   if (std::exchange(queued_, true)) {
     return;
   }
   if (is_metered()) {
     ticket_->run([self = shared_from_this()] { self->on_turn(); });
   } else {
-    all_->queue(shared_from_this());
+    connection_set_->enqueue(shared_from_this());
   }
 }
 
 void Connection::on_turn() {
   queued_ = false;
   if (is_open()) {
-    advance();
+    process_requests();
   }
 }
 
 void Connection::wake() {
   if (!std::exchange(woken_, true)) {
-    all_->wake(shared_from_this());
+    connection_set_->wake(shared_from_this());
   }
 }
 
 void Connection::on_woken() {
   woken_ = false;
   if (is_open() && input_bytes() == 0) {
-    advance();
+    process_requests();
     return;
   }
   flush();
   if (is_open()) {
-    queue_up();
+    yield_to_others();
   }
 }
 
@@ -291,21 +294,21 @@ void Connection::drop_input() {
     std::string().swap(input_);
   }
   if (has_pending_responses()) {
-    (void)hold_input();  // the requests in flight still use memory
+    (void)reserve_input();  // the requests in flight still use memory
   } else {
-    input_share_.drop();
+    input_reservation_.release();
   }
 }
 
 // Makes space for the next read, and keeps the unconsumed input. The buffer only grows as bytes
 // arrive, so a client cannot reserve memory by claiming a large length.
-void Connection::make_room() {
-  const InputBufferSizes room = plan_room();
+void Connection::prepare_input_buffer() {
+  const InputBufferSizes sizes = input_buffer_sizes();
   if (input_begin_ == input_end_) {
     input_begin_ = input_end_ = 0;
-    if (input_.size() < room.wanted || input_.size() > room.kept_max) {
-      input_.resize(room.wanted);
-      if (input_.capacity() > std::max(room.wanted, kKeptBytesMax)) {
+    if (input_.size() < sizes.preferred || input_.size() > sizes.shrink_threshold) {
+      input_.resize(sizes.preferred);
+      if (input_.capacity() > std::max(sizes.preferred, kKeptBytesMax)) {
         shrink_to_fit(input_);
       }
     }
@@ -317,22 +320,23 @@ void Connection::make_room() {
     std::memmove(input_.data(), input_.data() + input_begin_, input_bytes());
     input_end_ -= std::exchange(input_begin_, 0);
   }
-  if (input_end_ * 2 > input_.size() && input_.size() < room.max) {
-    input_.resize(std::min(input_.size() * 2, room.max));
+  if (input_end_ * 2 > input_.size() && input_.size() < sizes.max) {
+    input_.resize(std::min(input_.size() * 2, sizes.max));
   }
 }
 
 void Connection::read() {
-  const bool is_wanted = phase_ == Phase::kLingering || (is_open() && !is_full() && wants_input());
-  if (input_ended_ || !is_wanted) {
+  const bool should_read =
+      phase_ == Phase::kLingering || (is_open() && !is_output_full() && wants_input());
+  if (input_ended_ || !should_read) {
     return;
   }
   if (reading_) {
-    (void)hold_input();  // releases the memory of requests that have been answered
+    (void)reserve_input();  // releases the memory of requests that have been answered
     return;
   }
-  make_room();
-  awaits_input_memory_ = !hold_input() && can_take();
+  prepare_input_buffer();
+  awaits_input_memory_ = !reserve_input() && can_start_request();
   if (awaits_input_memory_) {
     // If earlier requests are in flight, their responses free memory and resume the reading.
     if (!has_pending_responses()) {
@@ -355,16 +359,16 @@ void Connection::read() {
 void Connection::on_read(const IoError& error, size_t size) {
   input_ended_ = input_ended_ || error;
   if (is_open() && !error) {
-    used_at_ = all_->now();
+    last_active_at_ = connection_set_->now();
     input_end_ += size;
-    all_->traffic.received += size;
-    filled_ = input_end_ == input_.size();
-    advance();
+    connection_set_->traffic.received += size;
+    read_filled_buffer_ = input_end_ == input_.size();
+    process_requests();
   } else if (is_open()) {
     on_input_end();
   } else if (phase_ == Phase::kLingering) {
     if (lingered_bytes_ % kLingerProgressBytes + size >= kLingerProgressBytes) {
-      deadline_ = all_->now() + kLingerTimeout;
+      deadline_ = connection_set_->now() + kLingerTimeout;
     }
     lingered_bytes_ += size;
     if (error || lingered_bytes_ > kLingerBytesMax) {
@@ -377,28 +381,28 @@ void Connection::on_read(const IoError& error, size_t size) {
 
 // ---- output -------------------------------------------------------------------------------------
 
-bool Connection::hold_output(size_t wanted) {
-  if (output_share_.hold(wanted)) {
+bool Connection::reserve_output(size_t needed_bytes) {
+  if (output_reservation_.try_reserve(needed_bytes)) {
     return true;
   }
-  const Instant now = all_->now();
-  for (const std::shared_ptr<Connection>& other : all_->all()) {
+  const Instant now = connection_set_->now();
+  for (const std::shared_ptr<Connection>& other : connection_set_->connections()) {
     if (other.get() != this && other->is_stuck(now)) {
       other->close();
     }
   }
-  return output_share_.hold(wanted);
+  return output_reservation_.try_reserve(needed_bytes);
 }
 
 bool Connection::has_room_for(size_t bytes) {
-  const bool has_room = hold_output(output_memory_bytes() + expected_bytes_ + bytes);
-  count_output();
+  const bool has_room = reserve_output(output_memory_bytes() + pending_response_bytes_ + bytes);
+  update_output_reservation();
   return has_room;
 }
 
 bool Connection::has_delivered(uint64_t bytes) {
   if (delivered_ < bytes && !is_closed()) {
-    const uint64_t missing = std::min<uint64_t>(stream_->unacknowledged(), written_);
+    const uint64_t missing = std::min<uint64_t>(stream_->unacknowledged_bytes(), written_);
     delivered_ = std::max(delivered_, written_ - missing);
   }
   return delivered_ >= bytes;
@@ -406,43 +410,43 @@ bool Connection::has_delivered(uint64_t bytes) {
 
 bool Connection::is_stuck(Instant now) const {
   return writing_ && output_memory_bytes() > ByteBudget::kFreeBytes &&
-         write_deadline_ - all_->limits().write_timeout + kStuckTime <= now;
+         write_deadline_ - connection_set_->limits().write_timeout + kStuckTime <= now;
 }
 
-void Connection::note_progress() {
-  for (UniqueFunction<void()>& wake : std::exchange(wakes_, {})) {
-    wake();
+void Connection::notify_progress() {
+  for (UniqueFunction<void()>& callback : std::exchange(progress_callbacks_, {})) {
+    callback();
   }
 }
 
 // Sends pending output, and wakes the callbacks of notify_on_progress(). It is called after each
 // completed response and each completed write.
 void Connection::flush() {
-  if (!wakes_.empty()) {
-    note_progress();
+  if (!progress_callbacks_.empty()) {
+    notify_progress();
   }
   if (phase_ == Phase::kClosed) {
     return;
   }
   // Check the budget even during a write, which never ends if the client has stopped reading.
-  if (!hold_output(output_memory_bytes())) {
+  if (!reserve_output(output_memory_bytes())) {
     // The server has no memory for these responses. An error response could be wrong, because the
     // requests may have been executed, so close the connection.
     close();
     return;
   }
-  count_output();
+  update_output_reservation();
   if (writing_) {
     return;
   }
   // Try a synchronous write first. The socket nearly always accepts everything, which saves an
   // asynchronous operation.
-  if (output_.is_single() && output_.bytes() > 0) {
-    const size_t size = stream_->write_now(output_.first());
-    output_.sent(size);
+  if (output_.is_single_chunk() && output_.bytes() > 0) {
+    const size_t size = stream_->try_write(output_.first());
+    output_.on_sent(size);
     written_ += size;
-    all_->traffic.sent += size;
-    count_output();
+    connection_set_->traffic.sent += size;
+    update_output_reservation();
   }
   if (output_.bytes() > 0) {
     write();
@@ -453,7 +457,7 @@ void Connection::flush() {
 
 void Connection::write() {
   writing_ = true;
-  write_deadline_ = all_->now() + all_->limits().write_timeout;
+  write_deadline_ = connection_set_->now() + connection_set_->limits().write_timeout;
   stream_->write(output_.begin_write(),
                  [self = shared_from_this()](const IoError& error, size_t size) {
                    self->writing_ = false;
@@ -472,12 +476,12 @@ void Connection::on_written(const IoError& error, size_t size) {
     close();
     return;
   }
-  const bool was_full = is_full();
-  output_.sent(size);
+  const bool was_full = is_output_full();
+  output_.on_sent(size);
   written_ += size;
-  all_->traffic.sent += size;
+  connection_set_->traffic.sent += size;
   if (was_full && is_open()) {
-    advance();
+    process_requests();
   } else {
     flush();
   }
@@ -489,8 +493,8 @@ void Connection::linger() {
     return;
   }
   phase_ = Phase::kLingering;
-  deadline_ = all_->now() + kLingerTimeout;
-  stream_->finish_writing();
+  deadline_ = connection_set_->now() + kLingerTimeout;
+  stream_->shutdown_write();
   input_begin_ = input_end_ = 0;
   read();
 }
@@ -501,7 +505,7 @@ void Connection::on_sweep(Instant now) {
   if (writing_ && now >= write_deadline_) {
     close();
   } else if (is_open()) {
-    check_time(now);
+    check_timeouts(now);
   } else if (!writing_ && now >= deadline_) {
     close();
   }
@@ -519,7 +523,7 @@ void Connection::close() {
   if (phase_ == Phase::kClosed) {
     return;
   }
-  // Keep this object alive, because forget() below may drop the last other reference.
+  // Keep this object alive, because remove() below may drop the last other reference.
   const std::shared_ptr<Connection> self = shared_from_this();
   // has_delivered() must still work after the socket is closed. So ask the socket one last time how
   // many bytes the client has acknowledged.
@@ -530,10 +534,10 @@ void Connection::close() {
     std::exchange(ticket_, nullptr)->release();
   }
   on_closed();
-  note_progress();
+  notify_progress();
   output_.drop();
-  output_share_.drop();
-  all_->forget(*this);
+  output_reservation_.release();
+  connection_set_->remove(*this);
 }
 
 }  // namespace quorate::listener

@@ -35,7 +35,7 @@ namespace quorate::listener {
 // The bytes that a connection has yet to send. They are held in a few buffers, called
 // pieces.
 //
-//   pieces_  [being written ... | open for more]
+//   chunks_  [being written ... | open for more]
 //             ^ offset_ bytes of the first one are sent
 //
 // Short responses are appended to the last piece, so that all responses of one event-loop iteration
@@ -56,7 +56,7 @@ class OutputBuffer {
   // The bytes that were sent but still take memory, because a piece is freed only as a whole.
   [[nodiscard]] size_t retained_bytes() const { return offset_; }
   // True if the output is a single buffer, which first() returns.
-  [[nodiscard]] bool is_single() const { return pieces_.size() == 1; }
+  [[nodiscard]] bool is_single_chunk() const { return chunks_.size() == 1; }
 
   // ---- writing: one call takes at most kWriteBytesMax ------------------------------------------
   // Returns the beginning of the unsent bytes. REQUIRES: there are unsent bytes, and no write is in
@@ -65,19 +65,19 @@ class OutputBuffer {
   // Returns the buffers for the next write. They stay valid and unchanged until sent() is called.
   [[nodiscard]] std::vector<boost::asio::const_buffer> begin_write();
   // Removes the bytes that were written.
-  void sent(size_t size);
+  void on_sent(size_t size);
   // Discards the unsent output, except for the buffers of a write in progress.
   void drop();
 
  private:
   struct Chunk {
-    std::string own = {};
-    std::shared_ptr<const std::string> shared = {};  // if set, `own` is empty
-    [[nodiscard]] const std::string& bytes() const { return shared != nullptr ? *shared : own; }
+    std::string owned = {};
+    std::shared_ptr<const std::string> shared = {};  // if set, `owned` is empty
+    [[nodiscard]] const std::string& bytes() const { return shared != nullptr ? *shared : owned; }
   };
 
-  std::vector<Chunk> pieces_;  // moving a piece does not move its bytes in memory
-  size_t writing_ = 0;         // the number of pieces in the current write
+  std::vector<Chunk> chunks_;    // moving a piece does not move its bytes in memory
+  size_t chunks_in_flight_ = 0;  // the number of pieces in the current write
   size_t offset_ = 0;
 };
 
@@ -108,34 +108,36 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
   // ---- for authentication -----------------------------------------------------------------------
   // Lifts the limits of login::Budget for good, because the client has shown valid credentials.
-  void note_login();
+  void on_authenticated();
 
   // ---- for writers that wait ------------------------------------------------------------------
-  // Calls `wake` once, when a response was completed or a write has ended, or when the connection
-  // closes. Spurious calls are possible. `wake` runs in the middle of the connection's own code, so
-  // it must only schedule work. REQUIRES: the connection is not closed.
-  void notify_on_progress(UniqueFunction<void()> wake) { wakes_.push_back(std::move(wake)); }
+  // Calls `callback` once, when a response was completed or a write has ended, or when the
+  // connection closes. Spurious calls are possible. `callback` runs in the middle of the
+  // connection's own code, so it must only schedule work. REQUIRES: the connection is not closed.
+  void notify_on_progress(UniqueFunction<void()> callback) {
+    progress_callbacks_.push_back(std::move(callback));
+  }
 
   // ---- views ----------------------------------------------------------------------------------
-  [[nodiscard]] uint64_t id() const { return origin_.id; }
-  [[nodiscard]] uint16_t port() const { return origin_.port; }
+  [[nodiscard]] uint64_t id() const { return accept_info_.id; }
+  [[nodiscard]] uint16_t port() const { return accept_info_.port; }
   [[nodiscard]] const std::string& peer() const { return peer_; }
-  [[nodiscard]] Instant since() const { return since_; }
+  [[nodiscard]] Instant connected_at() const { return connected_at_; }
   // When the client last sent something.
-  [[nodiscard]] Instant used_at() const { return used_at_; }
+  [[nodiscard]] Instant last_active_at() const { return last_active_at_; }
   [[nodiscard]] bool is_open() const { return phase_ == Phase::kOpen; }
   [[nodiscard]] size_t input_bytes() const { return input_end_ - input_begin_; }
-  [[nodiscard]] size_t input_room() const { return input_.size() - input_bytes(); }
+  [[nodiscard]] size_t input_free_bytes() const { return input_.size() - input_bytes(); }
   // The size of the responses that the client has not read yet.
-  [[nodiscard]] size_t output_bytes() const { return early_bytes_ + output_.bytes(); }
+  [[nodiscard]] size_t output_bytes() const { return out_of_order_bytes_ + output_.bytes(); }
   [[nodiscard]] size_t output_memory_bytes() const {
     return output_bytes() + output_.retained_bytes();
   }
   // True if the client has stopped reading, and its responses count against the server's budget.
   [[nodiscard]] bool is_stuck(Instant now) const;
-  // output_end() is the total number of bytes that were ever added to the output. has_delivered()
-  // is true if the client's TCP stack has acknowledged the first `bytes` of them.
-  [[nodiscard]] uint64_t output_end() const { return written_ + output_.bytes(); }
+  // total_output_bytes() is the total number of bytes that were ever added to the output.
+  // has_delivered() is true if the client's TCP stack has acknowledged the first `bytes` of them.
+  [[nodiscard]] uint64_t total_output_bytes() const { return written_ + output_.bytes(); }
   [[nodiscard]] bool has_delivered(uint64_t bytes);
   // True if the server has memory for a response of this size. Call it before building the
   // response. If memory is short, it closes clients that have stopped reading.
@@ -145,12 +147,13 @@ class Connection : public std::enable_shared_from_this<Connection> {
   enum class RejectReason : uint8_t { kTlsExpected, kTooManyConnections, kTooMuchInput };
   // The sizes that the protocol wants for the input buffer.
   struct InputBufferSizes {
-    size_t wanted;    // the size to which an empty buffer is set
-    size_t kept_max;  // an empty buffer that is larger shrinks to `wanted`
-    size_t max;       // the buffer does not grow beyond this
+    size_t preferred;         // the size to which an empty buffer is set
+    size_t shrink_threshold;  // an empty buffer that is larger shrinks to `preferred`
+    size_t max;               // the buffer does not grow beyond this
   };
 
-  Connection(std::shared_ptr<ConnectionSet> all, std::unique_ptr<Stream> stream, AcceptInfo origin);
+  Connection(std::shared_ptr<ConnectionSet> connection_set, std::unique_ptr<Stream> stream,
+             AcceptInfo accept_info);
 
   // ---- the protocol ---------------------------------------------------------------------------
   // True if a new client must show credentials. Otherwise its TLS handshake counts as its login.
@@ -158,15 +161,15 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Called once, after the handshake.
   virtual void on_open() {}
   // Responds with an error, and ends the connection with end_requests().
-  virtual void refuse(RejectReason why) = 0;
+  virtual void refuse(RejectReason reason) = 0;
   // True if the protocol is ready to start another request, whether or not one has arrived.
-  [[nodiscard]] virtual bool may_take() const = 0;
+  [[nodiscard]] virtual bool is_ready_for_request() const = 0;
   // Consumes the next request, or a part of it, from input(). Returns false if it must wait for
   // more input or for an earlier response.
-  [[nodiscard]] virtual bool take_next() = 0;
+  [[nodiscard]] virtual bool process_next_request() = 0;
   // Called when no further request can be started for now, so that the protocol can send the
   // requests that it has batched. Returns true if it is worth trying to start more afterwards.
-  [[nodiscard]] virtual bool on_pause() { return false; }
+  [[nodiscard]] virtual bool on_input_paused() { return false; }
   // True if the connection should read: for the next request, or to detect that the client has
   // left.
   [[nodiscard]] virtual bool wants_input() const = 0;
@@ -176,11 +179,11 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] virtual bool has_pending_responses() const { return false; }
   // Called when the client will send nothing more.
   virtual void on_input_end() = 0;
-  virtual void check_time(Instant now) = 0;
+  virtual void check_timeouts(Instant now) = 0;
   // Called when the server begins to shut down.
   virtual void on_drain() = 0;
   virtual void on_closed() = 0;
-  [[nodiscard]] virtual InputBufferSizes plan_room() = 0;
+  [[nodiscard]] virtual InputBufferSizes input_buffer_sizes() = 0;
   // The memory that requests use outside the input buffer: in the parser, or while they wait for
   // their responses. It counts against the server's budget for input.
   [[nodiscard]] virtual size_t request_bytes() const = 0;
@@ -191,28 +194,30 @@ class Connection : public std::enable_shared_from_this<Connection> {
   }
   void consume(size_t size) { input_begin_ += size; }
   // True if the last read filled the buffer, so that the socket probably has more input.
-  [[nodiscard]] bool was_filled() const { return filled_; }
+  [[nodiscard]] bool read_filled_buffer() const { return read_filled_buffer_; }
   // Returns the current request's reservation in the server's memory budget for input. The
   // request's bytes count against that budget for as long as the caller keeps the reservation.
-  [[nodiscard]] ByteReservation take_input_share() { return std::move(input_share_); }
+  [[nodiscard]] ByteReservation take_input_reservation() { return std::move(input_reservation_); }
 
   [[nodiscard]] OutputBuffer& output() { return output_; }
   // Updates this connection's share of the server's output budget, to cover the unsent responses
   // and the estimated size of the responses in progress.
-  void count_output() { (void)output_share_.hold(output_memory_bytes() + expected_bytes_); }
+  void update_output_reservation() {
+    (void)output_reservation_.try_reserve(output_memory_bytes() + pending_response_bytes_);
+  }
   // True if the connection has stopped reading because the server's budget for input is used up.
   [[nodiscard]] bool awaits_input_memory() const { return awaits_input_memory_; }
   [[nodiscard]] bool is_writing() const { return writing_; }
   [[nodiscard]] bool is_closed() const { return phase_ == Phase::kClosed; }
 
   // Starts requests until one has to wait, and sends the responses.
-  void advance();
-  [[nodiscard]] bool is_advancing() const { return advancing_; }
+  void process_requests();
+  [[nodiscard]] bool is_processing() const { return processing_; }
   // Schedules this connection to send its output and take more requests at the end of the current
   // iteration of the event loop. All responses that complete until then share one write.
   void wake();
   // Resets the idle timer, for example after a push message.
-  void note_use(Instant now) { used_at_ = now; }
+  void mark_active(Instant now) { last_active_at_ = now; }
   void flush();
   void read();
   // Accepts no more requests. The caller must then call flush() or wake(), and the connection ends
@@ -225,60 +230,64 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool is_login_overdue() const;
   [[nodiscard]] Instant deadline() const { return deadline_; }
   void set_deadline(Instant deadline) { deadline_ = deadline; }
-  [[nodiscard]] bool has_peer_left() const { return stream_->peer_left(); }
+  [[nodiscard]] bool has_peer_left() const { return stream_->is_peer_closed(); }
 
-  size_t early_bytes_ = 0;     // the size of finished responses that wait for earlier ones
-  size_t expected_bytes_ = 0;  // estimated size of responses in progress
+  size_t out_of_order_bytes_ = 0;      // the size of finished responses that wait for earlier ones
+  size_t pending_response_bytes_ = 0;  // estimated size of responses in progress
 
  private:
   enum class Phase : uint8_t { kHandshake, kOpen, kClosing, kLingering, kClosed };
 
-  [[nodiscard]] bool is_full() const;
-  [[nodiscard]] bool can_take() const { return is_open() && !is_full() && may_take(); }
-  [[nodiscard]] bool hold_input() { return input_share_.hold(input_.size() + request_bytes()); }
-  [[nodiscard]] bool hold_output(size_t wanted);
+  [[nodiscard]] bool is_output_full() const;
+  [[nodiscard]] bool can_start_request() const {
+    return is_open() && !is_output_full() && is_ready_for_request();
+  }
+  [[nodiscard]] bool reserve_input() {
+    return input_reservation_.try_reserve(input_.size() + request_bytes());
+  }
+  [[nodiscard]] bool reserve_output(size_t needed_bytes);
   // Without TLS, work is not metered, since anyone could impersonate a node anyway.
   [[nodiscard]] bool is_metered() const { return ticket_ != nullptr && stream_->is_encrypted(); }
-  [[nodiscard]] bool take_metered();
-  void queue_up();
-  void make_room();
+  [[nodiscard]] bool process_next_metered();
+  void yield_to_others();
+  void prepare_input_buffer();
   void on_read(const IoError& error, size_t size);
   void write();
   void on_written(const IoError& error, size_t size);
   void linger();
-  void note_progress();
+  void notify_progress();
 
-  const std::shared_ptr<ConnectionSet> all_;
+  const std::shared_ptr<ConnectionSet> connection_set_;
   const std::unique_ptr<Stream> stream_;
-  const AcceptInfo origin_;
+  const AcceptInfo accept_info_;
   const std::string peer_;
-  const Instant since_;
+  const Instant connected_at_;
   std::shared_ptr<login::Ticket> ticket_;  // null after the login or the close
-  Instant used_at_;
+  Instant last_active_at_;
   // When the connection's current wait times out. Used for the TLS handshake, the lingering close,
   // and timeouts that the protocol sets.
   Instant deadline_ = Instant::never();
   Instant write_deadline_ = Instant::never();
   Phase phase_ = Phase::kHandshake;
-  bool advancing_ = false;
+  bool processing_ = false;
   bool reading_ = false;
   bool writing_ = false;
   bool awaits_input_memory_ = false;
   bool input_ended_ = false;
-  bool filled_ = false;
+  bool read_filled_buffer_ = false;
   bool woken_ = false;
   bool queued_ = false;
 
   std::string input_;  // [input_begin_, input_end_) has arrived and is not consumed
   size_t input_begin_ = 0;
   size_t input_end_ = 0;
-  ByteReservation input_share_;
+  ByteReservation input_reservation_;
   OutputBuffer output_;
-  ByteReservation output_share_;
+  ByteReservation output_reservation_;
   uint64_t written_ = 0;
   uint64_t delivered_ = 0;  // the bytes that TCP had acknowledged at the last check
   size_t lingered_bytes_ = 0;
-  std::vector<UniqueFunction<void()>> wakes_;
+  std::vector<UniqueFunction<void()>> progress_callbacks_;
 };
 
 }  // namespace quorate::listener

@@ -29,21 +29,21 @@ ConnectionSet::ConnectionSet(EventLoop loop, const env::Clock& clock, const Limi
     : loop_(std::move(loop)),
       clock_(clock),
       limits_(limits),
-      input_(std::make_shared<ByteBudget>(limits.input_bytes_max)),
-      output_(std::make_shared<ByteBudget>(limits.output_bytes_max)) {}
+      input_budget_(std::make_shared<ByteBudget>(limits.input_bytes_max)),
+      output_budget_(std::make_shared<ByteBudget>(limits.output_bytes_max)) {}
 
 ConnectionSet::~ConnectionSet() = default;
 
 // ---- opening and closing ------------------------------------------------------------------------
 
 Result<uint16_t> ConnectionSet::listen(const ListenOptions& options) {
-  logins_ = options.logins;
+  login_budget_ = options.login_budget;
   io_threads_ = options.io_threads;
   auto port = std::make_shared<uint16_t>(0);
   Result<std::unique_ptr<Listener>> listener =
       loop_.listen(options, [self = weak_from_this(), port](std::unique_ptr<Stream> stream) {
-        if (const std::shared_ptr<ConnectionSet> all = self.lock()) {
-          all->accept(std::move(stream), *port);
+        if (const std::shared_ptr<ConnectionSet> connection_set = self.lock()) {
+          connection_set->accept(std::move(stream), *port);
         }
       });
   RETURN_IF_ERROR(listener);
@@ -53,15 +53,15 @@ Result<uint16_t> ConnectionSet::listen(const ListenOptions& options) {
 }
 
 void ConnectionSet::accept(std::unique_ptr<Stream> stream, uint16_t port) {
-  const bool is_full = connections_.size() >= limits_.connections_max && !free_slot();
+  const bool is_full = connections_.size() >= limits_.connections_max && !try_evict_connection();
   const uint64_t id = limits_.id_base + ++accepted_;
   const std::shared_ptr<Connection> connection =
       make(std::move(stream), Connection::AcceptInfo{.id = id, .port = port});
   connections_.emplace(id, connection);
   if (is_full) {
     ++refused_;
-    if (logins_ != nullptr) {
-      logins_->count(&login::DropReport::refused, connection->peer());
+    if (login_budget_ != nullptr) {
+      login_budget_->count(&login::DropReport::refused, connection->peer());
     }
   }
   if (open_gauge_ != nullptr) {
@@ -79,19 +79,19 @@ void ConnectionSet::accept(std::unique_ptr<Stream> stream, uint16_t port) {
 
 // Closes a connection in favour of a new one, if it can. A few logins in progress are spared, so
 // that an operator and a health check do not displace each other.
-bool ConnectionSet::free_slot() {
-  if (logins_ == nullptr) {
+bool ConnectionSet::try_evict_connection() {
+  if (login_budget_ == nullptr) {
     return false;
   }
-  if (logins_->pending() > limits_.replaceable_connections / 2) {
-    logins_->displace();
+  if (login_budget_->pending() > limits_.replaceable_connections / 2) {
+    login_budget_->evict_one();
     return true;
   }
   Connection* const replaced = find_replaceable();
   if (replaced == nullptr) {
     return false;
   }
-  logins_->count(&login::DropReport::displaced, replaced->peer());
+  login_budget_->count(&login::DropReport::evicted, replaced->peer());
   replaced->close();
   return true;
 }
@@ -107,13 +107,13 @@ Connection* ConnectionSet::find_replaceable() const {
   if (idle != end) {
     return idle->second.get();
   }
-  if (oldest != end && now() - oldest->second->since() >= kReplaceableAge) {
+  if (oldest != end && now() - oldest->second->connected_at() >= kReplaceableAge) {
     return oldest->second.get();
   }
   return nullptr;
 }
 
-void ConnectionSet::forget(const Connection& connection) {
+void ConnectionSet::remove(const Connection& connection) {
   connections_.erase(connection.id());
   if (open_gauge_ != nullptr) {
     open_gauge_->set(static_cast<int64_t>(connections_.size()));
@@ -121,7 +121,7 @@ void ConnectionSet::forget(const Connection& connection) {
   finish_drain_if_empty();
 }
 
-std::vector<std::shared_ptr<Connection>> ConnectionSet::all() const {
+std::vector<std::shared_ptr<Connection>> ConnectionSet::connections() const {
   std::vector<std::shared_ptr<Connection>> copy;
   copy.reserve(connections_.size());
   for (const auto& [id, connection] : connections_) {
@@ -135,16 +135,16 @@ void ConnectionSet::drain(UniqueFunction<void()> done) {
     listener->stop();
   }
   draining_ = true;
-  drained_ = std::move(done);
-  for (const std::shared_ptr<Connection>& connection : all()) {
+  on_drained_ = std::move(done);
+  for (const std::shared_ptr<Connection>& connection : connections()) {
     connection->drain();
   }
   finish_drain_if_empty();
 }
 
 void ConnectionSet::finish_drain_if_empty() {
-  if (draining_ && connections_.empty() && drained_) {
-    loop_.post(std::exchange(drained_, nullptr));
+  if (draining_ && connections_.empty() && on_drained_) {
+    loop_.post(std::exchange(on_drained_, nullptr));
   }
 }
 
@@ -153,26 +153,26 @@ void ConnectionSet::stop() {
   stopped_ = true;
   loop_.cancel_alarm();
   draining_ = true;
-  drained_ = nullptr;
-  for (const std::shared_ptr<Connection>& connection : all()) {
+  on_drained_ = nullptr;
+  for (const std::shared_ptr<Connection>& connection : connections()) {
     connection->close();
   }
   // These lists hold references to connections, which in turn refer to this object. The callbacks
   // that would empty the lists may never run now, so break the reference cycle here.
   woken_.clear();
-  waiting_.clear();
+  run_queue_.clear();
 }
 
 // ---- timeouts -----------------------------------------------------------------------------------
 
 void ConnectionSet::start_sweeping() {
   const Duration pause =
-      sweep_.pause(sweep_interval(limits_.shortest_timeout), connections_.size());
+      sweep_.sweep_delay(sweep_interval(limits_.shortest_timeout), connections_.size());
   loop_.set_alarm(clock_.now(), pause, [self = weak_from_this()] {
-    const std::shared_ptr<ConnectionSet> all = self.lock();
-    if (all && !all->stopped_) {
-      all->sweep();
-      all->start_sweeping();
+    const std::shared_ptr<ConnectionSet> connection_set = self.lock();
+    if (connection_set && !connection_set->stopped_) {
+      connection_set->sweep();
+      connection_set->start_sweeping();
     }
   });
 }
@@ -194,8 +194,8 @@ void ConnectionSet::wake(std::shared_ptr<Connection> connection) {
   }
   woken_at_ = clock_.now();
   auto run = [self = weak_from_this()] {
-    if (const std::shared_ptr<ConnectionSet> all = self.lock()) {
-      all->run_woken();
+    if (const std::shared_ptr<ConnectionSet> connection_set = self.lock()) {
+      connection_set->run_woken();
     }
   };
   if (at_end_of_turn_) {
@@ -219,18 +219,18 @@ void ConnectionSet::run_woken() {
   }
 }
 
-void ConnectionSet::queue(std::shared_ptr<Connection> connection) {
-  waiting_.push_back(std::move(connection));
+void ConnectionSet::enqueue(std::shared_ptr<Connection> connection) {
+  run_queue_.push_back(std::move(connection));
   post_queue();
 }
 
 void ConnectionSet::post_queue() {
-  if (std::exchange(waiting_posted_, true)) {
+  if (std::exchange(run_queue_posted_, true)) {
     return;
   }
   loop_.post([self = weak_from_this()] {
-    if (const std::shared_ptr<ConnectionSet> all = self.lock()) {
-      all->run_queue();
+    if (const std::shared_ptr<ConnectionSet> connection_set = self.lock()) {
+      connection_set->run_queue();
     }
   });
 }
@@ -238,13 +238,13 @@ void ConnectionSet::post_queue() {
 // Serves only a few queued connections, and posts a new handler for the rest. The event loop only
 // handles timers and Raft messages between handlers, so a long handler would delay those.
 void ConnectionSet::run_queue() {
-  waiting_posted_ = false;
-  for (size_t left = std::min(waiting_.size(), kTurnsAtOnce); left > 0; --left) {
-    const std::shared_ptr<Connection> connection = std::move(waiting_.front());
-    waiting_.pop_front();
+  run_queue_posted_ = false;
+  for (size_t left = std::min(run_queue_.size(), kTurnsAtOnce); left > 0; --left) {
+    const std::shared_ptr<Connection> connection = std::move(run_queue_.front());
+    run_queue_.pop_front();
     connection->on_turn();
   }
-  if (!waiting_.empty()) {
+  if (!run_queue_.empty()) {
     post_queue();
   }
 }

@@ -38,19 +38,19 @@ class TimeoutSweep {
   // Returns the next few connections to check for timeouts. They are copied, because closing one
   // removes it from the map.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> next(const Connections& connections) {
-    std::vector<std::shared_ptr<Connection>> few;
-    auto at = begun_ ? connections.upper_bound(last_) : connections.begin();
-    for (; at != connections.end() && few.size() < limits::kConnectionsSweptAtOnce; ++at) {
-      few.push_back(at->second);
+    std::vector<std::shared_ptr<Connection>> batch;
+    auto at = in_round_ ? connections.upper_bound(last_) : connections.begin();
+    for (; at != connections.end() && batch.size() < limits::kConnectionsSweptAtOnce; ++at) {
+      batch.push_back(at->second);
       last_ = at->first;
     }
-    begun_ = at != connections.end();
-    return few;
+    in_round_ = at != connections.end();
+    return batch;
   }
 
   // Returns how long to pause between calls of next(), so that each of the `connections` is checked
   // once per `interval`.
-  [[nodiscard]] static Duration pause(Duration interval, size_t connections) {
+  [[nodiscard]] static Duration sweep_delay(Duration interval, size_t connections) {
     const size_t sweeps =
         (connections + limits::kConnectionsSweptAtOnce - 1) / limits::kConnectionsSweptAtOnce;
     return interval / static_cast<int64_t>(std::max<size_t>(sweeps, 1));
@@ -58,7 +58,7 @@ class TimeoutSweep {
 
  private:
   Key last_{};  // the last connection that was checked in this round
-  bool begun_ = false;
+  bool in_round_ = false;
 };
 
 class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
@@ -105,10 +105,10 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   void wake(std::shared_ptr<Connection> connection);
   // Queues a connection that has yielded. It continues after the connections that are already
   // queued.
-  void queue(std::shared_ptr<Connection> connection);
+  void enqueue(std::shared_ptr<Connection> connection);
   // Removes a closed connection from the server. It is destroyed when its pending callbacks have
   // released it.
-  void forget(const Connection& connection);
+  void remove(const Connection& connection);
 
   // The bytes that all connections have received and sent, without the overhead of TLS.
   struct TrafficCounters {
@@ -119,7 +119,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
 
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
-  [[nodiscard]] login::Budget* logins() const { return logins_; }  // may be null
+  [[nodiscard]] login::Budget* login_budget() const { return login_budget_; }  // may be null
   [[nodiscard]] Instant now() const { return clock_.now(); }
   // The time of the first wake() in this iteration of the event loop. It serves as the current time
   // for the responses that complete in that iteration, which saves reading the clock.
@@ -129,14 +129,14 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   [[nodiscard]] uint64_t accepted() const { return accepted_; }
   [[nodiscard]] uint64_t refused() const { return refused_; }
   // Returns the connections in the order in which they were accepted.
-  [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
-  [[nodiscard]] const std::shared_ptr<ByteBudget>& input() const { return input_; }
-  [[nodiscard]] const std::shared_ptr<ByteBudget>& output() const { return output_; }
+  [[nodiscard]] std::vector<std::shared_ptr<Connection>> connections() const;
+  [[nodiscard]] const std::shared_ptr<ByteBudget>& input_budget() const { return input_budget_; }
+  [[nodiscard]] const std::shared_ptr<ByteBudget>& output_budget() const { return output_budget_; }
 
  protected:
   // Creates the protocol's subclass of Connection for an accepted stream. The caller starts it.
   [[nodiscard]] virtual std::shared_ptr<Connection> make(std::unique_ptr<Stream> stream,
-                                                         Connection::AcceptInfo origin) = 0;
+                                                         Connection::AcceptInfo accept_info) = 0;
   virtual void on_sweep() {}
 
   EventLoop loop_;
@@ -147,7 +147,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   Counter* refused_total_ = nullptr;
 
  private:
-  [[nodiscard]] bool free_slot();
+  [[nodiscard]] bool try_evict_connection();
   [[nodiscard]] Connection* find_replaceable() const;
   void sweep();
   void run_woken();
@@ -156,10 +156,10 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   void finish_drain_if_empty();
 
   const Limits limits_;
-  const std::shared_ptr<ByteBudget> input_;
-  const std::shared_ptr<ByteBudget> output_;
+  const std::shared_ptr<ByteBudget> input_budget_;
+  const std::shared_ptr<ByteBudget> output_budget_;
   std::vector<std::unique_ptr<Listener>> listeners_;
-  login::Budget* logins_ = nullptr;
+  login::Budget* login_budget_ = nullptr;
   IoThreads* io_threads_ = nullptr;
   TimeoutSweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by connection id
@@ -170,12 +170,12 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   std::vector<std::shared_ptr<Connection>> woken_;
   std::vector<std::shared_ptr<Connection>> running_;  // the batch in run_woken(); reuses its memory
   Instant woken_at_;
-  std::deque<std::shared_ptr<Connection>> waiting_;
-  bool waiting_posted_ = false;
+  std::deque<std::shared_ptr<Connection>> run_queue_;
+  bool run_queue_posted_ = false;
 
   bool stopped_ = false;
   bool draining_ = false;
-  UniqueFunction<void()> drained_;
+  UniqueFunction<void()> on_drained_;
 };
 
 }  // namespace quorate::listener

@@ -28,13 +28,13 @@ class Mailbox {
  public:
   using Task = UniqueFunction<void()>;
 
-  Mailbox(asio::io_context& source, asio::io_context& target, size_t tasks_at_once)
-      : source_(source), target_(target), tasks_at_once_(tasks_at_once) {}
+  Mailbox(asio::io_context& source, asio::io_context& target, size_t max_batch_size)
+      : source_(source), target_(target), max_batch_size_(max_batch_size) {}
 
   // The batch is sent after the handlers that are ready now, which may add to it.
   void send(Task task) {
     if (outgoing_.empty()) {
-      outgoing_.reserve(tasks_at_once_);
+      outgoing_.reserve(max_batch_size_);
       asio::post(source_, [this] { flush(); });
     }
     outgoing_.push_back(std::move(task));
@@ -50,13 +50,13 @@ class Mailbox {
  private:
   void receive(std::vector<Task> batch) {
     if (incoming_.empty()) {
-      asio::post(target_, [this] { run_some(); });
+      asio::post(target_, [this] { run_batch(); });
     }
     incoming_.push_back(std::move(batch));
   }
   // Only one such handler is queued at a time, so that no backlog delays timers and Raft messages.
-  void run_some() {
-    for (size_t left = tasks_at_once_; left > 0 && !incoming_.empty(); --left) {
+  void run_batch() {
+    for (size_t left = max_batch_size_; left > 0 && !incoming_.empty(); --left) {
       std::exchange(incoming_.front()[next_task_], nullptr)();
       if (++next_task_ == incoming_.front().size()) {
         incoming_.pop_front();
@@ -64,13 +64,13 @@ class Mailbox {
       }
     }
     if (!incoming_.empty()) {
-      asio::post(target_, [this] { run_some(); });
+      asio::post(target_, [this] { run_batch(); });
     }
   }
 
   asio::io_context& source_;
   asio::io_context& target_;
-  const size_t tasks_at_once_;
+  const size_t max_batch_size_;
   // The two threads write to separate cache lines.
   alignas(64) std::vector<Task> outgoing_;              // belongs to the source's thread
   alignas(64) std::deque<std::vector<Task>> incoming_;  // belongs to the target's thread
@@ -94,12 +94,12 @@ struct IoThreads::Worker {
 
   // The thread blocks all signals, so that they are delivered to the threads that expect them.
   void start(const std::string& name) {
-    sigset_t all;
-    sigset_t before;
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
+    sigset_t all_signals;
+    sigset_t old_mask;
+    sigfillset(&all_signals);
+    pthread_sigmask(SIG_SETMASK, &all_signals, &old_mask);
     thread = std::thread([this] { context.run(); });  // the poller never runs out of work
-    pthread_sigmask(SIG_SETMASK, &before, nullptr);
+    pthread_sigmask(SIG_SETMASK, &old_mask, nullptr);
     (void)pthread_setname_np(thread.native_handle(), name.c_str());
   }
 
@@ -135,16 +135,18 @@ class IoThreads::ProxyStream final : public Stream {
     ASSERT(worker_ == nullptr);
     stream_->handshake(std::move(done));
   }
-  void note_login() override;
-  void read_some(asio::mutable_buffer into, Done done) override;
+  void on_authenticated() override;
+  void read_some(asio::mutable_buffer buffer, Done done) override;
   void write(std::vector<asio::const_buffer> pieces, Done done) override;
-  [[nodiscard]] size_t write_now(asio::const_buffer bytes) override {
-    return worker_ == nullptr ? stream_->write_now(bytes) : 0;
+  [[nodiscard]] size_t try_write(asio::const_buffer bytes) override {
+    return worker_ == nullptr ? stream_->try_write(bytes) : 0;
   }
-  void finish_writing() override;
+  void shutdown_write() override;
   void close() override;
-  [[nodiscard]] bool peer_left() override { return is_closed() || is_closed_by_peer(descriptor_); }
-  [[nodiscard]] size_t unacknowledged() override { return unacknowledged_of(descriptor_); }
+  [[nodiscard]] bool is_peer_closed() override {
+    return is_closed() || is_closed_by_peer(descriptor_);
+  }
+  [[nodiscard]] size_t unacknowledged_bytes() override { return socket_unacked_bytes(descriptor_); }
   [[nodiscard]] bool is_encrypted() const override { return is_encrypted_; }
   [[nodiscard]] std::string peer() const override { return peer_; }
 
@@ -163,7 +165,7 @@ class IoThreads::ProxyStream final : public Stream {
   Worker* worker_ = nullptr;
 };
 
-void IoThreads::ProxyStream::note_login() {
+void IoThreads::ProxyStream::on_authenticated() {
   if (worker_ != nullptr || is_closed()) {
     return;
   }
@@ -175,18 +177,18 @@ void IoThreads::ProxyStream::note_login() {
       [stream = stream_.get(), worker = worker_] { stream->attach(worker->poller); });
 }
 
-void IoThreads::ProxyStream::read_some(asio::mutable_buffer into, Done done) {
+void IoThreads::ProxyStream::read_some(asio::mutable_buffer buffer, Done done) {
   if (worker_ == nullptr) {
-    return stream_->read_some(into, std::move(done));
+    return stream_->read_some(buffer, std::move(done));
   }
   if (is_closed()) {
     return abort_operation(std::move(done));
   }
-  const bool is_upload = SocketStream::is_upload(into);
+  const bool is_upload = SocketStream::is_upload(buffer);
   Mailbox& mailbox = is_upload ? worker_->upload_completions : worker_->completions;
   worker_->operations.send(
-      [stream = stream_.get(), into, relay = relay_through(mailbox, std::move(done))]() mutable {
-        stream->read_some(into, std::move(relay));
+      [stream = stream_.get(), buffer, relay = relay_through(mailbox, std::move(done))]() mutable {
+        stream->read_some(buffer, std::move(relay));
       });
 }
 
@@ -204,11 +206,11 @@ void IoThreads::ProxyStream::write(std::vector<asio::const_buffer> pieces, Done 
       });
 }
 
-void IoThreads::ProxyStream::finish_writing() {
+void IoThreads::ProxyStream::shutdown_write() {
   if (worker_ == nullptr) {
-    stream_->finish_writing();
+    stream_->shutdown_write();
   } else if (!is_closed()) {
-    worker_->operations.send([stream = stream_.get()] { stream->finish_writing(); });
+    worker_->operations.send([stream = stream_.get()] { stream->shutdown_write(); });
   }
 }
 

@@ -9,7 +9,8 @@
 // wake-up in each direction for a batch, and no lock or system call for a single request.
 //
 // Everything has one owner at a time:
-//   1. A SocketStream belongs to the loop until Stream::note_login(), and then to one I/O thread,
+//   1. A SocketStream belongs to the loop until Stream::on_authenticated(), and then to one I/O
+//   thread,
 //      which also destroys it. So handshakes and login tickets never leave the loop.
 //   2. The buffers of a read or write are lent to the I/O thread until the callback runs. Nothing
 //      is copied or read ahead, so backpressure and memory budgets work as without threads.

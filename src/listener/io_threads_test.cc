@@ -149,23 +149,23 @@ class Streams : public ::testing::TestWithParam<StreamMode> {
 TEST_P(Streams, operations_in_progress_continue_after_the_login) {
   begin_read(100);
   stream_->write({{}, asio::buffer("head", 4), {}, asio::buffer(large_)}, store_in(written_));
-  stream_->note_login();
+  stream_->on_authenticated();
   client_send("request");
   EXPECT_EQ(end_read(), "request");
   EXPECT_FALSE(written_.has_value());
-  run_until([&] { return stream_->unacknowledged() > 0; });
+  run_until([&] { return stream_->unacknowledged_bytes() > 0; });
   EXPECT_TRUE(client_receive(4 + large_.size()) == "head" + large_);
   EXPECT_EQ(await(written_).size, 4 + large_.size());
-  run_until([&] { return stream_->unacknowledged() == 0; });
+  run_until([&] { return stream_->unacknowledged_bytes() == 0; });
 }
 
 TEST_P(Streams, buffered_input_survives_the_login) {
   client_send("abcdefgh");
   EXPECT_EQ(read(3), "abc");
   begin_read(3);
-  stream_->note_login();
+  stream_->on_authenticated();
   EXPECT_EQ(end_read(), "def");
-  stream_->note_login();
+  stream_->on_authenticated();
   EXPECT_EQ(read(3), "gh");
 }
 
@@ -178,7 +178,7 @@ TEST_P(Streams, a_large_write_is_encrypted_in_several_callbacks) {
 }
 
 TEST_P(Streams, an_upload_arrives_in_order) {
-  stream_->note_login();
+  stream_->on_authenticated();
   std::string_view unsent = large_;
   std::string received;
   while (received.size() < large_.size()) {
@@ -194,7 +194,7 @@ TEST_P(Streams, an_upload_arrives_in_order) {
 }
 
 TEST_P(Streams, a_write_completes_before_the_read_of_the_next_request) {
-  stream_->note_login();
+  stream_->on_authenticated();
   input_.resize(100);
   for (int round = 0; round < 20; ++round) {
     stream_->read_some(asio::buffer(input_),
@@ -210,11 +210,11 @@ TEST_P(Streams, a_write_completes_before_the_read_of_the_next_request) {
 }
 
 TEST_P(Streams, a_client_that_has_closed_its_side_still_receives_responses) {
-  stream_->note_login();
+  stream_->on_authenticated();
   client_send("last");
-  EXPECT_FALSE(stream_->peer_left());
+  EXPECT_FALSE(stream_->is_peer_closed());
   peer_.shutdown(tcp::socket::shutdown_send);
-  run_until([&] { return stream_->peer_left(); });
+  run_until([&] { return stream_->is_peer_closed(); });
   EXPECT_EQ(read(100), "last");
   EXPECT_EQ(read(100), "");
   EXPECT_EQ(read_->error, asio::error::eof);
@@ -223,15 +223,15 @@ TEST_P(Streams, a_client_that_has_closed_its_side_still_receives_responses) {
 }
 
 TEST_P(Streams, reading_continues_after_the_output_has_ended) {
-  stream_->note_login();
-  stream_->finish_writing();
+  stream_->on_authenticated();
+  stream_->shutdown_write();
   run_until([&] { return is_closed_by_peer(peer_.native_handle()); });
   client_send("late");
   EXPECT_EQ(read(100), "late");
 }
 
 TEST_P(Streams, a_connection_reset_fails_both_operations) {
-  stream_->note_login();
+  stream_->on_authenticated();
   begin_read(100);
   stream_->write({asio::buffer(large_)}, store_in(written_));
   peer_.close();
@@ -240,7 +240,7 @@ TEST_P(Streams, a_connection_reset_fails_both_operations) {
 }
 
 TEST_P(Streams, close_fails_current_and_later_operations_asynchronously) {
-  stream_->note_login();
+  stream_->on_authenticated();
   for (int round = 0; round < 2; ++round) {
     begin_read(100);
     stream_->write({asio::buffer(large_)}, store_in(written_));
@@ -249,11 +249,11 @@ TEST_P(Streams, close_fails_current_and_later_operations_asynchronously) {
     EXPECT_TRUE(await(read_).error);
     EXPECT_TRUE(await(written_).error);
   }
-  EXPECT_EQ(stream_->unacknowledged(), SIZE_MAX);
+  EXPECT_EQ(stream_->unacknowledged_bytes(), SIZE_MAX);
 }
 
 TEST_P(Streams, a_shutdown_sends_the_last_response_and_closes_the_socket) {
-  stream_->note_login();
+  stream_->on_authenticated();
   begin_read(100);
   stream_->write({asio::buffer("bye", 3)}, store_in(written_));
   stream_->close();

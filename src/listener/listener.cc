@@ -31,7 +31,7 @@ Status TlsServerContext::reload() {
   }
   auto context = std::make_shared<ssl::context>(ssl::context::tls_server);
   boost::system::error_code error;
-  const auto wrong = [&error](const std::string& file) {
+  const auto file_error = [&error](const std::string& file) {
     return Status(Code::kInvalidArgument, "TLS: " + file + ": " + error.message());
   };
   context->set_options(
@@ -39,16 +39,16 @@ Status TlsServerContext::reload() {
   RETURN_IF_ERROR(login::allow_only_cheap_key_exchanges(context->native_handle()));
   context->use_certificate_chain_file(files_.certificate, error);
   if (error) {
-    return wrong(files_.certificate);
+    return file_error(files_.certificate);
   }
   context->use_private_key_file(files_.key, ssl::context::pem, error);
   if (error) {
-    return wrong(files_.key);
+    return file_error(files_.key);
   }
-  if (!files_.client_authority.empty()) {
-    context->load_verify_file(files_.client_authority, error);
+  if (!files_.client_ca_file.empty()) {
+    context->load_verify_file(files_.client_ca_file, error);
     if (error) {
-      return wrong(files_.client_authority);
+      return file_error(files_.client_ca_file);
     }
     context->set_verify_mode(ssl::verify_peer | ssl::verify_fail_if_no_peer_cert, error);
     // Without this, OpenSSL fails the handshake of a client that tries to resume a session.
@@ -100,15 +100,15 @@ Result<tcp::endpoint> endpoint_of(const ListenOptions& options) {
   return tcp::endpoint(address, options.port);
 }
 
-Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool is_shared) {
+Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool reuse_port) {
   IoError error;
   acceptor.open(endpoint.protocol(), error);
   if (!error) {
     acceptor.set_option(tcp::acceptor::reuse_address(true), error);
   }
-  if (!error && is_shared) {
-    const int on = 1;  // if setting it fails, the second process reports that when it binds
-    ::setsockopt(acceptor.native_handle(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof(on));
+  if (!error && reuse_port) {
+    const int enable = 1;  // if setting it fails, the second process reports that when it binds
+    ::setsockopt(acceptor.native_handle(), SOL_SOCKET, SO_REUSEPORT, &enable, sizeof(enable));
   }
   if (!error) {
     acceptor.bind(endpoint, error);
@@ -142,8 +142,8 @@ struct Listener::State : std::enable_shared_from_this<State> {
     }
     if (error) {
       accept_after(kPauseAfterError);
-    } else if (tls && logins != nullptr) {
-      accept_after(logins->meter_accepts([&] { accept_batch(std::move(socket)); }));
+    } else if (tls && login_budget != nullptr) {
+      accept_after(login_budget->meter_accepts([&] { accept_batch(std::move(socket)); }));
     } else {
       accept_batch(std::move(socket));
       accept_after(Duration());
@@ -196,13 +196,13 @@ struct Listener::State : std::enable_shared_from_this<State> {
   asio::steady_timer timer;
   std::shared_ptr<const TlsServerContext> tls;  // null: plaintext
   std::shared_ptr<Poller> poller;
-  login::Budget* logins = nullptr;
+  login::Budget* login_budget = nullptr;
   IoThreads* io_threads = nullptr;
   Accepted accepted;
   uint16_t port = 0;
 };
 
-Status check_free(const ListenOptions& options) {
+Status check_port_free(const ListenOptions& options) {
   const Result<tcp::endpoint> endpoint = endpoint_of(options);
   RETURN_IF_ERROR(endpoint);
   asio::io_context loop;
@@ -216,12 +216,12 @@ Result<std::unique_ptr<Listener>> Listener::open(asio::io_context& loop,
   RETURN_IF_ERROR(endpoint);
   auto state = std::make_shared<State>(loop, std::move(accepted));
   state->tls = options.tls;
-  state->logins = options.logins;
+  state->login_budget = options.login_budget;
   state->io_threads = options.io_threads;
   Result<std::shared_ptr<Poller>> poller = Poller::open(loop);
   RETURN_IF_ERROR(poller);
   state->poller = std::move(*poller);
-  RETURN_IF_ERROR(bind(state->acceptor, *endpoint, options.is_shared));
+  RETURN_IF_ERROR(bind(state->acceptor, *endpoint, options.reuse_port));
   state->port = state->acceptor.local_endpoint().port();
   state->accept();
   return std::unique_ptr<Listener>(new Listener(std::move(state)));

@@ -32,7 +32,7 @@ struct TlsFiles {
   std::string key;          // PEM
   // A PEM file with CA certificates. If set, each client must present a certificate signed by one
   // of these CAs.
-  std::string client_authority;
+  std::string client_ca_file;
 };
 
 // The TLS configuration, which listeners share. It allows TLS 1.2 and later.
@@ -67,16 +67,16 @@ struct ListenOptions {
   std::shared_ptr<const TlsServerContext> tls;  // null: plaintext
   // Allows other processes to listen on the same port (SO_REUSEPORT). The kernel then distributes
   // the connections among them.
-  bool is_shared = false;
+  bool reuse_port = false;
   // Limits the connections that have not logged in, unless it is null. It must outlive the server,
   // and be the same for all its addresses.
-  login::Budget* logins = nullptr;
+  login::Budget* login_budget = nullptr;
   // Serves the sockets of clients that have logged in, unless it is null. The same rules apply.
   IoThreads* io_threads = nullptr;
 };
 
 // Checks that no socket listens at the address in `options`, not even one with SO_REUSEPORT.
-[[nodiscard]] Status check_free(const ListenOptions& options);
+[[nodiscard]] Status check_port_free(const ListenOptions& options);
 
 class Listener {
  public:

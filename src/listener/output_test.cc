@@ -23,7 +23,7 @@ TEST(output, short_responses_share_a_buffer_and_long_ones_are_not_copied) {
   OutputBuffer output;
   output.end() += "one ";
   output.add("two");
-  EXPECT_TRUE(output.is_single());
+  EXPECT_TRUE(output.is_single_chunk());
   EXPECT_EQ(text_of({output.first()}), "one two");
   std::string body(100'000, 'x');
   const char* const at = body.data();
@@ -44,7 +44,7 @@ TEST(output, a_write_gets_a_bounded_chunk_whose_address_stays_stable) {
   EXPECT_EQ(text_of(small), "short");
   output.drop();
   EXPECT_EQ(text_of(small), "short");
-  output.sent(5);
+  output.on_sent(5);
   EXPECT_EQ(output.bytes(), 0u);
   output.add(std::string(5'000'000, 'x'));
   EXPECT_LT(output.first().size(), 1'000'000u);
@@ -66,12 +66,12 @@ TEST(output, all_bytes_are_sent_once_and_in_order_however_the_writes_are_split) 
       output.end() += text;
     }
     while (output.bytes() > 0 && random.bernoulli(2, 3)) {
-      const std::string next = output.is_single() && random.bernoulli(1, 2)
+      const std::string next = output.is_single_chunk() && random.bernoulli(1, 2)
                                    ? text_of({output.first()})
                                    : text_of(output.begin_write());
       const size_t size = random.bernoulli(1, 2) ? next.size() : random.below(next.size() + 1);
       sent += next.substr(0, size);
-      output.sent(size);
+      output.on_sent(size);
     }
     ASSERT_EQ(output.bytes(), expected.size() - sent.size());
   }

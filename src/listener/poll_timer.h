@@ -20,8 +20,8 @@ class PollTimer {
 
   // The arguments must outlive this object.
   PollTimer(verb::Polled& polled, const env::Clock& clock, env::Timer& timer,
-            PollMode pace = PollMode::kPrompt)
-      : polled_(polled), clock_(clock), timer_(timer), pace_(pace) {
+            PollMode mode = PollMode::kPrompt)
+      : polled_(polled), clock_(clock), timer_(timer), mode_(mode) {
     polled_.on_wait([this] { arm(); });
   }
   ~PollTimer() {
@@ -43,21 +43,22 @@ class PollTimer {
       return;
     }
     const Instant next = std::max(polled_.next_poll(), backoff_until_);
-    if (next < at_) {
+    if (next < fire_at_) {
       timer_.cancel(id_);
-      at_ = next;
+      fire_at_ = next;
       id_ = timer_.start(next, [this] { fire(); });
     }
   }
   void fire() {
     const Instant begin = clock_.now();
-    at_ = Instant::never();
+    fire_at_ = Instant::never();
     is_polling_ = true;
     polled_.poll(begin);
     is_polling_ = false;
-    if (pace_ == PollMode::kYielding) {
-      const Duration took = clock_.now() - begin;
-      backoff_until_ = begin + took + std::min(took * kPausePerPoll, std::max(kPauseMax, took));
+    if (mode_ == PollMode::kYielding) {
+      const Duration elapsed = clock_.now() - begin;
+      backoff_until_ =
+          begin + elapsed + std::min(elapsed * kPausePerPoll, std::max(kPauseMax, elapsed));
     }
     arm();
   }
@@ -65,9 +66,9 @@ class PollTimer {
   verb::Polled& polled_;
   const env::Clock& clock_;
   env::Timer& timer_;
-  const PollMode pace_;
+  const PollMode mode_;
   env::TimerId id_ = env::TimerId::kNone;
-  Instant at_ = Instant::never();  // when it fires
+  Instant fire_at_ = Instant::never();  // when it fires
   Instant backoff_until_;
   bool is_polling_ = false;
 };

@@ -17,7 +17,7 @@ namespace quorate::listener {
 namespace asio = boost::asio;
 
 struct Poller::Reactor {
-  Reactor(asio::io_context& loop, int set) : descriptor(loop, set) {}
+  Reactor(asio::io_context& loop, int epoll_fd) : descriptor(loop, epoll_fd) {}
   asio::posix::stream_descriptor descriptor;
 };
 
@@ -33,26 +33,26 @@ Result<std::shared_ptr<Poller>> Poller::open(asio::io_context& loop) {
                   std::string("cannot create an epoll instance: ") + std::strerror(errno));
   }
   std::shared_ptr<Poller> poller(new Poller(loop, descriptor));
-  poller->listen();
+  poller->await_events();
   return poller;
 }
 
-Poller::Token Poller::add(int descriptor, Pollable& watched) {
-  if (free_.empty()) {
-    free_.push_back(static_cast<uint32_t>(places_.size()));
-    places_.emplace_back();
+Poller::Token Poller::add(int descriptor, Pollable& pollable) {
+  if (free_slots_.empty()) {
+    free_slots_.push_back(static_cast<uint32_t>(slots_.size()));
+    slots_.emplace_back();
   }
-  const uint32_t number = free_.back();
-  PollSlot& slot = places_[number];
-  const Token token = Token{slot.uses} << 32 | number;
+  const uint32_t number = free_slots_.back();
+  PollSlot& slot = slots_[number];
+  const Token token = Token{slot.generation} << 32 | number;
   epoll_event event{};
   event.events = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET;
   event.data.u64 = token;
   if (::epoll_ctl(reactor_->descriptor.native_handle(), EPOLL_CTL_ADD, descriptor, &event) != 0) {
     return kNone;
   }
-  free_.pop_back();
-  slot.watched = &watched;
+  free_slots_.pop_back();
+  slot.pollable = &pollable;
   return token;
 }
 
@@ -60,20 +60,20 @@ void Poller::remove(Token token, int descriptor) {
   ASSERT(find(token) != nullptr, "the descriptor is not registered with the poller");
   (void)::epoll_ctl(reactor_->descriptor.native_handle(), EPOLL_CTL_DEL, descriptor, nullptr);
   const auto number = static_cast<uint32_t>(token);
-  places_[number].watched = nullptr;
-  ++places_[number].uses;
-  free_.push_back(number);
+  slots_[number].pollable = nullptr;
+  ++slots_[number].generation;
+  free_slots_.push_back(number);
 }
 
 Poller::Pollable* Poller::find(Token token) const {
   const auto number = static_cast<uint32_t>(token);
-  if (number >= places_.size() || places_[number].uses != static_cast<uint32_t>(token >> 32)) {
+  if (number >= slots_.size() || slots_[number].generation != static_cast<uint32_t>(token >> 32)) {
     return nullptr;
   }
-  return places_[number].watched;
+  return slots_[number].pollable;
 }
 
-void Poller::listen() {
+void Poller::await_events() {
   reactor_->descriptor.async_wait(asio::posix::stream_descriptor::wait_read,
                                   [weak = weak_from_this()](const IoError& error) {
                                     const std::shared_ptr<Poller> self = weak.lock();
@@ -87,56 +87,56 @@ void Poller::poll_events() {
   const int count =
       ::epoll_wait(reactor_->descriptor.native_handle(), events_.data(), kEventsMax, 0);
   events_count_ = static_cast<size_t>(std::max(count, 0));
-  events_done_ = 0;
-  serve();
+  next_event_ = 0;
+  dispatch_events();
 }
 
-void Poller::serve() {
-  const size_t end = std::min(events_done_ + kClientsAtOnce, events_count_);
-  while (events_done_ < end) {
-    const epoll_event& event = events_[events_done_++];
+void Poller::dispatch_events() {
+  const size_t end = std::min(next_event_ + kClientsAtOnce, events_count_);
+  while (next_event_ < end) {
+    const epoll_event& event = events_[next_event_++];
     // A callback for an earlier event may have closed this event's connection.
-    if (Pollable* const watched = find(event.data.u64)) {
-      watched->on_ready(event.events);
+    if (Pollable* const pollable = find(event.data.u64)) {
+      pollable->on_ready(event.events);
     }
   }
-  if (events_done_ == events_count_) {
-    listen();
+  if (next_event_ == events_count_) {
+    await_events();
     return;
   }
   asio::post(loop_, [weak = weak_from_this()] {
     if (const std::shared_ptr<Poller> self = weak.lock()) {
-      self->serve();
+      self->dispatch_events();
     }
   });
 }
 
-void Poller::again(Token token) { batch().again.push_back(token); }
+void Poller::schedule_ready(Token token) { current_batch().ready_tokens.push_back(token); }
 
-void Poller::again_slowly(Token token) {
-  if (slow_.empty()) {
+void Poller::schedule_slow_call(Token token) {
+  if (slow_calls_.empty()) {
     post_slow_call();
   }
-  slow_.push_back(token);
+  slow_calls_.push_back(token);
 }
 
 void Poller::post_slow_call() {
   asio::post(loop_, [self = shared_from_this()] {
-    if (Pollable* const watched = self->find(self->slow_.front())) {
-      watched->on_slow_call();
+    if (Pollable* const pollable = self->find(self->slow_calls_.front())) {
+      pollable->on_slow_call();
     }
-    self->slow_.pop_front();
-    if (!self->slow_.empty()) {
+    self->slow_calls_.pop_front();
+    if (!self->slow_calls_.empty()) {
       self->post_slow_call();
     }
   });
 }
 
-void Poller::later(Stream::Done done, const IoError& error, size_t size) {
-  batch().ended.push_back({std::move(done), error, size});
+void Poller::post_completion(Stream::Done done, const IoError& error, size_t size) {
+  current_batch().completions.push_back({std::move(done), error, size});
 }
 
-Poller::DeferredCallbacks& Poller::batch() {
+Poller::DeferredCallbacks& Poller::current_batch() {
   if (batch_ == nullptr) {
     auto owned = std::make_unique<DeferredCallbacks>();
     batch_ = owned.get();
@@ -156,16 +156,17 @@ void Poller::run(std::unique_ptr<DeferredCallbacks> batch) {
     batch_ = nullptr;  // completions that are added from now on go into the next batch
   }
   size_t left = kClientsAtOnce;
-  for (; batch->ended_done < batch->ended.size() && left > 0; --left) {
-    Completion& each = batch->ended[batch->ended_done++];
+  for (; batch->next_completion < batch->completions.size() && left > 0; --left) {
+    Completion& each = batch->completions[batch->next_completion++];
     each.done(each.error, each.size);
   }
-  for (; batch->again_done < batch->again.size() && left > 0; --left) {
-    if (Pollable* const watched = find(batch->again[batch->again_done++])) {
-      watched->on_ready(0);
+  for (; batch->next_ready_token < batch->ready_tokens.size() && left > 0; --left) {
+    if (Pollable* const pollable = find(batch->ready_tokens[batch->next_ready_token++])) {
+      pollable->on_ready(0);
     }
   }
-  if (batch->ended_done < batch->ended.size() || batch->again_done < batch->again.size()) {
+  if (batch->next_completion < batch->completions.size() ||
+      batch->next_ready_token < batch->ready_tokens.size()) {
     post(std::move(batch));
   }
 }

@@ -36,7 +36,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
     // `events` has the epoll flags, or is zero if the call results from again(). The object may
     // destroy itself during the call.
     virtual void on_ready(uint32_t events) = 0;
-    // This call results from again_slowly(), and may destroy the object too.
+    // This call results from schedule_slow_call(), and may destroy the object too.
     virtual void on_slow_call() = 0;
 
    protected:
@@ -50,15 +50,15 @@ class Poller : public std::enable_shared_from_this<Poller> {
   Poller& operator=(const Poller&) = delete;
 
   // Watches for reading, writing and the peer's close, edge-triggered. Returns kNone on failure.
-  [[nodiscard]] Token add(int descriptor, Pollable& watched);
+  [[nodiscard]] Token add(int descriptor, Pollable& pollable);
   void remove(Token token, int descriptor);
   // Schedules a call of on_ready() with no events, unless the object is removed before then.
-  void again(Token token);
+  void schedule_ready(Token token);
   // Like again(), for a call that may take milliseconds. Only one of them runs per callback of the
   // event loop, so that hundreds of uploads do not delay the small requests of other clients.
-  void again_slowly(Token token);
+  void schedule_slow_call(Token token);
   // Schedules the completion callback of a read or write. It never runs inside this call.
-  void later(Stream::Done done, const IoError& error, size_t size);
+  void post_completion(Stream::Done done, const IoError& error, size_t size);
 
   static constexpr Token kNone = UINT64_MAX;
   // One handler of the event loop serves this many clients, and then lets other handlers run.
@@ -73,26 +73,27 @@ class Poller : public std::enable_shared_from_this<Poller> {
     IoError error;
     size_t size;
   };
-  // The callbacks that later() and again() have scheduled. One handler on the event loop runs them.
-  // That handler owns the batch, so the batch is freed even if the loop is destroyed first.
+  // The callbacks that post_completion() and again() have scheduled. One handler on the event loop
+  // runs them. That handler owns the batch, so the batch is freed even if the loop is destroyed
+  // first.
   struct DeferredCallbacks {
-    std::vector<Completion> ended;
-    std::vector<Token> again;
-    size_t ended_done = 0;
-    size_t again_done = 0;
+    std::vector<Completion> completions;
+    std::vector<Token> ready_tokens;
+    size_t next_completion = 0;
+    size_t next_ready_token = 0;
   };
-  // A slot for one watched object. Slots are reused, so `uses` is a generation number, which each
-  // Token includes. A late event for an earlier object has an old generation, and is ignored.
+  // A slot for one watched object. Slots are reused, so `generation` is a generation number, which
+  // each Token includes. A late event for an earlier object has an old generation, and is ignored.
   struct PollSlot {
-    Pollable* watched = nullptr;
-    uint32_t uses = 0;
+    Pollable* pollable = nullptr;
+    uint32_t generation = 0;
   };
 
   Poller(boost::asio::io_context& loop, int descriptor);
-  void listen();
+  void await_events();
   void poll_events();
-  void serve();
-  [[nodiscard]] DeferredCallbacks& batch();
+  void dispatch_events();
+  [[nodiscard]] DeferredCallbacks& current_batch();
   void post(std::unique_ptr<DeferredCallbacks> batch);
   void run(std::unique_ptr<DeferredCallbacks> batch);
   void post_slow_call();
@@ -100,13 +101,14 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   boost::asio::io_context& loop_;
   std::unique_ptr<Reactor> reactor_;
-  std::vector<PollSlot> places_;
-  std::vector<uint32_t> free_;
+  std::vector<PollSlot> slots_;
+  std::vector<uint32_t> free_slots_;
   std::array<epoll_event, kEventsMax> events_;
   size_t events_count_ = 0;
-  size_t events_done_ = 0;
+  size_t next_event_ = 0;
   DeferredCallbacks* batch_ = nullptr;  // posted, but not yet run
-  std::deque<Token> slow_;  // from again_slowly(); a handler is posted unless this is empty
+  std::deque<Token>
+      slow_calls_;  // from schedule_slow_call(); a handler is posted unless this is empty
 };
 
 }  // namespace quorate::listener

@@ -26,7 +26,7 @@ namespace asio = boost::asio;
 constexpr size_t kPiecesPerCall = 16;
 
 // A call with MSG_DONTWAIT never sleeps, so it cannot fail with EINTR.
-Socket::Transfer transfer_of(ssize_t result) {
+Socket::Transfer to_transfer(ssize_t result) {
   if (result >= 0) {
     return {.size = static_cast<size_t>(result)};
   }
@@ -41,13 +41,13 @@ ssize_t send_pieces(int descriptor, std::span<const asio::const_buffer> pieces) 
   if (pieces.size() == 1) {
     return ::send(descriptor, pieces[0].data(), pieces[0].size(), kFlags);
   }
-  std::array<iovec, kPiecesPerCall> parts;
-  const size_t count = std::min(pieces.size(), parts.size());
+  std::array<iovec, kPiecesPerCall> iovecs;
+  const size_t count = std::min(pieces.size(), iovecs.size());
   for (size_t at = 0; at < count; ++at) {
-    parts[at] = {const_cast<void*>(pieces[at].data()), pieces[at].size()};
+    iovecs[at] = {const_cast<void*>(pieces[at].data()), pieces[at].size()};
   }
   msghdr message{};
-  message.msg_iov = parts.data();
+  message.msg_iov = iovecs.data();
   message.msg_iovlen = count;
   return ::sendmsg(descriptor, &message, kFlags);
 }
@@ -59,33 +59,33 @@ Socket::~Socket() {
   (void)::close(descriptor_);
 }
 
-void Socket::note_events(uint32_t events) {
+void Socket::on_events(uint32_t events) {
   has_hung_up_ = has_hung_up_ || (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
   is_readable_ = is_readable_ || has_hung_up_ || (events & EPOLLIN) != 0;
   is_writable_ = is_writable_ || (events & (EPOLLOUT | EPOLLHUP | EPOLLERR)) != 0;
 }
 
-Socket::Transfer Socket::receive(asio::mutable_buffer into) {
-  const ssize_t result = ::recv(descriptor_, into.data(), into.size(), MSG_DONTWAIT);
+Socket::Transfer Socket::receive(asio::mutable_buffer buffer) {
+  const ssize_t result = ::recv(descriptor_, buffer.data(), buffer.size(), MSG_DONTWAIT);
   if (result == 0) {
     return {.error = asio::error::eof};
   }
-  const Transfer received = transfer_of(result);
-  is_readable_ = !received.is_blocked && (has_hung_up_ || received.size == into.size());
+  const Transfer received = to_transfer(result);
+  is_readable_ = !received.is_blocked && (has_hung_up_ || received.size == buffer.size());
   return received;
 }
 
 Socket::Transfer Socket::send(std::span<const asio::const_buffer> pieces) {
-  const Transfer sent = transfer_of(send_pieces(descriptor_, pieces));
+  const Transfer sent = to_transfer(send_pieces(descriptor_, pieces));
   is_writable_ = !sent.is_blocked;
   return sent;
 }
 
 // This only shuts down the TCP stream. A TLS close_notify could block, and clients do not need it
 // to detect truncation, because the messages carry their lengths.
-void Socket::finish_writing() { (void)::shutdown(descriptor_, SHUT_WR); }
+void Socket::shutdown_write() { (void)::shutdown(descriptor_, SHUT_WR); }
 
-size_t unacknowledged_of(int descriptor) {
+size_t socket_unacked_bytes(int descriptor) {
   int bytes = 0;
   if (::ioctl(descriptor, SIOCOUTQ, &bytes) == 0) {
     return static_cast<size_t>(bytes);
@@ -94,8 +94,8 @@ size_t unacknowledged_of(int descriptor) {
 }
 
 bool is_closed_by_peer(int descriptor) {
-  pollfd asked{descriptor, POLLRDHUP, 0};
-  return ::poll(&asked, 1, 0) > 0;
+  pollfd poll_entry{descriptor, POLLRDHUP, 0};
+  return ::poll(&poll_entry, 1, 0) > 0;
 }
 
 // ---- TLS ----------------------------------------------------------------------------------------
@@ -118,7 +118,7 @@ class TlsSocket final : public Socket {
   ~TlsSocket() override { ::SSL_free(tls_); }
 
   [[nodiscard]] Transfer handshake() override;
-  [[nodiscard]] Transfer receive(asio::mutable_buffer into) override;
+  [[nodiscard]] Transfer receive(asio::mutable_buffer buffer) override;
   [[nodiscard]] Transfer send(std::span<const asio::const_buffer> pieces) override;
   [[nodiscard]] bool can_receive() const override {
     if (input_awaits_output_) {
@@ -161,7 +161,7 @@ IoError TlsSocket::begin_handshake() {
   unsigned char first = kHandshakeRecord;
   (void)::recv(descriptor(), &first, 1, MSG_PEEK | MSG_DONTWAIT);
   if (first != kHandshakeRecord) {
-    return in_the_clear();
+    return plaintext_on_tls_error();
   }
   tls_ = ::SSL_new(context_->native_handle());
   BIO* const bio = ::BIO_new(bio_method());
@@ -174,19 +174,19 @@ IoError TlsSocket::begin_handshake() {
   return {};
 }
 
-Socket::Transfer TlsSocket::receive(asio::mutable_buffer into) {
+Socket::Transfer TlsSocket::receive(asio::mutable_buffer buffer) {
   if (tls_ == nullptr) {
-    return Socket::receive(into);
+    return Socket::receive(buffer);
   }
-  input_allowance_ = std::min(into.size(), kDecryptedBytesMax);
+  input_allowance_ = std::min(buffer.size(), kDecryptedBytesMax);
   ::ERR_clear_error();
   size_t total = 0;
-  for (int result = 1; result == 1 && into.size() > 0 && !input_error_ && can_receive();) {
+  for (int result = 1; result == 1 && buffer.size() > 0 && !input_error_ && can_receive();) {
     size_t size = 0;
-    result = ::SSL_read_ex(tls_, into.data(), into.size(), &size);
+    result = ::SSL_read_ex(tls_, buffer.data(), buffer.size(), &size);
     note_input_result(result);
     if (result == 1) {
-      into += size;
+      buffer += size;
       total += size;
     }
   }
@@ -224,13 +224,15 @@ Socket::Transfer TlsSocket::send(std::span<const asio::const_buffer> pieces) {
 
 const BIO_METHOD* TlsSocket::bio_method() {
   static const BIO_METHOD* const method = [] {
-    BIO_METHOD* const made = ::BIO_meth_new(::BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "client");
-    ASSERT(made != nullptr, "out of memory");
-    ::BIO_meth_set_read_ex(made, read_ciphertext);
-    ::BIO_meth_set_write_ex(made, write_ciphertext);
-    ::BIO_meth_set_ctrl(
-        made, [](BIO*, int command, long, void*) { return command == BIO_CTRL_FLUSH ? 1L : 0L; });
-    return made;
+    BIO_METHOD* const new_method =
+        ::BIO_meth_new(::BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "client");
+    ASSERT(new_method != nullptr, "out of memory");
+    ::BIO_meth_set_read_ex(new_method, read_ciphertext);
+    ::BIO_meth_set_write_ex(new_method, write_ciphertext);
+    ::BIO_meth_set_ctrl(new_method, [](BIO*, int command, long, void*) {
+      return command == BIO_CTRL_FLUSH ? 1L : 0L;
+    });
+    return new_method;
   }();
   return method;
 }

@@ -32,14 +32,14 @@ class Socket {
   Socket(const Socket&) = delete;
   Socket& operator=(const Socket&) = delete;
 
-  void note_events(uint32_t events);
+  void on_events(uint32_t events);
   // These two do a bounded amount of work, so can_receive() may still be true after they block.
   [[nodiscard]] virtual Transfer handshake() { return {}; }
-  [[nodiscard]] virtual Transfer receive(boost::asio::mutable_buffer into);
+  [[nodiscard]] virtual Transfer receive(boost::asio::mutable_buffer buffer);
   // Sends a prefix of the pieces. If a TLS socket blocks, the next call must pass the same pieces.
   // REQUIRES: the first piece is not empty.
   [[nodiscard]] virtual Transfer send(std::span<const boost::asio::const_buffer> pieces);
-  void finish_writing();
+  void shutdown_write();
 
   // While one of these is false, only an event can change it.
   [[nodiscard]] virtual bool can_receive() const { return is_readable_; }
@@ -61,7 +61,7 @@ class Socket {
 
 // Returns the number of bytes in a TCP socket's send queue. This works even after a connection
 // reset. Returns SIZE_MAX if the descriptor is negative.
-[[nodiscard]] size_t unacknowledged_of(int descriptor);
+[[nodiscard]] size_t socket_unacked_bytes(int descriptor);
 // True if the peer has closed its side, even if input is still unread.
 [[nodiscard]] bool is_closed_by_peer(int descriptor);
 

@@ -25,8 +25,8 @@ std::string peer_of(const tcp::socket& socket) {
     return "unknown";
   }
   const std::string address = endpoint.address().to_string();
-  const bool six = endpoint.address().is_v6();
-  return (six ? "[" + address + "]" : address) + ":" + std::to_string(endpoint.port());
+  const bool is_ipv6 = endpoint.address().is_v6();
+  return (is_ipv6 ? "[" + address + "]" : address) + ":" + std::to_string(endpoint.port());
 }
 
 }  // namespace
@@ -43,30 +43,30 @@ SocketStream::SocketStream(std::shared_ptr<Poller> poller, tcp::socket socket,
 
 void SocketStream::on_ready(uint32_t events) {
   awaits_call_ = awaits_call_ && events != 0;
-  socket_->note_events(events);
+  socket_->on_events(events);
   if (is_metered()) {
     return queue_step();
   }
-  if (is_upload(into_)) {
+  if (is_upload(read_buffer_)) {
     schedule_read();
   }
-  serve(!is_upload(into_));
+  perform_io(!is_upload(read_buffer_));
 }
 
 void SocketStream::on_slow_call() {
   awaits_slow_call_ = false;
-  serve(true);
+  perform_io(true);
 }
 
 // A stream has only one such call pending, so that it cannot fill a batch of the poller.
 void SocketStream::schedule_call() {
   if (!std::exchange(awaits_call_, true)) {
-    poller_->again(token_);
+    poller_->schedule_ready(token_);
   }
 }
 
 // A callback may detach or destroy the stream, so no member is used after the first one has run.
-void SocketStream::serve(bool may_read) {
+void SocketStream::perform_io(bool may_read) {
   Done on_read;
   Socket::Transfer received;
   if (may_read && can_read()) {
@@ -74,13 +74,13 @@ void SocketStream::serve(bool may_read) {
     if (received.is_blocked) {
       schedule_read();
     } else {
-      on_read = std::move(reading_);
+      on_read = std::move(read_callback_);
     }
   }
   if (can_write()) {
     send();
     if (const std::optional<IoError> result = std::exchange(write_result_, std::nullopt)) {
-      std::exchange(writing_, nullptr)(*result, written_);
+      std::exchange(write_callback_, nullptr)(*result, written_);
     }
   }
   if (on_read) {
@@ -108,14 +108,14 @@ void SocketStream::queue_step() {
   metering_->has_queued_step = true;
   metering_->ticket->run(metering_->lifetime.guard([this] {
     metering_->has_queued_step = false;
-    serve(true);
+    perform_io(true);
   }));
 }
 
 void SocketStream::handshake(UniqueFunction<void(const IoError&)> done) {
   Done on_done = [done = std::move(done)](const IoError& error, size_t) mutable { done(error); };
   if (!is_encrypted_) {
-    return poller_->later(std::move(on_done), {}, 0);
+    return poller_->post_completion(std::move(on_done), {}, 0);
   }
   stage_ = Stage::kSilent;
   read_some({}, std::move(on_done));
@@ -123,13 +123,13 @@ void SocketStream::handshake(UniqueFunction<void(const IoError&)> done) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-void SocketStream::read_some(asio::mutable_buffer into, Done done) {
-  ASSERT(!reading_, "a read is already in progress");
-  reading_ = std::move(done);
+void SocketStream::read_some(asio::mutable_buffer buffer, Done done) {
+  ASSERT(!read_callback_, "a read is already in progress");
+  read_callback_ = std::move(done);
   if (token_ == Poller::kNone) {
     return abort_operations();
   }
-  into_ = into;
+  read_buffer_ = buffer;
   schedule_read();
 }
 
@@ -139,16 +139,16 @@ void SocketStream::schedule_read() {
   }
   if (is_metered()) {
     queue_step();
-  } else if (!is_upload(into_)) {
+  } else if (!is_upload(read_buffer_)) {
     schedule_call();
   } else if (!std::exchange(awaits_slow_call_, true)) {
-    poller_->again_slowly(token_);
+    poller_->schedule_slow_call(token_);
   }
 }
 
 Socket::Transfer SocketStream::receive() {
   if (stage_ == Stage::kOpen) {
-    return socket_->receive(into_);
+    return socket_->receive(read_buffer_);
   }
   if (std::exchange(stage_, Stage::kHandshake) == Stage::kSilent) {
     // The client may have given up while its first step was waiting.
@@ -169,13 +169,13 @@ Socket::Transfer SocketStream::receive() {
 // ---- writing ------------------------------------------------------------------------------------
 
 void SocketStream::write(std::vector<asio::const_buffer> pieces, Done done) {
-  ASSERT(!writing_, "a write is already in progress");
-  writing_ = std::move(done);
+  ASSERT(!write_callback_, "a write is already in progress");
+  write_callback_ = std::move(done);
   if (token_ == Poller::kNone) {
     return abort_operations();
   }
-  pieces_ = std::move(pieces);
-  piece_ = written_ = 0;
+  write_buffers_ = std::move(pieces);
+  next_buffer_ = written_ = 0;
   skip_sent(0);
   send();
   if (write_result_.has_value()) {
@@ -184,8 +184,8 @@ void SocketStream::write(std::vector<asio::const_buffer> pieces, Done done) {
 }
 
 // TLS cannot take back a record that the socket has only partly accepted, so it needs write().
-size_t SocketStream::write_now(asio::const_buffer bytes) {
-  ASSERT(!writing_, "a write is already in progress");
+size_t SocketStream::try_write(asio::const_buffer bytes) {
+  ASSERT(!write_callback_, "a write is already in progress");
   if (socket_ == nullptr || is_encrypted_) {
     return 0;
   }
@@ -193,12 +193,12 @@ size_t SocketStream::write_now(asio::const_buffer bytes) {
 }
 
 void SocketStream::send() {
-  const size_t before = written_;
+  const size_t written_before = written_;
   while (!write_result_.has_value()) {
-    if (is_encrypted_ && written_ - before >= kEncryptedBytesAtOnce) {
+    if (is_encrypted_ && written_ - written_before >= kEncryptedBytesAtOnce) {
       return schedule_call();
     }
-    const Socket::Transfer sent = socket_->send(std::span(pieces_).subspan(piece_));
+    const Socket::Transfer sent = socket_->send(std::span(write_buffers_).subspan(next_buffer_));
     if (sent.is_blocked) {
       return;
     }
@@ -213,19 +213,19 @@ void SocketStream::send() {
 // Also skips empty pieces, and ends the write after the last piece.
 void SocketStream::skip_sent(size_t size) {
   written_ += size;
-  while (piece_ < pieces_.size() && size >= pieces_[piece_].size()) {
-    size -= pieces_[piece_++].size();
+  while (next_buffer_ < write_buffers_.size() && size >= write_buffers_[next_buffer_].size()) {
+    size -= write_buffers_[next_buffer_++].size();
   }
-  if (piece_ == pieces_.size()) {
+  if (next_buffer_ == write_buffers_.size()) {
     write_result_ = IoError();
   } else {
-    pieces_[piece_] += size;
+    write_buffers_[next_buffer_] += size;
   }
 }
 
-void SocketStream::finish_writing() {
+void SocketStream::shutdown_write() {
   if (socket_ != nullptr) {
-    socket_->finish_writing();
+    socket_->shutdown_write();
   }
 }
 
@@ -235,7 +235,7 @@ void SocketStream::detach(UniqueFunction<Done(Done)> wrap) {
   ASSERT(socket_ != nullptr);
   stop_polling();
   poller_.reset();
-  for (Done* const pending : {&reading_, &writing_}) {
+  for (Done* const pending : {&read_callback_, &write_callback_}) {
     if (*pending) {
       *pending = wrap(std::move(*pending));
     }
@@ -268,9 +268,9 @@ void SocketStream::stop_polling() {
 }
 
 void SocketStream::abort_operations() {
-  for (Done* const pending : {&writing_, &reading_}) {
+  for (Done* const pending : {&write_callback_, &read_callback_}) {
     if (*pending) {
-      poller_->later(std::move(*pending), asio::error::operation_aborted, 0);
+      poller_->post_completion(std::move(*pending), asio::error::operation_aborted, 0);
     }
   }
 }

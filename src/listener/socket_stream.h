@@ -28,10 +28,10 @@ class SocketStream final : public Stream, private Poller::Pollable {
 
   void set_ticket(const std::shared_ptr<login::Ticket>& ticket) override;
   void handshake(UniqueFunction<void(const IoError&)> done) override;
-  void read_some(boost::asio::mutable_buffer into, Done done) override;
+  void read_some(boost::asio::mutable_buffer buffer, Done done) override;
   void write(std::vector<boost::asio::const_buffer> pieces, Done done) override;
-  [[nodiscard]] size_t write_now(boost::asio::const_buffer bytes) override;
-  void finish_writing() override;
+  [[nodiscard]] size_t try_write(boost::asio::const_buffer bytes) override;
+  void shutdown_write() override;
   void close() override;
 
   // Leaves the poller and drops the ticket, so that the stream can move to another thread. The
@@ -41,17 +41,21 @@ class SocketStream final : public Stream, private Poller::Pollable {
   // Resumes the operations in progress. If the poller cannot watch the socket, all operations fail.
   void attach(std::shared_ptr<Poller> poller);
 
-  [[nodiscard]] bool peer_left() override { return socket_ == nullptr || socket_->has_hung_up(); }
+  [[nodiscard]] bool is_peer_closed() override {
+    return socket_ == nullptr || socket_->has_hung_up();
+  }
   // With TLS this counts encrypted bytes, which are an upper bound on the plaintext.
-  [[nodiscard]] size_t unacknowledged() override { return unacknowledged_of(descriptor()); }
+  [[nodiscard]] size_t unacknowledged_bytes() override {
+    return socket_unacked_bytes(descriptor());
+  }
   [[nodiscard]] bool is_encrypted() const override { return is_encrypted_; }
   [[nodiscard]] std::string peer() const override { return peer_; }
   // The descriptor stays open until close(), and is negative afterwards.
   [[nodiscard]] int descriptor() const { return socket_ == nullptr ? -1 : socket_->descriptor(); }
 
   // A read into a large buffer belongs to an upload, and its callback may copy megabytes.
-  [[nodiscard]] static bool is_upload(boost::asio::mutable_buffer into) {
-    return into.size() > 16 * 1024;
+  [[nodiscard]] static bool is_upload(boost::asio::mutable_buffer buffer) {
+    return buffer.size() > 16 * 1024;
   }
 
  private:
@@ -67,16 +71,16 @@ class SocketStream final : public Stream, private Poller::Pollable {
   void schedule_call();
   void schedule_read();
   void queue_step();
-  void serve(bool may_read);
+  void perform_io(bool may_read);
   [[nodiscard]] Socket::Transfer receive();
   void send();
   void skip_sent(size_t size);
   void stop_polling();
   void abort_operations();
   [[nodiscard]] bool is_metered() const;
-  [[nodiscard]] bool can_read() const { return reading_ && socket_->can_receive(); }
+  [[nodiscard]] bool can_read() const { return read_callback_ && socket_->can_receive(); }
   [[nodiscard]] bool can_write() const {
-    return writing_ && (write_result_.has_value() || socket_->can_send());
+    return write_callback_ && (write_result_.has_value() || socket_->can_send());
   }
 
   const std::string peer_;
@@ -89,11 +93,11 @@ class SocketStream final : public Stream, private Poller::Pollable {
   bool awaits_call_ = false;
   bool awaits_slow_call_ = false;
 
-  Done reading_;  // also used for the handshake
-  boost::asio::mutable_buffer into_;
-  Done writing_;
-  std::vector<boost::asio::const_buffer> pieces_;
-  size_t piece_ = 0;  // the first piece that is not completely written
+  Done read_callback_;  // also used for the handshake
+  boost::asio::mutable_buffer read_buffer_;
+  Done write_callback_;
+  std::vector<boost::asio::const_buffer> write_buffers_;
+  size_t next_buffer_ = 0;  // the first piece that is not completely written
   size_t written_ = 0;
   std::optional<IoError> write_result_;  // set when the write has ended
 };

@@ -33,35 +33,35 @@ class Stream {
   // the ticket is pending. REQUIRES: handshake() has not been called.
   virtual void set_ticket(const std::shared_ptr<login::Ticket>&) {}
   // An encrypted stream needs this before the first read or write. If a peer sends plaintext to a
-  // TLS port, the error equals in_the_clear(). The caller may then write an error message to
-  // the peer. It must ignore any input and close the stream.
+  // TLS port, the error equals plaintext_on_tls_error(). The caller may then write an error message
+  // to the peer. It must ignore any input and close the stream.
   virtual void handshake(UniqueFunction<void(const IoError&)> done) = 0;
   // Allows the stream to do its work on another thread from now on (io_threads.h). Operations may
   // be in progress, and further calls do nothing. REQUIRES: the handshake has succeeded.
-  virtual void note_login() {}
-  // The caller must not access `into` until `done` is called, not even after close().
-  virtual void read_some(boost::asio::mutable_buffer into, Done done) = 0;
+  virtual void on_authenticated() {}
+  // The caller must not access `buffer` until `done` is called, not even after close().
+  virtual void read_some(boost::asio::mutable_buffer buffer, Done done) = 0;
   // Writes all the buffers, and then calls `done`. The bytes must stay valid and unchanged until
   // then.
   virtual void write(std::vector<boost::asio::const_buffer> pieces, Done done) = 0;
   // Writes as much as possible without blocking, and returns the number of bytes written. On an
   // error it returns 0, and the next write() reports the error. REQUIRES: no write is in progress.
-  [[nodiscard]] virtual size_t write_now(boost::asio::const_buffer) { return 0; }
+  [[nodiscard]] virtual size_t try_write(boost::asio::const_buffer) { return 0; }
   // Tells the peer that no more data follows; reading continues.
-  virtual void finish_writing() = 0;
+  virtual void shutdown_write() = 0;
   virtual void close() = 0;
   // True if the peer has closed its side, even if input is still unread. A connection that has
   // paused reading uses this to detect that its client has disconnected.
-  [[nodiscard]] virtual bool peer_left() = 0;
+  [[nodiscard]] virtual bool is_peer_closed() = 0;
   // Returns an upper bound on the number of written bytes that the peer's TCP stack has not
   // acknowledged.
-  [[nodiscard]] virtual size_t unacknowledged() = 0;
+  [[nodiscard]] virtual size_t unacknowledged_bytes() = 0;
   [[nodiscard]] virtual bool is_encrypted() const { return false; }
   // "address:port" of the other side, for logs.
   [[nodiscard]] virtual std::string peer() const = 0;
 };
 
-[[nodiscard]] inline IoError in_the_clear() {
+[[nodiscard]] inline IoError plaintext_on_tls_error() {
   return boost::system::errc::make_error_code(boost::system::errc::protocol_not_supported);
 }
 

@@ -133,7 +133,7 @@ TEST_F(PlainStreams, a_write_to_a_full_socket_completes_when_the_peer_has_read) 
 TEST_F(PlainStreams, an_asynchronous_write_continues_after_a_partial_immediate_write) {
   const std::string large(8'000'000, 'y');
   size_t taken = 0;  // the kernel may enlarge its buffer between two calls
-  while (const size_t size = stream_->write_now(asio::buffer(large) + taken)) {
+  while (const size_t size = stream_->try_write(asio::buffer(large) + taken)) {
     taken += size;
   }
   ASSERT_GT(taken, 0u);

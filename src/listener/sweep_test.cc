@@ -71,10 +71,10 @@ TEST(Sweep, works_with_no_connection_and_with_a_single_connection) {
 
 TEST(Sweep, a_round_takes_one_interval_for_any_number_of_connections) {
   const Duration interval = Duration::seconds(1);
-  EXPECT_EQ(Numbers::pause(interval, 0), interval);
-  EXPECT_EQ(Numbers::pause(interval, kFew), interval);
-  EXPECT_EQ(Numbers::pause(interval, kFew + 1), interval / 2);
-  EXPECT_EQ(Numbers::pause(interval, 10 * kFew), interval / 10);
+  EXPECT_EQ(Numbers::sweep_delay(interval, 0), interval);
+  EXPECT_EQ(Numbers::sweep_delay(interval, kFew), interval);
+  EXPECT_EQ(Numbers::sweep_delay(interval, kFew + 1), interval / 2);
+  EXPECT_EQ(Numbers::sweep_delay(interval, 10 * kFew), interval / 10);
 }
 
 }  // namespace

@@ -61,16 +61,16 @@ Budget::~Budget() {
 // ---- connections --------------------------------------------------------------------------------
 
 Duration Budget::meter_accepts(UniqueFunction<void()> accept) {
-  const Duration before = options_.cpu_time();
+  const Duration cpu_before = options_.cpu_time();
   accept();
   const Instant now = clock_.now();
-  accept_share_.charge(now, options_.cpu_time() - before);
+  accept_share_.charge(now, options_.cpu_time() - cpu_before);
   return std::max(accept_share_.available_at(), now) - now;
 }
 
 std::shared_ptr<Ticket> Budget::admit(std::string_view peer, UniqueFunction<void()> close) {
   if (pending_ >= options_.connections_max) {
-    displace();
+    evict_one();
   }
   Source& source = source_of(peer);
   auto ticket = std::make_shared<Ticket>();
@@ -89,11 +89,11 @@ std::shared_ptr<Ticket> Budget::admit(std::string_view peer, UniqueFunction<void
 // A source outlives its connections until its share has recovered. Otherwise it could get a new
 // burst by reconnecting.
 Budget::Source& Budget::source_of(std::string_view peer) {
-  if (sources_.size() >= cleanup_size_) {
+  if (sources_.size() >= cleanup_threshold_) {
     std::erase_if(sources_, [now = clock_.now()](const auto& entry) {
       return entry.second.tickets.empty() && entry.second.share.is_full(now);
     });
-    cleanup_size_ = 2 * (sources_.size() + 1);
+    cleanup_threshold_ = 2 * (sources_.size() + 1);
   }
   const std::string address = address_of(peer);
   if (const auto found = sources_.find(address); found != sources_.end()) {
@@ -103,9 +103,9 @@ Budget::Source& Budget::source_of(std::string_view peer) {
 }
 
 void Budget::set_stage(Ticket& ticket, Stage stage) {
-  std::shared_ptr<Ticket> shared = ticket.shared_from_this();
+  std::shared_ptr<Ticket> keep_alive = ticket.shared_from_this();
   ticket.source_->tickets.erase({ticket.stage_, ticket.id_});
-  ticket.source_->tickets[{stage, ticket.id_}] = std::move(shared);
+  ticket.source_->tickets[{stage, ticket.id_}] = std::move(keep_alive);
   ticket.stage_ = stage;
   ticket.stage_since_ = clock_.now();
   timer_.cancel(ticket.timeout_);
@@ -115,10 +115,10 @@ void Budget::set_stage(Ticket& ticket, Stage stage) {
   }
 }
 
-void Budget::displace() {
+void Budget::evict_one() {
   ASSERT(pending_ > 0);
   const Source& largest = *by_rank_.begin()->second;
-  drop(*largest.tickets.begin()->second, &DropReport::displaced);
+  drop(*largest.tickets.begin()->second, &DropReport::evicted);
 }
 
 void Budget::drop(Ticket& ticket, uint64_t DropReport::*counter) {
@@ -135,8 +135,8 @@ void Budget::remove(Ticket& ticket) {
   for (UniqueFunction<void()>& step : std::exchange(ticket.steps_, {})) {
     timer_.defer(std::move(step));
   }
-  std::erase(source.cheap, &ticket);
-  std::erase(source.costly, &ticket);
+  std::erase(source.cheap_tickets, &ticket);
+  std::erase(source.costly_tickets, &ticket);
   by_rank_.erase(source.rank());
   source.tickets.erase({ticket.stage_, ticket.id_});
   if (!source.tickets.empty()) {
@@ -160,11 +160,11 @@ void Budget::enqueue(Ticket& ticket) {
     set_stage(ticket, Stage::kWaiting);
   } else if (ticket.charged_ < kLoginCostMax) {
     // The oldest comes first, so that one login completes before the others advance.
-    source.cheap.insert(
-        std::ranges::upper_bound(source.cheap, ticket.stage_since_, {}, &Ticket::stage_since_),
-        &ticket);
+    source.cheap_tickets.insert(std::ranges::upper_bound(source.cheap_tickets, ticket.stage_since_,
+                                                         {}, &Ticket::stage_since_),
+                                &ticket);
   } else {
-    source.costly.push_back(&ticket);
+    source.costly_tickets.push_back(&ticket);
   }
   if (!source.scheduled.has_value() || (*source.scheduled)->first > clock_.now()) {
     reschedule(source);
@@ -173,16 +173,16 @@ void Budget::enqueue(Ticket& ticket) {
 
 // Logins in progress come first, because their refunds pay for the next ones.
 Ticket* Budget::Source::next_ticket(Instant now) const {
-  if (!cheap.empty()) {
-    return cheap.front();
+  if (!cheap_tickets.empty()) {
+    return cheap_tickets.front();
   }
-  if (!costly.empty() && share.available_at() + kLoginHeadStart <= now) {
-    return costly.front();
+  if (!costly_tickets.empty() && share.available_at() + kLoginHeadStart <= now) {
+    return costly_tickets.front();
   }
   const auto oldest = tickets.lower_bound({Stage::kWaiting, 0});
   const auto end = tickets.lower_bound({Stage::kActive, 0});
   if (oldest == end) {
-    return costly.empty() ? nullptr : costly.front();
+    return costly_tickets.empty() ? nullptr : costly_tickets.front();
   }
   if (now - oldest->second->stage_since_ > kFifoWaitMax) {
     return std::prev(end)->second.get();
@@ -197,7 +197,7 @@ void Budget::reschedule(Source& source) {
     source.scheduled.reset();
   }
   if (const Instant now = clock_.now(); source.next_ticket(now) != nullptr) {
-    const Duration head_start = source.cheap.empty() ? Duration() : kLoginHeadStart;
+    const Duration head_start = source.cheap_tickets.empty() ? Duration() : kLoginHeadStart;
     source.scheduled =
         schedule_.emplace(std::max(now, source.share.available_at() - head_start), &source);
   }
@@ -231,20 +231,20 @@ void Budget::run_slice() {
 }
 
 void Budget::run_steps(Source& source) {
-  const Duration before = options_.cpu_time();
+  const Duration cpu_before = options_.cpu_time();
   const std::shared_ptr<Ticket> ticket = source.next_ticket(clock_.now())->shared_from_this();
   if (ticket->stage_ == Stage::kWaiting) {
     set_stage(*ticket, Stage::kActive);
-  } else if (!source.cheap.empty()) {
-    source.cheap.pop_front();
+  } else if (!source.cheap_tickets.empty()) {
+    source.cheap_tickets.pop_front();
   } else {
-    source.costly.pop_front();
+    source.costly_tickets.pop_front();
   }
   for (UniqueFunction<void()>& step : std::exchange(ticket->steps_, {})) {
     step();
   }
   if (!ticket->has_logged_in_) {
-    charge(*ticket, options_.cpu_time() - before);
+    charge(*ticket, options_.cpu_time() - cpu_before);
   }
   if (source.share.available_at() > clock_.now()) {
     count(&DropReport::throttled, ticket->peer_);
@@ -285,7 +285,7 @@ void Ticket::charge_password_check() {
                                    [this] { budget_->drop(*this, &DropReport::timed_out); });
 }
 
-void Ticket::log_in() {
+void Ticket::on_authenticated() {
   if (is_pending()) {
     has_logged_in_ = true;
     source_->share.refund(charged_);

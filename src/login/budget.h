@@ -40,27 +40,30 @@ namespace quorate::login {
 // busy machine runs other programs.
 [[nodiscard]] Duration thread_cpu_time();
 
-// A token bucket that allows work for 1/`parts` of the time, and `burst` at once.
+// A token bucket that allows work for 1/`period_factor` of the time, and `burst` at once.
 class TimeShare {
  public:
-  constexpr TimeShare(int64_t parts, Duration burst) : parts_(parts), burst_(burst) {}
+  constexpr TimeShare(int64_t period_factor, Duration burst)
+      : period_factor_(period_factor), burst_(burst) {}
 
-  void charge(Instant now, Duration cost) { full_at_ = std::max(full_at_, now) + cost * parts_; }
-  void refund(Duration cost) { full_at_ = full_at_ - cost * parts_; }
+  void charge(Instant now, Duration cost) {
+    full_at_ = std::max(full_at_, now) + cost * period_factor_;
+  }
+  void refund(Duration cost) { full_at_ = full_at_ - cost * period_factor_; }
 
-  [[nodiscard]] Instant available_at() const { return full_at_ - burst_ * parts_; }
+  [[nodiscard]] Instant available_at() const { return full_at_ - burst_ * period_factor_; }
   [[nodiscard]] bool is_full(Instant now) const { return full_at_ <= now; }
 
  private:
-  int64_t parts_;
+  int64_t period_factor_;
   Duration burst_;
   Instant full_at_;
 };
 
 // The connections that a port has closed or delayed, for the log.
 struct DropReport {
-  uint64_t refused = 0;    // the port was full
-  uint64_t displaced = 0;  // closed to make room for a new connection
+  uint64_t refused = 0;  // the port was full
+  uint64_t evicted = 0;  // closed to make room for a new connection
   uint64_t timed_out = 0;
   uint64_t throttled = 0;  // steps after which an address had used up its share
   std::string last_address;
@@ -89,7 +92,7 @@ class Budget {
   [[nodiscard]] std::shared_ptr<Ticket> admit(std::string_view peer, UniqueFunction<void()> close);
   // Closes a connection of the address that has the most: the oldest of those that have made the
   // least progress. REQUIRES: pending() > 0.
-  void displace();
+  void evict_one();
   // Runs `accept`, and returns how long the port must pause before it accepts more connections.
   // Accepting has a separate share, because the source address is only known afterwards.
   [[nodiscard]] Duration meter_accepts(UniqueFunction<void()> accept);
@@ -111,8 +114,8 @@ class Budget {
     uint64_t id;
     std::map<std::pair<Stage, uint64_t>, std::shared_ptr<Ticket>> tickets = {};  // by stage and id
     // The active tickets that have steps to run, divided by what they have cost so far.
-    std::deque<Ticket*> cheap = {};
-    std::deque<Ticket*> costly = {};
+    std::deque<Ticket*> cheap_tickets = {};
+    std::deque<Ticket*> costly_tickets = {};
     std::optional<Schedule::iterator> scheduled = {};  // set if a ticket has steps to run
 
     [[nodiscard]] std::pair<int64_t, uint64_t> rank() const { return {-std::ssize(tickets), id}; }
@@ -139,7 +142,7 @@ class Budget {
   std::map<std::string, Source> sources_;                    // by address
   std::map<std::pair<int64_t, uint64_t>, Source*> by_rank_;  // the most tickets first
   Schedule schedule_;                                        // when each source may run a step
-  size_t cleanup_size_ = 0;  // unused sources are removed when there are this many sources
+  size_t cleanup_threshold_ = 0;  // unused sources are removed when there are this many sources
   size_t pending_ = 0;
   uint64_t last_id_ = 0;
   env::TimerId slice_timer_ = env::TimerId::kNone;
@@ -147,7 +150,7 @@ class Budget {
   std::optional<DropReport> report_;
 };
 
-// A ticket is pending until log_in() or release(). After that, it may outlive its budget.
+// A ticket is pending until on_authenticated() or release(). After that, it may outlive its budget.
 class Ticket : public std::enable_shared_from_this<Ticket> {
  public:
   // Queues `step`. It also runs if the connection is closed meanwhile, and must then skip its work.
@@ -156,7 +159,7 @@ class Ticket : public std::enable_shared_from_this<Ticket> {
   // These do nothing unless the ticket is pending.
   void charge_memory(size_t bytes);
   void charge_password_check();
-  void log_in();
+  void on_authenticated();
   void release();
 
   [[nodiscard]] bool is_pending() const { return budget_ != nullptr; }

@@ -61,7 +61,7 @@ class LoginBudget : public ::testing::Test, public env::Clock, public env::Timer
     });
   }
   void log_in(Ticket& ticket) {
-    step(ticket, [this, &ticket] { step(ticket, [&ticket] { ticket.log_in(); }); });
+    step(ticket, [this, &ticket] { step(ticket, [&ticket] { ticket.on_authenticated(); }); });
   }
 
   Instant now_;
@@ -157,7 +157,7 @@ TEST_F(LoginBudget, the_oldest_silent_connection_of_the_largest_address_is_displ
     connect("a:" + std::to_string(port));
   }
   EXPECT_EQ(closed_, "a:1 a:2 ");
-  EXPECT_EQ(budget_.take_report()->displaced, 2u);
+  EXPECT_EQ(budget_.take_report()->evicted, 2u);
 }
 
 TEST_F(LoginBudget, only_a_login_prevents_the_timeout) {

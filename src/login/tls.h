@@ -60,8 +60,8 @@ class MeteredSocket {
   }
   // Asio cannot report that the peer has closed its sending side without reading the pending input.
   [[nodiscard]] bool has_peer_left() {
-    pollfd asked{socket_.native_handle(), POLLRDHUP, 0};
-    return ::poll(&asked, 1, 0) > 0;
+    pollfd poll_entry{socket_.native_handle(), POLLRDHUP, 0};
+    return ::poll(&poll_entry, 1, 0) > 0;
   }
 
   // ---- for Asio ---------------------------------------------------------------------------------

@@ -6,7 +6,7 @@
 namespace quorate::meta {
 namespace {
 
-state::Done decoding(Api::Done done) {
+state::Done make_decoding_callback(Api::Done done) {
   return [done = std::move(done)](const Status& status, std::string_view answer,
                                   const AnswerOrigin& origin) mutable {
     done(status.ok() ? decode_answer(answer) : Answer(status), origin);
@@ -17,24 +17,24 @@ state::Done decoding(Api::Done done) {
 
 void Api::apply(const Command& command, Done done, Duration timeout, IdempotencyKey key) {
   const std::string body = encode_command(command);
-  state::Command proposed;
-  proposed.group = kMetaGroup;
-  proposed.service = ServiceId::kMeta;
-  proposed.body = body;
-  proposed.timeout = timeout;
-  proposed.key = key;
-  proposer_.propose(proposed, decoding(std::move(done)));
+  state::Command proposal;
+  proposal.group = kMetaGroup;
+  proposal.service = ServiceId::kMeta;
+  proposal.body = body;
+  proposal.timeout = timeout;
+  proposal.key = key;
+  proposer_.propose(proposal, make_decoding_callback(std::move(done)));
 }
 
 void Api::query(const Query& query, ReadMode mode, Done done, bool is_internal) {
   const std::string body = encode_query(query);
-  state::Query asked;
-  asked.group = kMetaGroup;
-  asked.service = ServiceId::kMeta;
-  asked.mode = mode;
-  asked.body = body;
-  asked.is_internal = is_internal;
-  proposer_.query(asked, decoding(std::move(done)));
+  state::Query request;
+  request.group = kMetaGroup;
+  request.service = ServiceId::kMeta;
+  request.mode = mode;
+  request.body = body;
+  request.is_internal = is_internal;
+  proposer_.query(request, make_decoding_callback(std::move(done)));
 }
 
 }  // namespace quorate::meta

@@ -32,7 +32,7 @@ class OneMachine final : public Proposer {
   Status injected_error_;
 
  private:
-  std::unique_ptr<AnyMachine> hosted_ = host<State>();
+  std::unique_ptr<AnyMachine> hosted_ = make_machine_adapter<State>();
   uint64_t index_ = 0;
 };
 

@@ -108,7 +108,7 @@ class Cluster {
         keep_replicas(node.id);
       }
     }
-    const std::vector<GroupId> admitted = turns(map(), kMovesMax);
+    const std::vector<GroupId> admitted = groups_allowed_to_move(map(), kMovesMax);
     for (uint32_t number = 0; number <= kGroups; ++number) {
       catch_up(number);
       elect(number);
@@ -173,7 +173,7 @@ class Cluster {
     for (const GroupId group : held) {
       local.push_back({group, groups_[group.value()].known[node]});
     }
-    const LocalReplicaChanges work = replica_work(map(), node, local);
+    const LocalReplicaChanges work = local_replica_changes(map(), node, local);
     for (const GroupId group : work.create) {
       held.insert(group);
     }
@@ -222,8 +222,8 @@ class Cluster {
     LeaderView view;
     view.self = model.leader;
     view.config = model.config;
-    view.settled = true;
-    view.has_turn = has_turn;
+    view.is_config_stable = true;
+    view.may_move_replicas = has_turn;
     view.may_balance = prng_.bernoulli(1, 3);
     for (const Node& node : map().nodes) {
       if (node.id != model.leader && is_up(node.id)) {

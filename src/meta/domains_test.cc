@@ -117,21 +117,21 @@ TEST(failure_domains, an_evicted_node_that_returns_gets_its_share_back_unless_it
   }
 }
 
-void expect_within_limits(const PlacementInput& rules, const Placement& placement) {
-  const FailureDomainLimits domains(rules.nodes,
-                                    std::min<size_t>(rules.replication, rules.nodes.size()));
-  std::vector<uint32_t> loads(rules.nodes.size());
+void expect_within_limits(const PlacementInput& input, const Placement& placement) {
+  const FailureDomainLimits domains(input.nodes,
+                                    std::min<size_t>(input.replication, input.nodes.size()));
+  std::vector<uint32_t> loads(input.nodes.size());
   for (const std::vector<NodeId>& group : placement) {
     std::vector<size_t> members;
     for (const NodeId replica : group) {
       const auto node = static_cast<size_t>(
-          std::ranges::find(rules.nodes, replica, &CandidateNode::node) - rules.nodes.begin());
-      EXPECT_TRUE(domains.admits(members, node));
+          std::ranges::find(input.nodes, replica, &CandidateNode::node) - input.nodes.begin());
+      EXPECT_TRUE(domains.allows_replica(members, node));
       members.push_back(node);
       ++loads.at(node);
     }
   }
-  EXPECT_EQ(loads, domains.shares(static_cast<uint32_t>(placement.size()), loads));
+  EXPECT_EQ(loads, domains.node_quotas(static_cast<uint32_t>(placement.size()), loads));
 }
 
 TEST(failure_domains, placement_is_balanced_and_stable_after_any_series_of_topology_changes) {
@@ -140,17 +140,17 @@ TEST(failure_domains, placement_is_balanced_and_stable_after_any_series_of_topol
   for (int history = 0; history < 300 && !HasFailure(); ++history) {
     Placement placement(1 + prng.below(30));
     for (int change = 0; change < 8; ++change) {
-      PlacementInput rules{.replication = static_cast<uint32_t>(1 + prng.below(6)), .nodes = {}};
+      PlacementInput input{.replication = static_cast<uint32_t>(1 + prng.below(6)), .nodes = {}};
       for (uint32_t id = 1; id <= 14; ++id) {
-        if (rules.nodes.empty() || prng.bernoulli(2, 3)) {
+        if (input.nodes.empty() || prng.bernoulli(2, 3)) {
           const auto weight =
               static_cast<uint32_t>(prng.bernoulli(1, 4) ? 1 + prng.below(900) : 100);
-          rules.nodes.push_back({NodeId(id), weight, true, {name(2 + history % 4), name(4)}});
+          input.nodes.push_back({NodeId(id), weight, true, {name(2 + history % 4), name(4)}});
         }
       }
-      placement = place(rules, placement);
-      expect_within_limits(rules, placement);
-      EXPECT_EQ(place(rules, placement), placement);
+      placement = place_replicas(input, placement);
+      expect_within_limits(input, placement);
+      EXPECT_EQ(place_replicas(input, placement), placement);
     }
   }
 }

@@ -212,7 +212,7 @@ TEST(meta, identifiers_of_removed_nodes_are_never_given_again_even_when_forgotte
 }
 
 TEST(meta, the_type_erased_machine_accepts_and_returns_encoded_bytes) {
-  const auto hosted = host<State>();
+  const auto hosted = make_machine_adapter<State>();
   std::string answer;
   EXPECT_TRUE(hosted->apply(encode_command(small_cluster()), {Stamp(), Index(1)}, &answer));
   EXPECT_TRUE(decode_answer(answer).ok());
@@ -221,7 +221,8 @@ TEST(meta, the_type_erased_machine_accepts_and_returns_encoded_bytes) {
   EXPECT_EQ(answer, "");
   answer.clear();
   hosted->query(encode_query(GetMap{}), Stamp(), answer);
-  EXPECT_EQ(std::get<MapFound>(*decode_answer(answer)).map, typed<State>(hosted.get())->map());
+  EXPECT_EQ(std::get<MapFound>(*decode_answer(answer)).map,
+            machine_cast<State>(hosted.get())->map());
 }
 
 }  // namespace

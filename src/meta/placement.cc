@@ -3,9 +3,9 @@
 // choosing the node with the best score nearly always works. That method gets stuck if every node
 // that a group could use is at its quota. A chain of moves in other groups then makes room (an
 // augmenting path): node A passes a replica to B, B passes one to C, and C is below its quota. Such
-// a chain exists whenever the quotas are feasible, and FailureDomainLimits::shares() only produces
-// feasible quotas. The chain must be as short as possible, because a longer chain could put too
-// many replicas of a group into one zone or host. (Formally, the problem is a matroid
+// a chain exists whenever the quotas are feasible, and FailureDomainLimits::node_quotas() only
+// produces feasible quotas. The chain must be as short as possible, because a longer chain could
+// put too many replicas of a group into one zone or host. (Formally, the problem is a matroid
 // intersection.)
 #include "meta/placement.h"
 
@@ -27,44 +27,44 @@ namespace {
 // A counter for each ordered pair of nodes. A node is identified by its index in the node list.
 class NodePairCounts {
  public:
-  explicit NodePairCounts(size_t nodes) : nodes_(nodes), counts_(nodes * nodes) {}
+  explicit NodePairCounts(size_t nodes) : node_count_(nodes), counts_(nodes * nodes) {}
 
-  [[nodiscard]] uint32_t of(size_t a, size_t b) const { return counts_[a * nodes_ + b]; }
-  void add(size_t a, size_t b, bool more) {
-    uint32_t& count = counts_[a * nodes_ + b];
-    ASSERT(more || count > 0);
-    count = more ? count + 1 : count - 1;
+  [[nodiscard]] uint32_t get(size_t a, size_t b) const { return counts_[a * node_count_ + b]; }
+  void adjust(size_t a, size_t b, bool increment) {
+    uint32_t& count = counts_[a * node_count_ + b];
+    ASSERT(increment || count > 0);
+    count = increment ? count + 1 : count - 1;
   }
 
  private:
-  size_t nodes_;
+  size_t node_count_;
   std::vector<uint32_t> counts_;
 };
 
 // Finds the shortest path from any of the `sources` to a node for which `target(node)` is true, by
-// breadth-first search. There is an edge from a to b if `joined(a, b)` is true. Returns the path
+// breadth-first search. There is an edge from a to b if `has_edge(a, b)` is true. Returns the path
 // including both ends, or an empty vector if there is no path.
 template <class Joined, class Target>
 [[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
-                                                const Joined& joined, const Target& target) {
+                                                const Joined& has_edge, const Target& target) {
   constexpr size_t kUnseen = static_cast<size_t>(-1);
-  std::vector<size_t> from(nodes, kUnseen);
+  std::vector<size_t> predecessor(nodes, kUnseen);
   std::vector<size_t> queue = sources;
   for (const size_t source : sources) {
-    from[source] = source;
+    predecessor[source] = source;
   }
   for (size_t next = 0; next < queue.size(); ++next) {
     const size_t node = queue[next];
     if (target(node)) {
       std::vector<size_t> path{node};
-      while (from[path.back()] != path.back()) {
-        path.push_back(from[path.back()]);
+      while (predecessor[path.back()] != path.back()) {
+        path.push_back(predecessor[path.back()]);
       }
       return {path.rbegin(), path.rend()};
     }
     for (size_t other = 0; other < nodes; ++other) {
-      if (from[other] == kUnseen && joined(node, other)) {
-        from[other] = node;
+      if (predecessor[other] == kUnseen && has_edge(node, other)) {
+        predecessor[other] = node;
         queue.push_back(other);
       }
     }
@@ -84,21 +84,21 @@ size_t position_of(const std::vector<CandidateNode>& nodes, NodeId node) {
   return nodes.size();
 }
 
-// The state of one call of place(). Here a node is identified by its index in rules.nodes.
+// The state of one call of place_replicas(). Here a node is identified by its index in rules.nodes.
 class ReplicaPlacer {
  public:
-  ReplicaPlacer(const PlacementInput& rules, Placement current)
-      : rules_(rules),
-        nodes_(rules.nodes.size()),
-        replicas_(std::min<size_t>(rules.replication, nodes_)),
-        domains_(rules.nodes, replicas_),
+  ReplicaPlacer(const PlacementInput& input, Placement current)
+      : input_(input),
+        node_count_(input.nodes.size()),
+        replica_count_(std::min<size_t>(input.replication, node_count_)),
+        domains_(input.nodes, replica_count_),
         groups_(current.size()),
-        load_(nodes_),
-        together_(nodes_) {
+        load_(node_count_),
+        shared_groups_(node_count_) {
     for (size_t group = 0; group < groups_.size(); ++group) {
       for (const NodeId replica : current[group]) {
-        if (const size_t node = position_of(rules.nodes, replica); node < nodes_) {
-          enter(group, node);
+        if (const size_t node = position_of(input.nodes, replica); node < node_count_) {
+          add_replica(group, node);
         }
       }
     }
@@ -106,13 +106,13 @@ class ReplicaPlacer {
   }
 
   Placement run() {
-    trim();
+    remove_surplus_replicas();
     set_quotas();
-    fill();
-    take_by_score();
-    take_by_paths();
+    add_missing_replicas();
+    rebalance_by_score();
+    rebalance_by_paths();
     for (auto& group : groups_) {
-      ASSERT(group.size() == replicas_);
+      ASSERT(group.size() == replica_count_);
       std::sort(group.begin(), group.end());
     }
     return std::move(groups_);
@@ -120,10 +120,10 @@ class ReplicaPlacer {
 
  private:
   [[nodiscard]] uint64_t score(size_t group, size_t node) const {
-    return placement_score(rules_.seed, group_at(group), rules_.nodes[node].node);
+    return placement_score(input_.seed, group_at(group), input_.nodes[node].node);
   }
-  [[nodiscard]] bool holds(size_t group, size_t node) const {
-    return contains(groups_[group], rules_.nodes[node].node);
+  [[nodiscard]] bool has_replica(size_t group, size_t node) const {
+    return contains(groups_[group], input_.nodes[node].node);
   }
   [[nodiscard]] int64_t excess(size_t node) const {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
@@ -132,59 +132,61 @@ class ReplicaPlacer {
   // Returns true if the group respects the zone and host limits after its replica moves from
   // `donor` to `node`. Pass the same node twice to check an existing replica. To check an
   // additional replica, pass nodes_ (which means "no node") as `donor`.
-  [[nodiscard]] bool admits(size_t group, size_t node, size_t donor) const {
-    if (!domains_.restricts()) {
+  [[nodiscard]] bool allows_replica(size_t group, size_t node, size_t donor) const {
+    if (!domains_.is_restrictive()) {
       return true;
     }
     std::vector<size_t> others;
     for (const NodeId replica : groups_[group]) {
-      others.push_back(position_of(rules_.nodes, replica));
+      others.push_back(position_of(input_.nodes, replica));
     }
     std::erase(others, donor);
-    return domains_.admits(others, node);
+    return domains_.allows_replica(others, node);
   }
-  [[nodiscard]] bool may_enter(size_t group, size_t node) const {
-    return !holds(group, node) && admits(group, node, nodes_);
+  [[nodiscard]] bool can_add_replica(size_t group, size_t node) const {
+    return !has_replica(group, node) && allows_replica(group, node, node_count_);
   }
-  [[nodiscard]] bool may_move(size_t group, size_t donor, size_t taker) const {
-    return holds(group, donor) && !holds(group, taker) && admits(group, taker, donor);
+  [[nodiscard]] bool can_move_replica(size_t group, size_t donor, size_t recipient) const {
+    return has_replica(group, donor) && !has_replica(group, recipient) &&
+           allows_replica(group, recipient, donor);
   }
-  [[nodiscard]] bool may_give(size_t donor, size_t taker) const {
-    for (size_t group = 0; domains_.restricts() && group < groups_.size(); ++group) {
-      if (may_move(group, donor, taker)) {
+  [[nodiscard]] bool can_move_any_replica(size_t donor, size_t recipient) const {
+    for (size_t group = 0; domains_.is_restrictive() && group < groups_.size(); ++group) {
+      if (can_move_replica(group, donor, recipient)) {
         return true;
       }
     }
-    return !domains_.restricts() && load_[donor] > together_.of(donor, taker);
+    return !domains_.is_restrictive() && load_[donor] > shared_groups_.get(donor, recipient);
   }
 
-  void set_quotas() { quota_ = domains_.shares(static_cast<uint32_t>(groups_.size()), load_); }
+  void set_quotas() { quota_ = domains_.node_quotas(static_cast<uint32_t>(groups_.size()), load_); }
 
-  void enter(size_t group, size_t node) {
-    count_replica_pairs(group, node, true);
-    groups_[group].push_back(rules_.nodes[node].node);
+  void add_replica(size_t group, size_t node) {
+    update_pair_counts(group, node, true);
+    groups_[group].push_back(input_.nodes[node].node);
     ++load_[node];
   }
 
-  void leave(size_t group, size_t node) {
-    const size_t erased = std::erase(groups_[group], rules_.nodes[node].node);
+  void remove_replica(size_t group, size_t node) {
+    const size_t erased = std::erase(groups_[group], input_.nodes[node].node);
     ASSERT(erased == 1);
-    count_replica_pairs(group, node, false);
+    update_pair_counts(group, node, false);
     --load_[node];
   }
 
-  void count_replica_pairs(size_t group, size_t node, bool more) {
+  void update_pair_counts(size_t group, size_t node, bool increment) {
     for (const NodeId replica : groups_[group]) {
-      const size_t other = position_of(rules_.nodes, replica);
-      together_.add(node, other, more);
-      together_.add(other, node, more);
+      const size_t other = position_of(input_.nodes, replica);
+      shared_groups_.adjust(node, other, increment);
+      shared_groups_.adjust(other, node, increment);
     }
   }
 
-  void trim() {
+  void remove_surplus_replicas() {
     for (size_t group = 0; group < groups_.size(); ++group) {
-      for (size_t node = surplus_of(group); node < nodes_; node = surplus_of(group)) {
-        leave(group, node);
+      for (size_t node = find_surplus_replica(group); node < node_count_;
+           node = find_surplus_replica(group)) {
+        remove_replica(group, node);
       }
     }
   }
@@ -192,14 +194,15 @@ class ReplicaPlacer {
   // Returns the node that should give up its replica of the group, or nodes_ ("no node") if no
   // replica has to go. Replicas that violate a zone or host limit go first, then those on the most
   // loaded nodes, and then those with the lowest rendezvous hash score.
-  [[nodiscard]] size_t surplus_of(size_t group) const {
-    size_t victim = nodes_;
+  [[nodiscard]] size_t find_surplus_replica(size_t group) const {
+    size_t victim = node_count_;
     std::tuple<bool, int64_t, uint64_t> worst;
     for (const NodeId replica : groups_[group]) {
-      const size_t node = position_of(rules_.nodes, replica);
-      const bool is_crowded = !admits(group, node, node);
-      const std::tuple rank(is_crowded, excess(node), ~score(group, node));
-      if ((is_crowded || groups_[group].size() > replicas_) && (victim == nodes_ || rank > worst)) {
+      const size_t node = position_of(input_.nodes, replica);
+      const bool violates_limits = !allows_replica(group, node, node);
+      const std::tuple rank(violates_limits, excess(node), ~score(group, node));
+      if ((violates_limits || groups_[group].size() > replica_count_) &&
+          (victim == node_count_ || rank > worst)) {
         victim = node;
         worst = rank;
       }
@@ -207,17 +210,17 @@ class ReplicaPlacer {
     return victim;
   }
 
-  void fill() {
+  void add_missing_replicas() {
     for (size_t group = 0; group < groups_.size(); ++group) {
-      while (groups_[group].size() < replicas_) {
-        size_t best = nodes_;
-        for (size_t node = 0; node < nodes_; ++node) {
-          if (excess(node) < 0 && may_enter(group, node) &&
-              (best == nodes_ || score(group, node) > score(group, best))) {
+      while (groups_[group].size() < replica_count_) {
+        size_t best = node_count_;
+        for (size_t node = 0; node < node_count_; ++node) {
+          if (excess(node) < 0 && can_add_replica(group, node) &&
+              (best == node_count_ || score(group, node) > score(group, best))) {
             best = node;
           }
         }
-        enter(group, best == nodes_ ? make_room(group) : best);
+        add_replica(group, best == node_count_ ? free_up_node(group) : best);
       }
     }
   }
@@ -225,117 +228,117 @@ class ReplicaPlacer {
   // Called if every node that could take a replica of this group already has its fair share of
   // replicas (its quota). Moves another group's replica off one of those nodes, and returns that
   // node.
-  size_t make_room(size_t group) {
-    std::vector<size_t> outside;
-    for (size_t node = 0; node < nodes_; ++node) {
-      if (may_enter(group, node)) {
-        outside.push_back(node);
+  size_t free_up_node(size_t group) {
+    std::vector<size_t> eligible_nodes;
+    for (size_t node = 0; node < node_count_; ++node) {
+      if (can_add_replica(group, node)) {
+        eligible_nodes.push_back(node);
       }
     }
-    return shift_from(outside);
+    return shift_along_path(eligible_nodes);
   }
 
   // Moves replicas from nodes that are above their quota to nodes that are below it. A receiving
   // node prefers the groups for which it has the highest rendezvous hash score.
-  void take_by_score() {
-    for (size_t taker = 0; taker < nodes_; ++taker) {
-      if (excess(taker) >= 0) {
+  void rebalance_by_score() {
+    for (size_t recipient = 0; recipient < node_count_; ++recipient) {
+      if (excess(recipient) >= 0) {
         continue;
       }
-      std::vector<std::pair<uint64_t, size_t>> offers;
+      std::vector<std::pair<uint64_t, size_t>> scored_groups;
       for (size_t group = 0; group < groups_.size(); ++group) {
-        if (fullest(group, taker) < nodes_) {
-          offers.emplace_back(score(group, taker), group);
+        if (most_overloaded_donor(group, recipient) < node_count_) {
+          scored_groups.emplace_back(score(group, recipient), group);
         }
       }
-      std::sort(offers.rbegin(), offers.rend());
-      for (const auto& [unused, group] : offers) {
-        const size_t donor = fullest(group, taker);
-        if (excess(taker) < 0 && donor < nodes_) {
-          leave(group, donor);
-          enter(group, taker);
+      std::sort(scored_groups.rbegin(), scored_groups.rend());
+      for (const auto& [unused, group] : scored_groups) {
+        const size_t donor = most_overloaded_donor(group, recipient);
+        if (excess(recipient) < 0 && donor < node_count_) {
+          remove_replica(group, donor);
+          add_replica(group, recipient);
         }
       }
     }
   }
 
-  // Chooses which member of the group should hand its replica to the node `taker`. Of the members
-  // that `taker` may replace, it picks the one that exceeds its quota the most. Returns nodes_ ("no
-  // node") if no member qualifies.
-  [[nodiscard]] size_t fullest(size_t group, size_t taker) const {
-    size_t found = nodes_;
+  // Chooses which member of the group should hand its replica to the node `recipient`. Of the
+  // members that `recipient` may replace, it picks the one that exceeds its quota the most. Returns
+  // nodes_ ("no node") if no member qualifies.
+  [[nodiscard]] size_t most_overloaded_donor(size_t group, size_t recipient) const {
+    size_t found = node_count_;
     for (const NodeId replica : groups_[group]) {
-      const size_t node = position_of(rules_.nodes, replica);
-      if (excess(node) > 0 && may_move(group, node, taker) &&
-          (found == nodes_ || excess(node) > excess(found))) {
+      const size_t node = position_of(input_.nodes, replica);
+      if (excess(node) > 0 && can_move_replica(group, node, recipient) &&
+          (found == node_count_ || excess(node) > excess(found))) {
         found = node;
       }
     }
     return found;
   }
 
-  void take_by_paths() {
-    for (size_t node = 0; node < nodes_; ++node) {
+  void rebalance_by_paths() {
+    for (size_t node = 0; node < node_count_; ++node) {
       while (excess(node) > 0) {
-        shift_from({node});
+        shift_along_path({node});
       }
     }
   }
 
   // Reduces the load of one node in `sources` by one replica, and returns that node. This may take
   // a chain of moves: A passes a replica to B, B passes another to C, and C was below its quota.
-  size_t shift_from(const std::vector<size_t>& sources) {
+  size_t shift_along_path(const std::vector<size_t>& sources) {
     const std::vector<size_t> path = shortest_path(
-        nodes_, sources, [this](size_t a, size_t b) { return may_give(a, b); },
+        node_count_, sources, [this](size_t a, size_t b) { return can_move_any_replica(a, b); },
         [this](size_t node) { return excess(node) < 0; });
     ASSERT(path.size() >= 2, "no sequence of moves leads to a node that is below its quota");
     for (size_t step = path.size() - 1; step > 0; --step) {
-      hand_over(path[step - 1], path[step]);
+      move_one_replica(path[step - 1], path[step]);
     }
     return path.front();
   }
 
-  void hand_over(size_t donor, size_t taker) {
+  void move_one_replica(size_t donor, size_t recipient) {
     size_t best = groups_.size();
     for (size_t group = 0; group < groups_.size(); ++group) {
-      if (may_move(group, donor, taker) &&
-          (best == groups_.size() || score(group, taker) > score(best, taker))) {
+      if (can_move_replica(group, donor, recipient) &&
+          (best == groups_.size() || score(group, recipient) > score(best, recipient))) {
         best = group;
       }
     }
     ASSERT(best < groups_.size());
-    leave(best, donor);
-    enter(best, taker);
+    remove_replica(best, donor);
+    add_replica(best, recipient);
   }
 
-  const PlacementInput& rules_;
-  const size_t nodes_;
-  const size_t replicas_;
+  const PlacementInput& input_;
+  const size_t node_count_;
+  const size_t replica_count_;
   const FailureDomainLimits domains_;
   Placement groups_;
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
-  NodePairCounts together_;  // for each pair of nodes, the number of groups that contain both
+  NodePairCounts shared_groups_;  // for each pair of nodes, the number of groups that contain both
 };
 
 // Implements spread_leaders(), which balances the leaders across the nodes. A group's leader is
 // chosen among its voters that have `may_lead` set and, of those, the lowest `leader_rank`.
 class LeaderBalancer {
  public:
-  LeaderBalancer(const PlacementInput& rules, const Placement& placement,
+  LeaderBalancer(const PlacementInput& input, const Placement& placement,
                  const std::vector<NodeId>& current)
-      : rules_(rules),
-        nodes_(rules.nodes.size()),
-        choices_(placement.size()),
-        leader_(placement.size(), nodes_),
-        load_(nodes_),
-        could_(nodes_) {
+      : input_(input),
+        node_count_(input.nodes.size()),
+        candidates_(placement.size()),
+        leader_(placement.size(), node_count_),
+        load_(node_count_),
+        transferable_(node_count_) {
     for (size_t group = 0; group < placement.size(); ++group) {
-      choices_[group] = choices_of(placement[group]);
+      candidates_[group] = leader_candidates(placement[group]);
       if (group < current.size()) {
-        const size_t node = position_of(rules.nodes, current[group]);
-        const auto& choices = choices_[group];
-        if (std::find(choices.begin(), choices.end(), node) != choices.end()) {
+        const size_t node = position_of(input.nodes, current[group]);
+        const auto& candidates = candidates_[group];
+        if (std::find(candidates.begin(), candidates.end(), node) != candidates.end()) {
           assign_leader(group, node);
         }
       }
@@ -344,22 +347,22 @@ class LeaderBalancer {
   }
 
   std::vector<NodeId> run() {
-    for (size_t group = 0; group < choices_.size(); ++group) {
-      if (leader_[group] == nodes_ && !choices_[group].empty()) {
-        assign_leader(group, preferred_choice(group));
+    for (size_t group = 0; group < candidates_.size(); ++group) {
+      if (leader_[group] == node_count_ && !candidates_[group].empty()) {
+        assign_leader(group, best_candidate(group));
       }
     }
-    take_by_score();
-    take_by_paths();
-    while (trade_quotas()) {
-      take_by_paths();
+    rebalance_by_score();
+    rebalance_by_paths();
+    while (swap_quotas()) {
+      rebalance_by_paths();
     }
     std::vector<NodeId> leaders(leader_.size());
     for (size_t group = 0; group < leaders.size(); ++group) {
-      if (leader_[group] == nodes_) {
+      if (leader_[group] == node_count_) {
         leaders[group] = NodeId();
       } else {
-        leaders[group] = rules_.nodes[leader_[group]].node;
+        leaders[group] = input_.nodes[leader_[group]].node;
       }
     }
     return leaders;
@@ -367,86 +370,86 @@ class LeaderBalancer {
 
  private:
   [[nodiscard]] uint64_t score(size_t group, size_t node) const {
-    return placement_score(~rules_.seed, group_at(group), rules_.nodes[node].node);
+    return placement_score(~input_.seed, group_at(group), input_.nodes[node].node);
   }
   [[nodiscard]] int64_t excess(size_t node) const {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
   }
-  [[nodiscard]] std::vector<size_t> choices_of(const std::vector<NodeId>& replicas) const {
-    std::vector<size_t> choices;
+  [[nodiscard]] std::vector<size_t> leader_candidates(const std::vector<NodeId>& replicas) const {
+    std::vector<size_t> candidates;
     size_t rank = SIZE_MAX;
     for (const NodeId replica : replicas) {
-      const size_t node = position_of(rules_.nodes, replica);
-      if (node < nodes_ && rules_.nodes[node].may_lead) {
-        choices.push_back(node);
-        rank = std::min(rank, rules_.nodes[node].leader_rank);
+      const size_t node = position_of(input_.nodes, replica);
+      if (node < node_count_ && input_.nodes[node].may_lead) {
+        candidates.push_back(node);
+        rank = std::min(rank, input_.nodes[node].leader_rank);
       }
     }
-    std::erase_if(choices, [&](size_t node) { return rules_.nodes[node].leader_rank > rank; });
-    return choices;
+    std::erase_if(candidates, [&](size_t node) { return input_.nodes[node].leader_rank > rank; });
+    return candidates;
   }
-  // True if moving one leader from `donor` to `taker` makes their loads more equal.
-  [[nodiscard]] bool evens(size_t donor, size_t taker) const {
-    return excess(donor) > excess(taker) + 1;
+  // True if moving one leader from `donor` to `recipient` makes their loads more equal.
+  [[nodiscard]] bool improves_balance(size_t donor, size_t recipient) const {
+    return excess(donor) > excess(recipient) + 1;
   }
 
   void set_quotas() {
-    quota_.assign(nodes_, 0);
-    const auto led = static_cast<uint32_t>(
-        std::count_if(choices_.begin(), choices_.end(), [](const auto& c) { return !c.empty(); }));
+    quota_.assign(node_count_, 0);
+    const auto leader_count = static_cast<uint32_t>(std::count_if(
+        candidates_.begin(), candidates_.end(), [](const auto& c) { return !c.empty(); }));
     std::vector<size_t> leaders;
-    std::vector<QuotaRecipient> claims;
-    for (size_t node = 0; node < nodes_; ++node) {
-      if (rules_.nodes[node].may_lead) {
+    std::vector<QuotaRecipient> recipients;
+    for (size_t node = 0; node < node_count_; ++node) {
+      if (input_.nodes[node].may_lead) {
         leaders.push_back(node);
-        claims.push_back({rules_.nodes[node].weight, led, load_[node]});
+        recipients.push_back({input_.nodes[node].weight, leader_count, load_[node]});
       }
     }
-    const std::vector<uint32_t> parts = quotas(claims, led);
+    const std::vector<uint32_t> quotas = apportion(recipients, leader_count);
     for (size_t i = 0; i < leaders.size(); ++i) {
-      quota_[leaders[i]] = parts[i];
+      quota_[leaders[i]] = quotas[i];
     }
   }
 
   void assign_leader(size_t group, size_t node) {
-    if (const size_t old = leader_[group]; old < nodes_) {
+    if (const size_t old = leader_[group]; old < node_count_) {
       --load_[old];
-      for (const size_t choice : choices_[group]) {
-        could_.add(old, choice, false);
+      for (const size_t candidate : candidates_[group]) {
+        transferable_.adjust(old, candidate, false);
       }
     }
     leader_[group] = node;
     ++load_[node];
-    for (const size_t choice : choices_[group]) {
-      could_.add(node, choice, true);
+    for (const size_t candidate : candidates_[group]) {
+      transferable_.adjust(node, candidate, true);
     }
   }
 
-  [[nodiscard]] size_t preferred_choice(size_t group) const {
+  [[nodiscard]] size_t best_candidate(size_t group) const {
     const auto rank = [this, group](size_t node) {
       return std::tuple(std::min<int64_t>(-excess(node), 1), score(group, node));
     };
-    const auto& choices = choices_[group];
-    return *std::max_element(choices.begin(), choices.end(),
+    const auto& candidates = candidates_[group];
+    return *std::max_element(candidates.begin(), candidates.end(),
                              [&](size_t a, size_t b) { return rank(a) < rank(b); });
   }
 
-  void take_by_score() {
-    for (size_t taker = 0; taker < nodes_; ++taker) {
-      if (excess(taker) >= 0) {
+  void rebalance_by_score() {
+    for (size_t recipient = 0; recipient < node_count_; ++recipient) {
+      if (excess(recipient) >= 0) {
         continue;
       }
-      std::vector<std::pair<uint64_t, size_t>> offers;
-      for (size_t group = 0; group < choices_.size(); ++group) {
-        const auto& choices = choices_[group];
-        if (std::find(choices.begin(), choices.end(), taker) != choices.end()) {
-          offers.emplace_back(score(group, taker), group);
+      std::vector<std::pair<uint64_t, size_t>> scored_groups;
+      for (size_t group = 0; group < candidates_.size(); ++group) {
+        const auto& candidates = candidates_[group];
+        if (std::find(candidates.begin(), candidates.end(), recipient) != candidates.end()) {
+          scored_groups.emplace_back(score(group, recipient), group);
         }
       }
-      std::sort(offers.rbegin(), offers.rend());
-      for (const auto& [unused, group] : offers) {
-        if (excess(taker) < 0 && excess(leader_[group]) > 0) {
-          assign_leader(group, taker);
+      std::sort(scored_groups.rbegin(), scored_groups.rend());
+      for (const auto& [unused, group] : scored_groups) {
+        if (excess(recipient) < 0 && excess(leader_[group]) > 0) {
+          assign_leader(group, recipient);
         }
       }
     }
@@ -455,15 +458,16 @@ class LeaderBalancer {
   // Brings each node closer to its quota (its fair number of leaders) with chains of leadership
   // transfers: A passes a group to B, and B passes another to C. Every chain reduces the imbalance,
   // so the loop ends even if weights or dead nodes make the quotas impossible to meet.
-  void take_by_paths() {
+  void rebalance_by_paths() {
     for (bool changed = true; changed;) {
       changed = false;
-      for (size_t donor = 0; donor < nodes_; ++donor) {
+      for (size_t donor = 0; donor < node_count_; ++donor) {
         const std::vector<size_t> path = shortest_path(
-            nodes_, {donor}, [this](size_t a, size_t b) { return could_.of(a, b) > 0; },
-            [this, donor](size_t node) { return evens(donor, node); });
+            node_count_, {donor},
+            [this](size_t a, size_t b) { return transferable_.get(a, b) > 0; },
+            [this, donor](size_t node) { return improves_balance(donor, node); });
         for (size_t step = path.size(); step > 1; --step) {
-          hand_over(path[step - 2], path[step - 1]);
+          transfer_one_leader(path[step - 2], path[step - 1]);
           changed = true;
         }
       }
@@ -474,18 +478,18 @@ class LeaderBalancer {
   // than another node of equal weight. Looks for a chain of leadership transfers from the busier
   // node to the other. If there is such a chain, makes the transfers, swaps the two nodes' quotas,
   // and returns true.
-  [[nodiscard]] bool trade_quotas() {
-    for (size_t donor = 0; donor < nodes_; ++donor) {
+  [[nodiscard]] bool swap_quotas() {
+    for (size_t donor = 0; donor < node_count_; ++donor) {
       const std::vector<size_t> path = shortest_path(
-          nodes_, {donor}, [this](size_t a, size_t b) { return could_.of(a, b) > 0; },
+          node_count_, {donor}, [this](size_t a, size_t b) { return transferable_.get(a, b) > 0; },
           [this, donor](size_t node) {
-            return rules_.nodes[node].weight == rules_.nodes[donor].weight &&
+            return input_.nodes[node].weight == input_.nodes[donor].weight &&
                    load_[donor] > load_[node] + 1;
           });
       if (!path.empty()) {
         std::swap(quota_[donor], quota_[path.back()]);
         for (size_t step = path.size(); step > 1; --step) {
-          hand_over(path[step - 2], path[step - 1]);
+          transfer_one_leader(path[step - 2], path[step - 1]);
         }
         return true;
       }
@@ -493,37 +497,37 @@ class LeaderBalancer {
     return false;
   }
 
-  void hand_over(size_t donor, size_t taker) {
-    size_t best = choices_.size();
-    for (size_t group = 0; group < choices_.size(); ++group) {
-      const auto& choices = choices_[group];
+  void transfer_one_leader(size_t donor, size_t recipient) {
+    size_t best = candidates_.size();
+    for (size_t group = 0; group < candidates_.size(); ++group) {
+      const auto& candidates = candidates_[group];
       if (leader_[group] == donor &&
-          std::find(choices.begin(), choices.end(), taker) != choices.end() &&
-          (best == choices_.size() || score(group, taker) > score(best, taker))) {
+          std::find(candidates.begin(), candidates.end(), recipient) != candidates.end() &&
+          (best == candidates_.size() || score(group, recipient) > score(best, recipient))) {
         best = group;
       }
     }
-    ASSERT(best < choices_.size());
-    assign_leader(best, taker);
+    ASSERT(best < candidates_.size());
+    assign_leader(best, recipient);
   }
 
-  const PlacementInput& rules_;
-  const size_t nodes_;
-  std::vector<std::vector<size_t>> choices_;
+  const PlacementInput& input_;
+  const size_t node_count_;
+  std::vector<std::vector<size_t>> candidates_;
   std::vector<size_t> leader_;  // the leader of each group, or nodes_ if it has none
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
   NodePairCounts
-      could_;  // for each pair (a, b), the number of groups that a leads and b could lead
+      transferable_;  // for each pair (a, b), the number of groups that a leads and b could lead
 };
 
 // Returns how many voters the meta group should have, normally the largest possible odd number. It
 // returns fewer if that lets a majority survive the loss of a zone or host. For example, with zones
 // of 3, 1 and 1 nodes, three voters survive the loss of any zone, but five do not.
 size_t count_meta_voters(const std::vector<CandidateNode>& nodes, uint32_t voters_max) {
-  const auto survives = [&nodes](size_t voters) {
+  const auto tolerates_domain_loss = [&nodes](size_t voters) {
     const FailureDomainLimits domains(nodes, voters);
-    return std::pair(2 * domains.in_zone_max() < voters, 2 * domains.on_host_max() < voters);
+    return std::pair(2 * domains.per_zone_max() < voters, 2 * domains.per_host_max() < voters);
   };
   size_t best = std::min<size_t>(nodes.size(), voters_max);
   if (best > 2 && best % 2 == 0) {
@@ -531,7 +535,7 @@ size_t count_meta_voters(const std::vector<CandidateNode>& nodes, uint32_t voter
   }
   for (size_t fewer = best; fewer >= 5;) {
     fewer -= 2;
-    if (survives(fewer) > survives(best)) {
+    if (tolerates_domain_loss(fewer) > tolerates_domain_loss(best)) {
       best = fewer;
     }
   }
@@ -544,26 +548,26 @@ uint64_t placement_score(uint64_t seed, GroupId group, NodeId node) {
   return mix64(mix64(seed ^ mix64(group.value())) ^ node.value());
 }
 
-std::vector<uint32_t> quotas(const std::vector<QuotaRecipient>& claims, uint32_t total) {
-  std::vector<uint32_t> parts(claims.size(), 0);
-  std::vector<size_t> open;
+std::vector<uint32_t> apportion(const std::vector<QuotaRecipient>& recipients, uint32_t total) {
+  std::vector<uint32_t> quotas(recipients.size(), 0);
+  std::vector<size_t> uncapped;
   uint64_t weight = 0;
-  for (size_t i = 0; i < claims.size(); ++i) {
-    ASSERT(claims[i].weight > 0);
-    open.push_back(i);
-    weight += claims[i].weight;
+  for (size_t i = 0; i < recipients.size(); ++i) {
+    ASSERT(recipients[i].weight > 0);
+    uncapped.push_back(i);
+    weight += recipients[i].weight;
   }
   // If a recipient's proportional share reaches its cap, it gets exactly the cap. That leaves more
   // for the other recipients, which may then reach their caps too, so repeat until nothing changes.
   for (bool changed = true; changed;) {
     changed = false;
-    for (auto at = open.begin(); at != open.end();) {
-      const QuotaRecipient& claim = claims[*at];
-      if (uint64_t{total} * claim.weight >= uint64_t{claim.cap} * weight) {
-        parts[*at] = claim.cap;
-        total -= claim.cap;
-        weight -= claim.weight;
-        at = open.erase(at);
+    for (auto at = uncapped.begin(); at != uncapped.end();) {
+      const QuotaRecipient& recipient = recipients[*at];
+      if (uint64_t{total} * recipient.weight >= uint64_t{recipient.cap} * weight) {
+        quotas[*at] = recipient.cap;
+        total -= recipient.cap;
+        weight -= recipient.weight;
+        at = uncapped.erase(at);
         changed = true;
       } else {
         ++at;
@@ -571,57 +575,57 @@ std::vector<uint32_t> quotas(const std::vector<QuotaRecipient>& claims, uint32_t
     }
   }
   struct QuotaRemainder {
-    bool holds_more;
-    uint64_t lost;  // the fraction lost by rounding down, in units of 1/`weight`
+    bool is_above_floor;
+    uint64_t fraction;  // the fraction lost by rounding down, in units of 1/`weight`
     size_t node;
   };
   std::vector<QuotaRemainder> remainders;
-  uint32_t left = total;
-  for (const size_t i : open) {
-    const uint64_t share = uint64_t{total} * claims[i].weight;
-    parts[i] = static_cast<uint32_t>(share / weight);
-    left -= parts[i];
+  uint32_t remaining = total;
+  for (const size_t i : uncapped) {
+    const uint64_t share = uint64_t{total} * recipients[i].weight;
+    quotas[i] = static_cast<uint32_t>(share / weight);
+    remaining -= quotas[i];
     if (share % weight != 0) {
-      remainders.push_back({claims[i].held > parts[i], share % weight, i});
+      remainders.push_back({recipients[i].current > quotas[i], share % weight, i});
     }
   }
   std::stable_sort(remainders.begin(), remainders.end(), [](const auto& a, const auto& b) {
-    return std::tuple(a.holds_more, a.lost) > std::tuple(b.holds_more, b.lost);
+    return std::tuple(a.is_above_floor, a.fraction) > std::tuple(b.is_above_floor, b.fraction);
   });
-  ASSERT(left <= remainders.size());
-  for (size_t i = 0; i < left; ++i) {
-    ++parts[remainders[i].node];
+  ASSERT(remaining <= remainders.size());
+  for (size_t i = 0; i < remaining; ++i) {
+    ++quotas[remainders[i].node];
   }
-  return parts;
+  return quotas;
 }
 
-Placement place(const PlacementInput& rules, Placement current) {
-  ASSERT(!rules.nodes.empty() && rules.replication > 0);
-  return ReplicaPlacer(rules, std::move(current)).run();
+Placement place_replicas(const PlacementInput& input, Placement current) {
+  ASSERT(!input.nodes.empty() && input.replication > 0);
+  return ReplicaPlacer(input, std::move(current)).run();
 }
 
-std::vector<NodeId> spread_leaders(const PlacementInput& rules, const Placement& placement,
+std::vector<NodeId> spread_leaders(const PlacementInput& input, const Placement& placement,
                                    std::vector<NodeId> current) {
-  return LeaderBalancer(rules, placement, current).run();
+  return LeaderBalancer(input, placement, current).run();
 }
 
-std::vector<NodeId> place_meta(const PlacementInput& rules, uint32_t voters_max,
-                               const std::vector<NodeId>& current) {
-  ASSERT(!rules.nodes.empty() && voters_max > 0);
-  std::vector<CandidateNode> ranked = rules.nodes;
+std::vector<NodeId> choose_meta_voters(const PlacementInput& input, uint32_t voters_max,
+                                       const std::vector<NodeId>& current) {
+  ASSERT(!input.nodes.empty() && voters_max > 0);
+  std::vector<CandidateNode> ranked = input.nodes;
   std::stable_sort(ranked.begin(), ranked.end(),
                    [&](const CandidateNode& a, const CandidateNode& b) {
                      return std::tuple(contains(current, a.node), a.may_lead,
-                                       placement_score(rules.seed, kMetaGroup, a.node)) >
+                                       placement_score(input.seed, kMetaGroup, a.node)) >
                             std::tuple(contains(current, b.node), b.may_lead,
-                                       placement_score(rules.seed, kMetaGroup, b.node));
+                                       placement_score(input.seed, kMetaGroup, b.node));
                    });
-  const size_t wanted = count_meta_voters(ranked, voters_max);
-  const FailureDomainLimits domains(ranked, wanted);
+  const size_t voter_count = count_meta_voters(ranked, voters_max);
+  const FailureDomainLimits domains(ranked, voter_count);
   std::vector<size_t> chosen;
   std::vector<NodeId> voters;
-  for (size_t node = 0; voters.size() < wanted; ++node) {
-    if (domains.admits(chosen, node)) {
+  for (size_t node = 0; voters.size() < voter_count; ++node) {
+    if (domains.allows_replica(chosen, node)) {
       chosen.push_back(node);
       voters.push_back(ranked[node].node);
     }
@@ -631,46 +635,47 @@ std::vector<NodeId> place_meta(const PlacementInput& rules, uint32_t voters_max,
 }
 
 FailureDomainLimits::FailureDomainLimits(const std::vector<CandidateNode>& nodes, size_t replicas)
-    : nodes_(nodes), replicas_(replicas) {
+    : nodes_(nodes), replica_count_(replicas) {
   ASSERT(replicas > 0 && replicas <= nodes.size());
   std::map<NodeLocation, size_t> zones;
   std::map<NodeLocation, size_t> hosts;
   for (size_t node = 0; node < nodes.size(); ++node) {
-    const NodeLocation& site = nodes[node].site;
-    const NodeLocation zone = site.zone.empty() ? site : NodeLocation{.zone = site.zone};
+    const NodeLocation& location = nodes[node].location;
+    const NodeLocation zone =
+        location.zone.empty() ? location : NodeLocation{.zone = location.zone};
     if (zone == NodeLocation()) {
       zone_of_.push_back(zones_.size());
     } else {
       zone_of_.push_back(zones.try_emplace(zone, zones_.size()).first->second);
     }
     zones_.resize(std::max(zones_.size(), zone_of_.back() + 1));
-    Zone& own = zones_[zone_of_.back()];
-    if (site.host.empty()) {
-      host_of_.push_back(own.size());
+    Zone& zone_hosts = zones_[zone_of_.back()];
+    if (location.host.empty()) {
+      host_of_.push_back(zone_hosts.size());
     } else {
-      host_of_.push_back(hosts.try_emplace(site, own.size()).first->second);
+      host_of_.push_back(hosts.try_emplace(location, zone_hosts.size()).first->second);
     }
-    own.resize(std::max(own.size(), host_of_.back() + 1));
-    own[host_of_.back()].push_back(node);
+    zone_hosts.resize(std::max(zone_hosts.size(), host_of_.back() + 1));
+    zone_hosts[host_of_.back()].push_back(node);
   }
-  on_host_max_ = replicas;
-  for (in_zone_max_ = std::max<size_t>((replicas - 1) / 2, 1); room() < replicas;) {
-    ++in_zone_max_;
+  per_host_max_ = replicas;
+  for (per_zone_max_ = std::max<size_t>((replicas - 1) / 2, 1); total_capacity() < replicas;) {
+    ++per_zone_max_;
   }
-  for (on_host_max_ = 1; room() < replicas;) {
-    ++on_host_max_;
+  for (per_host_max_ = 1; total_capacity() < replicas;) {
+    ++per_host_max_;
   }
   for (const Zone& zone : zones_) {
     size_t size = 0;
     for (const Host& host : zone) {
       size += host.size();
-      restricts_ = restricts_ || std::min(host.size(), replicas) > on_host_max_;
+      is_restrictive_ = is_restrictive_ || std::min(host.size(), replicas) > per_host_max_;
     }
-    restricts_ = restricts_ || std::min(size, replicas) > in_zone_max_;
+    is_restrictive_ = is_restrictive_ || std::min(size, replicas) > per_zone_max_;
   }
 }
 
-bool FailureDomainLimits::admits(std::span<const size_t> members, size_t node) const {
+bool FailureDomainLimits::allows_replica(std::span<const size_t> members, size_t node) const {
   size_t in_zone = 0;
   size_t on_host = 0;
   for (const size_t member : members) {
@@ -681,67 +686,70 @@ bool FailureDomainLimits::admits(std::span<const size_t> members, size_t node) c
       }
     }
   }
-  return in_zone < in_zone_max_ && on_host < on_host_max_;
+  return in_zone < per_zone_max_ && on_host < per_host_max_;
 }
 
 // Returns each node's quota: the number of replicas that it should hold. Distributes the replicas
 // top-down: first among the zones, then among the hosts of each zone, and then among the nodes of
 // each host. No zone or host gets more than its limit allows, which guarantees that a placement
 // with these quotas exists.
-std::vector<uint32_t> FailureDomainLimits::shares(uint32_t groups,
-                                                  const std::vector<uint32_t>& held) const {
-  const auto claim_of = [&](const Zone& hosts, size_t room) {
-    QuotaRecipient claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};
+std::vector<uint32_t> FailureDomainLimits::node_quotas(
+    uint32_t groups, const std::vector<uint32_t>& current_counts) const {
+  const auto recipient_of = [&](const Zone& hosts, size_t capacity) {
+    QuotaRecipient recipient{
+        .weight = 0, .cap = groups * static_cast<uint32_t>(capacity), .current = 0};
     for (const Host& host : hosts) {
       for (const size_t node : host) {
-        claim.weight += nodes_[node].weight;
-        claim.held += held[node];
+        recipient.weight += nodes_[node].weight;
+        recipient.current += current_counts[node];
       }
     }
-    return claim;
+    return recipient;
   };
-  const auto divide = [](const auto& parts, uint32_t total, const auto& claim) {
-    std::vector<QuotaRecipient> claims;
+  const auto divide = [](const auto& parts, uint32_t total, const auto& make_recipient) {
+    std::vector<QuotaRecipient> recipients;
     for (const auto& part : parts) {
-      claims.push_back(claim(part));
+      recipients.push_back(make_recipient(part));
     }
-    return quotas(claims, total);
+    return apportion(recipients, total);
   };
   std::vector<uint32_t> result(nodes_.size());
-  const auto of_zones = divide(zones_, groups * static_cast<uint32_t>(replicas_),
-                               [&](const Zone& zone) { return claim_of(zone, room_of(zone)); });
+  const auto zone_quotas =
+      divide(zones_, groups * static_cast<uint32_t>(replica_count_),
+             [&](const Zone& zone) { return recipient_of(zone, capacity_of(zone)); });
   for (size_t z = 0; z < zones_.size(); ++z) {
-    const auto of_hosts = divide(zones_[z], of_zones[z],
-                                 [&](const Host& host) { return claim_of({host}, room_of(host)); });
-    for (size_t h = 0; h < of_hosts.size(); ++h) {
+    const auto host_quotas = divide(zones_[z], zone_quotas[z], [&](const Host& host) {
+      return recipient_of({host}, capacity_of(host));
+    });
+    for (size_t h = 0; h < host_quotas.size(); ++h) {
       const Host& host = zones_[z][h];
-      const auto of_nodes = divide(host, of_hosts[h], [&](size_t node) {
-        return QuotaRecipient{nodes_[node].weight, groups, held[node]};
+      const auto node_quotas = divide(host, host_quotas[h], [&](size_t node) {
+        return QuotaRecipient{nodes_[node].weight, groups, current_counts[node]};
       });
       for (size_t n = 0; n < host.size(); ++n) {
-        result[host[n]] = of_nodes[n];
+        result[host[n]] = node_quotas[n];
       }
     }
   }
   return result;
 }
 
-size_t FailureDomainLimits::room_of(const Host& host) const {
-  return std::min(host.size(), on_host_max_);
+size_t FailureDomainLimits::capacity_of(const Host& host) const {
+  return std::min(host.size(), per_host_max_);
 }
 
-size_t FailureDomainLimits::room_of(const Zone& zone) const {
+size_t FailureDomainLimits::capacity_of(const Zone& zone) const {
   size_t sum = 0;
   for (const Host& host : zone) {
-    sum += room_of(host);
+    sum += capacity_of(host);
   }
-  return std::min(sum, in_zone_max_);
+  return std::min(sum, per_zone_max_);
 }
 
-size_t FailureDomainLimits::room() const {
+size_t FailureDomainLimits::total_capacity() const {
   size_t sum = 0;
   for (const Zone& zone : zones_) {
-    sum += room_of(zone);
+    sum += capacity_of(zone);
   }
   return sum;
 }

@@ -14,7 +14,7 @@
 // start from the same previous placement. See docs/decisions/placement.md.
 //
 // Cost: groups x nodes scores. Vectors of groups are indexed by position; the group at position i
-// has number i + 1 (the meta group is placed by place_meta()).
+// has number i + 1 (the meta group is placed by choose_meta_voters()).
 #pragma once
 
 #include <cstddef>
@@ -31,7 +31,7 @@ struct CandidateNode {
   NodeId node;
   uint32_t weight = kWeightDefault;  // must not be 0
   bool may_lead = true;
-  NodeLocation site = {};
+  NodeLocation location = {};
   size_t leader_rank = 0;  // voters with the lowest rank are preferred as leaders
 };
 
@@ -45,27 +45,27 @@ using Placement = std::vector<std::vector<NodeId>>;  // by group, each sorted by
 
 [[nodiscard]] uint64_t placement_score(uint64_t seed, GroupId group, NodeId node);
 
-// One of the recipients (nodes, hosts or zones) among which quotas() divides a total. `cap` is the
-// maximum that the recipient may get, and `held` is how much it has now.
+// One of the recipients (nodes, hosts or zones) among which apportion() divides a total. `cap` is
+// the maximum that the recipient may get, and `current` is how much it has now.
 struct QuotaRecipient {
   uint32_t weight = 0;  // must not be 0
   uint32_t cap = 0;
-  uint32_t held = 0;
+  uint32_t current = 0;
 };
-// Divides `total` among the recipients (`claims`) in proportion to their weights, without exceeding
-// any cap. Fractional shares are rounded down or up so that the sum is `total`. To minimize moves,
-// rounding up favours recipients that already hold more than their rounded-down share, and then
-// those with the largest fraction. REQUIRES: the caps add up to at least `total`.
-[[nodiscard]] std::vector<uint32_t> quotas(const std::vector<QuotaRecipient>& claims,
-                                           uint32_t total);
+// Divides `total` among the recipients (`recipients`) in proportion to their weights, without
+// exceeding any cap. Fractional shares are rounded down or up so that the sum is `total`. To
+// minimize moves, rounding up favours recipients that already hold more than their rounded-down
+// share, and then those with the largest fraction. REQUIRES: the caps add up to at least `total`.
+[[nodiscard]] std::vector<uint32_t> apportion(const std::vector<QuotaRecipient>& recipients,
+                                              uint32_t total);
 
 // Gives each group min(replication, nodes) replicas, and keeps those in `current` where possible.
-[[nodiscard]] Placement place(const PlacementInput& rules, Placement current);
+[[nodiscard]] Placement place_replicas(const PlacementInput& input, Placement current);
 
 // Chooses a leader for each group from its eligible voters; a group without such a voter gets no
 // leader. The leaders in `current` are kept where possible. Each node leads a number of groups in
 // proportion to its weight, as far as the placement of the replicas allows.
-[[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementInput& rules,
+[[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementInput& input,
                                                  const Placement& placement,
                                                  std::vector<NodeId> current);
 
@@ -73,8 +73,9 @@ struct QuotaRecipient {
 // all nodes vote. Otherwise the number of voters is the largest possible odd number up to
 // `voters_max`. A smaller odd number is used if that is the only way to keep a majority after the
 // loss of a zone or host. The voters in `current` are kept where possible.
-[[nodiscard]] std::vector<NodeId> place_meta(const PlacementInput& rules, uint32_t voters_max,
-                                             const std::vector<NodeId>& current);
+[[nodiscard]] std::vector<NodeId> choose_meta_voters(const PlacementInput& input,
+                                                     uint32_t voters_max,
+                                                     const std::vector<NodeId>& current);
 
 // FailureDomainLimits: the failure domains (zones and hosts), and how many replicas of one group
 // each may hold.
@@ -91,37 +92,37 @@ class FailureDomainLimits {
   // `replicas` is the number of replicas per group. REQUIRES: 0 < replicas <= nodes.size().
   FailureDomainLimits(const std::vector<CandidateNode>& nodes, size_t replicas);
 
-  [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }
-  [[nodiscard]] size_t on_host_max() const { return on_host_max_; }
+  [[nodiscard]] size_t per_zone_max() const { return per_zone_max_; }
+  [[nodiscard]] size_t per_host_max() const { return per_host_max_; }
   // Returns true if the zone and host limits actually constrain the placement. If false, a group
   // may use any set of distinct nodes.
-  [[nodiscard]] bool restricts() const { return restricts_; }
+  [[nodiscard]] bool is_restrictive() const { return is_restrictive_; }
   // Returns true if `node` can be added to a group with these `members` without exceeding a limit.
   // `node` must not be among the members.
-  [[nodiscard]] bool admits(std::span<const size_t> members, size_t node) const;
+  [[nodiscard]] bool allows_replica(std::span<const size_t> members, size_t node) const;
 
   // Returns how many replicas each node should hold if there are `groups` groups. The shares follow
-  // the nodes' weights, within the zone and host limits. `held` is each node's current number of
-  // replicas; it decides which fractional shares are rounded up (see quotas()).
-  [[nodiscard]] std::vector<uint32_t> shares(uint32_t groups,
-                                             const std::vector<uint32_t>& held) const;
+  // the nodes' weights, within the zone and host limits. `current_counts` is each node's current
+  // number of replicas; it decides which fractional shares are rounded up (see apportion()).
+  [[nodiscard]] std::vector<uint32_t> node_quotas(
+      uint32_t groups, const std::vector<uint32_t>& current_counts) const;
 
  private:
   using Host = std::vector<size_t>;  // the indexes of the nodes on one host
   using Zone = std::vector<Host>;
 
-  [[nodiscard]] size_t room_of(const Host& host) const;
-  [[nodiscard]] size_t room_of(const Zone& zone) const;
-  [[nodiscard]] size_t room() const;
+  [[nodiscard]] size_t capacity_of(const Host& host) const;
+  [[nodiscard]] size_t capacity_of(const Zone& zone) const;
+  [[nodiscard]] size_t total_capacity() const;
 
   const std::vector<CandidateNode>& nodes_;
-  const size_t replicas_;
+  const size_t replica_count_;
   std::vector<Zone> zones_;
   std::vector<size_t> zone_of_;
   std::vector<size_t> host_of_;  // for each node, the index of its host within its zone
-  size_t in_zone_max_ = 0;
-  size_t on_host_max_ = 0;
-  bool restricts_ = false;
+  size_t per_zone_max_ = 0;
+  size_t per_host_max_ = 0;
+  bool is_restrictive_ = false;
 };
 
 }  // namespace quorate::meta

@@ -15,13 +15,13 @@ namespace quorate::meta {
 namespace {
 
 PlacementInput rules_for(std::vector<uint32_t> nodes, uint32_t replication = 3, uint64_t seed = 1) {
-  PlacementInput rules;
-  rules.seed = seed;
-  rules.replication = replication;
+  PlacementInput input;
+  input.seed = seed;
+  input.replication = replication;
   for (const uint32_t node : nodes) {
-    rules.nodes.push_back({NodeId(node), kWeightDefault, true});
+    input.nodes.push_back({NodeId(node), kWeightDefault, true});
   }
-  return rules;
+  return input;
 }
 
 std::vector<uint32_t> first(uint32_t count) {
@@ -32,9 +32,9 @@ std::vector<uint32_t> first(uint32_t count) {
   return nodes;
 }
 
-std::map<uint32_t, int> loads(const PlacementInput& rules, const Placement& placement) {
+std::map<uint32_t, int> loads(const PlacementInput& input, const Placement& placement) {
   std::map<uint32_t, int> count;
-  for (const CandidateNode& node : rules.nodes) {
+  for (const CandidateNode& node : input.nodes) {
     count[node.node.value()] = 0;
   }
   for (const auto& group : placement) {
@@ -45,9 +45,9 @@ std::map<uint32_t, int> loads(const PlacementInput& rules, const Placement& plac
   return count;
 }
 
-std::map<uint32_t, int> loads(const PlacementInput& rules, const std::vector<NodeId>& leaders) {
+std::map<uint32_t, int> loads(const PlacementInput& input, const std::vector<NodeId>& leaders) {
   std::map<uint32_t, int> count;
-  for (const CandidateNode& node : rules.nodes) {
+  for (const CandidateNode& node : input.nodes) {
     if (node.may_lead) {
       count[node.node.value()] = 0;
     }
@@ -87,9 +87,9 @@ int moved(const std::vector<NodeId>& before, const std::vector<NodeId>& after) {
   return count;
 }
 
-void check(const PlacementInput& rules, const Placement& placement) {
+void check(const PlacementInput& input, const Placement& placement) {
   for (const auto& group : placement) {
-    ASSERT_EQ(group.size(), std::min<size_t>(rules.replication, rules.nodes.size()));
+    ASSERT_EQ(group.size(), std::min<size_t>(input.replication, input.nodes.size()));
     for (size_t i = 1; i < group.size(); ++i) {
       ASSERT_LT(group[i - 1], group[i]) << "sorted, each node once";
     }
@@ -121,18 +121,18 @@ TEST(placement, a_change_of_nodes_moves_only_their_share_and_leaves_an_even_spre
   };
   for (const ChangeRow& row : rows) {
     const PlacementInput old_rules = rules_for(row.before);
-    const Placement before = place(old_rules, Placement(row.groups));
+    const Placement before = place_replicas(old_rules, Placement(row.groups));
     const auto old_leaders = spread_leaders(old_rules, before, {});
     check(old_rules, before);
-    const PlacementInput rules = rules_for(row.after);
-    const Placement after = place(rules, before);
-    check(rules, after);
-    const auto leaders = spread_leaders(rules, after, old_leaders);
+    const PlacementInput input = rules_for(row.after);
+    const Placement after = place_replicas(input, before);
+    check(input, after);
+    const auto leaders = spread_leaders(input, after, old_leaders);
     EXPECT_EQ(moved(before, after), row.replicas_moved) << row.what;
-    EXPECT_EQ(spread(loads(rules, after)), row.spread) << row.what;
-    EXPECT_EQ(spread(loads(rules, leaders)), row.leaders_spread) << row.what;
-    EXPECT_EQ(place(rules, after), after) << "doing it again moves nothing: " << row.what;
-    EXPECT_EQ(spread_leaders(rules, after, leaders), leaders) << row.what;
+    EXPECT_EQ(spread(loads(input, after)), row.spread) << row.what;
+    EXPECT_EQ(spread(loads(input, leaders)), row.leaders_spread) << row.what;
+    EXPECT_EQ(place_replicas(input, after), after) << "doing it again moves nothing: " << row.what;
+    EXPECT_EQ(spread_leaders(input, after, leaders), leaders) << row.what;
   }
 }
 
@@ -159,10 +159,10 @@ TEST(placement, random_membership_changes_keep_the_balance_and_move_few_replicas
       } else if (nodes.size() < 12) {
         nodes.insert(next++);
       }
-      const PlacementInput rules = rules_for({nodes.begin(), nodes.end()}, 3, seed);
-      const Placement after = place(rules, placement);
-      check(rules, after);
-      const auto count = loads(rules, after);
+      const PlacementInput input = rules_for({nodes.begin(), nodes.end()}, 3, seed);
+      const Placement after = place_replicas(input, placement);
+      check(input, after);
+      const auto count = loads(input, after);
       ASSERT_LE(spread(count), 1) << seed;
       if (count.contains(next - 1) && !held.contains(next - 1)) {
         share = count.at(next - 1);
@@ -172,8 +172,8 @@ TEST(placement, random_membership_changes_keep_the_balance_and_move_few_replicas
         moves_total += share;
       }
       placement = after;
-      const auto after_leaders = spread_leaders(rules, placement, leaders);
-      ASSERT_LE(spread(loads(rules, after_leaders)), 1) << seed;
+      const auto after_leaders = spread_leaders(input, placement, leaders);
+      ASSERT_LE(spread(loads(input, after_leaders)), 1) << seed;
       leaders = after_leaders;
     }
   }
@@ -182,13 +182,13 @@ TEST(placement, random_membership_changes_keep_the_balance_and_move_few_replicas
 }
 
 TEST(placement, replica_counts_match_the_node_weights_to_within_one) {
-  PlacementInput rules = rules_for({1, 2, 3, 4, 5});
-  rules.nodes[0].weight = 200;
-  rules.nodes[4].weight = 50;
-  const Placement placement = place(rules, Placement(110));
+  PlacementInput input = rules_for({1, 2, 3, 4, 5});
+  input.nodes[0].weight = 200;
+  input.nodes[4].weight = 50;
+  const Placement placement = place_replicas(input, Placement(110));
   // 330 replicas over a total weight of 550. Node 1 would get 120, but is capped at 110, one per
   // group. The other 220 are spread over a weight of 350.
-  EXPECT_EQ(loads(rules, placement),
+  EXPECT_EQ(loads(input, placement),
             (std::map<uint32_t, int>{{1, 110}, {2, 63}, {3, 63}, {4, 63}, {5, 31}}));
 }
 
@@ -212,22 +212,22 @@ TEST(placement, weighted_shares_round_up_for_current_holders_and_then_by_largest
     for (const uint32_t weight : row.weights) {
       claims.push_back({weight, row.cap, row.held[claims.size()]});
     }
-    EXPECT_EQ(quotas(claims, row.total), row.quota);
+    EXPECT_EQ(apportion(claims, row.total), row.quota);
   }
 }
 
 TEST(placement, a_dead_node_leads_nothing_and_the_others_lead_evenly) {
-  PlacementInput rules = rules_for({1, 2, 3});
-  const Placement placement = place(rules, Placement(12));
-  const auto before = spread_leaders(rules, placement, {});
-  EXPECT_EQ(spread(loads(rules, before)), 0);
-  rules.nodes[1].may_lead = false;
-  const auto after = spread_leaders(rules, placement, before);
-  EXPECT_EQ(loads(rules, after), (std::map<uint32_t, int>{{1, 6}, {3, 6}}));
+  PlacementInput input = rules_for({1, 2, 3});
+  const Placement placement = place_replicas(input, Placement(12));
+  const auto before = spread_leaders(input, placement, {});
+  EXPECT_EQ(spread(loads(input, before)), 0);
+  input.nodes[1].may_lead = false;
+  const auto after = spread_leaders(input, placement, before);
+  EXPECT_EQ(loads(input, after), (std::map<uint32_t, int>{{1, 6}, {3, 6}}));
   EXPECT_EQ(moved(before, after), 4) << "only the dead node's";
-  rules.nodes[0].may_lead = false;
-  rules.nodes[2].may_lead = false;
-  for (const NodeId leader : spread_leaders(rules, placement, after)) {
+  input.nodes[0].may_lead = false;
+  input.nodes[2].may_lead = false;
+  for (const NodeId leader : spread_leaders(input, placement, after)) {
     EXPECT_TRUE(leader.none());
   }
 }
@@ -253,7 +253,7 @@ TEST(placement, the_metadata_group_prefers_an_odd_voter_count_and_keeps_its_curr
     for (const uint32_t node : row.current) {
       current.emplace_back(node);
     }
-    const auto voters = place_meta(rules_for(row.nodes), 5, current);
+    const auto voters = choose_meta_voters(rules_for(row.nodes), 5, current);
     EXPECT_EQ(voters.size(), row.voters);
     for (const NodeId node : current) {
       const bool there = std::count(row.nodes.begin(), row.nodes.end(), node.value()) > 0;
@@ -263,8 +263,8 @@ TEST(placement, the_metadata_group_prefers_an_odd_voter_count_and_keeps_its_curr
 }
 
 TEST(placement, replica_placement_depends_on_the_cluster_id) {
-  EXPECT_NE(place(rules_for(first(6), 3, 1), Placement(24)),
-            place(rules_for(first(6), 3, 2), Placement(24)));
+  EXPECT_NE(place_replicas(rules_for(first(6), 3, 1), Placement(24)),
+            place_replicas(rules_for(first(6), 3, 2), Placement(24)));
 }
 
 }  // namespace

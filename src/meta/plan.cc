@@ -18,7 +18,7 @@ class ReconcilePlanner {
  public:
   ReconcilePlanner(const Group& group, const LeaderView& view) : group_(group), view_(view) {
     for (const NodeId replica : group.wanted) {
-      if (!votes(replica)) {
+      if (!is_voter(replica)) {
         missing_.push_back(replica);
       }
     }
@@ -30,28 +30,31 @@ class ReconcilePlanner {
   }
 
   ReconcileStep run() const {
-    if (!view_.settled) {
-      return wait(StepReason::kChanging);
+    if (!view_.is_config_stable) {
+      return wait_step(StepReason::kChanging);
     }
-    if (ReconcileStep step = set_learners(); step.kind != StepKind::kNone) {
+    if (ReconcileStep step = plan_learner_changes(); step.kind != StepKind::kNone) {
       return step;
     }
     if (missing_.empty() && leaving_.empty()) {
-      return balance(awaits_learner() ? StepReason::kTargetDown : StepReason::kAsWanted);
+      return plan_leader_transfer(awaits_learner() ? StepReason::kTargetDown
+                                                   : StepReason::kAsWanted);
     }
     if (contains(leaving_, view_.self)) {
       if (const NodeId transferee = find_transferee(); !transferee.none()) {
         return {StepKind::kTransfer, {}, transferee, StepReason::kHandOver};
       }
     }
-    return swap();
+    return plan_voter_change();
   }
 
  private:
-  static ReconcileStep wait(StepReason reason) { return {StepKind::kNone, {}, NodeId(), reason}; }
+  static ReconcileStep wait_step(StepReason reason) {
+    return {StepKind::kNone, {}, NodeId(), reason};
+  }
 
-  [[nodiscard]] bool votes(NodeId node) const { return contains(view_.config.voters, node); }
-  [[nodiscard]] bool learns(NodeId node) const { return contains(view_.config.learners, node); }
+  [[nodiscard]] bool is_voter(NodeId node) const { return contains(view_.config.voters, node); }
+  [[nodiscard]] bool is_learner(NodeId node) const { return contains(view_.config.learners, node); }
   [[nodiscard]] const PeerState* peer(NodeId node) const {
     for (const PeerState& state : view_.peers) {
       if (state.node == node) {
@@ -60,25 +63,25 @@ class ReconcilePlanner {
     }
     return nullptr;
   }
-  [[nodiscard]] bool live(NodeId node) const {
+  [[nodiscard]] bool is_live(NodeId node) const {
     const PeerState* state = peer(node);
     return node == view_.self || (state != nullptr && state->live);
   }
   [[nodiscard]] bool caught_up(NodeId node) const {
     const PeerState* state = peer(node);
     return node == view_.self ||
-           (state != nullptr && state->live && state->caught_up && !state->doubted);
+           (state != nullptr && state->live && state->caught_up && !state->may_have_lost_data);
   }
   // Returns true if the node could vote in an election now. That matters because an election during
   // a joint change needs majorities of both the old and the new voters. A replica that may have
-  // lost data (`doubted`) does not count: it must first be repaired by a leader, and during an
-  // election there is no leader.
+  // lost data (`may_have_lost_data`) does not count: it must first be repaired by a leader, and
+  // during an election there is no leader.
   [[nodiscard]] bool would_vote(NodeId node) const {
     const PeerState* state = peer(node);
-    return live(node) && (state == nullptr || !state->doubted);
+    return is_live(node) && (state == nullptr || !state->may_have_lost_data);
   }
-  [[nodiscard]] bool can_lead(NodeId node) const { return votes(node) && caught_up(node); }
-  [[nodiscard]] bool quorum_votes(const std::vector<NodeId>& voters) const {
+  [[nodiscard]] bool can_lead(NodeId node) const { return is_voter(node) && caught_up(node); }
+  [[nodiscard]] bool has_voting_quorum(const std::vector<NodeId>& voters) const {
     const auto votes = std::count_if(voters.begin(), voters.end(),
                                      [this](NodeId node) { return would_vote(node); });
     return static_cast<size_t>(votes) >= majority(voters.size());
@@ -86,11 +89,11 @@ class ReconcilePlanner {
 
   // Plans which learners to add or remove. Learners do not vote, so this is always safe. A new
   // learner needs a copy of the data, and copying is throttled, so learners are added only when it
-  // is this group's turn (`has_turn`).
-  [[nodiscard]] ReconcileStep set_learners() const {
+  // is this group's turn (`may_move_replicas`).
+  [[nodiscard]] ReconcileStep plan_learner_changes() const {
     ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kLearners};
     const auto add = [&](NodeId node) {
-      if (!votes(node) && !learns(node) && live(node) && view_.has_turn &&
+      if (!is_voter(node) && !is_learner(node) && is_live(node) && view_.may_move_replicas &&
           step.changes.size() < limits::kReplicasMax) {
         step.changes.push_back({MemberChangeKind::kLearner, node});
       }
@@ -108,7 +111,7 @@ class ReconcilePlanner {
       }
     }
     if (step.changes.empty()) {
-      return wait(StepReason::kAsWanted);
+      return wait_step(StepReason::kAsWanted);
     }
     return step;
   }
@@ -118,7 +121,7 @@ class ReconcilePlanner {
   // another check itself: for that it needs the cluster map, which it only receives as a learner.
   [[nodiscard]] bool awaits_learner() const {
     return std::any_of(group_.learners.begin(), group_.learners.end(),
-                       [this](NodeId node) { return !votes(node) && !learns(node); });
+                       [this](NodeId node) { return !is_voter(node) && !is_learner(node); });
   }
 
   // Returns a voter that stays in the group and could take over the leadership at once: the
@@ -134,68 +137,70 @@ class ReconcilePlanner {
     return transferee;
   }
 
-  [[nodiscard]] ReconcileStep swap() const {
-    std::vector<NodeId> entering;
-    StepReason obstacle = StepReason::kAsWanted;
+  [[nodiscard]] ReconcileStep plan_voter_change() const {
+    std::vector<NodeId> to_promote;
+    StepReason wait_reason = StepReason::kAsWanted;
     for (const NodeId replica : missing_) {
-      if (learns(replica) && caught_up(replica)) {
-        entering.push_back(replica);
-      } else if (learns(replica) && live(replica)) {
-        return balance(
+      if (is_learner(replica) && caught_up(replica)) {
+        to_promote.push_back(replica);
+      } else if (is_learner(replica) && is_live(replica)) {
+        return plan_leader_transfer(
             StepReason::kCatchingUp);  // wait for it, so that all are promoted in one change
       } else {
-        obstacle = live(replica) ? StepReason::kNoTurn : StepReason::kTargetDown;
+        wait_reason = is_live(replica) ? StepReason::kNoTurn : StepReason::kTargetDown;
       }
     }
-    const std::vector<NodeId> going = choose_going(entering.size());
+    const std::vector<NodeId> to_remove = choose_voters_to_remove(to_promote.size());
     // Never exceed kReplicasMax voters. Normally a voter leaves for each one that enters. But a
     // leader cannot be removed until it has a successor, so a full group may have no room yet.
-    const size_t room = limits::kReplicasMax - (view_.config.voters.size() - going.size());
-    entering.resize(std::min(entering.size(), room));
-    if (entering.empty() && going.empty()) {
-      if (obstacle != StepReason::kAsWanted) {
-        return balance(obstacle);
+    const size_t free_slots =
+        limits::kReplicasMax - (view_.config.voters.size() - to_remove.size());
+    to_promote.resize(std::min(to_promote.size(), free_slots));
+    if (to_promote.empty() && to_remove.empty()) {
+      if (wait_reason != StepReason::kAsWanted) {
+        return plan_leader_transfer(wait_reason);
       }
-      return wait(StepReason::kNobodyToLead);
+      return wait_step(StepReason::kNobodyToLead);
     }
-    std::vector<NodeId> after = view_.config.voters;
+    std::vector<NodeId> new_voters = view_.config.voters;
     ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kSwap};
-    for (const NodeId replica : entering) {
-      after.push_back(replica);
+    for (const NodeId replica : to_promote) {
+      new_voters.push_back(replica);
       step.changes.push_back({MemberChangeKind::kVoter, replica});
     }
-    for (const NodeId node : going) {
-      std::erase(after, node);
+    for (const NodeId node : to_remove) {
+      std::erase(new_voters, node);
       step.changes.push_back(
           {contains(group_.learners, node) ? MemberChangeKind::kLearner : MemberChangeKind::kRemove,
            node});
     }
-    if (!quorum_votes(view_.config.voters) || !quorum_votes(after)) {
-      return wait(StepReason::kNoQuorum);
+    if (!has_voting_quorum(view_.config.voters) || !has_voting_quorum(new_voters)) {
+      return wait_step(StepReason::kNoQuorum);
     }
     return step;
   }
 
-  // Chooses the voters to remove in a change that adds `entering` new voters. The group must keep
-  // at least its target number of voters. Dead voters are chosen first, and the leader is never
-  // chosen.
-  [[nodiscard]] std::vector<NodeId> choose_going(size_t entering) const {
-    std::vector<NodeId> going = leaving_;
-    std::erase(going, view_.self);
-    std::stable_sort(going.begin(), going.end(),
-                     [this](NodeId a, NodeId b) { return !live(a) && live(b); });
-    const size_t after = view_.config.voters.size() + entering;
-    const size_t surplus = after > group_.wanted.size() ? after - group_.wanted.size() : 0;
-    going.resize(std::min(going.size(), surplus));
-    return going;
+  // Chooses the voters to remove in a change that adds `promoted_count` new voters. The group must
+  // keep at least its target number of voters. Dead voters are chosen first, and the leader is
+  // never chosen.
+  [[nodiscard]] std::vector<NodeId> choose_voters_to_remove(size_t promoted_count) const {
+    std::vector<NodeId> to_remove = leaving_;
+    std::erase(to_remove, view_.self);
+    std::stable_sort(to_remove.begin(), to_remove.end(),
+                     [this](NodeId a, NodeId b) { return !is_live(a) && is_live(b); });
+    const size_t new_voter_count = view_.config.voters.size() + promoted_count;
+    const size_t surplus =
+        new_voter_count > group_.wanted.size() ? new_voter_count - group_.wanted.size() : 0;
+    to_remove.resize(std::min(to_remove.size(), surplus));
+    return to_remove;
   }
 
-  [[nodiscard]] ReconcileStep balance(StepReason otherwise) const {
+  [[nodiscard]] ReconcileStep plan_leader_transfer(StepReason fallback_reason) const {
     const NodeId preferred = group_.preferred;
     if (view_.may_balance && !preferred.none() && preferred != view_.self && can_lead(preferred)) {
       return {StepKind::kTransfer, {}, preferred, StepReason::kBalance};
     }
-    return wait(otherwise);
+    return wait_step(fallback_reason);
   }
 
   const Group& group_;
@@ -213,23 +218,23 @@ std::vector<NodeId> known_voters(const Group& group) {
   return group.reported.members.voters;
 }
 
-bool lives(const ClusterMap& map, NodeId node) {
+bool is_alive(const ClusterMap& map, NodeId node) {
   const Node* found = map.node(node);
   return found != nullptr && found->state != NodeState::kRemoved && !found->dead;
 }
 
 // Returns the nodes that are involved in moving this group's replicas. The result is empty if no
 // move is needed or possible.
-std::vector<NodeId> movers(const ClusterMap& map, const Group& group) {
+std::vector<NodeId> nodes_involved_in_move(const ClusterMap& map, const Group& group) {
   const std::vector<NodeId> voters = known_voters(group);
   const auto alive =
-      std::count_if(voters.begin(), voters.end(), [&](NodeId node) { return lives(map, node); });
+      std::count_if(voters.begin(), voters.end(), [&](NodeId node) { return is_alive(map, node); });
   if (static_cast<size_t>(alive) < majority(voters.size())) {
     return {};
   }
   std::vector<NodeId> nodes;
   for (const NodeId replica : group.wanted) {
-    if (!contains(voters, replica) && lives(map, replica)) {
+    if (!contains(voters, replica) && is_alive(map, replica)) {
       nodes.push_back(replica);
     }
   }
@@ -237,14 +242,14 @@ std::vector<NodeId> movers(const ClusterMap& map, const Group& group) {
     return {};
   }
   for (const NodeId voter : voters) {
-    if (!contains(group.wanted, voter) && lives(map, voter)) {
+    if (!contains(group.wanted, voter) && is_alive(map, voter)) {
       nodes.push_back(voter);
     }
   }
   return nodes;
 }
 
-bool wants(const Group& group, NodeId node) {
+bool is_assigned_to(const Group& group, NodeId node) {
   return contains(group.wanted, node) || contains(group.learners, node);
 }
 
@@ -271,55 +276,55 @@ std::string_view name_of(StepReason reason) {
   return "";
 }
 
-std::vector<GroupId> turns(const ClusterMap& map, uint32_t per_node_max) {
+std::vector<GroupId> groups_allowed_to_move(const ClusterMap& map, uint32_t per_node_max) {
   std::vector<GroupId> admitted;
-  std::map<NodeId, uint32_t> moving;
+  std::map<NodeId, uint32_t> moves_per_node;
   for (const Group& group : map.groups) {
     if (group.id == kMetaGroup) {
       admitted.push_back(group.id);
       continue;
     }
-    const std::vector<NodeId> nodes = movers(map, group);
-    const bool free = std::all_of(nodes.begin(), nodes.end(), [&](NodeId node) {
-      const auto at = moving.find(node);
-      return at == moving.end() || at->second < per_node_max;
+    const std::vector<NodeId> nodes = nodes_involved_in_move(map, group);
+    const bool is_within_limit = std::all_of(nodes.begin(), nodes.end(), [&](NodeId node) {
+      const auto at = moves_per_node.find(node);
+      return at == moves_per_node.end() || at->second < per_node_max;
     });
-    if (!nodes.empty() && free) {
+    if (!nodes.empty() && is_within_limit) {
       admitted.push_back(group.id);
       for (const NodeId node : nodes) {
-        ++moving[node];
+        ++moves_per_node[node];
       }
     }
   }
   return admitted;
 }
 
-LocalReplicaChanges replica_work(const ClusterMap& map, NodeId self,
-                                 const std::vector<LocalReplica>& local) {
-  LocalReplicaChanges work;
+LocalReplicaChanges local_replica_changes(const ClusterMap& map, NodeId self,
+                                          const std::vector<LocalReplica>& local) {
+  LocalReplicaChanges changes;
   auto at = local.begin();
   for (const Group& group : map.groups) {
     while (at != local.end() && at->group < group.id) {
       ++at;
     }
-    const bool here = at != local.end() && at->group == group.id;
+    const bool has_replica = at != local.end() && at->group == group.id;
     const ReportedMembership& reported = group.reported;
-    const bool member =
-        reported.term.none() ? contains(group.birth, self) : names(reported.members, self);
-    const bool needed = (member && !MUTANT(destroys_members)) || wants(group, self);
-    if (needed && !here) {
-      work.create.push_back(group.id);
+    const bool is_in_group =
+        reported.term.none() ? contains(group.birth, self) : is_member(reported.members, self);
+    const bool needed = (is_in_group && !MUTANT(destroys_members)) || is_assigned_to(group, self);
+    if (needed && !has_replica) {
+      changes.create.push_back(group.id);
     }
     // A node never destroys its replica of the meta group here, because it gets the cluster map
     // from that replica.
-    if (!needed && here && group.id != kMetaGroup && !reported.term.none() &&
+    if (!needed && has_replica && group.id != kMetaGroup && !reported.term.none() &&
         // Keep a replica whose Raft configuration is newer than the leader's last report: this node
         // may have been added to the group again.
         (at->config_index <= reported.config_index || MUTANT(destroys_members))) {
-      work.destroy.push_back(group.id);
+      changes.destroy.push_back(group.id);
     }
   }
-  return work;
+  return changes;
 }
 
 }  // namespace quorate::meta

@@ -4,11 +4,11 @@
 //
 // Each group's leader acts independently. It takes one step at a time, and plans again after each:
 //
-//   wanted 1 2 4, has {1 2 3}            add learner 4                    (once turns() allows it)
-//   {1 2 3} learner 4, catching up       wait
-//   {1 2 3} learner 4, caught up         one joint change: promote 4, remove 3
-//   leader 3 is to be removed            first transfer leadership to a voter that stays
-//   {1 2 4}, as wanted                   done; transfer leadership to the preferred node
+//   wanted 1 2 4, has {1 2 3}            add learner 4                    (once
+//   groups_allowed_to_move() allows it) {1 2 3} learner 4, catching up       wait {1 2 3} learner
+//   4, caught up         one joint change: promote 4, remove 3 leader 3 is to be removed first
+//   transfer leadership to a voter that stays {1 2 4}, as wanted                   done; transfer
+//   leadership to the preferred node
 //
 // Rules that hold at every step:
 //   1. a replica becomes a voter only after it has caught up;
@@ -30,19 +30,19 @@ namespace quorate::meta {
 
 struct PeerState {
   NodeId node;
-  bool live = false;       // responded recently
-  bool caught_up = false;  // close enough to the leader not to delay a commit
-  bool doubted = false;    // its vote is unreliable, because its disk may have lost data
+  bool live = false;                // responded recently
+  bool caught_up = false;           // close enough to the leader not to delay a commit
+  bool may_have_lost_data = false;  // its vote is unreliable, because its disk may have lost data
 };
 
 // The state of a group as its leader sees it.
 struct LeaderView {
   NodeId self;
-  Members config;                // the newest configuration
-  bool settled = false;          // `config` is committed and not joint
-  std::vector<PeerState> peers;  // the members, including `self`, and the nodes to be added
-  bool has_turn = false;         // the group may move a replica now; see turns()
-  bool may_balance = false;      // leadership may move just for balance
+  Members config;                  // the newest configuration
+  bool is_config_stable = false;   // `config` is committed and not joint
+  std::vector<PeerState> peers;    // the members, including `self`, and the nodes to be added
+  bool may_move_replicas = false;  // the group may move a replica now; see groups_allowed_to_move()
+  bool may_balance = false;        // leadership may move just for balance
 };
 
 // The values must equal those of raft::ChangeKind.
@@ -59,7 +59,7 @@ enum class StepKind : uint8_t { kNone, kChange, kTransfer };
 enum class StepReason : uint8_t {
   kAsWanted,      // nothing to do
   kChanging,      // a change is in progress
-  kNoTurn,        // other groups move their replicas first; see turns()
+  kNoTurn,        // other groups move their replicas first; see groups_allowed_to_move()
   kTargetDown,    // a node to be added does not respond
   kCatchingUp,    // a learner has not caught up yet
   kNoQuorum,      // a change now could leave the group without a majority
@@ -85,7 +85,8 @@ struct ReconcileStep {
 // as long as no node takes part in more than `per_node_max` moves. Every node computes the same
 // result from the same map, so no coordination is needed. A group that cannot move (no live
 // majority, or only dead targets) does not block others. The meta group is always admitted.
-[[nodiscard]] std::vector<GroupId> turns(const ClusterMap& map, uint32_t per_node_max);
+[[nodiscard]] std::vector<GroupId> groups_allowed_to_move(const ClusterMap& map,
+                                                          uint32_t per_node_max);
 
 struct LocalReplica {
   GroupId group;
@@ -100,7 +101,7 @@ struct LocalReplicaChanges {
 
 // The replicas that a node must create, and those that it may destroy. `local` must be sorted by
 // group.
-[[nodiscard]] LocalReplicaChanges replica_work(const ClusterMap& map, NodeId self,
-                                               const std::vector<LocalReplica>& local);
+[[nodiscard]] LocalReplicaChanges local_replica_changes(const ClusterMap& map, NodeId self,
+                                                        const std::vector<LocalReplica>& local);
 
 }  // namespace quorate::meta

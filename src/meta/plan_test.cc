@@ -46,8 +46,8 @@ LeaderView view_of(const PlanRow& row) {
   view.self = NodeId(static_cast<uint32_t>(row.leader));
   view.config.voters = nodes(row.voters);
   view.config.learners = nodes(row.learners);
-  view.settled = true;
-  view.has_turn = true;
+  view.is_config_stable = true;
+  view.may_move_replicas = true;
   view.may_balance = true;
   for (const NodeId node : nodes(row.live)) {
     view.peers.push_back({node, true, contains(nodes(row.caught), node)});
@@ -113,10 +113,10 @@ TEST(plan, a_replica_that_could_not_vote_after_a_restart_does_not_count_for_the_
   group.id = GroupId(1);
   group.wanted = nodes("124");
   LeaderView view = view_of({"", "", "123", "4", 1, "234", "234", ""});
-  view.peers[2].doubted = true;
+  view.peers[2].may_have_lost_data = true;
   EXPECT_EQ(say_step(next_step(group, view)), "(catching_up)");
-  view.peers[2].doubted = false;
-  view.peers[0].doubted = true;
+  view.peers[2].may_have_lost_data = false;
+  view.peers[0].may_have_lost_data = true;
   EXPECT_EQ(say_step(next_step(group, view)), "voter 4 remove 3 (swap)")
       << "1 and 4 elect, 1 and 3 too";
   view.peers[1].live = false;
@@ -134,11 +134,11 @@ TEST(plan, a_throttled_group_adds_no_learner_but_finishes_a_move_in_progress) {
   group.id = GroupId(1);
   group.wanted = nodes("124");
   LeaderView view = view_of({"", "", "123", "", 1, "234", "234", ""});
-  view.has_turn = false;
+  view.may_move_replicas = false;
   EXPECT_EQ(say_step(next_step(group, view)), "(no_turn)");
   view.config.learners = nodes("4");
   EXPECT_EQ(say_step(next_step(group, view)), "voter 4 remove 3 (swap)");
-  view.settled = false;
+  view.is_config_stable = false;
   EXPECT_EQ(say_step(next_step(group, view)), "(changing)");
 }
 
@@ -180,8 +180,8 @@ Combination combination(int number, uint32_t leader) {
   Combination made;
   made.group.id = GroupId(1);
   made.view.self = NodeId(leader);
-  made.view.settled = true;
-  made.view.has_turn = true;
+  made.view.is_config_stable = true;
+  made.view.may_move_replicas = true;
   for (uint32_t n = 1; n <= kNodes; ++n, number /= kPerNode) {
     const int code = number % kPerNode;
     const NodeId node(n);
@@ -301,20 +301,20 @@ TEST(plan, concurrent_replica_moves_are_limited_per_node) {
   ClusterMap map =
       map_of(6, {moving(1, "124", "123"), moving(2, "134", "123"), moving(3, "123", "123"),
                  moving(4, "125", "126"), moving(5, "234", "123")});
-  EXPECT_EQ(turns(map, 1), groups({0, 1, 4})) << "2 and 5 would load node 4 too";
-  EXPECT_EQ(turns(map, 2), groups({0, 1, 2, 4}));
-  EXPECT_EQ(turns(map, 9), groups({0, 1, 2, 4, 5}));
+  EXPECT_EQ(groups_allowed_to_move(map, 1), groups({0, 1, 4})) << "2 and 5 would load node 4 too";
+  EXPECT_EQ(groups_allowed_to_move(map, 2), groups({0, 1, 2, 4}));
+  EXPECT_EQ(groups_allowed_to_move(map, 9), groups({0, 1, 2, 4, 5}));
 }
 
 TEST(plan, a_group_that_cannot_move_does_not_block_other_groups) {
   ClusterMap map = map_of(6, {moving(1, "124", "123"), moving(2, "134", "135")});
   map.node(NodeId(2))->dead = true;
   map.node(NodeId(3))->dead = true;
-  EXPECT_EQ(turns(map, 1), groups({0, 2})) << "1 has lost its majority";
+  EXPECT_EQ(groups_allowed_to_move(map, 1), groups({0, 2})) << "1 has lost its majority";
   map.node(NodeId(2))->dead = false;
-  EXPECT_EQ(turns(map, 1), groups({0, 1}));
+  EXPECT_EQ(groups_allowed_to_move(map, 1), groups({0, 1}));
   map.node(NodeId(4))->dead = true;
-  EXPECT_EQ(turns(map, 1), groups({0})) << "the target is dead";
+  EXPECT_EQ(groups_allowed_to_move(map, 1), groups({0})) << "the target is dead";
 }
 
 TEST(plan, a_replica_is_created_when_assigned_and_destroyed_after_it_left_its_group) {
@@ -324,7 +324,7 @@ TEST(plan, a_replica_is_created_when_assigned_and_destroyed_after_it_left_its_gr
   const ClusterMap map = map_of(
       6, {moving(1, "124", "123"), moving(2, "124", "124"), moving(3, "123", "126"), unreported});
   const auto work = [&](uint32_t node, const std::vector<LocalReplica>& local) {
-    return replica_work(map, NodeId(node), local);
+    return local_replica_changes(map, NodeId(node), local);
   };
   EXPECT_EQ(work(4, {}).create, groups({1, 2, 4}));
   EXPECT_EQ(work(6, {}).create, groups({3, 4})) << "named by the last configuration, or by birth";

@@ -22,17 +22,17 @@ constexpr size_t kListMax = 100;
 // Returns the table key prefix for one kind of object (such as keyspaces) or one kind of principal
 // (users or tokens).
 template <class Kind>
-std::string prefix_of(char part, Kind kind) {
-  return {part, static_cast<char>(kind)};
+std::string prefix_of(char table_tag, Kind kind) {
+  return {table_tag, static_cast<char>(kind)};
 }
 
 template <class Kind>
-std::string key_of(char part, Kind kind, std::string_view name) {
-  return prefix_of(part, kind).append(name);
+std::string key_of(char table_tag, Kind kind, std::string_view name) {
+  return prefix_of(table_tag, kind).append(name);
 }
 
 template <class T>
-T read(std::string_view record) {
+T decode_record(std::string_view record) {
   T value;
   ASSERT(decode(record, value), "cannot decode a stored record of the meta group");
   return value;
@@ -47,7 +47,7 @@ std::optional<T> find(const Table& table, std::string_view key) {
   if (!record) {
     return std::nullopt;
   }
-  return read<T>(*record);
+  return decode_record<T>(*record);
 }
 
 template <class T>
@@ -109,7 +109,7 @@ Status check_principal(const Principal& principal) {
 }
 
 // Validates a record of a snapshot, which may come from an untrusted backup file. Without this
-// check, read() would later abort on a record that it cannot decode.
+// check, decode_record() would later abort on a record that it cannot decode.
 bool is_valid_record(std::string_view key, std::string_view record) {
   if (CatalogObject object; key.starts_with(kObjects)) {
     return decode(record, object) && key == key_of(kObjects, object.kind, object.name) &&
@@ -125,10 +125,10 @@ bool is_valid_record(std::string_view key, std::string_view record) {
 std::vector<GroupId> spread_partitions(const ClusterMap& map, std::string_view name,
                                        uint32_t count) {
   const auto groups = static_cast<uint32_t>(map.groups.size() - 1);
-  const uint32_t home = map.group_of_slot(slot_of(name)).value() - 1;
+  const uint32_t first_group = map.group_of_slot(slot_of(name)).value() - 1;
   std::vector<GroupId> partitions;
   for (uint32_t i = 0; i < count; ++i) {
-    partitions.emplace_back((home + i) % groups + 1);
+    partitions.emplace_back((first_group + i) % groups + 1);
   }
   return partitions;
 }
@@ -141,14 +141,15 @@ bool list(const Table& table, const std::string& prefix, std::string_view after,
   const auto count = std::clamp<size_t>(limit, 1, kListMax);
   // Names have at most kNameBytesMax bytes, so truncating `after` here changes no comparison.
   const std::string start = prefix + std::string(after.substr(0, limits::kNameBytesMax + 1));
-  for (auto at = table.at_or_after(start); at.valid() && at.key().starts_with(prefix); at.next()) {
-    if (at.key() == start) {
+  for (auto cursor = table.at_or_after(start); cursor.valid() && cursor.key().starts_with(prefix);
+       cursor.next()) {
+    if (cursor.key() == start) {
       continue;
     }
     if (out.size() == count) {
       return true;
     }
-    out.push_back(read<T>(at.record()));
+    out.push_back(decode_record<T>(cursor.record()));
   }
   return false;
 }
@@ -159,14 +160,14 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
   if (!topology_.bootstrapped() && !std::holds_alternative<Bootstrap>(command)) {
     return Status(Code::kUnavailable, "the cluster has not been created yet");
   }
-  return std::visit([&](const auto& typed) { return on(typed, context.at); }, command);
+  return std::visit([&](const auto& typed) { return handle(typed, context.at); }, command);
 }
 
 Answer State::query(const Query& query, Stamp) const {
-  return std::visit([this](const auto& typed) { return on(typed); }, query);
+  return std::visit([this](const auto& typed) { return handle(typed); }, query);
 }
 
-Answer State::on(const CreateObject& command, Stamp at) {
+Answer State::handle(const CreateObject& command, Stamp now) {
   RETURN_IF_ERROR(check_object(command));
   const std::string key = key_of(kObjects, command.kind, command.name);
   if (table_.find(key)) {
@@ -181,24 +182,24 @@ Answer State::on(const CreateObject& command, Stamp at) {
   object.id = ++object_id_last_;
   object.partitions = spread_partitions(map(), command.name, command.partitions);
   object.options = command.options;
-  object.created_at = at;
+  object.created_at = now;
   put(table_, key, object);
   ++objects_;
-  topology_.touch();
+  topology_.bump_generation();
   return Success(ObjectFound{std::move(object)});
 }
 
-Answer State::on(const DeleteObject& command, Stamp) {
+Answer State::handle(const DeleteObject& command, Stamp) {
   RETURN_IF_ERROR(check_name(command.name));
   if (!table_.erase(key_of(kObjects, command.kind, command.name))) {
     return Status(Code::kNotFound, command.name + " does not exist");
   }
   --objects_;
-  topology_.touch();
+  topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
 
-Answer State::on(const ChangeObject& command, Stamp at) {
+Answer State::handle(const ChangeObject& command, Stamp now) {
   std::optional<CatalogObject> object = this->object(command.kind, command.name);
   if (!object || object->id != command.id) {
     return Status(Code::kNotFound, command.name + " does not exist");
@@ -207,58 +208,58 @@ Answer State::on(const ChangeObject& command, Stamp at) {
     return Status(Code::kPreconditionFailed, command.name + " was changed by another request");
   }
   if (command.remove) {
-    return on(DeleteObject{command.kind, command.name}, at);
+    return handle(DeleteObject{command.kind, command.name}, now);
   }
   if (command.options.size() > limits::kObjectOptionsBytesMax) {
     return Status(Code::kTooLarge, "the options are too long");
   }
   object->options = command.options;
   put(table_, key_of(kObjects, command.kind, command.name), *object);
-  topology_.touch();
+  topology_.bump_generation();
   return Success(ObjectFound{*std::move(object)});
 }
 
-Answer State::on(const PutPrincipal& command, Stamp) {
+Answer State::handle(const PutPrincipal& command, Stamp) {
   RETURN_IF_ERROR(check_principal(command.principal));
   Principal principal = command.principal;
-  const std::optional<Principal> before = this->principal(principal.kind, principal.name);
+  const std::optional<Principal> existing = this->principal(principal.kind, principal.name);
   if (principal.hash.empty()) {
-    if (!before) {
+    if (!existing) {
       return Status(Code::kInvalidArgument, "a new user needs a password");
     }
-    principal.hash = before->hash;
+    principal.hash = existing->hash;
   }
-  if (!before) {
+  if (!existing) {
     if (principals_ >= limits::kPrincipalsMax) {
       return Status(Code::kQuotaExceeded, "the limit of users and tokens is reached");
     }
     ++principals_;
-  } else if (principal.kind == PrincipalKind::kToken && before->hash != principal.hash) {
+  } else if (principal.kind == PrincipalKind::kToken && existing->hash != principal.hash) {
     return Status(Code::kAlreadyExists, "there is a token of that name; revoke it first");
   }
   put(table_, key_of(kPrincipals, principal.kind, principal.name), principal);
-  topology_.touch();
+  topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
 
-Answer State::on(const DeletePrincipal& command, Stamp) {
+Answer State::handle(const DeletePrincipal& command, Stamp) {
   RETURN_IF_ERROR(check_name(command.name));
   if (!table_.erase(key_of(kPrincipals, command.kind, command.name))) {
     return Status(Code::kNotFound, command.name + " is not known");
   }
   --principals_;
-  topology_.touch();
+  topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
 
-Answer State::on(const GetMap& query) const {
+Answer State::handle(const GetMap& query) const {
   if (query.known_generation != 0 && query.known_generation == map().generation) {
     return Success(MapUnchanged{map().generation});
   }
   return Success(MapFound{map()});
 }
 
-Answer State::on(const GetObject& query) const {
+Answer State::handle(const GetObject& query) const {
   std::optional<CatalogObject> found = object(query.kind, query.name);
   if (!found) {
     return Status(Code::kNotFound, query.name + " does not exist");
@@ -266,14 +267,14 @@ Answer State::on(const GetObject& query) const {
   return Success(ObjectFound{*std::move(found)});
 }
 
-Answer State::on(const ListObjects& query) const {
+Answer State::handle(const ListObjects& query) const {
   ObjectList found;
   found.more =
       list(table_, prefix_of(kObjects, query.kind), query.after, query.limit, found.objects);
   return Success(std::move(found));
 }
 
-Answer State::on(const GetPrincipal& query) const {
+Answer State::handle(const GetPrincipal& query) const {
   std::optional<Principal> found = principal(query.kind, query.name);
   if (!found) {
     return Status(Code::kNotFound, query.name + " is not known");
@@ -281,7 +282,7 @@ Answer State::on(const GetPrincipal& query) const {
   return Success(PrincipalFound{*std::move(found)});
 }
 
-Answer State::on(const ListPrincipals& query) const {
+Answer State::handle(const ListPrincipals& query) const {
   PrincipalList found;
   found.more =
       list(table_, prefix_of(kPrincipals, query.kind), query.after, query.limit, found.principals);
@@ -294,12 +295,12 @@ std::optional<CatalogObject> State::object(ServiceId kind, std::string_view name
 
 std::vector<CatalogObject> State::objects(ServiceId kind) const {
   const std::string prefix = prefix_of(kObjects, kind);
-  std::vector<CatalogObject> all;
-  for (auto at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
-       at.next()) {
-    all.push_back(read<CatalogObject>(at.record()));
+  std::vector<CatalogObject> result;
+  for (auto cursor = table_.at_or_after(prefix); cursor.valid() && cursor.key().starts_with(prefix);
+       cursor.next()) {
+    result.push_back(decode_record<CatalogObject>(cursor.record()));
   }
-  return all;
+  return result;
 }
 
 bool State::is_in_use() const {
@@ -310,13 +311,14 @@ bool State::is_in_use() const {
 // Copies from a backup the users and objects (such as keyspaces) that this cluster lacks. An
 // existing user keeps the current password, so that the operator who runs the restore is not locked
 // out.
-void State::adopt(const State& restored, bool only_users) {
-  for (auto at = restored.table_.first(); at.valid(); at.next()) {
-    const bool is_object = at.key().front() == kObjects;
+void State::import_missing_from(const State& restored, bool only_users) {
+  for (auto cursor = restored.table_.first(); cursor.valid(); cursor.next()) {
+    const bool is_object = cursor.key().front() == kObjects;
     const bool is_wanted =
-        !is_object || (!only_users && !at.key().starts_with(prefix_of(kObjects, ServiceId::kNode)));
-    if (is_wanted && !table_.find(at.key())) {
-      table_.put(at.key(), at.record());
+        !is_object ||
+        (!only_users && !cursor.key().starts_with(prefix_of(kObjects, ServiceId::kNode)));
+    if (is_wanted && !table_.find(cursor.key())) {
+      table_.put(cursor.key(), cursor.record());
       ++(is_object ? objects_ : principals_);
     }
   }
@@ -328,7 +330,7 @@ void State::adopt(const State& restored, bool only_users) {
   if (!only_users) {
     object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kIdsSkipped);
   }
-  topology_.touch();
+  topology_.bump_generation();
 }
 
 std::optional<Principal> State::principal(PrincipalKind kind, std::string_view name) const {
@@ -339,15 +341,15 @@ void State::check_invariants() const {
   topology_.check_invariants();
   table_.check_invariants();
   size_t objects = 0;
-  for (auto at = table_.first(); at.valid(); at.next()) {
-    if (at.key().front() == kObjects) {
-      const auto object = read<CatalogObject>(at.record());
-      ASSERT(at.key() == key_of(kObjects, object.kind, object.name));
+  for (auto cursor = table_.first(); cursor.valid(); cursor.next()) {
+    if (cursor.key().front() == kObjects) {
+      const auto object = decode_record<CatalogObject>(cursor.record());
+      ASSERT(cursor.key() == key_of(kObjects, object.kind, object.name));
       ASSERT(!object.partitions.empty() && object.id <= object_id_last_);
       ++objects;
     } else {
-      const auto principal = read<Principal>(at.record());
-      ASSERT(at.key() == key_of(kPrincipals, principal.kind, principal.name));
+      const auto principal = decode_record<Principal>(cursor.record());
+      ASSERT(cursor.key() == key_of(kPrincipals, principal.kind, principal.name));
     }
   }
   ASSERT(objects == objects_ && table_.size() == objects_ + principals_);
@@ -376,17 +378,17 @@ constexpr size_t kHeaderBytesMax = 64 * 1024 * 1024;
 
 }  // namespace
 
-std::string State::header() const {
+std::string State::encode_header() const {
   std::string bytes;
   encode(map(), bytes);
   write_value(object_id_last_, bytes);
   return bytes;
 }
 
-uint64_t State::digest() const { return hash64(header(), table_.digest()); }
+uint64_t State::digest() const { return hash64(encode_header(), table_.digest()); }
 
 std::unique_ptr<SnapshotSource> State::freeze() {
-  const std::string bytes = header();
+  const std::string bytes = encode_header();
   std::string framed;
   Writer writer(framed);
   writer.u32(static_cast<uint32_t>(bytes.size()));
@@ -407,18 +409,18 @@ void State::clear() {
 void State::restore_begin() { clear(); }
 
 Status State::restore_piece(std::string_view piece) {
-  if (restore_.header_taken) {
+  if (restore_.has_header) {
     return table_.restore_piece(piece);
   }
   restore_.pending += piece;
-  Status taken = take_header();
-  if (!taken.ok()) {
+  Status status = try_parse_header();
+  if (!status.ok()) {
     clear();
   }
-  return taken;
+  return status;
 }
 
-Status State::take_header() {
+Status State::try_parse_header() {
   Reader reader(restore_.pending);
   const uint32_t size = reader.u32();
   const uint64_t hash = reader.u64();
@@ -428,43 +430,43 @@ Status State::take_header() {
   if (size > kHeaderBytesMax) {
     return Status(Code::kCorrupted, "the header of the meta group's snapshot is too long");
   }
-  if (reader.left() < size) {
+  if (reader.remaining() < size) {
     return Status::success();
   }
   const std::string_view bytes = reader.raw(size);
   Reader header(bytes);
-  const bool is_known = header.u8() == kFormatVersion;
+  const bool is_known_version = header.u8() == kFormatVersion;
   ClusterMap map;
   FieldDecoder fields(header);
   fields("", map);
   fields("", object_id_last_);
-  if (hash != hash64(bytes) || !is_known || !header.done()) {
+  if (hash != hash64(bytes) || !is_known_version || !header.done()) {
     return Status(Code::kCorrupted, "the header of the meta group's snapshot is damaged");
   }
   topology_.restore(std::move(map));
-  restore_.header_taken = true;
+  restore_.has_header = true;
   const std::string rest(reader.rest());
   restore_.pending.clear();
   return table_.restore_piece(rest);
 }
 
 Status State::restore_end() {
-  if (!restore_.header_taken) {
+  if (!restore_.has_header) {
     clear();
     return Status(Code::kCorrupted, "the snapshot of the meta group is truncated");
   }
-  Status ended = table_.restore_end();
-  if (!ended.ok()) {
+  Status status = table_.restore_end();
+  if (!status.ok()) {
     clear();
-    return ended;
+    return status;
   }
   restore_ = RestoreState();
-  for (auto at = table_.first(); at.valid(); at.next()) {
-    if (!is_valid_record(at.key(), at.record())) {
+  for (auto cursor = table_.first(); cursor.valid(); cursor.next()) {
+    if (!is_valid_record(cursor.key(), cursor.record())) {
       clear();
       return Status(Code::kCorrupted, "the snapshot of the meta group has an invalid record");
     }
-    ++(at.key().front() == kObjects ? objects_ : principals_);
+    ++(cursor.key().front() == kObjects ? objects_ : principals_);
   }
   return Status::success();
 }

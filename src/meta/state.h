@@ -51,16 +51,16 @@ class State {
   [[nodiscard]] Status restore_end();
 
   // These two functions are used to restore a backup. is_in_use() returns true if the cluster
-  // already has objects such as keyspaces or queues. adopt() copies missing objects and users from
-  // the backup. Both ignore the node settings (objects of ServiceId::kNode), which belong to the
-  // running cluster.
+  // already has objects such as keyspaces or queues. import_missing_from() copies missing objects
+  // and users from the backup. Both ignore the node settings (objects of ServiceId::kNode), which
+  // belong to the running cluster.
   [[nodiscard]] bool is_in_use() const;
-  void adopt(const State& restored, bool only_users);
+  void import_missing_from(const State& restored, bool only_users);
 
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
-  [[nodiscard]] uint64_t steps() const { return table_.steps() + topology_steps_; }
+  [[nodiscard]] uint64_t steps() const { return table_.steps() + topology_work_steps_; }
   [[nodiscard]] size_t memory_bytes() const;
 
   // These functions read the local replica's state directly, without a Query.
@@ -72,30 +72,30 @@ class State {
 
  private:
   template <class C>
-  Answer on(const C& command, Stamp at) {
+  Answer handle(const C& command, Stamp now) {
     if constexpr (!std::same_as<C, ReportGroups>) {  // the others may plan the whole map again
-      topology_steps_ += map().groups.size() * (map().nodes.size() + 8);
+      topology_work_steps_ += map().groups.size() * (map().nodes.size() + 8);
     }
-    return topology_.apply(command, at);
+    return topology_.apply(command, now);
   }
-  Answer on(const CreateObject& command, Stamp at);
-  Answer on(const DeleteObject& command, Stamp at);
-  Answer on(const ChangeObject& command, Stamp at);
-  Answer on(const PutPrincipal& command, Stamp at);
-  Answer on(const DeletePrincipal& command, Stamp at);
-  [[nodiscard]] Answer on(const GetMap& query) const;
-  [[nodiscard]] Answer on(const GetObject& query) const;
-  [[nodiscard]] Answer on(const ListObjects& query) const;
-  [[nodiscard]] Answer on(const GetPrincipal& query) const;
-  [[nodiscard]] Answer on(const ListPrincipals& query) const;
+  Answer handle(const CreateObject& command, Stamp now);
+  Answer handle(const DeleteObject& command, Stamp now);
+  Answer handle(const ChangeObject& command, Stamp now);
+  Answer handle(const PutPrincipal& command, Stamp now);
+  Answer handle(const DeletePrincipal& command, Stamp now);
+  [[nodiscard]] Answer handle(const GetMap& query) const;
+  [[nodiscard]] Answer handle(const GetObject& query) const;
+  [[nodiscard]] Answer handle(const ListObjects& query) const;
+  [[nodiscard]] Answer handle(const GetPrincipal& query) const;
+  [[nodiscard]] Answer handle(const ListPrincipals& query) const;
 
-  [[nodiscard]] std::string header() const;
-  [[nodiscard]] Status take_header();
+  [[nodiscard]] std::string encode_header() const;
+  [[nodiscard]] Status try_parse_header();
   void clear();
 
   struct RestoreState {
     std::string pending;  // buffers pieces until the header is complete
-    bool header_taken = false;
+    bool has_header = false;
   };
 
   Topology topology_;
@@ -103,7 +103,7 @@ class State {
   size_t objects_ = 0;  // both counts are derived from table_
   size_t principals_ = 0;
   uint64_t object_id_last_ = 0;
-  uint64_t topology_steps_ = 0;
+  uint64_t topology_work_steps_ = 0;
   RestoreState restore_;
 };
 

@@ -12,29 +12,29 @@
 namespace quorate::meta {
 namespace {
 
-std::string text(NodeId node) { return "node " + std::to_string(node.value()); }
+std::string describe_node(NodeId node) { return "node " + std::to_string(node.value()); }
 
-Status refuse(Code code, std::string message) { return Status(code, std::move(message)); }
+Status make_error(Code code, std::string message) { return Status(code, std::move(message)); }
 
-Node make_node(const NodeSpec& spec, NodeState state, Stamp at) {
+Node make_node(const NodeSpec& spec, NodeState state, Stamp now) {
   Node node;
   node.id = spec.id;
   node.addresses = spec.addresses;
   node.weight = spec.weight;
   node.state = state;
-  node.changed_at = at;
+  node.changed_at = now;
   return node;
 }
 
-void set_state(Node& node, NodeState state, Stamp at) {
+void set_state(Node& node, NodeState state, Stamp now) {
   node.state = state;
-  node.changed_at = at;
+  node.changed_at = now;
   node.leaving = node.leaving && state == NodeState::kDraining;
   node.evicted = false;
 }
 
 // Returns true if the node ids are sorted and have no duplicates.
-bool ascending(const std::vector<NodeId>& nodes) {
+bool is_strictly_ascending(const std::vector<NodeId>& nodes) {
   for (size_t i = 1; i < nodes.size(); ++i) {
     if (nodes[i - 1] >= nodes[i]) {
       return false;
@@ -45,19 +45,19 @@ bool ascending(const std::vector<NodeId>& nodes) {
 
 Status check_addresses(const Addresses& addresses) {
   if (addresses.raft.empty()) {
-    return refuse(Code::kInvalidArgument, "a node must have a raft address");
+    return make_error(Code::kInvalidArgument, "a node must have a raft address");
   }
   for (const std::string* address : {&addresses.raft, &addresses.http, &addresses.resp}) {
     if (address->size() > limits::kAddressBytesMax) {
-      return refuse(Code::kTooLarge, "an address is too long");
+      return make_error(Code::kTooLarge, "an address is too long");
     }
   }
   return Status::success();
 }
 
-Status check_site(const NodeLocation& site) {
-  if (std::max(site.zone.size(), site.host.size()) > limits::kNameBytesMax) {
-    return refuse(Code::kTooLarge, "the name of the zone or host is too long");
+Status check_location(const NodeLocation& location) {
+  if (std::max(location.zone.size(), location.host.size()) > limits::kNameBytesMax) {
+    return make_error(Code::kTooLarge, "the name of the zone or host is too long");
   }
   return Status::success();
 }
@@ -65,65 +65,66 @@ Status check_site(const NodeLocation& site) {
 Status check_spec(const NodeSpec& spec) {
   RETURN_IF_ERROR(check_addresses(spec.addresses));
   if (spec.weight > kWeightMax) {
-    return refuse(Code::kInvalidArgument,
-                  "the weight must be between 0 and " + std::to_string(kWeightMax));
+    return make_error(Code::kInvalidArgument,
+                      "the weight must be between 0 and " + std::to_string(kWeightMax));
   }
   return Status::success();
 }
 
 Status check_replication(uint32_t replication) {
   if (replication == 0 || replication > limits::kReplicasMax) {
-    return refuse(Code::kInvalidArgument, "the replication factor must be between 1 and " +
-                                              std::to_string(limits::kReplicasMax));
+    return make_error(Code::kInvalidArgument, "the replication factor must be between 1 and " +
+                                                  std::to_string(limits::kReplicasMax));
   }
   return Status::success();
 }
 
 Status check_bootstrap(const Bootstrap& command) {
   if (command.settings.cluster_id == 0) {
-    return refuse(Code::kInvalidArgument, "a cluster needs an id");
+    return make_error(Code::kInvalidArgument, "a cluster needs an id");
   }
   RETURN_IF_ERROR(check_replication(command.settings.replication));
   if (command.settings.meta_voters_max == 0 ||
       command.settings.meta_voters_max > limits::kReplicasMax) {
-    return refuse(Code::kInvalidArgument, "the number of meta voters must be between 1 and " +
-                                              std::to_string(limits::kReplicasMax));
+    return make_error(Code::kInvalidArgument, "the number of meta voters must be between 1 and " +
+                                                  std::to_string(limits::kReplicasMax));
   }
   if (command.groups == 0 || command.groups > kSlots) {
-    return refuse(Code::kInvalidArgument,
-                  "the number of groups must be between 1 and " + std::to_string(kSlots));
+    return make_error(Code::kInvalidArgument,
+                      "the number of groups must be between 1 and " + std::to_string(kSlots));
   }
   if (command.nodes.empty() || command.nodes.size() > limits::kNodesMax) {
-    return refuse(Code::kInvalidArgument,
-                  "the number of nodes must be between 1 and " + std::to_string(limits::kNodesMax));
+    return make_error(Code::kInvalidArgument, "the number of nodes must be between 1 and " +
+                                                  std::to_string(limits::kNodesMax));
   }
   bool can_host = false;
   for (const NodeSpec& spec : command.nodes) {
     RETURN_IF_ERROR(check_spec(spec));
     if (spec.id.none()) {
-      return refuse(Code::kInvalidArgument, "each founding node must have an id");
+      return make_error(Code::kInvalidArgument, "each founding node must have an id");
     }
     can_host = can_host || spec.weight > 0;
     for (const NodeSpec& other : command.nodes) {
       if (&other != &spec && (other.id == spec.id || other.addresses.raft == spec.addresses.raft)) {
-        return refuse(Code::kInvalidArgument, text(spec.id) + " is listed twice");
+        return make_error(Code::kInvalidArgument, describe_node(spec.id) + " is listed twice");
       }
     }
   }
   if (!can_host) {
-    return refuse(Code::kInvalidArgument, "no node has a weight above zero");
+    return make_error(Code::kInvalidArgument, "no node has a weight above zero");
   }
   return Status::success();
 }
 
 Status check_members(const Members& members) {
-  for (const auto* part : {&members.voters, &members.outgoing, &members.learners}) {
-    if (part->size() > limits::kNodesMax || !ascending(*part)) {
-      return refuse(Code::kInvalidArgument, "the members of a group must be sorted and distinct");
+  for (const auto* node_list : {&members.voters, &members.outgoing, &members.learners}) {
+    if (node_list->size() > limits::kNodesMax || !is_strictly_ascending(*node_list)) {
+      return make_error(Code::kInvalidArgument,
+                        "the members of a group must be sorted and distinct");
     }
   }
   if (members.voters.empty()) {
-    return refuse(Code::kInvalidArgument, "a group must have voters");
+    return make_error(Code::kInvalidArgument, "a group must have voters");
   }
   return Status::success();
 }
@@ -132,59 +133,59 @@ Status check_members(const Members& members) {
 
 // Like the other commands, Bootstrap succeeds if there is nothing to change, and then keeps the
 // map's generation (version). So the sender can safely repeat it after a lost response.
-Answer Topology::apply(const Bootstrap& command, Stamp at) {
+Answer Topology::apply(const Bootstrap& command, Stamp now) {
   RETURN_IF_ERROR(check_bootstrap(command));
   if (bootstrapped()) {
     if (map_.settings.cluster_id == command.settings.cluster_id) {
       return Success(EmptyResult{map_.generation});
     }
-    return refuse(Code::kAlreadyExists, "a cluster with another id already exists");
+    return make_error(Code::kAlreadyExists, "a cluster with another id already exists");
   }
   map_.settings = command.settings;
   for (const NodeSpec& spec : command.nodes) {
-    map_.nodes.push_back(make_node(spec, NodeState::kActive, at));
+    map_.nodes.push_back(make_node(spec, NodeState::kActive, now));
   }
   std::sort(map_.nodes.begin(), map_.nodes.end(),
             [](const Node& a, const Node& b) { return a.id < b.id; });
   make_groups(command.groups);
-  const PlacementResult placed = replan();
+  const PlacementResult result = replan();
   for (Group& group : map_.groups) {
     // The initial placement becomes the Raft configuration with which every replica starts.
     group.birth = group.wanted;
   }
-  return Success(EmptyResult{placed.generation});
+  return Success(EmptyResult{result.generation});
 }
 
-Answer Topology::apply(const AddNode& command, Stamp at) {
+Answer Topology::apply(const AddNode& command, Stamp now) {
   const NodeSpec& spec = command.node;
   RETURN_IF_ERROR(check_spec(spec));
   // If this request is a retry, return the node id that the first attempt has assigned.
-  if (const Node* known = joining_at(spec.addresses.raft);
-      known != nullptr && (spec.id.none() || spec.id == known->id)) {
-    return Success(AddNodeResult{known->id, map_.settings.cluster_id, map_.generation});
+  if (const Node* existing = find_joining_node(spec.addresses.raft);
+      existing != nullptr && (spec.id.none() || spec.id == existing->id)) {
+    return Success(AddNodeResult{existing->id, map_.settings.cluster_id, map_.generation});
   }
-  RETURN_IF_ERROR(check_free(spec.addresses.raft, command.replaces));
-  RETURN_IF_ERROR(check_new(spec));
-  Node node = make_node(spec, NodeState::kJoining, at);
+  RETURN_IF_ERROR(check_address_unused(spec.addresses.raft, command.replaces));
+  RETURN_IF_ERROR(check_can_add(spec));
+  Node node = make_node(spec, NodeState::kJoining, now);
   if (node.id.none()) {
     // An id is never used twice. `ids_spent` is the highest id among the removed nodes that are no
     // longer in the map.
     node.id = std::max(map_.nodes.back().id, map_.ids_spent).next();
   }
   if (!command.replaces.none()) {
-    RETURN_IF_ERROR(may_replace(command.replaces, node.id));
+    RETURN_IF_ERROR(check_can_replace(command.replaces, node.id));
     node.replaces = command.replaces;
   }
-  const auto place = std::lower_bound(map_.nodes.begin(), map_.nodes.end(), node.id,
-                                      [](const Node& a, NodeId id) { return a.id < id; });
+  const auto position = std::lower_bound(map_.nodes.begin(), map_.nodes.end(), node.id,
+                                         [](const Node& a, NodeId id) { return a.id < id; });
   const NodeId id = node.id;
-  map_.nodes.insert(place, std::move(node));
-  forget_removed();
-  const PlacementResult placed = replan();
-  return Success(AddNodeResult{id, map_.settings.cluster_id, placed.generation});
+  map_.nodes.insert(position, std::move(node));
+  prune_removed_nodes();
+  const PlacementResult result = replan();
+  return Success(AddNodeResult{id, map_.settings.cluster_id, result.generation});
 }
 
-Answer Topology::apply(const ActivateNode& command, Stamp at) {
+Answer Topology::apply(const ActivateNode& command, Stamp now) {
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   Node& node = **found;
@@ -193,57 +194,57 @@ Answer Topology::apply(const ActivateNode& command, Stamp at) {
     // since.
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  set_state(node, NodeState::kActive, at);
+  set_state(node, NodeState::kActive, now);
   node.dead = false;
   // If this node replaces another, it takes over that node's replicas only now, because data groups
   // are only placed on active nodes.
   Node* source = map_.node(node.replaces);
   if (source != nullptr && source->state != NodeState::kRemoved) {
-    hand_share(*source, node, at);
+    reassign_replicas(*source, node, now);
   }
-  const PlacementResult placed = replan();
-  remove_who_left(at);
-  return Success(placed);
+  const PlacementResult result = replan();
+  remove_drained_nodes(now);
+  return Success(result);
 }
 
-Answer Topology::apply(const SetNodeAddresses& command, Stamp at) {
+Answer Topology::apply(const SetNodeAddresses& command, Stamp now) {
   RETURN_IF_ERROR(check_addresses(command.addresses));
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
-  RETURN_IF_ERROR(check_free(command.addresses.raft, command.node));
+  RETURN_IF_ERROR(check_address_unused(command.addresses.raft, command.node));
   Node& node = **found;
   if (node.addresses != command.addresses) {
     node.addresses = command.addresses;
-    node.changed_at = at;
-    touch();
+    node.changed_at = now;
+    bump_generation();
   }
   return Success(EmptyResult{map_.generation});
 }
 
-Answer Topology::apply(const SetNodeWeight& command, Stamp at) {
+Answer Topology::apply(const SetNodeWeight& command, Stamp now) {
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   if (command.weight > kWeightMax) {
-    return refuse(Code::kInvalidArgument,
-                  "the weight must be between 0 and " + std::to_string(kWeightMax));
+    return make_error(Code::kInvalidArgument,
+                      "the weight must be between 0 and " + std::to_string(kWeightMax));
   }
   Node& node = **found;
   if (command.weight == 0) {
-    RETURN_IF_ERROR(may_lose(node));
+    RETURN_IF_ERROR(check_can_lose(node));
   }
   if (node.weight == command.weight) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
   node.weight = command.weight;
-  node.changed_at = at;
+  node.changed_at = now;
   return Success(replan());
 }
 
-Answer Topology::apply(const DrainNode& command, Stamp at) {
+Answer Topology::apply(const DrainNode& command, Stamp now) {
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   Node& node = **found;
-  RETURN_IF_ERROR(may_lose(node));
+  RETURN_IF_ERROR(check_can_lose(node));
   // If the node is already draining as requested, there is nothing to do. The exception is a node
   // that is draining because it was dead for too long (`evicted`). That drain would be cancelled if
   // the node came back, so the code below turns it into a regular drain.
@@ -251,69 +252,70 @@ Answer Topology::apply(const DrainNode& command, Stamp at) {
       (node.leaving || !command.then_remove)) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  set_state(node, NodeState::kDraining, at);
+  set_state(node, NodeState::kDraining, now);
   node.leaving = node.leaving || command.then_remove;
-  const PlacementResult placed = replan();
-  remove_who_left(at);
-  return Success(placed);
+  const PlacementResult result = replan();
+  remove_drained_nodes(now);
+  return Success(result);
 }
 
-Answer Topology::apply(const ResumeNode& command, Stamp at) {
+Answer Topology::apply(const ResumeNode& command, Stamp now) {
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   Node& node = **found;
   if (node.state == NodeState::kJoining) {
-    return refuse(Code::kPreconditionFailed, text(node.id) + " has not joined yet");
+    return make_error(Code::kPreconditionFailed, describe_node(node.id) + " has not joined yet");
   }
   if (node.state == NodeState::kActive) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  set_state(node, NodeState::kActive, at);
+  set_state(node, NodeState::kActive, now);
   return Success(replan());
 }
 
-Answer Topology::apply(const RemoveNode& command, Stamp at) {
+Answer Topology::apply(const RemoveNode& command, Stamp now) {
   // find() is not used, because it fails for a removed node, and a repeated removal must succeed.
   Node* node = map_.node(command.node);
   if (node == nullptr) {
-    return refuse(Code::kNotFound, text(command.node) + " is not known");
+    return make_error(Code::kNotFound, describe_node(command.node) + " is not known");
   }
   if (node->state == NodeState::kRemoved) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  const auto needing = std::count_if(map_.groups.begin(), map_.groups.end(),
-                                     [&](const Group& group) { return needs(group, node->id); });
-  if (!command.force && needing > 0) {
-    return refuse(
-        Code::kPreconditionFailed,
-        text(node->id) + " is needed by " + std::to_string(needing) + " groups; drain it first");
+  const auto dependent_groups =
+      std::count_if(map_.groups.begin(), map_.groups.end(),
+                    [&](const Group& group) { return needs_node(group, node->id); });
+  if (!command.force && dependent_groups > 0) {
+    return make_error(Code::kPreconditionFailed, describe_node(node->id) + " is needed by " +
+                                                     std::to_string(dependent_groups) +
+                                                     " groups; drain it first");
   }
-  if (node->state == NodeState::kActive && node->weight > 0 && hosts() == 1) {
-    return refuse(Code::kPreconditionFailed, "no node would be left");
+  if (node->state == NodeState::kActive && node->weight > 0 && count_data_nodes() == 1) {
+    return make_error(Code::kPreconditionFailed, "no node would be left");
   }
-  set_state(*node, NodeState::kRemoved, at);
+  set_state(*node, NodeState::kRemoved, now);
   return Success(replan());
 }
 
-Answer Topology::apply(const ReplaceNode& command, Stamp at) {
+Answer Topology::apply(const ReplaceNode& command, Stamp now) {
   const Result<Node*> found = find(command.target);
   RETURN_IF_ERROR(found);
-  RETURN_IF_ERROR(may_replace(command.source, command.target));
+  RETURN_IF_ERROR(check_can_replace(command.source, command.target));
   Node& target = **found;
   // The target is still joining, so only record the replacement. ActivateNode moves the replicas.
   if (target.state == NodeState::kJoining) {
     target.replaces = command.source;
-    target.changed_at = at;
-    touch();
+    target.changed_at = now;
+    bump_generation();
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  hand_share(*map_.node(command.source), target, at);
-  const PlacementResult placed = replan();
-  remove_who_left(at);
-  return Success(placed);
+  reassign_replicas(*map_.node(command.source), target, now);
+  const PlacementResult result = replan();
+  remove_drained_nodes(now);
+  return Success(result);
 }
 
-Answer Topology::apply(const SetNodeDead& command, Stamp at) {
+Answer Topology::apply(const SetNodeDead& command, Stamp now) {
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   Node& node = **found;
@@ -321,11 +323,11 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
   node.dead = command.dead;
-  node.changed_at = at;
+  node.changed_at = now;
   // `evicted` means that the node is being drained because it was dead for too long. It has just
   // come back, so cancel the drain.
   if (node.evicted) {
-    set_state(node, NodeState::kActive, at);
+    set_state(node, NodeState::kActive, now);
   }
   return Success(replan());
 }
@@ -340,17 +342,17 @@ Answer Topology::apply(const SetReplication& command, Stamp) {
 }
 
 // All reports are checked before any is merged, because a refused command must change nothing.
-Answer Topology::apply(const ReportGroups& command, Stamp at) {
+Answer Topology::apply(const ReportGroups& command, Stamp now) {
   if (command.reports.size() > limits::kBatchItemsMax) {
-    return refuse(Code::kTooLarge, "too many reports at once");
+    return make_error(Code::kTooLarge, "too many reports at once");
   }
   for (const GroupReport& report : command.reports) {
     if (map_.group(report.group) == nullptr) {
-      return refuse(Code::kNotFound,
-                    "group " + std::to_string(report.group.value()) + " is not known");
+      return make_error(Code::kNotFound,
+                        "group " + std::to_string(report.group.value()) + " is not known");
     }
     if (report.reported.term.none()) {
-      return refuse(Code::kInvalidArgument, "a report must have a term");
+      return make_error(Code::kInvalidArgument, "a report must have a term");
     }
     RETURN_IF_ERROR(check_members(report.reported.members));
   }
@@ -359,26 +361,26 @@ Answer Topology::apply(const ReportGroups& command, Stamp at) {
     changed = merge_report(report) || changed;
   }
   if (changed) {
-    touch();
-    remove_who_left(at);
+    bump_generation();
+    remove_drained_nodes(now);
   }
   return Success(EmptyResult{map_.generation});
 }
 
 Answer Topology::apply(const Rebalance&, Stamp) {
   const ClusterMap before = map_;
-  const PlacementResult placed = replan();
-  if (placed.replicas_moved == 0 && placed.leaders_moved == 0) {
+  const PlacementResult result = replan();
+  if (result.replicas_moved == 0 && result.leaders_moved == 0) {
     // Nothing has changed, so undo the increment of the generation that replan() always makes.
     map_.generation = before.generation;
     ASSERT(map_ == before, "a rebalance without moves must not change the cluster map");
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  return Success(placed);
+  return Success(result);
 }
 
-Answer Topology::apply(const SetNodeSite& command, Stamp at) {
-  RETURN_IF_ERROR(check_site(command.site));
+Answer Topology::apply(const SetNodeSite& command, Stamp now) {
+  RETURN_IF_ERROR(check_location(command.site));
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   Node& node = **found;
@@ -386,21 +388,21 @@ Answer Topology::apply(const SetNodeSite& command, Stamp at) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
   node.site = command.site;
-  node.changed_at = at;
+  node.changed_at = now;
   return Success(replan());
 }
 
 Answer Topology::apply(const SetLeaderZones& command, Stamp) {
   for (const std::string& zone : command.zones) {
-    RETURN_IF_ERROR(check_site({.zone = zone}));
+    RETURN_IF_ERROR(check_location({.zone = zone}));
     const bool is_known = std::ranges::any_of(map_.nodes, [&zone](const Node& node) {
       return node.state != NodeState::kRemoved && node.site.zone == zone;
     });
     if (zone.empty() || !is_known) {
-      return refuse(Code::kNotFound, "no node is in the zone '" + zone + "'");
+      return make_error(Code::kNotFound, "no node is in the zone '" + zone + "'");
     }
     if (std::ranges::count(command.zones, zone) > 1) {
-      return refuse(Code::kInvalidArgument, "the zone '" + zone + "' is named twice");
+      return make_error(Code::kInvalidArgument, "the zone '" + zone + "' is named twice");
     }
   }
   if (map_.settings.leader_zones == command.zones) {
@@ -410,11 +412,11 @@ Answer Topology::apply(const SetLeaderZones& command, Stamp) {
   return Success(replan());
 }
 
-Answer Topology::apply(const EvictNode& command, Stamp at) {
+Answer Topology::apply(const EvictNode& command, Stamp now) {
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
-  RETURN_IF_ERROR(may_evict(map_, command.node));
-  set_state(**found, NodeState::kDraining, at);
+  RETURN_IF_ERROR(check_can_evict(map_, command.node));
+  set_state(**found, NodeState::kDraining, now);
   // set_state() clears this flag, so it is set afterwards.
   (*found)->evicted = true;
   return Success(replan());
@@ -425,27 +427,27 @@ Answer Topology::apply(const EvictNode& command, Stamp at) {
 namespace {
 
 // Returns the input for the placement functions, with the active nodes as candidates. Nodes of
-// weight zero hold no data groups, so they are included only if `meta` is set: they may still vote
-// in the meta group.
-PlacementInput rules_of(const ClusterMap& map, bool meta) {
-  PlacementInput rules;
-  rules.seed = map.settings.cluster_id;
-  rules.replication = map.settings.replication;
+// weight zero hold no data groups, so they are included only if `for_meta_group` is set: they may
+// still vote in the meta group.
+PlacementInput placement_input_of(const ClusterMap& map, bool for_meta_group) {
+  PlacementInput input;
+  input.seed = map.settings.cluster_id;
+  input.replication = map.settings.replication;
   for (const Node& node : map.nodes) {
-    if (node.state == NodeState::kActive && (meta || node.weight > 0)) {
+    if (node.state == NodeState::kActive && (for_meta_group || node.weight > 0)) {
       const std::vector<std::string>& zones = map.settings.leader_zones;
       const auto rank =
           static_cast<size_t>(std::ranges::find(zones, node.site.zone) - zones.begin());
-      rules.nodes.push_back(
+      input.nodes.push_back(
           {node.id, std::max<uint32_t>(node.weight, 1), !node.dead, node.site, rank});
     }
   }
-  return rules;
+  return input;
 }
 
 }  // namespace
 
-bool needs(const Group& group, NodeId node) {
+bool needs_node(const Group& group, NodeId node) {
   if (contains(group.wanted, node) || contains(group.reported.members.voters, node) ||
       contains(group.reported.members.outgoing, node)) {
     return true;
@@ -460,37 +462,40 @@ bool needs(const Group& group, NodeId node) {
 // of the nodes are dead. That suggests a network failure rather than broken machines, and copying
 // their data would overload the remaining nodes. Nodes that were already evicted count as dead
 // members until their replicas have moved.
-Status may_evict(const ClusterMap& map, NodeId id) {
+Status check_can_evict(const ClusterMap& map, NodeId id) {
   const Node* const node = map.node(id);
   if (node == nullptr || node->state != NodeState::kActive || !node->dead) {
-    return refuse(Code::kPreconditionFailed, "only an active node that is dead can be evicted");
+    return make_error(Code::kPreconditionFailed, "only an active node that is dead can be evicted");
   }
   size_t members = 0;
   size_t dead = 0;
-  for (const Node& each : map.nodes) {
-    const auto needs_it = [&each](const Group& group) { return needs(group, each.id); };
-    if (each.state == NodeState::kActive ||
-        (each.state == NodeState::kDraining && std::ranges::any_of(map.groups, needs_it))) {
+  for (const Node& member : map.nodes) {
+    const auto needs_this_node = [&member](const Group& group) {
+      return needs_node(group, member.id);
+    };
+    if (member.state == NodeState::kActive || (member.state == NodeState::kDraining &&
+                                               std::ranges::any_of(map.groups, needs_this_node))) {
       ++members;
-      if (each.dead) {
+      if (member.dead) {
         ++dead;
       }
     }
   }
-  const PlacementInput all = rules_of(map, false);
-  std::vector<CandidateNode> living = all.nodes;
-  std::erase_if(living, [](const CandidateNode& each) { return !each.may_lead; });
-  if (living.size() < all.replication) {
-    return refuse(Code::kPreconditionFailed, "no other node is left to take its replicas");
+  const PlacementInput input = placement_input_of(map, false);
+  std::vector<CandidateNode> live_nodes = input.nodes;
+  std::erase_if(live_nodes, [](const CandidateNode& candidate) { return !candidate.may_lead; });
+  if (live_nodes.size() < input.replication) {
+    return make_error(Code::kPreconditionFailed, "no other node is left to take its replicas");
   }
   if (3 * dead > members) {
-    return refuse(Code::kPreconditionFailed, "more than a third of the nodes are dead");
+    return make_error(Code::kPreconditionFailed, "more than a third of the nodes are dead");
   }
-  const FailureDomainLimits before(all.nodes, all.replication);
-  const FailureDomainLimits after(living, all.replication);
-  if (after.in_zone_max() > before.in_zone_max() || after.on_host_max() > before.on_host_max()) {
-    return refuse(Code::kPreconditionFailed,
-                  "the other nodes have too few zones or hosts for its replicas");
+  const FailureDomainLimits before(input.nodes, input.replication);
+  const FailureDomainLimits after(live_nodes, input.replication);
+  if (after.per_zone_max() > before.per_zone_max() ||
+      after.per_host_max() > before.per_host_max()) {
+    return make_error(Code::kPreconditionFailed,
+                      "the other nodes have too few zones or hosts for its replicas");
   }
   return Status::success();
 }
@@ -498,71 +503,73 @@ Status may_evict(const ClusterMap& map, NodeId id) {
 Result<Node*> Topology::find(NodeId id) {
   Node* node = map_.node(id);
   if (node == nullptr) {
-    return refuse(Code::kNotFound, text(id) + " is not known");
+    return make_error(Code::kNotFound, describe_node(id) + " is not known");
   }
   if (node->state == NodeState::kRemoved) {
-    return refuse(Code::kNotFound, text(id) + " was removed");
+    return make_error(Code::kNotFound, describe_node(id) + " was removed");
   }
   return node;
 }
 
 // Returns the number of nodes on which data groups may be placed: the active ones with a weight
 // above zero.
-size_t Topology::hosts() const {
+size_t Topology::count_data_nodes() const {
   return static_cast<size_t>(std::count_if(
       map_.nodes.begin(), map_.nodes.end(),
       [](const Node& node) { return node.state == NodeState::kActive && node.weight > 0; }));
 }
 
 // Fails if, without this node, too few nodes would be left for the replication factor.
-Status Topology::may_lose(const Node& node) const {
+Status Topology::check_can_lose(const Node& node) const {
   if (node.state != NodeState::kActive || node.weight == 0) {
     return Status::success();
   }
-  const size_t left = hosts() - 1;
-  if (left < map_.settings.replication) {
-    return refuse(Code::kPreconditionFailed,
-                  std::to_string(left) + " nodes would be left for " +
-                      std::to_string(map_.settings.replication) +
-                      " replicas; add a node or lower the replication factor first");
+  const size_t remaining = count_data_nodes() - 1;
+  if (remaining < map_.settings.replication) {
+    return make_error(Code::kPreconditionFailed,
+                      std::to_string(remaining) + " nodes would be left for " +
+                          std::to_string(map_.settings.replication) +
+                          " replicas; add a node or lower the replication factor first");
   }
   return Status::success();
 }
 
-Status Topology::may_replace(NodeId source, NodeId target) const {
-  const Node* leaving = map_.node(source);
+Status Topology::check_can_replace(NodeId source, NodeId target) const {
+  const Node* source_node = map_.node(source);
   if (source == target) {
-    return refuse(Code::kInvalidArgument, "a node cannot replace itself");
+    return make_error(Code::kInvalidArgument, "a node cannot replace itself");
   }
-  if (leaving == nullptr || leaving->state == NodeState::kRemoved) {
-    return refuse(Code::kNotFound,
-                  text(source) + " cannot be replaced: it is unknown or was removed");
+  if (source_node == nullptr || source_node->state == NodeState::kRemoved) {
+    return make_error(Code::kNotFound,
+                      describe_node(source) + " cannot be replaced: it is unknown or was removed");
   }
-  if (leaving->state == NodeState::kJoining) {
-    return refuse(Code::kPreconditionFailed,
-                  text(source) + " has no replicas yet, because it is still joining");
+  if (source_node->state == NodeState::kJoining) {
+    return make_error(Code::kPreconditionFailed,
+                      describe_node(source) + " has no replicas yet, because it is still joining");
   }
-  const Node* taking = map_.node(target);
-  if (taking != nullptr && taking->state == NodeState::kDraining) {
-    return refuse(Code::kPreconditionFailed, text(target) + " is being drained");
+  const Node* target_node = map_.node(target);
+  if (target_node != nullptr && target_node->state == NodeState::kDraining) {
+    return make_error(Code::kPreconditionFailed, describe_node(target) + " is being drained");
   }
   for (const Node& node : map_.nodes) {
     if (node.replaces == source && node.id != target && node.state == NodeState::kJoining) {
-      return refuse(Code::kPreconditionFailed,
-                    text(source) + " is being replaced by " + text(node.id) + " already");
+      return make_error(
+          Code::kPreconditionFailed,
+          describe_node(source) + " is being replaced by " + describe_node(node.id) + " already");
     }
   }
   for (const Group& group : map_.groups) {
     if (group.id != kMetaGroup && contains(group.wanted, target)) {
-      return refuse(Code::kPreconditionFailed, text(target) +
-                                                   " already has replicas of its own; only a new "
-                                                   "node without replicas can replace another one");
+      return make_error(Code::kPreconditionFailed,
+                        describe_node(target) +
+                            " already has replicas of its own; only a new "
+                            "node without replicas can replace another one");
     }
   }
   return Status::success();
 }
 
-const Node* Topology::joining_at(const std::string& raft_address) const {
+const Node* Topology::find_joining_node(const std::string& raft_address) const {
   for (const Node& node : map_.nodes) {
     if (node.state == NodeState::kJoining && node.addresses.raft == raft_address) {
       return &node;
@@ -571,41 +578,41 @@ const Node* Topology::joining_at(const std::string& raft_address) const {
   return nullptr;
 }
 
-Status Topology::check_free(const std::string& raft_address, NodeId owner) const {
+Status Topology::check_address_unused(const std::string& raft_address, NodeId owner) const {
   for (const Node& node : map_.nodes) {
     if (node.id != owner && node.state != NodeState::kRemoved && !node.dead &&
         node.addresses.raft == raft_address) {
-      return refuse(Code::kAlreadyExists,
-                    "the address " + raft_address + " belongs to " + text(node.id));
+      return make_error(Code::kAlreadyExists,
+                        "the address " + raft_address + " belongs to " + describe_node(node.id));
     }
   }
   return Status::success();
 }
 
-Status Topology::check_new(const NodeSpec& spec) const {
-  const auto present = std::count_if(map_.nodes.begin(), map_.nodes.end(), [](const Node& node) {
-    return node.state != NodeState::kRemoved;
-  });
-  if (static_cast<size_t>(present) >= limits::kNodesMax) {
-    return refuse(Code::kQuotaExceeded, "the cluster has reached its limit of nodes");
+Status Topology::check_can_add(const NodeSpec& spec) const {
+  const auto member_count =
+      std::count_if(map_.nodes.begin(), map_.nodes.end(),
+                    [](const Node& node) { return node.state != NodeState::kRemoved; });
+  if (static_cast<size_t>(member_count) >= limits::kNodesMax) {
+    return make_error(Code::kQuotaExceeded, "the cluster has reached its limit of nodes");
   }
   if (spec.id.none()) {
     return Status::success();
   }
-  const Node* known = map_.node(spec.id);
-  if (known != nullptr && known->state != NodeState::kRemoved) {
-    return refuse(Code::kAlreadyExists, text(spec.id) + " exists at another address");
+  const Node* existing = map_.node(spec.id);
+  if (existing != nullptr && existing->state != NodeState::kRemoved) {
+    return make_error(Code::kAlreadyExists, describe_node(spec.id) + " exists at another address");
   }
-  if (known != nullptr || spec.id <= map_.ids_spent) {
-    return refuse(Code::kAlreadyExists,
-                  text(spec.id) + " was used before; node ids are never reused");
+  if (existing != nullptr || spec.id <= map_.ids_spent) {
+    return make_error(Code::kAlreadyExists,
+                      describe_node(spec.id) + " was used before; node ids are never reused");
   }
   return Status::success();
 }
 
 // Removed nodes stay in the cluster map at first. This erases the oldest of them once the map has
 // more than twice as many entries as a cluster may have nodes.
-void Topology::forget_removed() {
+void Topology::prune_removed_nodes() {
   while (map_.nodes.size() > 2 * limits::kNodesMax) {
     const auto oldest = std::find_if(map_.nodes.begin(), map_.nodes.end(), [](const Node& node) {
       return node.state == NodeState::kRemoved;
@@ -628,7 +635,7 @@ void Topology::make_groups(uint32_t count) {
   }
 }
 
-void Topology::hand_share(Node& source, Node& target, Stamp at) {
+void Topology::reassign_replicas(Node& source, Node& target, Stamp now) {
   for (Group& group : map_.groups) {
     bool changed = false;
     for (NodeId& replica : group.wanted) {
@@ -648,44 +655,45 @@ void Topology::hand_share(Node& source, Node& target, Stamp at) {
   }
   target.weight = source.weight;
   target.replaces = NodeId();
-  target.changed_at = at;
-  set_state(source, NodeState::kDraining, at);
+  target.changed_at = now;
+  set_state(source, NodeState::kDraining, now);
   source.leaving = true;
 }
 
-void Topology::remove_who_left(Stamp at) {
+void Topology::remove_drained_nodes(Stamp now) {
   bool changed = false;
   for (Node& node : map_.nodes) {
     if (node.state == NodeState::kDraining && node.leaving &&
         std::none_of(map_.groups.begin(), map_.groups.end(),
-                     [&](const Group& group) { return needs(group, node.id); })) {
-      set_state(node, NodeState::kRemoved, at);
+                     [&](const Group& group) { return needs_node(group, node.id); })) {
+      set_state(node, NodeState::kRemoved, now);
       changed = true;
     }
   }
   if (changed) {
     replan_meta();
-    touch();
+    bump_generation();
   }
 }
 
 PlacementResult Topology::replan() {
   replan_meta();
-  PlacementResult placed = replan_data();
-  touch();
-  placed.generation = map_.generation;
-  return placed;
+  PlacementResult result = replan_data();
+  bump_generation();
+  result.generation = map_.generation;
+  return result;
 }
 
 // Chooses the voters of the meta group. Every other node that is not removed becomes a learner, so
 // that it receives the cluster map.
 void Topology::replan_meta() {
-  const PlacementInput rules = rules_of(map_, true);
-  if (rules.nodes.empty() || map_.groups.empty()) {
+  const PlacementInput input = placement_input_of(map_, true);
+  if (input.nodes.empty() || map_.groups.empty()) {
     return;
   }
   Group& group = map_.groups.front();
-  std::vector<NodeId> wanted = place_meta(rules, map_.settings.meta_voters_max, group.wanted);
+  std::vector<NodeId> wanted =
+      choose_meta_voters(input, map_.settings.meta_voters_max, group.wanted);
   std::vector<NodeId> learners;
   for (const Node& node : map_.nodes) {
     if (node.state != NodeState::kRemoved && !contains(wanted, node.id)) {
@@ -700,10 +708,10 @@ void Topology::replan_meta() {
 }
 
 PlacementResult Topology::replan_data() {
-  const PlacementInput rules = rules_of(map_, false);
-  PlacementResult placed;
-  if (rules.nodes.empty() || map_.groups.empty()) {
-    return placed;
+  const PlacementInput input = placement_input_of(map_, false);
+  PlacementResult result;
+  if (input.nodes.empty() || map_.groups.empty()) {
+    return result;
   }
   Placement current;
   std::vector<NodeId> leaders;
@@ -711,17 +719,17 @@ PlacementResult Topology::replan_data() {
     current.push_back(map_.groups[i].wanted);
     leaders.push_back(map_.groups[i].preferred);
   }
-  Placement wanted = place(rules, current);
-  leaders = spread_leaders(rules, wanted, std::move(leaders));
+  Placement wanted = place_replicas(input, current);
+  leaders = spread_leaders(input, wanted, std::move(leaders));
   for (size_t i = 1; i < map_.groups.size(); ++i) {
     Group& group = map_.groups[i];
     for (const NodeId replica : wanted[i - 1]) {
       if (!contains(group.wanted, replica)) {
-        ++placed.replicas_moved;
+        ++result.replicas_moved;
       }
     }
     if (group.preferred != leaders[i - 1]) {
-      ++placed.leaders_moved;
+      ++result.leaders_moved;
     }
     if (group.wanted != wanted[i - 1] || group.preferred != leaders[i - 1]) {
       group.wanted = std::move(wanted[i - 1]);
@@ -729,7 +737,7 @@ PlacementResult Topology::replan_data() {
       ++group.epoch;
     }
   }
-  return placed;
+  return result;
 }
 
 // Merges a report of a Raft group's actual leader and members into the cluster map, and returns
@@ -737,18 +745,18 @@ PlacementResult Topology::replan_data() {
 // the highest configuration index determines the members, whatever its term: a deposed leader may
 // be the first to report a configuration that was committed during its term.
 bool Topology::merge_report(const GroupReport& report) {
-  ReportedMembership& known = map_.group(report.group)->reported;
+  ReportedMembership& stored = map_.group(report.group)->reported;
   const ReportedMembership& new_membership = report.reported;
-  const bool first = known.term.none();
+  const bool first = stored.term.none();
   bool changed = false;
-  if (first || new_membership.config_index > known.config_index) {
-    known.config_index = new_membership.config_index;
-    known.members = new_membership.members;
+  if (first || new_membership.config_index > stored.config_index) {
+    stored.config_index = new_membership.config_index;
+    stored.members = new_membership.members;
     changed = true;
   }
-  if (new_membership.term > known.term) {
-    known.term = new_membership.term;
-    known.leader = new_membership.leader;
+  if (new_membership.term > stored.term) {
+    stored.term = new_membership.term;
+    stored.leader = new_membership.leader;
     changed = true;
   }
   return changed;
@@ -766,7 +774,7 @@ void Topology::check_invariants() const {
     const Group& group = map_.groups[i];
     ASSERT(group.id == GroupId(static_cast<uint32_t>(i)) && group.slot_begin == slot);
     slot = group.slot_end;
-    ASSERT(ascending(group.wanted) && ascending(group.learners));
+    ASSERT(is_strictly_ascending(group.wanted) && is_strictly_ascending(group.learners));
     for (const NodeId replica : group.wanted) {
       const Node* node = map_.node(replica);
       ASSERT(node != nullptr && !contains(group.learners, replica));

@@ -22,44 +22,44 @@ namespace quorate::meta {
 class Topology {
  public:
   // Each command is atomic: if it is rejected, nothing changes.
-  Answer apply(const Bootstrap& command, Stamp at);
-  Answer apply(const AddNode& command, Stamp at);
-  Answer apply(const ActivateNode& command, Stamp at);
-  Answer apply(const SetNodeAddresses& command, Stamp at);
-  Answer apply(const SetNodeWeight& command, Stamp at);
-  Answer apply(const DrainNode& command, Stamp at);
-  Answer apply(const ResumeNode& command, Stamp at);
-  Answer apply(const RemoveNode& command, Stamp at);
-  Answer apply(const ReplaceNode& command, Stamp at);
-  Answer apply(const SetNodeDead& command, Stamp at);
-  Answer apply(const SetReplication& command, Stamp at);
-  Answer apply(const ReportGroups& command, Stamp at);
-  Answer apply(const Rebalance& command, Stamp at);
-  Answer apply(const SetNodeSite& command, Stamp at);
-  Answer apply(const SetLeaderZones& command, Stamp at);
-  Answer apply(const EvictNode& command, Stamp at);
+  Answer apply(const Bootstrap& command, Stamp now);
+  Answer apply(const AddNode& command, Stamp now);
+  Answer apply(const ActivateNode& command, Stamp now);
+  Answer apply(const SetNodeAddresses& command, Stamp now);
+  Answer apply(const SetNodeWeight& command, Stamp now);
+  Answer apply(const DrainNode& command, Stamp now);
+  Answer apply(const ResumeNode& command, Stamp now);
+  Answer apply(const RemoveNode& command, Stamp now);
+  Answer apply(const ReplaceNode& command, Stamp now);
+  Answer apply(const SetNodeDead& command, Stamp now);
+  Answer apply(const SetReplication& command, Stamp now);
+  Answer apply(const ReportGroups& command, Stamp now);
+  Answer apply(const Rebalance& command, Stamp now);
+  Answer apply(const SetNodeSite& command, Stamp now);
+  Answer apply(const SetLeaderZones& command, Stamp now);
+  Answer apply(const EvictNode& command, Stamp now);
 
   [[nodiscard]] const ClusterMap& map() const { return map_; }
   [[nodiscard]] bool bootstrapped() const { return map_.settings.cluster_id != 0; }
   // Increments the map's generation (its version). The generation also covers users, tokens and
   // named objects such as keyspaces and queues, so call this function when any of them changes.
-  void touch() { ++map_.generation; }
+  void bump_generation() { ++map_.generation; }
   void restore(ClusterMap map) { map_ = std::move(map); }
   void check_invariants() const;
 
  private:
   [[nodiscard]] Result<Node*> find(NodeId id);
-  [[nodiscard]] size_t hosts() const;
-  [[nodiscard]] Status may_lose(const Node& node) const;
-  [[nodiscard]] Status may_replace(NodeId source, NodeId target) const;
-  [[nodiscard]] const Node* joining_at(const std::string& raft_address) const;
+  [[nodiscard]] size_t count_data_nodes() const;
+  [[nodiscard]] Status check_can_lose(const Node& node) const;
+  [[nodiscard]] Status check_can_replace(NodeId source, NodeId target) const;
+  [[nodiscard]] const Node* find_joining_node(const std::string& raft_address) const;
   // Fails if a node other than `owner` has this Raft address, unless that node is dead or removed.
-  [[nodiscard]] Status check_free(const std::string& raft_address, NodeId owner) const;
-  [[nodiscard]] Status check_new(const NodeSpec& spec) const;
+  [[nodiscard]] Status check_address_unused(const std::string& raft_address, NodeId owner) const;
+  [[nodiscard]] Status check_can_add(const NodeSpec& spec) const;
   void make_groups(uint32_t count);
-  void forget_removed();
-  void hand_share(Node& source, Node& target, Stamp at);
-  void remove_who_left(Stamp at);
+  void prune_removed_nodes();
+  void reassign_replicas(Node& source, Node& target, Stamp now);
+  void remove_drained_nodes(Stamp now);
   PlacementResult replan();
   void replan_meta();
   PlacementResult replan_data();
@@ -71,9 +71,9 @@ class Topology {
 // Returns true if the node is a member of the group or is planned to become one. Such a node must
 // be drained before it is removed. Learners of the meta group do not count, because every node is
 // at least a learner of that group.
-[[nodiscard]] bool needs(const Group& group, NodeId node);
+[[nodiscard]] bool needs_node(const Group& group, NodeId node);
 // Returns ok if the dead node's replicas may be recreated on other nodes, and otherwise an error
 // that says why not.
-[[nodiscard]] Status may_evict(const ClusterMap& map, NodeId node);
+[[nodiscard]] Status check_can_evict(const ClusterMap& map, NodeId node);
 
 }  // namespace quorate::meta

@@ -47,7 +47,7 @@ bool contains(const std::vector<NodeId>& nodes, NodeId node) {
   return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
 }
 
-bool names(const Members& members, NodeId node) {
+bool is_member(const Members& members, NodeId node) {
   return contains(members.voters, node) || contains(members.outgoing, node) ||
          contains(members.learners, node);
 }

@@ -259,7 +259,7 @@ struct Principal {
 };
 
 // Returns true if the node is a voter, an outgoing voter or a learner.
-[[nodiscard]] bool names(const Members& members, NodeId node);
+[[nodiscard]] bool is_member(const Members& members, NodeId node);
 [[nodiscard]] bool contains(const std::vector<NodeId>& nodes, NodeId node);
 [[nodiscard]] std::string_view name_of(NodeState state);
 [[nodiscard]] std::string_view name_of(ServiceId service);

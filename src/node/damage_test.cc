@@ -20,11 +20,11 @@ TEST_F(OneNode, a_log_that_ends_before_its_commit_index_is_durably_flagged_for_d
   const raft::Node& raft = node_->group(kGroup)->raft();
   const wal::StoredHardState state{raft.term(), NodeId(1), Index(raft.last_index().value() + 1)};
   stop();
-  life_ = world_.begin_life();
+  incarnation_ = world_.begin_incarnation();
   {
-    sim::Disk disk(image_, life_);
+    sim::Disk disk(image_, incarnation_);
     sim::Clock clock(clock_model_);
-    sim::Timer timer(world_, clock_model_, life_);
+    sim::Timer timer(world_, clock_model_, incarnation_);
     const Result<wal::Wal::OpenResult> opened = wal::Wal::open(disk, clock, timer, options_.wal);
     ASSERT_TRUE(opened.ok());
     opened->wal->append(kGroup, &state, {});
@@ -32,8 +32,8 @@ TEST_F(OneNode, a_log_that_ends_before_its_commit_index_is_durably_flagged_for_d
     world_.run_until(world_.now() + Duration::millis(100));
   }
   ASSERT_TRUE(start().ok());
-  EXPECT_TRUE(node_->group(kGroup)->raft().suspect());
-  EXPECT_EQ(node_->identity().suspects, std::vector<GroupId>{kGroup});
+  EXPECT_TRUE(node_->group(kGroup)->raft().is_suspect());
+  EXPECT_EQ(node_->identity().suspect_groups, std::vector<GroupId>{kGroup});
 }
 
 TEST_F(OneNode, a_snapshot_replaces_a_damaged_applied_entry_that_no_peer_has) {
@@ -50,8 +50,8 @@ TEST_F(OneNode, a_snapshot_replaces_a_damaged_applied_entry_that_no_peer_has) {
   // A repair request for the entry makes the replica read it from disk.
   group.step({NodeId(2), NodeId(1), Term(), raft::RepairRequest{lost, lost}}, clock_->now());
   ASSERT_TRUE(run_until(Duration::millis(500), [&] { return group.raft().has_holes(); }));
-  EXPECT_FALSE(group.leads());
-  ASSERT_TRUE(run_until(Duration::seconds(5), [&] { return group.leads(); }));
+  EXPECT_FALSE(group.is_leader());
+  ASSERT_TRUE(run_until(Duration::seconds(5), [&] { return group.is_leader(); }));
   EXPECT_FALSE(group.raft().has_holes());
   EXPECT_GT(node_->counters().snapshots_taken, 0u);
   EXPECT_TRUE(put("key", "written after it").ok());
@@ -95,11 +95,11 @@ TEST_F(OneNode, a_replica_with_peers_is_discarded_if_there_is_a_gap_between_snap
   run_for(Duration::millis(200));
   const std::string newer = newest();
   const auto change_newer = [&](std::string text) {
-    sim::Disk disk(image_, world_.begin_life());
+    sim::Disk disk(image_, world_.begin_incarnation());
     const auto file = disk.open("snapshots/" + newer, env::OpenMode::kWrite);
     std::string before(text.size(), '\0');
     EXPECT_TRUE((*file)->read(100, before).ok());
-    EXPECT_TRUE((*file)->write_now(100, text).ok() && (*file)->sync_now().ok());
+    EXPECT_TRUE((*file)->write_blocking(100, text).ok() && (*file)->sync_blocking().ok());
     return before;
   };
   stop();
@@ -117,13 +117,13 @@ TEST_F(OneNode, a_replica_with_peers_is_discarded_if_there_is_a_gap_between_snap
   stop();
   change_newer("rotten");
   {
-    sim::Disk disk(image_, world_.begin_life());
+    sim::Disk disk(image_, world_.begin_incarnation());
     const auto again = disk.open("snapshots/" + older, env::OpenMode::kCreate);
-    ASSERT_TRUE((*again)->write_now(0, bytes).ok() && (*again)->sync_now().ok());
+    ASSERT_TRUE((*again)->write_blocking(0, bytes).ok() && (*again)->sync_blocking().ok());
     ASSERT_TRUE(disk.sync_directory("snapshots").ok());
   }
   ASSERT_TRUE(start().ok());
-  const std::vector<std::string>& notes = node_->storage().notes();
+  const std::vector<std::string>& notes = node_->storage().startup_messages();
   ASSERT_TRUE(std::any_of(notes.begin(), notes.end(), [](const std::string& note) {
     return note.find("lost its snapshot") != std::string::npos;
   }));
@@ -144,14 +144,14 @@ TEST_F(OneNode, an_entry_is_readable_again_after_a_temporary_disk_error) {
   run_for(Duration::millis(200));
   stop();
   ASSERT_TRUE(start().ok());
-  const sim::DiskParameters good = image_.model();
+  const sim::DiskParameters good = image_.parameters();
   sim::DiskParameters bad = good;
   bad.read_fails_ppm = 1'000'000;
-  image_.set_model(bad);
+  image_.set_parameters(bad);
   run_for(Duration::seconds(2));
   EXPECT_EQ(node_->failure().code(), Code::kUnavailable) << node_->failure().to_string();
   stop();
-  image_.set_model(good);
+  image_.set_parameters(good);
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
@@ -174,11 +174,11 @@ TEST_F(OneNode, an_idle_group_with_an_unreadable_entry_takes_a_snapshot) {
   const raft::Node& quiet = node_->group(node_->group_of_slot(slot_of("key")))->raft();
   ASSERT_TRUE(put("key", "value").ok());
   run_for(Duration::seconds(2));
-  ASSERT_TRUE(quiet.quiet());
+  ASSERT_TRUE(quiet.is_quiet());
   ASSERT_EQ(quiet.first_index(), Index(1));
-  sim::DiskParameters bad = image_.model();
+  sim::DiskParameters bad = image_.parameters();
   bad.read_fails_ppm = 1'000'000;
-  image_.set_model(bad);
+  image_.set_parameters(bad);
   for (int i = 0; i < 600 && quiet.first_index() == Index(1); ++i) {
     ASSERT_TRUE(put(other, std::string(30'000, 'v')).ok()) << i;
   }
@@ -198,7 +198,7 @@ TEST_F(OneNode, a_node_with_a_damaged_log_and_no_identity_file_refuses_to_start)
   stop();
   ASSERT_TRUE(start().ok()) << "a directory that says whose it is";
   stop();
-  sim::Disk disk(image_, world_.begin_life());
+  sim::Disk disk(image_, world_.begin_incarnation());
   ASSERT_TRUE(disk.remove("identity").ok());
   ASSERT_TRUE(disk.remove("identity.copy").ok());
   const Status status = start();
@@ -209,7 +209,7 @@ TEST_F(OneNode, a_node_with_a_damaged_log_and_no_identity_file_refuses_to_start)
 TEST_F(OneNode, a_node_starts_without_its_damaged_data_if_the_operator_accepts_the_loss) {
   for (const auto& [before, after] : {std::pair<size_t, size_t>{0, 1}, {300, 600}}) {
     ASSERT_TRUE(start().ok());
-    const auto leads_all = [this] { return node_->replicas().led() == 3; };
+    const auto leads_all = [this] { return node_->replicas().leader_count() == 3; };
     ASSERT_TRUE(run_until(Duration::seconds(2), leads_all));
     ASSERT_TRUE(put("early", "value").ok());
     for (int i = 0; i < 20; ++i) {
@@ -224,7 +224,7 @@ TEST_F(OneNode, a_node_starts_without_its_damaged_data_if_the_operator_accepts_t
     ASSERT_TRUE(damage(lost, before, after));
     const auto notes = [this] {
       std::string text;
-      for (const std::string& note : node_->storage().notes()) {
+      for (const std::string& note : node_->storage().startup_messages()) {
         text += note + "\n";
       }
       return text;
@@ -237,8 +237,8 @@ TEST_F(OneNode, a_node_starts_without_its_damaged_data_if_the_operator_accepts_t
     }
     stop();
     {
-      sim::Disk disk(image_, world_.begin_life());
-      ASSERT_TRUE((*disk.open("accept-loss", env::OpenMode::kCreate))->sync_now().ok());
+      sim::Disk disk(image_, world_.begin_incarnation());
+      ASSERT_TRUE((*disk.open("accept-loss", env::OpenMode::kCreate))->sync_blocking().ok());
       ASSERT_TRUE(disk.sync_directory("").ok());
     }
     ASSERT_TRUE(start().ok());

@@ -23,7 +23,7 @@ uint64_t incarnation_at(const env::Clock& clock) {
 
 }  // namespace
 
-Result<std::unique_ptr<Node>> Node::open(const Environment& world, const Options& options) {
+Result<std::unique_ptr<Node>> Node::open(const Environment& environment, const Options& options) {
   if (options.id.none()) {
     return Status(Code::kInvalidArgument, "the node id must be greater than zero");
   }
@@ -36,42 +36,42 @@ Result<std::unique_ptr<Node>> Node::open(const Environment& world, const Options
                   "the default keyspace cannot have more partitions than there are groups");
   }
   if (options.crash_file != nullptr) {
-    options.crash_file->on_start(options.boot);
+    options.crash_file->on_start(options.boot_id);
   }
-  std::unique_ptr<Node> node(new Node(world, options));
-  RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_,
-                                  node->bootstrapper_, node->turns_, node->ticker_}));
+  std::unique_ptr<Node> node(new Node(environment, options));
+  RETURN_IF_ERROR(recover(environment, {node->context_, node->storage_, node->replicas_,
+                                        node->bootstrapper_, node->scheduler_, node->ticker_}));
   RETURN_IF_ERROR(options.sync_crash_file());
   node->is_restarted_ = node->identity().established;
-  store_program(world.disk, options.program);
-  world.net.set_handler(node.get());
+  store_program_version(environment.disk, options.program_version);
+  environment.net.set_handler(node.get());
   node->ticker_.arm(true);
-  node->turns_.schedule();
+  node->scheduler_.schedule();
   return node;
 }
 
 // Some data members receive references to other data members that are not constructed yet. A
 // constructor may store such a reference, but must not use it.
-Node::Node(const Environment& world, Options settings)
-    : net_(world.net),
+Node::Node(const Environment& environment, Options settings)
+    : net_(environment.net),
       options_(std::move(settings)),
-      context_(world.clock, world.timer, options_),
-      storage_(world.disk, context_),
-      replicas_(context_, {*this, world.registry, storage_, bootstrapper_, peers_, outboxes_,
-                           turns_, ticker_}),
-      bootstrapper_(options_, storage_, replicas_, [this] { on_resized(); }),
-      outboxes_(world.net, context_.counters),
-      peers_(context_, outboxes_, incarnation_at(world.clock), world.registry.level()),
+      context_(environment.clock, environment.timer, options_),
+      storage_(environment.disk, context_),
+      replicas_(context_, {*this, environment.registry, storage_, bootstrapper_, peers_, outboxes_,
+                           scheduler_, ticker_}),
+      bootstrapper_(options_, storage_, replicas_, [this] { on_group_count_changed(); }),
+      outboxes_(environment.net, context_.counters),
+      peers_(context_, outboxes_, incarnation_at(environment.clock), environment.registry.level()),
       ticker_(context_, [this] { tick(); }),
-      turns_(context_, {*this, ticker_, listeners_, flushes_, storage_.failure()}),
-      requests_(
-          world, context_,
-          {replicas_, peers_, turns_, bootstrapper_, storage_.failure(), outboxes_, listeners_},
-          incarnation_at(world.clock)),
-      cache_(context_, {replicas_, requests_, outboxes_, turns_, storage_.failure()}, *this,
-             world.registry, incarnation_at(world.clock)),
-      caching_(cache_.protocol()) {
-  for (const PeerAddresses& peer : options_.initial) {
+      scheduler_(context_, {*this, ticker_, listeners_, flushes_, storage_.failure()}),
+      dispatcher_(
+          environment, context_,
+          {replicas_, peers_, scheduler_, bootstrapper_, storage_.failure(), outboxes_, listeners_},
+          incarnation_at(environment.clock)),
+      cache_(context_, {replicas_, dispatcher_, outboxes_, scheduler_, storage_.failure()}, *this,
+             environment.registry, incarnation_at(environment.clock)),
+      cache_protocol_(cache_.protocol()) {
+  for (const PeerAddresses& peer : options_.initial_members) {
     if (peer.id != options_.id) {
       set_peer(peer.id, peer.address);
     }
@@ -83,7 +83,7 @@ Node::Node(const Environment& world, Options settings)
 Node::~Node() {
   shut_down();
   if (options_.crash_file != nullptr) {
-    CrashLoopGuard::save_marks(context_);
+    CrashLoopGuard::save_watermarks(context_);
     options_.crash_file->on_clean_stop(options_.sync_crash_file);
   }
 }
@@ -91,7 +91,7 @@ Node::~Node() {
 void Node::shut_down() {
   lifetime_.end();
   net_.set_handler(nullptr);
-  replicas_.for_each([](Group& each) { each.abandon(); });
+  replicas_.for_each([](Group& each) { each.fail_pending_requests(); });
 }
 
 // During a rolling upgrade, commands in a new data format are rejected until the cluster has
@@ -103,14 +103,14 @@ void Node::propose(const state::Command& command, state::Done done) {
     const bool is_level_known = context_.active_level > 0 || meta_state() != nullptr;
     Status refusal;
     if (is_level_known) {
-      refusal =
-          Status(Code::kPreconditionFailed, state::not_finalized("the request", command.level));
+      refusal = Status(Code::kPreconditionFailed,
+                       state::not_finalized_error("the request", command.level));
     } else {
       refusal = Status(Code::kUnavailable, "this node has not loaded the cluster map yet");
     }
     return done(refusal, {}, {command.group, {}, {}, id()});
   }
-  requests_.propose(command, std::move(done));
+  dispatcher_.propose(command, std::move(done));
 }
 
 const meta::State* Node::meta_state() const {
@@ -119,7 +119,7 @@ const meta::State* Node::meta_state() const {
     return nullptr;
   }
   const auto* state =
-      state::typed<meta::State>(replica->machine().service(state::ServiceId::kMeta));
+      state::machine_cast<meta::State>(replica->machine().service(state::ServiceId::kMeta));
   if (state == nullptr || state->map().settings.cluster_id == 0) {
     return nullptr;
   }
@@ -136,27 +136,29 @@ uint8_t Node::meta_level() const {
 
 // ---- replicas -----------------------------------------------------------------------------------
 
-std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t birth, const raft::Options& options,
-                                        InitialReplicaState state) {
-  Group::Dependencies wiring{.owner = replicas_,
-                             .log = {context_, storage_, outboxes_, flushes_},
-                             .turns = turns_,
-                             .peers = peers_,
-                             .router = requests_,
-                             .make_gate = [this](Group& group) { return cache_.make_gate(group); }};
-  return std::make_unique<Group>(id, birth, options, std::move(state), std::move(wiring));
+std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t replica_serial,
+                                        const raft::Options& options, InitialReplicaState state) {
+  Group::Dependencies dependencies{
+      .delegate = replicas_,
+      .log = {context_, storage_, outboxes_, flushes_},
+      .scheduler = scheduler_,
+      .peers = peers_,
+      .rerouter = dispatcher_,
+      .make_gate = [this](Group& group) { return cache_.make_gate(group); }};
+  return std::make_unique<Group>(id, replica_serial, options, std::move(state),
+                                 std::move(dependencies));
 }
 
 void Node::on_role_changed(GroupId id) {
-  peers_.search_partners_soon();
-  requests_.leader_changed();
+  peers_.refresh_active_soon();
+  dispatcher_.on_leader_changed();
   listeners_.note_changed(id);
 }
 
 void Node::on_destroyed(GroupId id, std::vector<WaitingRead> reads) {
   listeners_.note_applied(id);  // listeners must read from the leader from now on
   for (WaitingRead& read : reads) {
-    requests_.hand_on(id, std::move(read));
+    dispatcher_.forward_read(id, std::move(read));
   }
 }
 
@@ -168,23 +170,24 @@ void Node::turn() {
   }
   ++context_.counters.turns;
   context_.now = context_.clock.now();
-  context_.reads_took = Duration();
+  context_.inline_read_time = Duration();
   replicas_.replace_diverged();
-  turns_.rounds().begin_turn(context_.now);
+  scheduler_.batching_policy().begin_turn(context_.now);
   // In a new cluster, no group may run until all initial nodes (the founders) have created their
   // groups. Otherwise a slow founder would look like one that has lost its disk (see
   // bootstrapper.h).
-  if (!bootstrapper_.awaits_founders()) {
-    turns_.advance(turns_.is_crowded());
+  if (!bootstrapper_.awaits_initial_members()) {
+    scheduler_.run_dirty_groups(scheduler_.is_crowded());
   }
   if (!failure().ok()) {
     return;
   }
   activate_level(meta_level());
   send_and_flush();
-  turns_.release_held();
-  listeners_.notify(
-      [this](GroupId id) { return group(id) != nullptr && group(id)->state().is_occupied(); });
+  scheduler_.release_held();
+  listeners_.notify([this](GroupId id) {
+    return group(id) != nullptr && group(id)->state().has_paused_command();
+  });
 }
 
 // Sends the queued messages to the peers, and then starts a WAL flush. This order lets the
@@ -192,26 +195,26 @@ void Node::turn() {
 // to write.
 bool Node::send_and_flush() {
   wal::Wal& wal = storage_.wal();
-  const bool is_awaited = !outboxes_.empty() || (!flushes_.is_under_way() && wal.dirty());
-  send_out();
-  if (!flushes_.is_under_way() && (wal.dirty() || flushes_.is_wanted())) {
+  const bool has_output = !outboxes_.empty() || (!flushes_.is_in_progress() && wal.dirty());
+  send_queued();
+  if (!flushes_.is_in_progress() && (wal.dirty() || flushes_.has_waiters())) {
     flushes_.begin(context_.now);
     wal.flush(lifetime_.guard([this, has_groups = !bootstrapper_.is_pending()](
-                                  const Status& status) { flushed(status, has_groups); }));
+                                  const Status& status) { on_flushed(status, has_groups); }));
   }
-  return is_awaited;
+  return has_output;
 }
 
-void Node::send_out() {
-  caching_.send_out();
+void Node::send_queued() {
+  cache_protocol_.send_invalidations();
   outboxes_.flush();
 }
 
 // Called when a WAL flush is complete. `has_groups` is true if this node had already created its
 // initial groups when the flush began, so that the flush has made them durable.
-void Node::flushed(const Status& status, bool has_groups) {
+void Node::on_flushed(const Status& status, bool has_groups) {
   context_.now = context_.clock.now();
-  flush_times_.add(flushes_.age(context_.now), context_.now);
+  flush_latencies_.add(flushes_.age(context_.now), context_.now);
   if (!status.ok()) {
     ++context_.counters.flush_failures;
     storage_.fail(status);
@@ -223,7 +226,7 @@ void Node::complete_flush(bool has_groups) {
   // Before acknowledging any entry, mark the data directory as established in its identity file.
   // Without that mark, a restart could bootstrap the groups again and lose acknowledged entries.
   if (failure().ok() && !identity().established && has_groups && !bootstrapper_.is_pending()) {
-    const Status stored = storage_.establish();
+    const Status stored = storage_.mark_established();
     context_.now = context_.clock.now();
     if (stored.reason() == Reason::kOutOfDescriptors) {
       storage_.on_flush_postponed(stored);
@@ -246,43 +249,45 @@ void Node::complete_flush(bool has_groups) {
 
 // Tells the groups, and their leaders, that the entries of the completed flush are durable.
 void Node::acknowledge_flush() {
-  const std::vector<FlushWaitQueue::WaitingGroup>& covered = flushes_.covered().groups;
-  std::span<const raft::Message> messages = flushes_.covered().messages;
-  for (size_t i = 0; i < covered.size(); ++i) {
-    prefetch_for_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
-    const FlushWaitQueue::WaitingGroup& waiting = covered[i];
-    ASSERT(waiting.messages <= messages.size());
+  const std::vector<FlushWaitQueue::WaitingGroup>& flushed_groups = flushes_.in_flush().groups;
+  std::span<const raft::Message> messages = flushes_.in_flush().messages;
+  for (size_t i = 0; i < flushed_groups.size(); ++i) {
+    prefetch_for_work(flushed_groups.size(), i,
+                      [&](size_t n) { return group(flushed_groups[n].group); });
+    const FlushWaitQueue::WaitingGroup& waiting = flushed_groups[i];
+    ASSERT(waiting.message_count <= messages.size());
     // The replica may have been destroyed and recreated during the flush. The new replica does not
     // have the flushed entries, so it must not acknowledge them.
-    if (Group* const here = replicas_.find(waiting.group, waiting.birth); here != nullptr) {
+    if (Group* const group = replicas_.find(waiting.group, waiting.replica_serial);
+        group != nullptr) {
       if (!waiting.leader.none()) {
-        outboxes_.send(waiting.group, waiting.answer, waiting.leader);
+        outboxes_.send(waiting.group, waiting.ack, waiting.leader);
       }
-      here->on_persisted(waiting.point, messages.first(waiting.messages), context_.now);
+      group->on_persisted(waiting.point, messages.first(waiting.message_count), context_.now);
     }
-    messages = messages.subspan(waiting.messages);
+    messages = messages.subspan(waiting.message_count);
   }
   ASSERT(messages.empty(), "each message of a flush must belong to one of its groups");
   flushes_.clear();
-  turns_.release_held();
-  turns_.schedule();
+  scheduler_.release_held();
+  scheduler_.schedule();
 }
 
 // ---- time ---------------------------------------------------------------------------------------
 
 void Node::tick() {
   context_.now = context_.clock.now();
-  if (ticker_.begin()) {
-    if (!bootstrapper_.awaits_founders()) {
+  if (ticker_.begin_tick()) {
+    if (!bootstrapper_.awaits_initial_members()) {
       ticker_.tick_groups();
     }
-    if (ticker_.take_heartbeat()) {
+    if (ticker_.take_heartbeat_due()) {
       send_heartbeats();
     }
-    requests_.tick();
-    caching_.advance();
+    dispatcher_.tick();
+    cache_protocol_.retry_waiting();
   }
-  ticker_.arm(requests_.is_idle() && !caching_.has_calls());
+  ticker_.arm(dispatcher_.is_idle() && !cache_protocol_.has_waiting());
 }
 
 // Leaders put a timestamp on each log entry, so a wrong clock can leave future times in the log.
@@ -290,10 +295,11 @@ void Node::tick() {
 // after this node starts, its replicas may lack the newest entries, so the result is kUnknown until
 // they have caught up. This wait is skipped if a live peer already has a result, because
 // is_skewed_with() takes that peer's result into account.
-HeartbeatReport::TimestampSkew Node::judge_timestamps() const {
+HeartbeatReport::TimestampSkew Node::detect_timestamp_skew() const {
   using enum HeartbeatReport::TimestampSkew;
-  const bool is_informed = is_clock_skewed_.has_value() || peers_.has_live_peer_with(kCurrent) ||
-                           peers_.has_live_peer_with(kAhead);
+  const bool has_time_reference = is_clock_skewed_.has_value() ||
+                                  peers_.has_live_peer_with_skew(kCurrent) ||
+                                  peers_.has_live_peer_with_skew(kAhead);
   const std::vector<GroupId> ids = replicas_.ids();
   const auto is_catching_up = [this](GroupId id) {
     const Group& each = *replicas_.find(id);
@@ -301,7 +307,7 @@ HeartbeatReport::TimestampSkew Node::judge_timestamps() const {
            (each.raft().leader().none() ||
             each.raft().term_at(each.applied()) != each.raft().term());
   };
-  if (!is_informed && (ids.empty() || std::ranges::any_of(ids, is_catching_up))) {
+  if (!has_time_reference && (ids.empty() || std::ranges::any_of(ids, is_catching_up))) {
     return kUnknown;
   }
   const Stamp latest = context_.clock.wall_at(context_.now) + ClusterClock::kSkewMax;
@@ -311,26 +317,26 @@ HeartbeatReport::TimestampSkew Node::judge_timestamps() const {
   return std::ranges::any_of(ids, is_ahead) ? kAhead : kCurrent;
 }
 
-// Returns true if the cluster's time must be treated as wrong. `own` is the result of
-// judge_timestamps(). kUnknown counts as wrong only after a restart, because a new cluster has no
-// earlier log timestamps that could be ahead of the clock.
-bool Node::is_skewed_with(HeartbeatReport::TimestampSkew own) const {
+// Returns true if the cluster's time must be treated as wrong. `own_skew` is the result of
+// detect_timestamp_skew(). kUnknown counts as wrong only after a restart, because a new cluster has
+// no earlier log timestamps that could be ahead of the clock.
+bool Node::is_skewed_with(HeartbeatReport::TimestampSkew own_skew) const {
   using enum HeartbeatReport::TimestampSkew;
-  return own == kAhead || (own == kUnknown && is_restarted_) || context_.clock.is_skewed() ||
-         peers_.has_live_peer_with(kAhead);
+  return own_skew == kAhead || (own_skew == kUnknown && is_restarted_) ||
+         context_.clock.is_skewed() || peers_.has_live_peer_with_skew(kAhead);
 }
 
 void Node::check_clock_skew() {
-  // judge_timestamps() visits every group, and there may be thousands. So as long as it finds no
-  // problem (kCurrent), it runs only at this interval, not with every heartbeat.
+  // detect_timestamp_skew() visits every group, and there may be thousands. So as long as it finds
+  // no problem (kCurrent), it runs only at this interval, not with every heartbeat.
   constexpr Duration kJudgeInterval = Duration::millis(500);
-  HeartbeatReport::TimestampSkew& own = peers_.own_report().timestamps;
-  if (own != HeartbeatReport::TimestampSkew::kCurrent || context_.now >= judge_timestamps_at_) {
-    judge_timestamps_at_ = context_.now + kJudgeInterval;
-    own = judge_timestamps();
+  HeartbeatReport::TimestampSkew& own_skew = peers_.own_report().timestamp_skew;
+  if (own_skew != HeartbeatReport::TimestampSkew::kCurrent || context_.now >= skew_check_at_) {
+    skew_check_at_ = context_.now + kJudgeInterval;
+    own_skew = detect_timestamp_skew();
   }
-  if (own != HeartbeatReport::TimestampSkew::kUnknown) {
-    is_clock_skewed_ = is_skewed_with(own);
+  if (own_skew != HeartbeatReport::TimestampSkew::kUnknown) {
+    is_clock_skewed_ = is_skewed_with(own_skew);
   }
 }
 
@@ -338,45 +344,46 @@ void Node::send_heartbeats() {
   if (!failure().ok()) {
     // The node has failed, but the process may stay up. Send no heartbeats, so that the peers
     // notice and elect new leaders.
-    return send_out();
+    return send_queued();
   }
-  if (peers_.take_partner_search()) {
+  if (peers_.take_active_refresh()) {
     replicas_.for_each([this](Group& each) {
-      peers_.note_partners(each.raft().config(), each.raft().leader(), each.leads());
+      peers_.mark_members_active(each.raft().config(), each.raft().leader(), each.is_leader());
     });
   }
   check_clock_skew();
-  peers_.own_report().flush_time = flush_times_.typical(context_.now);
-  peers_.own_report().is_behind = replicas_.check_behind();
-  peers_.own_report().write_rate_max = storage_.backlog().write_rate_max(context_.now);
-  peers_.send_heartbeats(bootstrapper_.stage(), bootstrapper_.has_seen_election());
-  turns_.release_held();
+  peers_.own_report().flush_time = flush_latencies_.median(context_.now);
+  peers_.own_report().is_behind = replicas_.is_any_behind();
+  peers_.own_report().write_rate_max = storage_.snapshot_throttle().write_rate_max(context_.now);
+  peers_.send_heartbeats(bootstrapper_.encode_stage(), bootstrapper_.has_seen_election());
+  scheduler_.release_held();
   // A leader with a hung disk must step down, because its heartbeats still prevent an election. The
   // disk counts as hung only if a quorum has committed entries that this node is still flushing.
   // Without that evidence, all disks may be slow, and another leader would be no faster.
   const auto is_behind = [this](const FlushWaitQueue::WaitingGroup& waiting) {
-    const Group* const here = group(waiting.group);
-    return here != nullptr && here->leads() && here->raft().commit() >= waiting.point.last;
+    const Group* const local_group = group(waiting.group);
+    return local_group != nullptr && local_group->is_leader() &&
+           local_group->raft().commit() >= waiting.point.last;
   };
-  if (flushes_.hangs(context_.now, is_behind)) {
-    replicas_.give_up_leadership();
+  if (flushes_.is_hung_for(context_.now, is_behind)) {
+    replicas_.transfer_all_leaderships();
   }
-  replicas_.yield_to_better_leaders();
+  replicas_.transfer_to_better_leaders();
   bootstrapper_.tick(context_.now);
   replicas_.retry_halted();
-  replicas_.send_state_marks();
-  storage_.save_time();
+  replicas_.send_state_digests();
+  storage_.save_clock_offset();
   if (const uint8_t level = meta_level(); level > identity().level) {
     if (const Status stored = storage_.set_level(level); !stored.ok()) {
       note_retry("upgrade", stored);
     }
   }
-  caching_.renew_leases();
-  replicas_.trust_recovered();
-  for (const NodeId lost : peers_.take_lost()) {
-    replicas_.on_peer_changed(lost);
+  cache_protocol_.renew_leases();
+  replicas_.clear_recovered_suspects();
+  for (const NodeId lost_peer : peers_.take_timed_out()) {
+    replicas_.on_peer_changed(lost_peer);
   }
-  send_out();
+  send_queued();
 }
 
 // ---- other nodes --------------------------------------------------------------------------------
@@ -395,13 +402,14 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
     for (rpc::FrameItem item; items.size() < kItemsAtOnce && reader.next(item);) {
       items.push_back(std::move(item));
     }
-    const bool crowded = turns_.is_crowded(items.size());
+    const bool is_crowded = scheduler_.is_crowded(items.size());
     for (size_t i = 0; i < items.size(); ++i) {
       prefetch_for_work(items.size(), i, [&](size_t n) { return group(items[n].group); });
-      on_item(from, items[i]);
-      if (crowded && (i + 1) % options_.block == 0 && failure().ok() &&
-          !bootstrapper_.awaits_founders()) {
-        turns_.advance(true);  // process these groups now, while they are still in the CPU caches
+      on_frame_item(from, items[i]);
+      if (is_crowded && (i + 1) % options_.groups_per_block == 0 && failure().ok() &&
+          !bootstrapper_.awaits_initial_members()) {
+        scheduler_.run_dirty_groups(
+            true);  // process these groups now, while they are still in the CPU caches
       }
     }
   } while (items.size() == kItemsAtOnce);
@@ -410,17 +418,17 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
   if (!reader.ok()) {
     ++context_.counters.messages_bad;
   }
-  turns_.schedule();
+  scheduler_.schedule();
 }
 
-void Node::on_item(NodeId from, const rpc::FrameItem& item) {
+void Node::on_frame_item(NodeId from, const rpc::FrameItem& item) {
   const std::string_view bytes = item.bytes.view();
   switch (item.kind) {
     case rpc::ItemKind::kRaft: replicas_.on_raft_message(from, item.group, item.bytes); break;
-    case rpc::ItemKind::kRequest: requests_.calls().on_request(from, bytes); break;
-    case rpc::ItemKind::kAnswer: requests_.calls().on_answer(from, bytes); break;
+    case rpc::ItemKind::kRequest: dispatcher_.rpc_endpoint().on_request(from, bytes); break;
+    case rpc::ItemKind::kAnswer: dispatcher_.rpc_endpoint().on_answer(from, bytes); break;
     case rpc::ItemKind::kBootstrap: bootstrapper_.on_stage(from, bytes); break;
-    case rpc::ItemKind::kState: replicas_.on_state_mark(from, item.group, bytes); break;
+    case rpc::ItemKind::kState: replicas_.on_state_digest(from, item.group, bytes); break;
     case rpc::ItemKind::kHeartbeat:
       // A node that is joining the cluster knows no peers yet. Add the sender as a peer, so that
       // the sender receives this node's heartbeats.
@@ -435,11 +443,11 @@ void Node::on_item(NodeId from, const rpc::FrameItem& item) {
       break;
     case rpc::ItemKind::kTiming:
       if (peers_.on_timing(from, bytes)) {
-        replicas_.for_each([this](Group& each) { replicas_.retime(each); });
+        replicas_.for_each([this](Group& each) { replicas_.update_timeouts(each); });
       }
       break;
     case rpc::ItemKind::kCache:
-      if (!caching_.on_message(from, bytes)) {
+      if (!cache_protocol_.on_message(from, bytes)) {
         ++context_.counters.messages_bad;
       }
       break;
@@ -457,10 +465,10 @@ void Node::on_link(NodeId peer, bool up) {
   // A leader checks its clock against those of its peers before it timestamps log entries. So send
   // a heartbeat, which carries this node's time, before any Raft message such as a vote.
   if (up && failure().ok() && peers_.contains(peer)) {
-    peers_.greet(peer, bootstrapper_.has_seen_election());
-    turns_.schedule();
+    peers_.send_ordered_heartbeat(peer, bootstrapper_.has_seen_election());
+    scheduler_.schedule();
   }
-  requests_.on_link(peer, up);
+  dispatcher_.on_link(peer, up);
   peers_.set_link(peer, up);
   replicas_.on_link(peer, up);
   if (!up) {
@@ -471,7 +479,7 @@ void Node::on_link(NodeId peer, bool up) {
 }
 
 void Node::set_peer(NodeId peer, const std::string& address) {
-  if (peers_.add(peer) && !peers_.is_linked(peer)) {
+  if (peers_.add(peer) && !peers_.is_connected(peer)) {
     replicas_.on_link(peer, false);
   }
   net_.set_peer(peer, address);
@@ -479,7 +487,7 @@ void Node::set_peer(NodeId peer, const std::string& address) {
 
 void Node::remove_peer(NodeId peer) {
   if (peers_.remove(peer)) {
-    requests_.calls().forget(peer);
+    dispatcher_.rpc_endpoint().remove_peer(peer);
     net_.remove_peer(peer);
     // Wake the idle groups that depend on this peer. No heartbeat timeout will do so, because a
     // removed peer is no longer monitored.
@@ -487,28 +495,28 @@ void Node::remove_peer(NodeId peer) {
   }
 }
 
-void Node::on_resized() {
-  replicas_.make_room(identity().groups);
-  listeners_.notify_of_size();
+void Node::on_group_count_changed() {
+  replicas_.reserve_slots(identity().groups);
+  listeners_.notify_size_changed();
   // This node has just learned how many groups the cluster has, so the waiting requests may have
   // been routed to the wrong group. Rejecting them is safe, because they have not been sent yet.
-  requests_.refuse_waiting(Status(
+  dispatcher_.fail_waiting(Status(
       Code::kUnavailable, "this node has just learned the cluster's number of groups; retry"));
 }
 
 // ---- local reads --------------------------------------------------------------------------------
 
 state::LocalReadView Node::peek(GroupId id, state::ServiceId service) {
-  Group* const here = group(id);
-  if (here == nullptr || !failure().ok()) {
+  Group* const local_group = group(id);
+  if (local_group == nullptr || !failure().ok()) {
     return state::LocalReadView{};
   }
-  return here->state().peek(service);
+  return local_group->state().peek(service);
 }
 
 state::LocalReadView Node::read_if_leader(GroupId id, state::ServiceId service) {
-  const Group* const here = group(id);
-  if (here == nullptr || !here->leads()) {
+  const Group* const local_group = group(id);
+  if (local_group == nullptr || !local_group->is_leader()) {
     return state::LocalReadView{};
   }
   return read_here(id, service, {state::Consistency::kEventual, {}});
@@ -516,7 +524,7 @@ state::LocalReadView Node::read_if_leader(GroupId id, state::ServiceId service) 
 
 GroupId Node::group_of_slot(uint16_t slot) const {
   ASSERT(slot < kSlots && identity().groups > 0);
-  return GroupId(1 + share_of_slot(slot, identity().groups));
+  return GroupId(1 + partition_of_slot(slot, identity().groups));
 }
 
 }  // namespace quorate::node

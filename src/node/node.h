@@ -8,7 +8,7 @@
 //            send_and_flush()                         one frame per peer (PeerOutboxes); then one
 //                                                     write and one sync for all groups (Storage)
 //            apply_committed() of each dirty group    apply and respond (no peer waits for this)
-//   flushed(): on_persisted() of each flushed group   acknowledgements go out, commits advance
+//   on_flushed(): on_persisted() of each flushed group   acknowledgements go out, commits advance
 //   tick(), send_heartbeats()                         timeouts (Ticker); heartbeats (Peers)
 //
 // Invariants:
@@ -54,7 +54,7 @@ class Node final : public state::Proposer,
                    private Replicas::Delegate {
  public:
   // Blocks while it reads the data directory and rebuilds every state machine.
-  [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Environment& world,
+  [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Environment& environment,
                                                           const Options& options);
   ~Node() override;
   // Fails the requests that wait in this node's replicas. Afterwards the node may only be
@@ -65,19 +65,19 @@ class Node final : public state::Proposer,
   // ---- state::Proposer ------------------------------------------------------------------------
   void propose(const state::Command& command, state::Done done) override;
   void query(const state::Query& query, state::Done done) override {
-    requests_.query(query, std::move(done));
+    dispatcher_.query(query, std::move(done));
   }
-  void heartbeat(const state::Query& beat, state::Done done) override {
-    requests_.read(ForwardKind::kHeartbeat, beat, std::move(done));
+  void heartbeat(const state::Query& heartbeat, state::Done done) override {
+    dispatcher_.read(ForwardKind::kHeartbeat, heartbeat, std::move(done));
   }
   void add_listener(state::AppliedListener& listener) override { listeners_.add(listener); }
   void remove_listener(state::AppliedListener& listener) override { listeners_.remove(listener); }
   void note_retry(std::string_view work, const Status& status) override {
-    context_.retries.note(work, status);
+    context_.background_failures.record(work, status);
   }
   [[nodiscard]] state::LocalReadView read_here(GroupId id, state::ServiceId service,
                                                state::ReadMode mode) override {
-    return requests_.read_here(id, service, mode);
+    return dispatcher_.read_here(id, service, mode);
   }
   [[nodiscard]] state::LocalReadView read_if_leader(GroupId id, state::ServiceId service) override;
   [[nodiscard]] uint8_t active_level() const override {
@@ -87,9 +87,9 @@ class Node final : public state::Proposer,
     if (is_clock_skewed_.has_value()) {
       return *is_clock_skewed_;
     }
-    return is_skewed_with(judge_timestamps());
+    return is_skewed_with(detect_timestamp_skew());
   }
-  [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
+  [[nodiscard]] Duration round_trip() const override { return peers_.round_trip_times().max_rtt(); }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
   }
@@ -129,14 +129,14 @@ class Node final : public state::Proposer,
   // ---- parts ------------------------------------------------------------------------------------
   [[nodiscard]] Replicas& replicas() { return replicas_; }
   [[nodiscard]] const Replicas& replicas() const { return replicas_; }
-  [[nodiscard]] RequestDispatcher& requests() { return requests_; }
+  [[nodiscard]] RequestDispatcher& dispatcher() { return dispatcher_; }
   [[nodiscard]] ApplyListeners& listeners() { return listeners_; }
   [[nodiscard]] const Peers& peers() const { return peers_; }
   [[nodiscard]] const Bootstrapper& bootstrapper() const { return bootstrapper_; }
   [[nodiscard]] const Storage& storage() const { return storage_; }
   [[nodiscard]] Storage& storage() { return storage_; }
   // Returns the interface for reads that may be served from this node's cache.
-  [[nodiscard]] CacheProtocol& cache() const { return caching_; }
+  [[nodiscard]] CacheProtocol& cache() const { return cache_protocol_; }
   // Returns the clock with which this node timestamps log entries. The expiry times that clients
   // see or set refer to this clock.
   [[nodiscard]] const ClusterClock& clock() const { return context_.clock; }
@@ -150,9 +150,11 @@ class Node final : public state::Proposer,
   [[nodiscard]] Duration flush_age() const { return flushes_.age(context_.clock.now()); }
   [[nodiscard]] const Counters& counters() const { return context_.counters; }
   [[nodiscard]] const WriteStalls& write_stalls() const { return context_.write_stalls; }
-  [[nodiscard]] const BackgroundFailures& retries() const { return context_.retries; }
-  [[nodiscard]] std::optional<LastTimedOutRequest> request_timeout() const {
-    return context_.request_timeout;
+  [[nodiscard]] const BackgroundFailures& background_failures() const {
+    return context_.background_failures;
+  }
+  [[nodiscard]] std::optional<LastTimedOutRequest> last_timed_out_request() const {
+    return context_.last_timed_out_request;
   }
   // Null if this node holds no replica of the group.
   [[nodiscard]] Group* group(GroupId id) { return replicas_.find(id); }
@@ -166,10 +168,11 @@ class Node final : public state::Proposer,
   [[nodiscard]] const meta::State* meta_state() const;
 
  private:
-  Node(const Environment& world, Options settings);
+  Node(const Environment& environment, Options settings);
 
   // The implementation of Replicas::Delegate.
-  std::unique_ptr<Group> make_group(GroupId id, uint64_t birth, const raft::Options& options,
+  std::unique_ptr<Group> make_group(GroupId id, uint64_t replica_serial,
+                                    const raft::Options& options,
                                     InitialReplicaState state) override;
   void on_role_changed(GroupId id) override;
   void on_destroyed(GroupId id, std::vector<WaitingRead> reads) override;
@@ -177,17 +180,17 @@ class Node final : public state::Proposer,
 
   void turn() override;
   bool send_and_flush() override;
-  void send_out();
-  void flushed(const Status& status, bool has_groups);
+  void send_queued();
+  void on_flushed(const Status& status, bool has_groups);
   void complete_flush(bool has_groups);
   void acknowledge_flush();
   void tick();
   void send_heartbeats();
   void check_clock_skew();
-  [[nodiscard]] HeartbeatReport::TimestampSkew judge_timestamps() const;
-  [[nodiscard]] bool is_skewed_with(HeartbeatReport::TimestampSkew own) const;
-  void on_item(NodeId from, const rpc::FrameItem& item);
-  void on_resized();
+  [[nodiscard]] HeartbeatReport::TimestampSkew detect_timestamp_skew() const;
+  [[nodiscard]] bool is_skewed_with(HeartbeatReport::TimestampSkew own_skew) const;
+  void on_frame_item(NodeId from, const rpc::FrameItem& item);
+  void on_group_count_changed();
   [[nodiscard]] uint8_t meta_level() const;
 
   env::Net& net_;
@@ -200,12 +203,12 @@ class Node final : public state::Proposer,
   Peers peers_;
   Ticker ticker_;
   FlushWaitQueue flushes_;
-  FlushLatencies flush_times_;
+  FlushLatencies flush_latencies_;
   ApplyListeners listeners_;
-  TurnScheduler turns_;
-  RequestDispatcher requests_;
+  TurnScheduler scheduler_;
+  RequestDispatcher dispatcher_;
   NodeCache cache_;
-  CacheProtocol& caching_;  // owned by cache_
+  CacheProtocol& cache_protocol_;  // owned by cache_
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
   bool has_memory_reserve_ = true;
@@ -213,7 +216,7 @@ class Node final : public state::Proposer,
   // The value is refreshed with each heartbeat, so that a write can check it without reading a
   // clock. Empty while the node is starting.
   std::optional<bool> is_clock_skewed_;
-  Instant judge_timestamps_at_;
+  Instant skew_check_at_;
   bool is_restarted_ = false;          // the data directory belonged to a cluster at the start
   std::vector<rpc::FrameItem> items_;  // scratch space for the frame being read
   ObjectLifetime lifetime_;

@@ -26,11 +26,11 @@ TEST_F(OneNode, a_replica_keeps_its_data_loss_flag_until_its_removal_is_durable)
   run_for(Duration::millis(100));
   node_->replicas().create(kGroup);
   run_for(Duration::millis(100));
-  ASSERT_EQ(node_->identity().suspects, Suspects{kGroup});
+  ASSERT_EQ(node_->identity().suspect_groups, Suspects{kGroup});
   node_->replicas().destroy(kGroup);
   cut_power();
   ASSERT_TRUE(start().ok());
-  EXPECT_EQ(node_->identity().suspects, Suspects{kGroup});
+  EXPECT_EQ(node_->identity().suspect_groups, Suspects{kGroup});
 }
 
 TEST_F(OneNode, removing_a_replica_clears_its_data_loss_flag_unless_it_was_recreated) {
@@ -39,10 +39,10 @@ TEST_F(OneNode, removing_a_replica_clears_its_data_loss_flag_unless_it_was_recre
   node_->replicas().destroy(kGroup);
   node_->replicas().create(kGroup);
   run_for(Duration::millis(100));
-  EXPECT_EQ(node_->identity().suspects, Suspects{kGroup});
+  EXPECT_EQ(node_->identity().suspect_groups, Suspects{kGroup});
   node_->replicas().destroy(kGroup);
   run_for(Duration::millis(100));
-  EXPECT_EQ(node_->identity().suspects, Suspects{});
+  EXPECT_EQ(node_->identity().suspect_groups, Suspects{});
 }
 
 TEST_F(OneNode, creating_many_replicas_needs_no_more_disk_syncs_than_creating_one) {
@@ -63,9 +63,9 @@ TEST_F(OneNode, creating_many_replicas_needs_no_more_disk_syncs_than_creating_on
   destroy_all();
   const uint64_t for_one = syncs_of([&] { node_->replicas().create(all.front()); });
   EXPECT_EQ(syncs_of([&] { node_->replicas().create(all); }), for_one);
-  EXPECT_EQ(node_->identity().suspects, all);
+  EXPECT_EQ(node_->identity().suspect_groups, all);
   EXPECT_LT(syncs_of(destroy_all), all.size());
-  EXPECT_EQ(node_->identity().suspects, Suspects{});
+  EXPECT_EQ(node_->identity().suspect_groups, Suspects{});
 }
 
 // The window between syncing the removal and clearing the suspect mark is small. The test simulates
@@ -75,15 +75,15 @@ TEST_F(OneNode, the_data_loss_flag_of_a_removed_replica_is_cleared_after_a_resta
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   node_->replicas().destroy(kGroup);
   run_for(Duration::millis(100));
-  ASSERT_EQ(node_->identity().suspects, Suspects{});
+  ASSERT_EQ(node_->identity().suspect_groups, Suspects{});
   Identity marked = node_->identity();
-  marked.suspects = {kGroup};
+  marked.suspect_groups = {kGroup};
   ASSERT_TRUE(store_identity(*disk_, marked).ok());
   cut_power();
   ASSERT_TRUE(start().ok());
-  ASSERT_EQ(node_->identity().suspects, Suspects{kGroup});
+  ASSERT_EQ(node_->identity().suspect_groups, Suspects{kGroup});
   run_for(Duration::millis(200));
-  EXPECT_EQ(node_->identity().suspects, Suspects{});
+  EXPECT_EQ(node_->identity().suspect_groups, Suspects{});
 }
 
 TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_resumes_after_the_upgrade) {
@@ -125,7 +125,7 @@ class OtherRecords : public kv::State {
 TEST_F(OneNode, startup_reports_an_unsupported_record_version_and_keeps_the_files) {
   options_.snapshot_log_bytes = 8 * 1024;
   options_.snapshot_machine_percent = 1;
-  options_.program = "0.7.12";
+  options_.program_version = "0.7.12";
   ASSERT_TRUE(start().ok());
   for (int i = 0; i < 500 && node_->counters().snapshots_taken == 0; ++i) {
     ASSERT_TRUE(put("key", std::string(1'000, 'v')).ok());
@@ -134,9 +134,9 @@ TEST_F(OneNode, startup_reports_an_unsupported_record_version_and_keeps_the_file
   stop();
 
   registry_ = state::Registry();
-  registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
-  registry_.add(state::ServiceId::kKv, [] { return state::host<OtherRecords>(); });
-  options_.program = "0.8";
+  registry_.add(state::ServiceId::kMeta, [] { return state::make_machine_adapter<meta::State>(); });
+  registry_.add(state::ServiceId::kKv, [] { return state::make_machine_adapter<OtherRecords>(); });
+  options_.program_version = "0.8";
   for (int tries = 0; tries < 2; ++tries) {
     const Status refused = start();
     EXPECT_EQ(refused.code(), Code::kCorrupted);
@@ -180,8 +180,9 @@ class Alarm : public kv::State {
 TEST_F(OneNode, a_background_command_waits_until_its_format_level_is_active) {
   const auto run_release = [this](uint8_t level) {
     registry_ = state::Registry(level);
-    registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
-    registry_.add(state::ServiceId::kKv, [] { return state::host<Alarm>(); });
+    registry_.add(state::ServiceId::kMeta,
+                  [] { return state::make_machine_adapter<meta::State>(); });
+    registry_.add(state::ServiceId::kKv, [] { return state::make_machine_adapter<Alarm>(); });
     ASSERT_TRUE(start().ok());
     ASSERT_TRUE(
         run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
@@ -201,11 +202,11 @@ TEST_F(OneNode, a_background_command_waits_until_its_format_level_is_active) {
 TEST_F(OneNode, a_new_node_waits_for_a_free_descriptor) {
   ASSERT_TRUE(start().ok());
   ASSERT_FALSE(node_->identity().established);
-  image_.set_model({.out_of_descriptors_ppm = 1'000'000});
+  image_.set_parameters({.out_of_descriptors_ppm = 1'000'000});
   EXPECT_FALSE(run_until(Duration::seconds(1), [&] { return node_->identity().established; }));
   EXPECT_TRUE(node_->failure().ok());
   EXPECT_TRUE(node_->storage().is_flush_postponed());
-  image_.set_model({});
+  image_.set_parameters({});
   run_for(Duration::seconds(2));
   EXPECT_TRUE(put("key", "value").ok());
   EXPECT_FALSE(node_->storage().is_flush_postponed());
@@ -244,11 +245,11 @@ TEST_F(OneNode, spare_log_files_make_room_for_a_snapshot_on_a_full_disk) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return leads(id); }));
   ASSERT_GT(spares(), 5);
-  sim::DiskParameters full = image_.model();
+  sim::DiskParameters full = image_.parameters();
   full.capacity_bytes = image_.bytes() + 100'000;
-  image_.set_model(full);
+  image_.set_parameters(full);
   EXPECT_TRUE(put_until_snapshot());
-  EXPECT_GT(image_.stats().full, 0u);
+  EXPECT_GT(image_.stats().disk_full_errors, 0u);
 }
 
 TEST_F(OneNode, every_item_of_a_frame_is_processed_however_many_there_are) {
@@ -286,9 +287,10 @@ TEST_F(OneNode, entries_that_stay_in_memory_are_bounded_for_all_groups_together)
 
 TEST_F(OneNode, a_node_that_leads_its_groups_does_not_yield_the_cpu) {
   for (const size_t crowd : {1, 128}) {
-    options_.crowd = crowd;
+    options_.crowded_group_count = crowd;
     ASSERT_TRUE(start().ok());
-    ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return node_->replicas().led() == 3; }));
+    ASSERT_TRUE(
+        run_until(Duration::seconds(2), [&] { return node_->replicas().leader_count() == 3; }));
     run_for(Duration::millis(100));
     const size_t before = timer_->times_given_way;
     EXPECT_TRUE(put("key", "value").ok());
@@ -311,11 +313,11 @@ TEST_F(OneNode, leads_at_once_after_a_restart) {
 TEST_F(OneNode, a_node_with_an_interrupted_bootstrap_asks_its_peers_before_it_starts_replicas) {
   ASSERT_TRUE(start().ok());
   stop();
-  sim::Disk disk(image_, world_.begin_life());
+  sim::Disk disk(image_, world_.begin_incarnation());
   Identity identity = *load_identity(disk).value();
   identity.established = false;
   ASSERT_TRUE(store_identity(disk, identity).ok());
-  options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
+  options_.initial_members.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   run_for(Duration::seconds(2));
   EXPECT_TRUE(node_->bootstrapper().is_pending());
@@ -324,11 +326,11 @@ TEST_F(OneNode, a_node_with_an_interrupted_bootstrap_asks_its_peers_before_it_st
 
 // Until the number of groups is known, the node could forward a key to the wrong group.
 TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_refused) {
-  options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
+  options_.initial_members.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   std::vector<std::string> seen;
-  node_->listeners().on_size(this,
-                             [&] { seen.push_back(std::to_string(node_->groups()) + " groups"); });
+  node_->listeners().add_size_listener(
+      this, [&] { seen.push_back(std::to_string(node_->groups()) + " groups"); });
   kv_->get({.key = "key"}, {},
            [&](const auto& result, const auto&) { seen.push_back(result.status().to_string()); });
   kv::Put put;
@@ -342,7 +344,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
       "unavailable: this node has just learned the cluster's number of groups; retry";
   EXPECT_EQ(seen, (std::vector<std::string>{"5 groups", refusal, refusal}))
       << "a request that had been sent to node 2 would be answered for the wrong group";
-  node_->listeners().forget_size(this);
+  node_->listeners().remove_size_listener(this);
 }
 
 // Nodes that joined this node's former cluster still know its address.
@@ -369,7 +371,7 @@ TEST_F(OneNode, a_single_initial_member_does_not_bootstrap_if_its_cluster_contac
 // The node is configured with 2 groups. If it used that number, it would map a queue to a different
 // group than its peers do.
 TEST_F(OneNode, a_joining_node_adopts_the_raft_group_count_of_the_existing_cluster) {
-  options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
+  options_.initial_members.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   receive_bootstrap(true, 1, kSlots + 1);
   receive_bootstrap(true, 6, 5);

@@ -29,7 +29,7 @@ inline constexpr GroupId kGroup(1);
 class YieldCountingTimer final : public sim::Timer {
  public:
   using sim::Timer::Timer;
-  void give_way() override { ++times_given_way; }
+  void request_yield() override { ++times_given_way; }
 
   size_t times_given_way = 0;
 };
@@ -40,7 +40,7 @@ class OneNode : public ::testing::Test {
     use_release(state::kFormatLevel);
     options_.id = NodeId(1);
     options_.groups = 2;
-    options_.initial.push_back({NodeId(1), sim::Network::address_of(NodeId(1)), "", ""});
+    options_.initial_members.push_back({NodeId(1), sim::Network::address_of(NodeId(1)), "", ""});
     options_.wal.segment_bytes = 256 * 1024;
     options_.raft.cached_bytes_max = 0;  // entries are read back from the log to be applied
   }
@@ -49,16 +49,17 @@ class OneNode : public ::testing::Test {
   // Makes the node use this format level from its next start.
   void use_release(uint8_t level) {
     registry_ = state::Registry(level);
-    registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
-    registry_.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
+    registry_.add(state::ServiceId::kMeta,
+                  [] { return state::make_machine_adapter<meta::State>(); });
+    registry_.add(state::ServiceId::kKv, [] { return state::make_machine_adapter<kv::State>(); });
   }
 
   Status start() {
-    life_ = world_.begin_life();
+    incarnation_ = world_.begin_incarnation();
     clock_ = std::make_unique<sim::Clock>(clock_model_);
-    timer_ = std::make_unique<YieldCountingTimer>(world_, clock_model_, life_);
-    net_ = std::make_unique<sim::Net>(network_, NodeId(1), life_);
-    disk_ = std::make_unique<sim::Disk>(image_, life_);
+    timer_ = std::make_unique<YieldCountingTimer>(world_, clock_model_, incarnation_);
+    net_ = std::make_unique<sim::Net>(network_, NodeId(1), incarnation_);
+    disk_ = std::make_unique<sim::Disk>(image_, incarnation_);
     Result<std::unique_ptr<Node>> opened =
         Node::open({*clock_, *timer_, *disk_, *net_, registry_}, options_);
     RETURN_IF_ERROR(opened);
@@ -69,8 +70,8 @@ class OneNode : public ::testing::Test {
   }
   void stop() {
     if (clock_ != nullptr) {
-      world_.end_life(life_);
-      net_->silence();
+      world_.end_incarnation(incarnation_);
+      net_->mute();
       kv_.reset();
       node_.reset();
       net_.reset();
@@ -109,7 +110,7 @@ class OneNode : public ::testing::Test {
     run_until(span, [] { return false; });
   }
   [[nodiscard]] bool leads(GroupId id) {
-    return node_->group(id) != nullptr && node_->group(id)->leads();
+    return node_->group(id) != nullptr && node_->group(id)->is_leader();
   }
 
   Status put(std::string_view key, std::string_view value) {
@@ -151,7 +152,7 @@ class OneNode : public ::testing::Test {
   // Finds `text` in the log, and zeroes `before` bytes before that position and `after` bytes from
   // it on. Returns false if the log does not contain `text`.
   bool damage(const std::string& text, size_t before, size_t after) {
-    sim::Disk disk(image_, life_);
+    sim::Disk disk(image_, incarnation_);
     const std::vector<std::string> names = disk.list("wal").value();
     for (const std::string& name : names) {
       const auto opened = disk.open("wal/" + name, env::OpenMode::kWrite);
@@ -161,8 +162,8 @@ class OneNode : public ::testing::Test {
       const size_t at = bytes.find(text);
       if (at != std::string::npos) {
         const size_t begin = at - std::min(at, before);
-        return file->write_now(begin, std::string(at + after - begin, '\0')).ok() &&
-               file->sync_now().ok();
+        return file->write_blocking(begin, std::string(at + after - begin, '\0')).ok() &&
+               file->sync_blocking().ok();
       }
     }
     return false;
@@ -172,7 +173,7 @@ class OneNode : public ::testing::Test {
   sim::Network network_{world_};
   sim::DriftingClock clock_model_{world_};
   sim::DiskImage image_{world_};
-  sim::IncarnationId life_;
+  sim::IncarnationId incarnation_;
   state::Registry registry_;
   Options options_;
   std::unique_ptr<sim::Clock> clock_;

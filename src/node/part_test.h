@@ -32,7 +32,7 @@ class ComponentTest : public OneNode {
             Buffer::adopt(std::move(payload))};
   }
   Status apply(GroupState& state, const raft::Entry& entry) {
-    state.slices().begin(context_.now);
+    state.time_slicer().begin(context_.now);
     state.begin_entry(entry);
     return state.apply(entry, nullptr);
   }
@@ -42,7 +42,7 @@ class ComponentTest : public OneNode {
     return batch.build();
   }
 
-  const sim::IncarnationId own_life_ = world_.begin_life();
+  const sim::IncarnationId own_life_ = world_.begin_incarnation();
   sim::Clock machine_clock_{clock_model_};
   sim::Timer own_timer_{world_, clock_model_, own_life_};
   sim::Disk own_disk_{image_, own_life_};

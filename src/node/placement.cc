@@ -22,7 +22,7 @@ constexpr int kReconcileShare = 10;
 // group), because a transfer makes a group briefly unavailable.
 constexpr size_t kBalanceShare = 128;
 
-bool is_settled(const raft::Node& raft) {
+bool is_config_committed(const raft::Node& raft) {
   return !raft.config().joint() && raft.config_index() <= raft.commit();
 }
 
@@ -30,34 +30,36 @@ meta::Members members_of(const raft::Config& config) {
   return {config.voters, config.outgoing, config.learners};
 }
 
-raft::ConfigChange change_of(const meta::ReconcileStep& step) {
+raft::ConfigChange to_config_change(const meta::ReconcileStep& step) {
   raft::ConfigChange change;
-  for (const meta::MemberChange& one : step.changes) {
-    change.changes.push_back({static_cast<raft::ChangeKind>(one.kind), one.node});
+  for (const meta::MemberChange& member_change : step.changes) {
+    change.changes.push_back(
+        {static_cast<raft::ChangeKind>(member_change.kind), member_change.node});
   }
   return change;
 }
 
 // Returns true if the group has the members that the cluster map asks for, and the map records the
 // group's current term and configuration. It does not check that the preferred node is the leader.
-bool is_as_wanted(const meta::Group& wanted, const raft::Node& raft) {
+bool matches_placement(const meta::Group& desired, const raft::Node& raft) {
   const raft::Config& config = raft.config();
-  return config.voters == wanted.wanted && config.learners == wanted.learners && is_settled(raft) &&
-         wanted.reported.term == raft.term() && wanted.reported.config_index == raft.config_index();
+  return config.voters == desired.wanted && config.learners == desired.learners &&
+         is_config_committed(raft) && desired.reported.term == raft.term() &&
+         desired.reported.config_index == raft.config_index();
 }
 
 // Returns the node that should lead the group, or zero if there is no preference. For a data group,
 // the cluster map names that node. For the meta group, it is the live voter whose zone comes first
 // in `leader_zones`, provided that this zone ranks above the current leader's zone.
-NodeId preferred_leader(const meta::ClusterMap& map, const meta::Group& wanted, NodeId leader) {
+NodeId preferred_leader(const meta::ClusterMap& map, const meta::Group& desired, NodeId leader) {
   const meta::Node* best = map.node(leader);
-  if (wanted.id != meta::kMetaGroup || best == nullptr) {
-    return wanted.preferred;
+  if (desired.id != meta::kMetaGroup || best == nullptr) {
+    return desired.preferred;
   }
   const auto rank = [&map](const meta::Node* node) {
     return std::ranges::find(map.settings.leader_zones, node->site.zone);
   };
-  for (const NodeId id : wanted.wanted) {
+  for (const NodeId id : desired.wanted) {
     const meta::Node* const voter = map.node(id);
     if (voter != nullptr && !voter->dead && rank(voter) < rank(best)) {
       best = voter;
@@ -66,8 +68,8 @@ NodeId preferred_leader(const meta::ClusterMap& map, const meta::Group& wanted, 
   return best->id == leader ? NodeId() : best->id;
 }
 
-bool is_balanced(const meta::ClusterMap& map, const meta::Group& wanted, NodeId leader) {
-  const NodeId preferred = preferred_leader(map, wanted, leader);
+bool is_balanced(const meta::ClusterMap& map, const meta::Group& desired, NodeId leader) {
+  const NodeId preferred = preferred_leader(map, desired, leader);
   return preferred.none() || preferred == leader;
 }
 
@@ -87,31 +89,31 @@ PlacementDriver::PlacementDriver(Node& node, env::Clock& clock, env::Timer& time
       timer_(timer),
       options_(std::move(options)),
       now_(clock.now()),
-      needed_at_(now_) {
+      last_needed_at_(now_) {
   node_.listeners().set_observer([this](GroupId group) {
     unreconciled_.insert(group);
     expedite();
   });
-  node_.requests().set_routes([this](GroupId group) { return routes(group); });
+  node_.dispatcher().set_replica_lookup([this](GroupId group) { return replica_nodes(group); });
   node_.replicas().create(meta::kMetaGroup);
   for (const GroupId group : node_.group_ids()) {
     unreconciled_.insert(group);
   }
-  arm();
+  arm_timer();
 }
 
 PlacementDriver::~PlacementDriver() {
   lifetime_.end();
   timer_.cancel(reconcile_timer_);
   node_.listeners().set_observer(nullptr);
-  node_.requests().set_routes(nullptr);
+  node_.dispatcher().set_replica_lookup(nullptr);
 }
 
-void PlacementDriver::arm() {
+void PlacementDriver::arm_timer() {
   const Instant now = clock_.now();
   Duration pause;
   if (now < expedited_until_) {
-    pause = std::clamp(reconcile_took_ * kReconcileShare, options_.expedited_interval,
+    pause = std::clamp(last_reconcile_time_ * kReconcileShare, options_.expedited_interval,
                        options_.reconcile_interval);
   } else {
     pause = options_.reconcile_interval;
@@ -120,8 +122,8 @@ void PlacementDriver::arm() {
   reconcile_timer_ = timer_.start(reconcile_at_, lifetime_.guard([this] {
     reconcile_timer_ = env::TimerId::kNone;
     reconcile();
-    reconcile_took_ = clock_.now() - now_;
-    arm();
+    last_reconcile_time_ = clock_.now() - now_;
+    arm_timer();
   }));
 }
 
@@ -131,28 +133,28 @@ void PlacementDriver::expedite() {
   if (reconcile_timer_ != env::TimerId::kNone &&
       reconcile_at_ > now + options_.expedited_interval) {
     timer_.cancel(reconcile_timer_);
-    arm();
+    arm_timer();
   }
 }
 
 const meta::State* PlacementDriver::state() const { return node_.meta_state(); }
 
 const meta::ClusterMap* PlacementDriver::map() const {
-  const meta::State* const known = state();
-  if (known == nullptr) {
+  const meta::State* const meta_state = state();
+  if (meta_state == nullptr) {
     return nullptr;
   }
-  return &known->map();
+  return &meta_state->map();
 }
 
-bool PlacementDriver::leads(GroupId group) const {
-  const Group* const here = node_.group(group);
-  return here != nullptr && here->leads();
+bool PlacementDriver::is_leader(GroupId group) const {
+  const Group* const local_group = node_.group(group);
+  return local_group != nullptr && local_group->is_leader();
 }
 
-meta::StepReason PlacementDriver::reason(GroupId group) const {
-  const auto found = led_.find(group);
-  if (found == led_.end()) {
+meta::StepReason PlacementDriver::step_reason(GroupId group) const {
+  const auto found = led_groups_.find(group);
+  if (found == led_groups_.end()) {
     return meta::StepReason::kAsWanted;
   }
   return found->second.reason;
@@ -164,57 +166,57 @@ void PlacementDriver::reconcile() {
     return;
   }
   if (is_needed()) {
-    needed_at_ = now_;
+    last_needed_at_ = now_;
   }
   if (node_.peers().is_removed()) {
     // A peer has reported that this node was removed. Do not wait for the cluster map to confirm
     // that, because a removed node may get no more updates of the map.
-    node_.replicas().give_up_leadership();
+    node_.replicas().transfer_all_leaderships();
   }
   const meta::ClusterMap* const map = this->map();
   if (map == nullptr) {
-    found_cluster();
+    bootstrap_cluster();
     return;
   }
   if (map->generation != generation_) {
-    adopt(*map);
+    apply_map(*map);
   }
-  destroy_due(*map);
+  destroy_removable(*map);
   const std::vector<GroupId> unreconciled(unreconciled_.begin(), unreconciled_.end());
   for (const GroupId id : unreconciled) {
-    if (const meta::Group* const wanted = map->group(id); wanted != nullptr && leads(id)) {
-      (void)reconcile_group(*wanted, false);
+    if (const meta::Group* const desired = map->group(id); desired != nullptr && is_leader(id)) {
+      (void)reconcile_group(*desired, false);
     } else {
       unreconciled_.erase(id);
       unbalanced_.erase(id);
-      led_.erase(id);
+      led_groups_.erase(id);
     }
   }
-  balance(*map);
+  balance_leaders(*map);
   send_reports();
-  keep_self(*map);
-  watch_nodes(*map);
+  reconcile_own_record(*map);
+  update_node_liveness(*map);
 }
 
 // ---- as any node -------------------------------------------------------------------------------
 
-void PlacementDriver::adopt(const meta::ClusterMap& map) {
+void PlacementDriver::apply_map(const meta::ClusterMap& map) {
   generation_ = map.generation;
   expedite();
-  adopt_peers(map);
-  turns_ = meta::turns(map, options_.moves_per_node);
-  keep_replicas(map);
-  arriving_.clear();
+  update_peers(map);
+  movable_groups_ = meta::groups_allowed_to_move(map, options_.moves_per_node);
+  reconcile_replicas(map);
+  nodes_awaiting_replicas_.clear();
   for (const meta::Group& group : map.groups) {
     for (const NodeId replica : group.wanted) {
       if (!group.reported.term.none() && !meta::contains(group.reported.members.voters, replica)) {
-        arriving_.insert(replica);
+        nodes_awaiting_replicas_.insert(replica);
       }
     }
-    if (!leads(group.id)) {
+    if (!is_leader(group.id)) {
       continue;
     }
-    if (!is_as_wanted(group, node_.group(group.id)->raft())) {
+    if (!matches_placement(group, node_.group(group.id)->raft())) {
       unreconciled_.insert(group.id);
     }
     if (!is_balanced(map, group, node_.id())) {
@@ -223,7 +225,7 @@ void PlacementDriver::adopt(const meta::ClusterMap& map) {
   }
 }
 
-void PlacementDriver::adopt_peers(const meta::ClusterMap& map) {
+void PlacementDriver::update_peers(const meta::ClusterMap& map) {
   for (const meta::Node& peer : map.nodes) {
     if (peer.id == node_.id()) {
       continue;
@@ -231,68 +233,70 @@ void PlacementDriver::adopt_peers(const meta::ClusterMap& map) {
     if (peer.state == meta::NodeState::kRemoved) {
       addresses_.erase(peer.id);
       node_.remove_peer(peer.id);
-    } else if (std::string& known = addresses_[peer.id]; known != peer.addresses.raft) {
-      known = peer.addresses.raft;
-      node_.set_peer(peer.id, known);
+    } else if (std::string& known_address = addresses_[peer.id];
+               known_address != peer.addresses.raft) {
+      known_address = peer.addresses.raft;
+      node_.set_peer(peer.id, known_address);
     }
   }
 }
 
-void PlacementDriver::keep_replicas(const meta::ClusterMap& map) {
+void PlacementDriver::reconcile_replicas(const meta::ClusterMap& map) {
   std::vector<meta::LocalReplica> local;
   for (const GroupId id : node_.group_ids()) {
     const raft::Node& raft = node_.group(id)->raft();
     local.push_back({id, std::min(raft.config_index(), raft.commit())});
   }
-  const meta::LocalReplicaChanges work = meta::replica_work(map, node_.id(), local);
-  node_.replicas().create(work.create);
-  if (!work.create.empty() && node_.group(work.create.back()) == nullptr) {
+  const meta::LocalReplicaChanges changes = meta::local_replica_changes(map, node_.id(), local);
+  node_.replicas().create(changes.create);
+  if (!changes.create.empty() && node_.group(changes.create.back()) == nullptr) {
     node_.note_retry("placement", Status(Code::kUnavailable, "a replica cannot be created"));
     generation_ = 0;  // a disk error; force the next pass to try again
   }
-  std::map<GroupId, Instant> leaving;
-  for (const GroupId id : work.destroy) {
-    const auto since = leaving_.find(id);
-    leaving[id] = since == leaving_.end() ? now_ : since->second;
+  std::map<GroupId, Instant> removable;
+  for (const GroupId id : changes.destroy) {
+    const auto since = removable_since_.find(id);
+    removable[id] = since == removable_since_.end() ? now_ : since->second;
   }
-  leaving_ = std::move(leaving);
+  removable_since_ = std::move(removable);
 }
 
-void PlacementDriver::destroy_due(const meta::ClusterMap& map) {
-  if (leaving_.empty()) {
+void PlacementDriver::destroy_removable(const meta::ClusterMap& map) {
+  if (removable_since_.empty()) {
     return;
   }
-  keep_replicas(map);  // check again: a replica's configuration can change while the map does not
-  for (auto at = leaving_.begin(); at != leaving_.end();) {
-    if (now_ - at->second >= options_.destroy_after && !leads(at->first)) {
+  reconcile_replicas(
+      map);  // check again: a replica's configuration can change while the map does not
+  for (auto at = removable_since_.begin(); at != removable_since_.end();) {
+    if (now_ - at->second >= options_.destroy_after && !is_leader(at->first)) {
       node_.replicas().destroy(at->first);
       unreconciled_.erase(at->first);
       unbalanced_.erase(at->first);
-      led_.erase(at->first);
-      at = leaving_.erase(at);
+      led_groups_.erase(at->first);
+      at = removable_since_.erase(at);
     } else {
       ++at;
     }
   }
 }
 
-void PlacementDriver::keep_self(const meta::ClusterMap& map) {
+void PlacementDriver::reconcile_own_record(const meta::ClusterMap& map) {
   const meta::Node* const self = map.node(node_.id());
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
   }
   // Report the node's zone and host before it asks for replicas (ActivateNode), because their
   // placement depends on that location.
-  if (self->site != options_.site) {
-    say(meta::SetNodeSite{self->id, options_.site});
+  if (self->site != options_.location) {
+    propose_if_idle(meta::SetNodeSite{self->id, options_.location});
   } else if (self->state == meta::NodeState::kJoining) {
-    say(meta::ActivateNode{self->id});
+    propose_if_idle(meta::ActivateNode{self->id});
   } else if (!options_.self.raft.empty() && self->addresses != options_.self) {
-    say(meta::SetNodeAddresses{self->id, options_.self});
+    propose_if_idle(meta::SetNodeAddresses{self->id, options_.self});
   }
 }
 
-bool PlacementDriver::removed() const {
+bool PlacementDriver::is_removed() const {
   const meta::ClusterMap* const map = this->map();
   const meta::Node* const self = map == nullptr ? nullptr : map->node(node_.id());
   return node_.peers().is_removed() ||
@@ -304,11 +308,11 @@ bool PlacementDriver::removed() const {
 // node keeps running while any local replica is a voter and knows a leader. Such a replica has
 // probably not been dropped yet.
 bool PlacementDriver::is_needed() const {
-  if (!removed()) {
+  if (!is_removed()) {
     return true;
   }
-  const std::vector<GroupId> held = node_.group_ids();
-  return std::any_of(held.begin(), held.end(), [this](GroupId id) {
+  const std::vector<GroupId> local_groups = node_.group_ids();
+  return std::any_of(local_groups.begin(), local_groups.end(), [this](GroupId id) {
     const raft::Node& raft = std::as_const(node_).group(id)->raft();
     const raft::Config& config = raft.config();
     return !raft.leader().none() && (meta::contains(config.voters, node_.id()) ||
@@ -316,7 +320,7 @@ bool PlacementDriver::is_needed() const {
   });
 }
 
-std::vector<NodeId> PlacementDriver::routes(GroupId id) const {
+std::vector<NodeId> PlacementDriver::replica_nodes(GroupId id) const {
   const meta::ClusterMap* const map = this->map();
   const meta::Group* const group = map == nullptr ? nullptr : map->group(id);
   std::vector<NodeId> nodes;
@@ -340,39 +344,41 @@ std::vector<NodeId> PlacementDriver::routes(GroupId id) const {
 
 // ---- as a group's leader -----------------------------------------------------------------------
 
-bool PlacementDriver::reconcile_group(const meta::Group& wanted, bool may_balance) {
-  Group& group = *node_.group(wanted.id);
-  LedGroup& led = led_[wanted.id];
-  if (led.term != group.raft().term()) {
-    led = {group.raft().term(),        now_, Index(), Instant(), now_ + options_.balance_after,
-           meta::StepReason::kAsWanted};
+bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balance) {
+  Group& group = *node_.group(desired.id);
+  LedGroup& led_group = led_groups_[desired.id];
+  if (led_group.term != group.raft().term()) {
+    led_group = {
+        group.raft().term(),        now_, Index(), Instant(), now_ + options_.balance_after,
+        meta::StepReason::kAsWanted};
   }
-  note_report(wanted, group);
-  const bool was_seen = !led.last_seen.none();
-  const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
-  const meta::ReconcileStep step = meta::next_step(wanted, view);
-  // A learner is promoted only once it has caught up, which means that it has reached `last_seen`,
-  // a recent end of the leader's log. Update that index only every 1.5 round trips. Otherwise a
-  // distant follower could never reach it under constant writes.
-  if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {
-    led.last_seen = group.raft().last_index();
-    led.seen_at = now_;
+  queue_report(desired, group);
+  const bool was_seen = !led_group.sampled_last_index.none();
+  const meta::LeaderView view =
+      leader_view(desired, group, led_group, may_balance && now_ >= led_group.balance_at);
+  const meta::ReconcileStep step = meta::next_step(desired, view);
+  // A learner is promoted only once it has caught up, which means that it has reached
+  // `sampled_last_index`, a recent end of the leader's log. Update that index only every 1.5 round
+  // trips. Otherwise a distant follower could never reach it under constant writes.
+  if (now_ - led_group.sampled_at >= group.raft().round_trip() * 3 / 2) {
+    led_group.sampled_last_index = group.raft().last_index();
+    led_group.sampled_at = now_;
   }
-  led.reason = step.reason;
-  if (!is_balanced(*map(), wanted, node_.id())) {
-    unbalanced_.insert(wanted.id);
+  led_group.reason = step.reason;
+  if (!is_balanced(*map(), desired, node_.id())) {
+    unbalanced_.insert(desired.id);
   }
-  execute_step(step, group, led);
-  const bool is_reported = reports_.empty() || reports_.back().group != wanted.id;
+  execute_step(step, group, led_group);
+  const bool is_reported = reports_.empty() || reports_.back().group != desired.id;
   if (was_seen && step.reason == meta::StepReason::kAsWanted && is_reported) {
-    unreconciled_.erase(wanted.id);
+    unreconciled_.erase(desired.id);
   }
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::StepReason::kBalance;
 }
 
 // Transfers a few leaderships to the nodes that the map prefers. It continues after the group that
 // the last call handled, so that a group that cannot be transferred does not starve the others.
-void PlacementDriver::balance(const meta::ClusterMap& map) {
+void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
   if (unbalanced_.empty() || now_ < next_balance_) {
     return;
   }
@@ -382,28 +388,29 @@ void PlacementDriver::balance(const meta::ClusterMap& map) {
     return;  // many groups are electing leaders; transfers would slow them down
   }
   size_t moves = 0;
-  auto at = unbalanced_.upper_bound(balanced_last_);
+  auto at = unbalanced_.upper_bound(balance_cursor_);
   for (size_t left = unbalanced_.size(); left > 0 && moves < moves_max; --left) {
     if (at == unbalanced_.end()) {
       at = unbalanced_.begin();
     }
     const GroupId id = *at;
-    const meta::Group* const wanted = map.group(id);
-    if (wanted == nullptr || !leads(id) || is_balanced(map, *wanted, node_.id())) {
+    const meta::Group* const desired = map.group(id);
+    if (desired == nullptr || !is_leader(id) || is_balanced(map, *desired, node_.id())) {
       at = unbalanced_.erase(at);
       continue;
     }
     ++at;
-    balanced_last_ = id;
+    balance_cursor_ = id;
     // Do not transfer leadership to a node that is receiving snapshots, or would be a worse leader.
-    meta::Group target = *wanted;
-    target.preferred = preferred_leader(map, *wanted, node_.id());
+    meta::Group target = *desired;
+    target.preferred = preferred_leader(map, *desired, node_.id());
     const HeartbeatReport report = node_.peers().report_of(target.preferred);
-    if (arriving_.contains(target.preferred) ||
-        !report.can_succeed(node_.peers().report_of(node_.id()))) {
+    if (nodes_awaiting_replicas_.contains(target.preferred) ||
+        !report.can_take_over_from(node_.peers().report_of(node_.id()))) {
       continue;
     }
-    if (const auto led = led_.find(id); led == led_.end() || now_ >= led->second.balance_at) {
+    if (const auto led_group = led_groups_.find(id);
+        led_group == led_groups_.end() || now_ >= led_group->second.balance_at) {
       if (reconcile_group(target, true)) {
         ++moves;
       }
@@ -411,75 +418,79 @@ void PlacementDriver::balance(const meta::ClusterMap& map) {
   }
 }
 
-meta::LeaderView PlacementDriver::view_of(const meta::Group& wanted, const Group& group,
-                                          const LedGroup& led, bool may_balance) const {
+meta::LeaderView PlacementDriver::leader_view(const meta::Group& desired, const Group& group,
+                                              const LedGroup& led_group, bool may_balance) const {
   const raft::Node& raft = group.raft();
   meta::LeaderView view;
   view.self = node_.id();
   view.config = members_of(raft.config());
-  view.settled = is_settled(raft);
-  view.has_turn = std::binary_search(turns_.begin(), turns_.end(), wanted.id);
+  view.is_config_stable = is_config_committed(raft);
+  view.may_move_replicas =
+      std::binary_search(movable_groups_.begin(), movable_groups_.end(), desired.id);
   view.may_balance = may_balance;
-  // A peer counts as caught up if it has reached `last_seen`, a recent end of the leader's log.
+  // A peer counts as caught up if it has reached `sampled_last_index`, a recent end of the leader's
+  // log.
   for (const raft::PeerView& peer : raft.peers()) {
-    const bool near = !led.last_seen.none() && peer.match >= led.last_seen && !peer.snapshotting;
-    const bool live = peer.active && node_.peers().is_alive(peer.node);
-    view.peers.push_back({peer.node, live, near, peer.doubted});
+    const bool is_caught_up = !led_group.sampled_last_index.none() &&
+                              peer.match >= led_group.sampled_last_index && !peer.snapshotting;
+    const bool is_live = peer.active && node_.peers().is_alive(peer.node);
+    view.peers.push_back({peer.node, is_live, is_caught_up, peer.vote_unreliable});
   }
-  view.peers.push_back({node_.id(), true, true, raft.doubted()});
-  const auto invite = [&](NodeId node) {
-    if (!meta::names(view.config, node) && node != node_.id()) {
+  view.peers.push_back({node_.id(), true, true, raft.is_vote_unreliable()});
+  const auto add_new_node = [&](NodeId node) {
+    if (!meta::is_member(view.config, node) && node != node_.id()) {
       view.peers.push_back({node, node_.peers().is_alive(node), false});
     }
   };
-  for (const NodeId replica : wanted.wanted) {
-    invite(replica);
+  for (const NodeId replica : desired.wanted) {
+    add_new_node(replica);
   }
-  for (const NodeId learner : wanted.learners) {
-    invite(learner);
+  for (const NodeId learner : desired.learners) {
+    add_new_node(learner);
   }
   return view;
 }
 
-void PlacementDriver::execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led) {
+void PlacementDriver::execute_step(const meta::ReconcileStep& step, Group& group,
+                                   LedGroup& led_group) {
   switch (step.kind) {
     case meta::StepKind::kNone: return;
     case meta::StepKind::kChange:
       // If Raft rejects the change (uncommitted entries, a transfer in progress), the next pass
       // retries.
-      (void)group.propose_config(change_of(step));
+      (void)group.propose_config(to_config_change(step));
       expedite();
       return;
     case meta::StepKind::kTransfer:
       if (step.reason == meta::StepReason::kBalance) {
-        led.balance_at = now_ + options_.balance_after;
+        led_group.balance_at = now_ + options_.balance_after;
       }
-      (void)group.transfer(step.target);
+      (void)group.transfer_leadership(step.target);
       return;
   }
 }
 
-void PlacementDriver::note_report(const meta::Group& wanted, const Group& group) {
+void PlacementDriver::queue_report(const meta::Group& desired, const Group& group) {
   const raft::Node& raft = group.raft();
-  const meta::ReportedMembership& known = wanted.reported;
-  const bool is_newer = raft.term() > known.term || raft.config_index() > known.config_index;
-  if (is_newer && is_settled(raft) && reports_.size() < limits::kBatchItemsMax) {
+  const meta::ReportedMembership& reported = desired.reported;
+  const bool is_newer = raft.term() > reported.term || raft.config_index() > reported.config_index;
+  if (is_newer && is_config_committed(raft) && reports_.size() < limits::kBatchItemsMax) {
     reports_.push_back(
-        {wanted.id, {raft.term(), node_.id(), raft.config_index(), members_of(raft.config())}});
+        {desired.id, {raft.term(), node_.id(), raft.config_index(), members_of(raft.config())}});
   }
 }
 
 void PlacementDriver::send_reports() {
-  if (reports_.empty() || reporting_) {
+  if (reports_.empty() || report_in_flight_) {
     reports_.clear();  // later passes rebuild the reports that the cluster map still lacks
     return;
   }
-  reporting_ = true;
+  report_in_flight_ = true;
   propose(
       meta::ReportGroups{std::exchange(reports_, {})},
       [this](const meta::Answer& answer) {
-        reporting_ = false;
-        note(answer);
+        report_in_flight_ = false;
+        record_failure(answer);
       },
       /*is_internal=*/true);
 }
@@ -490,28 +501,28 @@ void PlacementDriver::send_reports() {
 // format level that all founding nodes support. Does nothing until this leader has applied the
 // entries of earlier terms, which may already contain a Bootstrap. A second Bootstrap could have a
 // higher level, and would then raise the cluster's format level without the operator asking for it.
-void PlacementDriver::found_cluster() {
-  const Group* const here = node_.group(meta::kMetaGroup);
-  if (!leads(meta::kMetaGroup) || saying_ ||
-      here->raft().term_at(here->applied()) != here->raft().term()) {
+void PlacementDriver::bootstrap_cluster() {
+  const Group* const group = node_.group(meta::kMetaGroup);
+  if (!is_leader(meta::kMetaGroup) || command_in_flight_ ||
+      group->raft().term_at(group->applied()) != group->raft().term()) {
     return;
   }
-  if (const std::optional<meta::Bootstrap> bootstrap = node_.bootstrapper().first_map()) {
+  if (const std::optional<meta::Bootstrap> bootstrap = node_.bootstrapper().bootstrap_command()) {
     uint8_t level = node_.peers().level_of(node_.id());
     for (const meta::NodeSpec& initial_member : bootstrap->nodes) {
       level = std::min(level, node_.peers().level_of(initial_member.id));
     }
-    saying_ = true;
+    command_in_flight_ = true;
     propose_at_level(*bootstrap, level, [this](const meta::Answer& answer) {
-      saying_ = false;
-      note(answer);
+      command_in_flight_ = false;
+      record_failure(answer);
     });
   }
 }
 
-void PlacementDriver::watch_nodes(const meta::ClusterMap& map) {
-  if (!leads(meta::kMetaGroup)) {
-    health_.clear();
+void PlacementDriver::update_node_liveness(const meta::ClusterMap& map) {
+  if (!is_leader(meta::kMetaGroup)) {
+    liveness_.clear();
     return;
   }
   for (const meta::Node& node : map.nodes) {
@@ -519,54 +530,54 @@ void PlacementDriver::watch_nodes(const meta::ClusterMap& map) {
       continue;
     }
     const bool alive = node_.peers().is_alive(node.id);
-    NodeLiveness& health = health_[node.id];
-    if (health.alive != alive || health.since == Instant()) {
-      health = {alive, now_};
+    NodeLiveness& liveness = liveness_[node.id];
+    if (liveness.alive != alive || liveness.since == Instant()) {
+      liveness = {alive, now_};
     }
     const Duration timeout = alive ? options_.alive_after : options_.dead_after;
     // Mark a node as dead in the cluster map once it has been unreachable for `dead_after`. Clear
     // the mark once the node has been reachable for `alive_after`.
-    if (node.dead == alive && now_ - health.since >= timeout) {
-      say(meta::SetNodeDead{node.id, !alive});
+    if (node.dead == alive && now_ - liveness.since >= timeout) {
+      propose_if_idle(meta::SetNodeDead{node.id, !alive});
     }
   }
-  evict(map);
+  evict_dead_nodes(map);
 }
 
 // Evicts a node that has been silent for evict_after, so that its replicas are recreated elsewhere.
 // That period restarts when the meta group gets a new leader.
 //
 // Nothing is evicted until every node's `dead` flag in the cluster map is up to date. Otherwise
-// may_evict(), which sees only the map, could count on nodes that a network partition has just cut
-// off.
-void PlacementDriver::evict(const meta::ClusterMap& map) {
+// check_can_evict(), which sees only the map, could count on nodes that a network partition has
+// just cut off.
+void PlacementDriver::evict_dead_nodes(const meta::ClusterMap& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
-    const bool is_watched =
+    const bool is_monitored =
         node.state == meta::NodeState::kActive || node.state == meta::NodeState::kDraining;
-    return is_watched && node.dead == health_.at(node.id).alive;
+    return is_monitored && node.dead == liveness_.at(node.id).alive;
   });
   if (options_.evict_after == Duration() || is_map_behind) {
     return;
   }
   for (const meta::Node& node : map.nodes) {
     if (node.dead && node.state == meta::NodeState::kActive &&
-        now_ - health_.at(node.id).since >= options_.evict_after &&
-        meta::may_evict(map, node.id).ok()) {
-      return say(meta::EvictNode{node.id});
+        now_ - liveness_.at(node.id).since >= options_.evict_after &&
+        meta::check_can_evict(map, node.id).ok()) {
+      return propose_if_idle(meta::EvictNode{node.id});
     }
   }
 }
 
 // ---- commands to the meta group ----------------------------------------------------------------
 
-void PlacementDriver::say(const meta::Command& command) {
-  if (!saying_) {
-    saying_ = true;
+void PlacementDriver::propose_if_idle(const meta::Command& command) {
+  if (!command_in_flight_) {
+    command_in_flight_ = true;
     propose(
         command,
         [this](const meta::Answer& answer) {
-          saying_ = false;
-          note(answer);
+          command_in_flight_ = false;
+          record_failure(answer);
         },
         /*is_internal=*/true);
   }
@@ -574,7 +585,7 @@ void PlacementDriver::say(const meta::Command& command) {
 
 // If a command to the meta group has failed, records the failure for the log and the metrics. A
 // later reconcile pass resends the command if necessary.
-void PlacementDriver::note(const meta::Answer& answer) {
+void PlacementDriver::record_failure(const meta::Answer& answer) {
   if (!answer.ok()) {
     node_.note_retry("placement", answer.status());
   }
@@ -585,13 +596,13 @@ void PlacementDriver::note(const meta::Answer& answer) {
 // group's log. The no-op also locks out older releases: an old node halts when it reaches that
 // entry, even if the node started with an empty data directory.
 void PlacementDriver::finalize_upgrade(Done done) {
-  const meta::ClusterMap* const known = map();
-  if (known == nullptr) {
+  const meta::ClusterMap* const cluster_map = map();
+  if (cluster_map == nullptr) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
   }
   std::vector<NodeId> members;
   uint8_t level = node_.active_level();
-  for (const meta::Node& node : known->nodes) {
+  for (const meta::Node& node : cluster_map->nodes) {
     if (node.state != meta::NodeState::kRemoved) {
       members.push_back(node.id);
       level = std::max(level, node_.peers().level_of(node.id));
@@ -603,10 +614,11 @@ void PlacementDriver::finalize_upgrade(Done done) {
       return done(Status(Code::kPreconditionFailed,
                          name + " does not respond; start it with the new release, or remove it"));
     }
-    if (const uint8_t its = node_.peers().level_of(member); its < level) {
-      return done(Status(Code::kPreconditionFailed,
-                         name + " runs an older release (format level " + std::to_string(its) +
-                             " instead of " + std::to_string(level) + "); upgrade it first"));
+    if (const uint8_t member_level = node_.peers().level_of(member); member_level < level) {
+      return done(Status(Code::kPreconditionFailed, name + " runs an older release (format level " +
+                                                        std::to_string(member_level) +
+                                                        " instead of " + std::to_string(level) +
+                                                        "); upgrade it first"));
     }
   }
   propose_at_level(meta::ReportGroups(), level,
@@ -623,7 +635,7 @@ void PlacementDriver::finalize_upgrade(Done done) {
 void PlacementDriver::propose_at_level(const meta::Command& command, uint8_t level, Done done,
                                        bool is_internal) {
   const std::string body = meta::encode_command(command);
-  node_.requests().propose(
+  node_.dispatcher().propose(
       {.group = meta::kMetaGroup,
        .service = state::ServiceId::kMeta,
        .session = {},

@@ -49,7 +49,7 @@ struct PlacementOptions {
   // The addresses at which other nodes reach this node. If empty, the addresses in the cluster map
   // stay unchanged.
   meta::Addresses self;
-  meta::NodeLocation site;
+  meta::NodeLocation location;
   Duration reconcile_interval = Duration::millis(100);
   Duration expedited_interval = Duration::millis(10);
   // The leader of group 0 marks a node as dead after missing its heartbeats for dead_after, and as
@@ -95,27 +95,27 @@ class PlacementDriver {
   void finalize_upgrade(Done done);
   // Returns the reason why `group`, which this node leads, does not have its wanted placement.
   // Returns kAsWanted if the placement is correct.
-  [[nodiscard]] meta::StepReason reason(GroupId group) const;
+  [[nodiscard]] meta::StepReason step_reason(GroupId group) const;
   // True if this node has been removed from the cluster. It learns of its removal from its own copy
   // of the cluster map, or from a peer's message.
-  [[nodiscard]] bool removed() const;
+  [[nodiscard]] bool is_removed() const;
   // True if this node has been removed and may exit. A removed node keeps running as long as a
   // group still needs its vote.
   [[nodiscard]] bool may_exit() const {
-    return removed() && now_ - needed_at_ >= options_.exit_after;
+    return is_removed() && now_ - last_needed_at_ >= options_.exit_after;
   }
   // True if this node has no placement work left. Each group that it leads has the wanted members
   // and leader, and has reported them to the meta group. No local replica waits to be destroyed.
-  [[nodiscard]] bool at_rest() const {
-    return unreconciled_.empty() && unbalanced_.empty() && leaving_.empty();
+  [[nodiscard]] bool is_converged() const {
+    return unreconciled_.empty() && unbalanced_.empty() && removable_since_.empty();
   }
 
  private:
   struct LedGroup {
     Term term;
     Instant since;
-    Index last_seen;  // the leader's last index at an earlier pass; see view_of()
-    Instant seen_at;
+    Index sampled_last_index;  // the leader's last index at an earlier pass; see leader_view()
+    Instant sampled_at;
     Instant balance_at;
     meta::StepReason reason = meta::StepReason::kAsWanted;
   };
@@ -127,31 +127,31 @@ class PlacementDriver {
   void reconcile();
   // Runs the reconcile passes more often for a while, because more placement changes are likely.
   void expedite();
-  void adopt(const meta::ClusterMap& map);
-  void adopt_peers(const meta::ClusterMap& map);
-  void keep_replicas(const meta::ClusterMap& map);
-  void destroy_due(const meta::ClusterMap& map);
+  void apply_map(const meta::ClusterMap& map);
+  void update_peers(const meta::ClusterMap& map);
+  void reconcile_replicas(const meta::ClusterMap& map);
+  void destroy_removable(const meta::ClusterMap& map);
   // Takes the next step towards the wanted placement for a group that this node leads. Returns true
   // if that step is a leadership transfer to balance the leaders.
-  bool reconcile_group(const meta::Group& wanted, bool may_balance);
-  void balance(const meta::ClusterMap& map);
-  [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted, const Group& group,
-                                         const LedGroup& led, bool may_balance) const;
-  void execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led);
-  void note_report(const meta::Group& wanted, const Group& group);
+  bool reconcile_group(const meta::Group& desired, bool may_balance);
+  void balance_leaders(const meta::ClusterMap& map);
+  [[nodiscard]] meta::LeaderView leader_view(const meta::Group& desired, const Group& group,
+                                             const LedGroup& led_group, bool may_balance) const;
+  void execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led_group);
+  void queue_report(const meta::Group& desired, const Group& group);
   void send_reports();
-  void found_cluster();
-  void keep_self(const meta::ClusterMap& map);
+  void bootstrap_cluster();
+  void reconcile_own_record(const meta::ClusterMap& map);
   [[nodiscard]] bool is_needed() const;
-  void watch_nodes(const meta::ClusterMap& map);
-  void evict(const meta::ClusterMap& map);
-  void say(const meta::Command& command);
+  void update_node_liveness(const meta::ClusterMap& map);
+  void evict_dead_nodes(const meta::ClusterMap& map);
+  void propose_if_idle(const meta::Command& command);
   void propose_at_level(const meta::Command& command, uint8_t level, Done done,
                         bool is_internal = false);
-  void note(const meta::Answer& answer);
-  [[nodiscard]] std::vector<NodeId> routes(GroupId group) const;
-  [[nodiscard]] bool leads(GroupId group) const;
-  void arm();
+  void record_failure(const meta::Answer& answer);
+  [[nodiscard]] std::vector<NodeId> replica_nodes(GroupId group) const;
+  [[nodiscard]] bool is_leader(GroupId group) const;
+  void arm_timer();
 
   Node& node_;
   env::Clock& clock_;
@@ -161,27 +161,27 @@ class PlacementDriver {
   Instant now_;
   Instant reconcile_at_;  // when the timer fires
   Instant expedited_until_;
-  Duration reconcile_took_;
+  Duration last_reconcile_time_;
 
-  uint64_t generation_ = 0;  // the generation of the map that adopt() last processed
+  uint64_t generation_ = 0;  // the generation of the map that apply_map() last processed
   std::map<NodeId, std::string> addresses_;  // the peer addresses that were last passed to the node
   // The groups that may move a replica now, sorted. Other groups must wait, because the number of
-  // concurrent moves per node is limited (meta::turns()).
-  std::vector<GroupId> turns_;
+  // concurrent moves per node is limited (meta::groups_allowed_to_move()).
+  std::vector<GroupId> movable_groups_;
   // The groups whose placement may differ from the cluster map. The next reconcile pass checks
   // them.
   std::set<GroupId> unreconciled_;
   std::set<GroupId> unbalanced_;  // groups led here whose preferred leader is another node
-  GroupId balanced_last_;         // the next balance() continues after this group
-  std::set<NodeId> arriving_;     // nodes that still wait for replicas
-  std::map<GroupId, LedGroup> led_;
-  std::map<GroupId, Instant> leaving_;  // replicas that may be destroyed, and since when
-  std::map<NodeId, NodeLiveness> health_;
+  GroupId balance_cursor_;        // the next balance_leaders() continues after this group
+  std::set<NodeId> nodes_awaiting_replicas_;  // nodes that still wait for replicas
+  std::map<GroupId, LedGroup> led_groups_;
+  std::map<GroupId, Instant> removable_since_;  // replicas that may be destroyed, and since when
+  std::map<NodeId, NodeLiveness> liveness_;
   Instant next_balance_;
-  Instant needed_at_;  // when the cluster or a group last needed this node
+  Instant last_needed_at_;  // when the cluster or a group last needed this node
   std::vector<meta::GroupReport> reports_;
-  bool reporting_ = false;
-  bool saying_ = false;
+  bool report_in_flight_ = false;
+  bool command_in_flight_ = false;
   ObjectLifetime lifetime_;
 };
 

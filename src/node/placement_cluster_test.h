@@ -29,7 +29,7 @@ struct Machine {
 
   sim::DriftingClock clock_model;
   sim::DiskImage image;
-  sim::IncarnationId life;
+  sim::IncarnationId incarnation;
   state::Registry registry;
   std::unique_ptr<sim::Clock> clock;
   std::unique_ptr<sim::Timer> timer;
@@ -65,11 +65,12 @@ class TestCluster {
     if (machine == nullptr) {
       machine = std::make_unique<Machine>(world_);
     }
-    machine->life = world_.begin_life();
+    machine->incarnation = world_.begin_incarnation();
     machine->clock = std::make_unique<sim::Clock>(machine->clock_model);
-    machine->timer = std::make_unique<sim::Timer>(world_, machine->clock_model, machine->life);
-    machine->net = std::make_unique<sim::Net>(network_, id, machine->life);
-    machine->disk = std::make_unique<sim::Disk>(machine->image, machine->life);
+    machine->timer =
+        std::make_unique<sim::Timer>(world_, machine->clock_model, machine->incarnation);
+    machine->net = std::make_unique<sim::Net>(network_, id, machine->incarnation);
+    machine->disk = std::make_unique<sim::Disk>(machine->image, machine->incarnation);
     Options options;
     options.id = id;
     options.groups = groups_;
@@ -81,12 +82,14 @@ class TestCluster {
     options.snapshot_log_bytes = 16 * 1024;  // so that a late replica needs a snapshot
     if (id.value() <= founders_) {
       for (uint32_t n = 1; n <= founders_; ++n) {
-        options.initial.push_back({NodeId(n), sim::Network::address_of(NodeId(n)), "", ""});
+        options.initial_members.push_back({NodeId(n), sim::Network::address_of(NodeId(n)), "", ""});
       }
     }
     machine->registry = state::Registry(level_);
-    machine->registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
-    machine->registry.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
+    machine->registry.add(state::ServiceId::kMeta,
+                          [] { return state::make_machine_adapter<meta::State>(); });
+    machine->registry.add(state::ServiceId::kKv,
+                          [] { return state::make_machine_adapter<kv::State>(); });
     Result<std::unique_ptr<Node>> opened = Node::open(
         {*machine->clock, *machine->timer, *machine->disk, *machine->net, machine->registry},
         options);
@@ -107,8 +110,8 @@ class TestCluster {
     if (machine.node == nullptr) {
       return;
     }
-    world_.end_life(machine.life);
-    machine.net->silence();
+    world_.end_incarnation(machine.incarnation);
+    machine.net->mute();
     machine.placement.reset();
     machine.node.reset();
     machine.kv.reset();

@@ -23,7 +23,7 @@ class Followed final : public state::AppliedListener {
   Followed& operator=(const Followed&) = delete;
 
   void on_applied(GroupId group) override {
-    if (node_.group(group) == nullptr || node_.group(group)->leads()) {
+    if (node_.group(group) == nullptr || node_.group(group)->is_leader()) {
       return;
     }
     ++in_all;
@@ -194,14 +194,16 @@ TEST_F(PlacementTest, a_node_whose_disk_hangs_delays_no_write_and_soon_leads_not
   Machine& hung = *machines_.at(NodeId(2));
   sim::DiskParameters stuck;
   stuck.sync_min = stuck.sync_max = Duration::seconds(3'600);
-  hung.image.set_model(stuck);
-  ASSERT_GT(hung.node->replicas().led(), 0u);
+  hung.image.set_parameters(stuck);
+  ASSERT_GT(hung.node->replicas().leader_count(), 0u);
   (void)run_until(Duration::millis(500), [] { return false; });
   EXPECT_GE(answered_.size() + 1, written_) << "the other disks are a majority";
-  EXPECT_GT(hung.node->replicas().led(), 0u) << "a disk may be slow for a moment";
-  EXPECT_TRUE(run_until(Duration::seconds(2), [&] { return hung.node->replicas().led() == 0; }));
-  EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return hung.node->replicas().led() > 0; }));
-  hung.image.set_model(sim::DiskParameters());
+  EXPECT_GT(hung.node->replicas().leader_count(), 0u) << "a disk may be slow for a moment";
+  EXPECT_TRUE(
+      run_until(Duration::seconds(2), [&] { return hung.node->replicas().leader_count() == 0; }));
+  EXPECT_FALSE(
+      run_until(Duration::seconds(20), [&] { return hung.node->replicas().leader_count() > 0; }));
+  hung.image.set_parameters(sim::DiskParameters());
 }
 
 // Each read may block on the disk, and would stall all groups of the node.
@@ -309,14 +311,15 @@ TEST_F(PlacementTest, every_node_answers_follower_reads_soon_while_replicas_move
   Duration slowest;
   size_t asked = 0;
   size_t answered = 0;
-  const state::ReadMode mode = {.consistency = state::Consistency::kFollower, .bound = {}};
+  const state::ReadMode mode = {.consistency = state::Consistency::kFollower,
+                                .staleness_bound = {}};
   const auto ask = [&](Machine& machine) {
     const std::string key = "key" + std::to_string(1 + world_.prng().below(written_));
-    const Instant begun = world_.now();
+    const Instant started_at = world_.now();
     ++asked;
-    machine.kv->get({.key = key}, {.mode = mode}, [&, begun](const auto& result, const auto&) {
+    machine.kv->get({.key = key}, {.mode = mode}, [&, started_at](const auto& result, const auto&) {
       answered += result.ok() || result.status().code() == Code::kNotFound ? 1 : 0;
-      slowest = std::max(slowest, world_.now() - begun);
+      slowest = std::max(slowest, world_.now() - started_at);
     });
   };
   ASSERT_TRUE(run_until(Duration::seconds(40), [&] {
@@ -354,7 +357,7 @@ TEST_F(PlacementTest, a_node_learns_of_its_removal_even_if_it_was_offline) {
     ASSERT_TRUE(command(NodeId(1), joining(id)).ok());
     ASSERT_TRUE(settles(Duration::seconds(30))) << unfinished();
   }
-  EXPECT_FALSE(machines_.at(NodeId(4))->placement->removed());
+  EXPECT_FALSE(machines_.at(NodeId(4))->placement->is_removed());
   stop(NodeId(5));
   removed_ = {NodeId(4), NodeId(5)};
   ASSERT_TRUE(command(NodeId(1), meta::RemoveNode{NodeId(5), true}).ok());
@@ -366,11 +369,12 @@ TEST_F(PlacementTest, a_node_learns_of_its_removal_even_if_it_was_offline) {
   start(NodeId(5));
   for (const NodeId id : removed_) {
     const PlacementDriver& placement = *machines_.at(id)->placement;
-    EXPECT_TRUE(run_until(Duration::seconds(3), [&] { return placement.removed(); })) << id.value();
+    EXPECT_TRUE(run_until(Duration::seconds(3), [&] { return placement.is_removed(); }))
+        << id.value();
     EXPECT_TRUE(run_until(Duration::seconds(10), [&] { return placement.may_exit(); }))
         << id.value();
   }
-  EXPECT_FALSE(machines_.at(NodeId(1))->placement->removed());
+  EXPECT_FALSE(machines_.at(NodeId(1))->placement->is_removed());
 }
 
 // Removing node 3 needs a majority of {1 2 3}. Node 2 is down, so 3 must stay until 2 is back.
@@ -381,7 +385,7 @@ TEST_F(PlacementTest, a_force_removed_node_does_not_exit_while_a_quorum_depends_
   while (!command(NodeId(1), meta::RemoveNode{NodeId(3), true}).ok()) {
   }  // node 2 may have led group 0
   const PlacementDriver& placement = *machines_.at(NodeId(3))->placement;
-  ASSERT_TRUE(run_until(Duration::seconds(3), [&] { return placement.removed(); }));
+  ASSERT_TRUE(run_until(Duration::seconds(3), [&] { return placement.is_removed(); }));
   EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return placement.may_exit(); }));
   start(NodeId(2));
   EXPECT_TRUE(run_until(Duration::seconds(30), [&] { return placement.may_exit(); }));
@@ -431,7 +435,7 @@ TEST_F(PlacementTest, a_node_whose_directory_was_lost_votes_only_when_it_has_bee
   start(NodeId(1));
   ASSERT_TRUE(settles(Duration::seconds(40))) << unfinished();
   ASSERT_TRUE(run_until(Duration::seconds(5), [this] {
-    return machines_.at(NodeId(3))->node->identity().suspects.empty();
+    return machines_.at(NodeId(3))->node->identity().suspect_groups.empty();
   })) << "rebuilt, it votes again";
   EXPECT_EQ(lost(NodeId(3)), "");
 }
@@ -480,12 +484,12 @@ TEST_F(PlacementTest, a_replica_that_lost_its_disk_stays_flagged_for_data_loss_a
   start(NodeId(3));
   start(NodeId(2));
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] {
-    return !machines_.at(NodeId(3))->node->identity().suspects.empty();
+    return !machines_.at(NodeId(3))->node->identity().suspect_groups.empty();
   }));
   stop(NodeId(3));
   start(NodeId(3));
-  EXPECT_FALSE(machines_.at(NodeId(3))->node->identity().suspects.empty());
-  EXPECT_TRUE(machines_.at(NodeId(3))->node->group(GroupId(0))->raft().suspect());
+  EXPECT_FALSE(machines_.at(NodeId(3))->node->identity().suspect_groups.empty());
+  EXPECT_TRUE(machines_.at(NodeId(3))->node->group(GroupId(0))->raft().is_suspect());
 }
 
 TEST_F(PlacementTest, an_idle_cluster_sends_no_placement_commands) {
@@ -493,7 +497,7 @@ TEST_F(PlacementTest, an_idle_cluster_sends_no_placement_commands) {
   run_until(Duration::seconds(5), [] { return false; });
   const uint64_t generation = map(NodeId(1))->generation;
   for (const auto& [id, machine] : machines_) {
-    EXPECT_TRUE(machine->placement->at_rest()) << id.value();
+    EXPECT_TRUE(machine->placement->is_converged()) << id.value();
   }
   run_until(Duration::seconds(20), [] { return false; });
   EXPECT_EQ(map(NodeId(1))->generation, generation);

@@ -208,7 +208,7 @@ TEST_F(SnapshotReceiveTest, placement_never_exposes_partly_restored_cluster_meta
   PlacementDriver placement(*node_, *clock_, *timer_, {});
   state::GroupMachine machine(registry_, kMeta);
   meta::Principal last;
-  std::vector<meta::Command> commands = {*node_->bootstrapper().first_map()};
+  std::vector<meta::Command> commands = {*node_->bootstrapper().bootstrap_command()};
   for (int i = 0; i < 20; ++i) {
     last.name = "user" + std::to_string(10 + i);
     last.hash = "a hash";

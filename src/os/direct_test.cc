@@ -96,8 +96,8 @@ TEST_P(DirectIoTest, direct_and_buffered_writes_can_be_mixed) {
     }
     const uint64_t how = prng.below(12);
     if (how == 0) {
-      ASSERT_TRUE(file_->write_now(begin, bytes).ok());
-      ASSERT_TRUE(prng.below(2) == 0 || file_->sync_now().ok());
+      ASSERT_TRUE(file_->write_blocking(begin, bytes).ok());
+      ASSERT_TRUE(prng.below(2) == 0 || file_->sync_blocking().ok());
     } else {
       write(begin, bytes, how == 1 ? SyncMode::kNone : SyncMode::kData);
     }
@@ -105,7 +105,7 @@ TEST_P(DirectIoTest, direct_and_buffered_writes_can_be_mixed) {
     ASSERT_EQ(content(), model) << "after write " << i;
   }
   if (allows_direct_) {
-    EXPECT_GT(disk_->counters().past_cache, 100u);
+    EXPECT_GT(disk_->counters().direct_writes, 100u);
   }
 }
 
@@ -146,14 +146,14 @@ TEST_P(DirectIoTest, direct_io_is_not_used_while_buffered_writes_are_unsynced) {
   prefill(4 * kBlock);
   const std::string block(kBlock, 'b');
   write(0, block, SyncMode::kNone);
-  const uint64_t before = disk_->counters().past_cache;
+  const uint64_t before = disk_->counters().direct_writes;
   write(kBlock, block, SyncMode::kData);
-  EXPECT_EQ(disk_->counters().past_cache, before);
+  EXPECT_EQ(disk_->counters().direct_writes, before);
   write(2 * kBlock, block, SyncMode::kData);
-  EXPECT_EQ(disk_->counters().past_cache, before + (allows_direct_ ? 1 : 0));
-  ASSERT_TRUE(file_->write_now(0, "now").ok());
+  EXPECT_EQ(disk_->counters().direct_writes, before + (allows_direct_ ? 1 : 0));
+  ASSERT_TRUE(file_->write_blocking(0, "now").ok());
   write(3 * kBlock, block, SyncMode::kData);
-  EXPECT_EQ(disk_->counters().past_cache, before + (allows_direct_ ? 1 : 0));
+  EXPECT_EQ(disk_->counters().direct_writes, before + (allows_direct_ ? 1 : 0));
 }
 
 std::string direct_engine_name(const ::testing::TestParamInfo<EngineKind>& info) {
@@ -179,7 +179,7 @@ class DirectIoErrorTest : public ::testing::Test {
 
   [[nodiscard]] bool lay() {
     file_->queued.push_back({0, {block_}, SyncMode::kData, nullptr, Status()});
-    const bool is_direct_write = file_->lay_batch();
+    const bool is_direct_write = file_->prepare_direct_batch();
     file_->running.clear();
     file_->queued.clear();
     return is_direct_write;
@@ -233,10 +233,10 @@ TEST_F(DirectIoErrorTest, a_read_during_a_direct_write_is_served_from_the_write_
 TEST_F(DirectIoErrorTest, direct_writes_work_again_after_the_buffer_was_released) {
   ASSERT_TRUE(lay());
   EXPECT_TRUE(file_->finish_direct_write(static_cast<int>(kBlock)).ok());
-  file_->past.release();
-  EXPECT_TRUE(file_->past.bytes().empty());
+  file_->direct_writer.release();
+  EXPECT_TRUE(file_->direct_writer.bytes().empty());
   EXPECT_TRUE(lay());
-  EXPECT_EQ(file_->past.bytes(), block_);
+  EXPECT_EQ(file_->direct_writer.bytes(), block_);
 }
 
 }  // namespace

@@ -35,8 +35,8 @@ Status check_path(const std::string& path) {
     return Status(Code::kInvalidArgument,
                   "path '" + path + "' must be relative to the root directory");
   }
-  const std::string framed = "/" + path + "/";
-  if (framed.find("/../") != std::string::npos) {
+  const std::string delimited = "/" + path + "/";
+  if (delimited.find("/../") != std::string::npos) {
     return Status(Code::kInvalidArgument, "path '" + path + "' leads outside the root directory");
   }
   return {};
@@ -49,7 +49,7 @@ Status make_directories(const std::string& path) {
   for (size_t end = path.find('/', 1);; end = path.find('/', end + 1)) {
     const std::string part = path.substr(0, end);
     if (::mkdir(part.c_str(), 0755) != 0 && errno != EEXIST) {
-      return failure_of("make directory " + part, errno);
+      return errno_status("make directory " + part, errno);
     }
     if (end == std::string::npos) {
       return {};
@@ -57,10 +57,10 @@ Status make_directories(const std::string& path) {
   }
 }
 
-Result<int> take_lock(int root, const std::string& name) {
+Result<int> lock_directory(int root, const std::string& name) {
   const int lock = ::openat(root, kLockName, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
   if (lock < 0) {
-    return failure_of("open the lock of " + name, errno);
+    return errno_status("open the lock of " + name, errno);
   }
   if (::flock(lock, LOCK_EX | LOCK_NB) != 0) {
     const int error = errno;
@@ -68,7 +68,7 @@ Result<int> take_lock(int root, const std::string& name) {
     if (error == EWOULDBLOCK) {
       return Status(Code::kUnavailable, "the directory " + name + " is in use by another process");
     }
-    return failure_of("lock " + name, error);
+    return errno_status("lock " + name, error);
   }
   return lock;
 }
@@ -83,7 +83,7 @@ int flags_of(env::OpenMode mode) {
 }
 
 // Opens the file if it is so large that freeing it at once would take long. Otherwise returns -1.
-int open_large(int root, const std::string& path) {
+int open_if_large(int root, const std::string& path) {
   struct stat found {};
   if (::fstatat(root, path.c_str(), &found, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(found.st_mode) ||
       static_cast<uint64_t>(found.st_size) < kLargeBytes) {
@@ -95,7 +95,7 @@ int open_large(int root, const std::string& path) {
 // Returns the size of an unlinked file if it may be truncated, and otherwise 0. Truncating is only
 // safe if no other descriptor in any process refers to the file. The kernel grants a write lease
 // (F_SETLEASE) only in that case, so the lease serves as the test.
-uint64_t size_to_cut(int descriptor) {
+uint64_t truncatable_size(int descriptor) {
   struct stat info {};
   if (::fstat(descriptor, &info) != 0 || info.st_nlink != 0 ||
       ::fcntl(descriptor, F_SETLEASE, F_WRLCK) != 0) {
@@ -108,23 +108,23 @@ uint64_t size_to_cut(int descriptor) {
 Result<int> open_directory(int root, const std::string& path) {
   const int directory = ::openat(root, path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   if (directory < 0) {
-    return failure_of("open directory " + path, errno);
+    return errno_status("open directory " + path, errno);
   }
   return directory;
 }
 
-// `kept` is an open descriptor of the directory, or -1. It is only the fallback, because the
+// `cached_fd` is an open descriptor of the directory, or -1. It is only the fallback, because the
 // directory may have been replaced since it was opened.
-Status sync_directory_below(int root, const std::string& path, int kept) {
+Status sync_directory_at(int root, const std::string& path, int cached_fd) {
   const auto sync = [&path](int descriptor) {
     if (::fsync(descriptor) != 0) {
-      return failure_of("sync directory " + path, errno);
+      return errno_status("sync directory " + path, errno);
     }
     return Status();
   };
   const Result<int> directory = open_directory(root, path);
-  if (directory.status().reason() == Reason::kOutOfDescriptors && kept >= 0) {
-    return sync(kept);
+  if (directory.status().reason() == Reason::kOutOfDescriptors && cached_fd >= 0) {
+    return sync(cached_fd);
   }
   RETURN_IF_ERROR(directory);
   const Status synced = sync(*directory);
@@ -132,11 +132,11 @@ Status sync_directory_below(int root, const std::string& path, int kept) {
   return synced;
 }
 
-Status rename_below(int root, const std::string& source, const std::string& target) {
+Status rename_at(int root, const std::string& source, const std::string& target) {
   RETURN_IF_ERROR(check_path(source));
   RETURN_IF_ERROR(check_path(target));
   if (::renameat(root, source.c_str(), root, target.c_str()) != 0) {
-    return failure_of("rename " + source + " to " + target, errno);
+    return errno_status("rename " + source + " to " + target, errno);
   }
   return {};
 }
@@ -144,15 +144,18 @@ Status rename_below(int root, const std::string& source, const std::string& targ
 }  // namespace
 
 Disk::Disk(Loop& loop, int root, int lock)
-    : loop_(loop), root_(root), lock_(lock), side_(std::make_shared<BackgroundThread>(loop)) {}
+    : loop_(loop),
+      root_fd_(root),
+      lock_fd_(lock),
+      background_thread_(std::make_shared<BackgroundThread>(loop)) {}
 
 Result<std::unique_ptr<Disk>> Disk::open(Loop& loop, const std::string& root, Options options) {
   RETURN_IF_ERROR(make_directories(root));
   const int directory = ::open(root.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   if (directory < 0) {
-    return failure_of("open directory " + root, errno);
+    return errno_status("open directory " + root, errno);
   }
-  Result<int> lock = take_lock(directory, root);
+  Result<int> lock = lock_directory(directory, root);
   if (!lock.ok()) {
     ::close(directory);
     return lock.status();
@@ -173,34 +176,34 @@ Result<std::unique_ptr<Disk>> Disk::open(Loop& loop, const std::string& root, Op
 
 Disk::~Disk() {
   engine_->close();
-  loop_.cancel(pause_);
-  side_.reset();
-  for (const UnlinkedFile& file : leaving_) {
+  loop_.cancel(reclaim_timer_);
+  background_thread_.reset();
+  for (const UnlinkedFile& file : unlinked_files_) {
     ::close(file.descriptor);
   }
   for (const auto& [path, descriptor] : directories_) {
     ::close(descriptor);
   }
-  ::close(lock_);
-  ::close(root_);
+  ::close(lock_fd_);
+  ::close(root_fd_);
 }
 
 Status Disk::make_directory(const std::string& path) {
   RETURN_IF_ERROR(check_path(path));
-  if (::mkdirat(root_, path.c_str(), 0755) != 0 && errno != EEXIST) {
-    return failure_of("make directory " + path, errno);
+  if (::mkdirat(root_fd_, path.c_str(), 0755) != 0 && errno != EEXIST) {
+    return errno_status("make directory " + path, errno);
   }
   if (!directories_.contains(path)) {
-    const Result<int> directory = open_directory(root_, path);
+    const Result<int> directory = open_directory(root_fd_, path);
     RETURN_IF_ERROR(directory);
     directories_.emplace(path, *directory);
   }
   return {};
 }
 
-int Disk::kept_descriptor(const std::string& directory) const {
+int Disk::cached_directory_fd(const std::string& directory) const {
   if (directory == ".") {
-    return root_;
+    return root_fd_;
   }
   const auto found = directories_.find(directory);
   return found == directories_.end() ? -1 : found->second;
@@ -209,15 +212,15 @@ int Disk::kept_descriptor(const std::string& directory) const {
 Result<std::vector<std::string>> Disk::list(const std::string& requested) {
   const std::string path = directory_of(requested);
   RETURN_IF_ERROR(check_path(path));
-  const int directory = ::openat(root_, path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+  const int directory = ::openat(root_fd_, path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   if (directory < 0) {
-    return failure_of("list " + path, errno);
+    return errno_status("list " + path, errno);
   }
   DIR* stream = ::fdopendir(directory);
   if (stream == nullptr) {
     const int error = errno;
     ::close(directory);
-    return failure_of("list " + path, error);
+    return errno_status("list " + path, error);
   }
   const bool root = path == ".";
   std::vector<std::string> names;
@@ -232,7 +235,7 @@ Result<std::vector<std::string>> Disk::list(const std::string& requested) {
   const int error = errno;
   ::closedir(stream);
   if (error != 0) {
-    return failure_of("list " + path, error);
+    return errno_status("list " + path, error);
   }
   std::sort(names.begin(), names.end());
   return names;
@@ -240,25 +243,25 @@ Result<std::vector<std::string>> Disk::list(const std::string& requested) {
 
 Result<std::unique_ptr<env::File>> Disk::open(const std::string& path, env::OpenMode mode) {
   RETURN_IF_ERROR(check_path(path));
-  const int descriptor = ::openat(root_, path.c_str(), flags_of(mode) | O_CLOEXEC, 0644);
+  const int descriptor = ::openat(root_fd_, path.c_str(), flags_of(mode) | O_CLOEXEC, 0644);
   if (descriptor < 0) {
-    return failure_of("open " + path, errno);
+    return errno_status("open " + path, errno);
   }
-  return std::unique_ptr<env::File>(
-      std::make_unique<File>(std::make_shared<FileState>(descriptor, path), engine_, side_));
+  return std::unique_ptr<env::File>(std::make_unique<File>(
+      std::make_shared<FileState>(descriptor, path), engine_, background_thread_));
 }
 
 Status Disk::rename(const std::string& source, const std::string& target) {
-  return rename_below(root_, source, target);
+  return rename_at(root_fd_, source, target);
 }
 
 void Disk::rename_durably(const std::string& source, const std::string& target, RenameDone done) {
   const size_t slash = target.rfind('/');
   const std::string parent = slash == std::string::npos ? "." : target.substr(0, slash);
-  side_->run(
-      [root = root_, source, target, parent, kept = kept_descriptor(parent)] {
-        RETURN_IF_ERROR(rename_below(root, source, target));
-        return sync_directory_below(root, parent, kept);
+  background_thread_->run(
+      [root = root_fd_, source, target, parent, cached_fd = cached_directory_fd(parent)] {
+        RETURN_IF_ERROR(rename_at(root, source, target));
+        return sync_directory_at(root, parent, cached_fd);
       },
       std::move(done));
 }
@@ -268,51 +271,52 @@ Status Disk::remove(const std::string& path) {
   // Unlinking a closed file is slow, because the kernel frees all its space at once: 45 ms for a
   // freshly written snapshot of 160 MB. Holding the file open defers that work. So a large file is
   // opened first, then unlinked, and then truncated piece by piece.
-  if (const int held = open_large(root_, path); held >= 0) {
-    const bool removed = ::unlinkat(root_, path.c_str(), 0) == 0;
+  if (const int large_fd = open_if_large(root_fd_, path); large_fd >= 0) {
+    const bool removed = ::unlinkat(root_fd_, path.c_str(), 0) == 0;
     const int error = errno;
-    leaving_.push_back({held, size_to_cut(held)});
-    if (!std::exchange(gives_back_, true)) {
-      give_back();
+    unlinked_files_.push_back({large_fd, truncatable_size(large_fd)});
+    if (!std::exchange(is_reclaiming_, true)) {
+      reclaim_space();
     }
     if (!removed) {
-      return failure_of("remove " + path, error);
+      return errno_status("remove " + path, error);
     }
     return Status();
   }
-  if (::unlinkat(root_, path.c_str(), 0) != 0 &&
-      (errno != EISDIR || ::unlinkat(root_, path.c_str(), AT_REMOVEDIR) != 0)) {
-    return failure_of("remove " + path, errno);
+  if (::unlinkat(root_fd_, path.c_str(), 0) != 0 &&
+      (errno != EISDIR || ::unlinkat(root_fd_, path.c_str(), AT_REMOVEDIR) != 0)) {
+    return errno_status("remove " + path, errno);
   }
   return {};
 }
 
-void Disk::give_back() {
-  UnlinkedFile file = leaving_.front();
+void Disk::reclaim_space() {
+  UnlinkedFile file = unlinked_files_.front();
   if (file.size != 0) {
     file.size = (file.size - 1) / kLeavingPieceBytes * kLeavingPieceBytes;
   }
   if (file.size == 0) {
-    leaving_.pop_front();
+    unlinked_files_.pop_front();
   } else {
-    leaving_.front() = file;
+    unlinked_files_.front() = file;
   }
-  side_->run(
+  background_thread_->run(
       [file] {
         const int rc = file.size == 0 ? ::close(file.descriptor)
                                       : ::ftruncate(file.descriptor, static_cast<off_t>(file.size));
         if (rc != 0) {
-          return failure_of("cut", errno);
+          return errno_status("cut", errno);
         }
         return Status();
       },
-      [this, cuts = file.size > 0](const Status& status) {
-        if (cuts && !status.ok()) {
-          leaving_.front().size = 0;  // free the rest at once
+      [this, should_truncate = file.size > 0](const Status& status) {
+        if (should_truncate && !status.ok()) {
+          unlinked_files_.front().size = 0;  // free the rest at once
         }
-        gives_back_ = !leaving_.empty();
-        if (gives_back_) {
-          pause_ = loop_.start(loop_.clock().now() + kLeavingPause, [this] { give_back(); });
+        is_reclaiming_ = !unlinked_files_.empty();
+        if (is_reclaiming_) {
+          reclaim_timer_ =
+              loop_.start(loop_.clock().now() + kLeavingPause, [this] { reclaim_space(); });
         }
       });
 }
@@ -320,7 +324,7 @@ void Disk::give_back() {
 Status Disk::sync_directory(const std::string& requested) {
   const std::string path = directory_of(requested);
   RETURN_IF_ERROR(check_path(path));
-  return sync_directory_below(root_, path, kept_descriptor(path));
+  return sync_directory_at(root_fd_, path, cached_directory_fd(path));
 }
 
 }  // namespace quorate::os

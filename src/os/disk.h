@@ -68,22 +68,22 @@ class Disk final : public env::Disk {
   Disk(Loop& loop, int root, int lock);
   // Freeing a large file at once would stall the disk. This truncates the oldest removed file by
   // one more piece, and schedules the next call after a pause.
-  void give_back();
+  void reclaim_space();
   // Returns the descriptor that is kept open for a directory, or -1 if there is none.
-  [[nodiscard]] int kept_descriptor(const std::string& directory) const;
+  [[nodiscard]] int cached_directory_fd(const std::string& directory) const;
 
   Loop& loop_;
-  const int root_;
-  const int lock_;
+  const int root_fd_;
+  const int lock_fd_;
   // The directories of make_directory() stay open, so that they can be synced while the process has
   // no free descriptor. Otherwise a rename could succeed and then not be made durable.
   std::map<std::string, int> directories_;
   EngineKind kind_ = EngineKind::kPlain;
   std::shared_ptr<IoEngine> engine_;
-  std::shared_ptr<BackgroundThread> side_;
-  std::deque<UnlinkedFile> leaving_;
-  bool gives_back_ = false;  // give_back() is running or scheduled
-  env::TimerId pause_ = env::TimerId::kNone;
+  std::shared_ptr<BackgroundThread> background_thread_;
+  std::deque<UnlinkedFile> unlinked_files_;
+  bool is_reclaiming_ = false;  // reclaim_space() is running or scheduled
+  env::TimerId reclaim_timer_ = env::TimerId::kNone;
 };
 
 }  // namespace quorate::os

@@ -210,7 +210,7 @@ TEST_P(DiskTest, a_full_file_system_is_resource_exhausted) {
   const std::string big(256 * 1024, 'x');
   {
     const std::unique_ptr<env::File> file = open_file("tiny/log");
-    EXPECT_EQ(file->write_now(0, big).code(), Code::kResourceExhausted);
+    EXPECT_EQ(file->write_blocking(0, big).code(), Code::kResourceExhausted);
     std::vector<Code> codes;
     file->write(0, {big}, SyncMode::kData, [&](Status status) { codes.push_back(status.code()); });
     file->write(0, {"small"}, SyncMode::kData,
@@ -280,7 +280,7 @@ uint64_t size_of(int descriptor) {
 
 TEST_P(DiskTest, the_space_of_a_large_file_is_freed_incrementally) {
   constexpr uint64_t kBytes = 3 * 1024 * 1024;
-  ASSERT_TRUE(open_file("large")->write_now(0, std::string(kBytes, 'x')).ok());
+  ASSERT_TRUE(open_file("large")->write_blocking(0, std::string(kBytes, 'x')).ok());
   ASSERT_TRUE(disk_->remove("large").ok());
   int held = -1;
   for (int fd = 0; fd < 1'000 && held < 0; ++fd) {
@@ -304,7 +304,7 @@ TEST_P(DiskTest, the_space_of_a_large_file_is_freed_incrementally) {
 TEST_P(DiskTest, a_removed_file_is_not_truncated_while_it_is_open_or_hard_linked) {
   const std::string bytes(3 * 1024 * 1024, 'x');
   for (const char* name : {"read", "linked"}) {
-    ASSERT_TRUE(open_file(name)->write_now(0, bytes).ok());
+    ASSERT_TRUE(open_file(name)->write_blocking(0, bytes).ok());
   }
   const auto reader = disk_->open("read", OpenMode::kRead);
   ASSERT_EQ(::link((root_ + "/linked").c_str(), (root_ + "/other").c_str()), 0);
@@ -319,7 +319,7 @@ TEST_P(DiskTest, a_removed_file_is_not_truncated_while_it_is_open_or_hard_linked
 TEST_P(DiskTest, closing_the_disk_frees_the_remaining_space_of_removed_files) {
   for (const char* name : {"a/large", "b/large"}) {
     ASSERT_TRUE(disk_->make_directory(std::string(name, 1)).ok());
-    ASSERT_TRUE(open_file(name)->write_now(0, std::string(2'000'000, 'x')).ok());
+    ASSERT_TRUE(open_file(name)->write_blocking(0, std::string(2'000'000, 'x')).ok());
     ASSERT_TRUE(disk_->remove(name).ok());
   }
   EXPECT_EQ(nameless(), 2);
@@ -329,7 +329,7 @@ TEST_P(DiskTest, closing_the_disk_frees_the_remaining_space_of_removed_files) {
 
 TEST_P(DiskTest, a_durable_rename_runs_in_the_background_and_completes_on_the_loop) {
   ASSERT_TRUE(disk_->make_directory("in").ok());
-  ASSERT_TRUE(open_file("in/old")->write_now(0, "x").ok());
+  ASSERT_TRUE(open_file("in/old")->write_blocking(0, "x").ok());
   std::vector<Code> answers;
   const auto keep = [&answers](const Status& status) { answers.push_back(status.code()); };
   disk_->rename_durably("in/old", "in/new", keep);
@@ -379,7 +379,7 @@ TEST_P(DiskTest, files_can_be_created_listed_renamed_and_removed) {
   ASSERT_TRUE(disk_->make_directory("wal").ok());
   ASSERT_TRUE(disk_->make_directory("wal").ok());
   for (const char* name : {"wal/b", "wal/a"}) {
-    ASSERT_TRUE(open_file(name)->write_now(0, name).ok());
+    ASSERT_TRUE(open_file(name)->write_blocking(0, name).ok());
   }
   ASSERT_TRUE(disk_->sync_directory("wal").ok());
   EXPECT_EQ(disk_->list("wal").value(), (std::vector<std::string>{"a", "b"}));
@@ -398,9 +398,9 @@ TEST_P(DiskTest, reads_stop_at_the_end_and_missing_files_are_not_found) {
   EXPECT_EQ(disk_->open("none", OpenMode::kRead).status().code(), Code::kNotFound);
   EXPECT_EQ(disk_->open("none", OpenMode::kWrite).status().code(), Code::kNotFound);
   const std::unique_ptr<env::File> file = open_file("some");
-  ASSERT_TRUE(file->write_now(0, "0123456789").ok());
+  ASSERT_TRUE(file->write_blocking(0, "0123456789").ok());
   ASSERT_TRUE(file->truncate(8).ok());
-  ASSERT_TRUE(file->sync_now().ok());
+  ASSERT_TRUE(file->sync_blocking().ok());
   char out[16];
   EXPECT_EQ(file->read(5, out).value(), 3u);
   EXPECT_EQ(std::string(out, 3), "567");
@@ -420,14 +420,14 @@ TEST_P(DiskTest, no_path_leaves_the_root) {
 
 TEST_P(DiskTest, zero_filling_runs_in_the_background_and_completes_on_the_loop) {
   const std::unique_ptr<env::File> file = open_file("ahead");
-  ASSERT_TRUE(file->write_now(0, std::string(20'000, 'x')).ok());
+  ASSERT_TRUE(file->write_blocking(0, std::string(20'000, 'x')).ok());
   int done = 0;
   const auto count = [&done](Status status) {
     EXPECT_TRUE(status.ok()) << status.to_string();
     ++done;
   };
-  file->zero(0, env::File::kBlockBytes, SyncMode::kNone, count);
-  file->zero(8192, 100, SyncMode::kData, count);  // less than a block: through the cache
+  file->write_zeros(0, env::File::kBlockBytes, SyncMode::kNone, count);
+  file->write_zeros(8192, 100, SyncMode::kData, count);  // less than a block: through the cache
   EXPECT_EQ(done, 0) << "never inside the call";
   turn_until([&] { return done == 2; });
   std::string expected(20'000, 'x');
@@ -439,7 +439,7 @@ TEST_P(DiskTest, zero_filling_runs_in_the_background_and_completes_on_the_loop) 
 TEST_P(DiskTest, zero_filling_does_not_call_back_after_the_file_is_closed) {
   std::unique_ptr<env::File> file = open_file("ahead");
   bool heard = false;
-  file->zero(0, env::File::kBlockBytes, SyncMode::kData, [&heard](Status) { heard = true; });
+  file->write_zeros(0, env::File::kBlockBytes, SyncMode::kData, [&heard](Status) { heard = true; });
   file.reset();
   disk_.reset();  // waits for the thread
   loop_.turn();
@@ -449,7 +449,7 @@ TEST_P(DiskTest, zero_filling_does_not_call_back_after_the_file_is_closed) {
 TEST_P(DiskTest, a_background_write_stores_all_bytes_and_completes_on_the_loop) {
   const std::unique_ptr<env::File> file = open_file("aside");
   std::string expected(env::File::kBlockBytes, 'h');
-  ASSERT_TRUE(file->write_now(0, expected).ok());
+  ASSERT_TRUE(file->write_blocking(0, expected).ok());
   int done = 0;
   const auto count = [&done](Status status) {
     EXPECT_TRUE(status.ok()) << status.to_string();
@@ -461,8 +461,8 @@ TEST_P(DiskTest, a_background_write_stores_all_bytes_and_completes_on_the_loop) 
       bytes[i] = static_cast<char>((i * 31 + blocks) >> (i % 3));
     }
     const int before = done;
-    file->write_aside(expected.size(), bytes, blocks == 1 ? SyncMode::kNone : SyncMode::kData,
-                      count);
+    file->write_background(expected.size(), bytes, blocks == 1 ? SyncMode::kNone : SyncMode::kData,
+                           count);
     EXPECT_EQ(done, before) << "never inside the call";
     turn_until([&] { return done == before + 1; });
     expected += bytes;
@@ -475,11 +475,11 @@ TEST_P(DiskTest, a_background_write_stores_all_bytes_and_completes_on_the_loop) 
 TEST_P(DiskTest, discarding_blocks_frees_their_space) {
   constexpr size_t kPage = env::File::kBlockBytes;
   const std::unique_ptr<env::File> file = open_file("holes");
-  ASSERT_TRUE(file->write_now(0, std::string(64 * kPage, 'x')).ok());
-  ASSERT_TRUE(file->sync_now().ok());
+  ASSERT_TRUE(file->write_blocking(0, std::string(64 * kPage, 'x')).ok());
+  ASSERT_TRUE(file->sync_blocking().ok());
   file->discard(16 * kPage, 32 * kPage);
   bool done = false;  // set by a job queued after the discard
-  file->write_aside(64 * kPage, "", SyncMode::kData, [&done](const Status&) { done = true; });
+  file->write_background(64 * kPage, "", SyncMode::kData, [&done](const Status&) { done = true; });
   turn_until([&] { return done; });
   struct stat status {};
   ASSERT_EQ(::stat((root_ + "/holes").c_str(), &status), 0);
@@ -491,8 +491,8 @@ TEST_P(DiskTest, discarding_blocks_frees_their_space) {
 TEST_P(DiskTest, a_background_write_does_not_call_back_after_the_file_is_closed) {
   std::unique_ptr<env::File> file = open_file("aside");
   bool heard = false;
-  file->write_aside(0, std::string(env::File::kBlockBytes, 'x'), SyncMode::kData,
-                    [&heard](Status) { heard = true; });
+  file->write_background(0, std::string(env::File::kBlockBytes, 'x'), SyncMode::kData,
+                         [&heard](Status) { heard = true; });
   file.reset();
   disk_.reset();  // waits for the thread
   loop_.turn();
@@ -507,10 +507,10 @@ TEST_P(DiskTest, a_failed_synced_background_write_fails_all_later_writes) {
   const std::unique_ptr<env::File> file = open_file("full");
   std::vector<Status> answers;
   const auto keep = [&answers](Status status) { answers.push_back(std::move(status)); };
-  file->write_aside(0, std::string(env::File::kBlockBytes, 'x'), SyncMode::kData, keep);
+  file->write_background(0, std::string(env::File::kBlockBytes, 'x'), SyncMode::kData, keep);
   turn_until([&] { return answers.size() == 1; });
   EXPECT_FALSE(answers[0].ok());
-  file->write_aside(0, "", SyncMode::kData, keep);
+  file->write_background(0, "", SyncMode::kData, keep);
   file->write(0, {""}, SyncMode::kData, keep);
   turn_until([&] { return answers.size() == 3; });
   EXPECT_FALSE(answers[1].ok());
@@ -545,9 +545,9 @@ TEST_P(DiskTest, every_sync_and_no_other_operation_reports_its_latency) {
     file->write(0, {"bytes"}, sync, [&](Status) { done = true; });
     turn_until([&] { return done; });
   }
-  EXPECT_EQ(disk_->counters().syncs_took.count(), 2u);
-  EXPECT_GT(disk_->counters().syncs_took.min(), 0u);
-  EXPECT_LT(disk_->counters().syncs_took.max(), 60'000'000'000u);
+  EXPECT_EQ(disk_->counters().sync_latency.count(), 2u);
+  EXPECT_GT(disk_->counters().sync_latency.min(), 0u);
+  EXPECT_LT(disk_->counters().sync_latency.max(), 60'000'000'000u);
 }
 
 // The response may depend on the receivers' work too, so their frames must not wait for the disk.

@@ -22,7 +22,7 @@ namespace {
 
 bool is_out_of_descriptors(int error) { return error == EMFILE || error == ENFILE; }
 
-Code code_of(int error) {
+Code errno_to_code(int error) {
   switch (error) {
     case ENOSPC:
     case EDQUOT:
@@ -50,58 +50,58 @@ Code code_of(int error) {
 
 constexpr uint64_t kBlock = env::File::kBlockBytes;
 constexpr uint64_t kCapacityFirst = 64 * 1024;
-// The chunk size for background writes (write_aside()). It is small, because a write to the Raft
-// log may have to wait until the device has finished the current chunk.
+// The chunk size for background writes (write_background()). It is small, because a write to the
+// Raft log may have to wait until the device has finished the current chunk.
 constexpr size_t kAsideBytes = 128 * 1024;
 
 // The zeros that preallocation writes. This array is never modified, so it uses no physical memory.
 alignas(env::File::kBlockBytes) char zeros[env::File::kZeroBytesMax];
 
-Status sync_of(const FileState& file) {
+Status sync_file(const FileState& file) {
   if (::fdatasync(file.descriptor) != 0) {
-    return failure_of("sync " + file.path, errno);
+    return errno_status("sync " + file.path, errno);
   }
   return Status();
 }
 
 // Writes whole blocks from aligned memory with direct I/O. A buffered write costs five times as
 // much CPU, and its sync delays other syncs.
-Status write_past_cache(FileState& file, uint64_t offset, std::string_view blocks) {
-  if (file.direct == FileState::kNotAsked) {
+Status write_direct(FileState& file, uint64_t offset, std::string_view blocks) {
+  if (file.direct_fd == FileState::kNotAsked) {
     // Reopen the same file with O_DIRECT. Going through /proc works even after a rename.
     const std::string self = "/proc/self/fd/" + std::to_string(file.descriptor);
-    const int direct = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
-    if (direct >= 0) {
-      file.direct = direct;
+    const int direct_fd = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
+    if (direct_fd >= 0) {
+      file.direct_fd = direct_fd;
     } else if (!is_out_of_descriptors(errno)) {
-      file.direct = FileState::kNone;
+      file.direct_fd = FileState::kNone;
     }
   }
-  if (file.direct >= 0) {
-    const Status status = write_all(file.direct, offset, {blocks});
+  if (file.direct_fd >= 0) {
+    const Status status = write_all(file.direct_fd, offset, {blocks});
     if (status.code() != Code::kInvalidArgument) {
       return status;
     }
-    ::close(file.direct);  // the device rejected the alignment; use buffered writes
-    file.direct = FileState::kNone;
+    ::close(file.direct_fd);  // the device rejected the alignment; use buffered writes
+    file.direct_fd = FileState::kNone;
   }
   RETURN_IF_ERROR(write_all(file.descriptor, offset, {blocks}));
-  return sync_of(file);
+  return sync_file(file);
 }
 
 // Writes whole blocks from unaligned memory with direct I/O, by copying them through an aligned
 // buffer. The data is written in small pieces, so that no single write occupies the disk for long.
 Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
-  if (file.aligned == nullptr) {
-    file.aligned.reset(static_cast<char*>(std::aligned_alloc(kBlock, kAsideBytes)));
+  if (file.aligned_buffer == nullptr) {
+    file.aligned_buffer.reset(static_cast<char*>(std::aligned_alloc(kBlock, kAsideBytes)));
   }
-  if (file.aligned == nullptr) {
-    return failure_of("write " + file.path, ENOMEM);
+  if (file.aligned_buffer == nullptr) {
+    return errno_status("write " + file.path, ENOMEM);
   }
   while (!blocks.empty()) {
     const std::string_view piece = blocks.substr(0, kAsideBytes);
-    std::copy(piece.begin(), piece.end(), file.aligned.get());
-    RETURN_IF_ERROR(write_past_cache(file, offset, {file.aligned.get(), piece.size()}));
+    std::copy(piece.begin(), piece.end(), file.aligned_buffer.get());
+    RETURN_IF_ERROR(write_direct(file, offset, {file.aligned_buffer.get(), piece.size()}));
     offset += piece.size();
     blocks.remove_prefix(piece.size());
   }
@@ -109,14 +109,14 @@ Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
 }
 
 // Advances the vectors, starting at index `first`, past the `done` bytes that have been written.
-void advance(std::vector<iovec>& vectors, size_t& first, size_t done) {
-  while (first < vectors.size() && done >= vectors[first].iov_len) {
-    done -= vectors[first].iov_len;
+void advance_iovecs(std::vector<iovec>& iovecs, size_t& first, size_t done) {
+  while (first < iovecs.size() && done >= iovecs[first].iov_len) {
+    done -= iovecs[first].iov_len;
     ++first;
   }
-  if (first < vectors.size() && done > 0) {
-    vectors[first].iov_base = static_cast<char*>(vectors[first].iov_base) + done;
-    vectors[first].iov_len -= done;
+  if (first < iovecs.size() && done > 0) {
+    iovecs[first].iov_base = static_cast<char*>(iovecs[first].iov_base) + done;
+    iovecs[first].iov_len -= done;
   }
 }
 
@@ -151,14 +151,14 @@ class BlockingIoEngine final : public IoEngine {
       if (file->open && file->write_batch()) {
         ++counters_.syncs;
         ++counters_.syncs_in_loop;
-        const Instant began = loop_.clock().now();
+        const Instant started_at = loop_.clock().now();
         int error = 0;
         loop_.run_unlocked([&] { error = ::fdatasync(file->descriptor) == 0 ? 0 : errno; });
-        counters_.syncs_took.record(loop_.clock().now() - began);
+        counters_.sync_latency.record(loop_.clock().now() - started_at);
         if (error == 0) {
           file->finish_sync(Status());
         } else {
-          file->finish_sync(failure_of("sync " + file->path, error));
+          file->finish_sync(errno_status("sync " + file->path, error));
         }
       }
       const size_t failures = file->run_callbacks();
@@ -177,43 +177,43 @@ class BlockingIoEngine final : public IoEngine {
 
 }  // namespace
 
-Status failure_of(std::string_view action, int error) {
-  return Status(code_of(error), std::string(action) + ": " + std::strerror(error),
+Status errno_status(std::string_view action, int error) {
+  return Status(errno_to_code(error), std::string(action) + ": " + std::strerror(error),
                 is_out_of_descriptors(error) ? Reason::kOutOfDescriptors : Reason::kNone);
 }
 
 Status write_all(int descriptor, uint64_t offset, const std::vector<std::string_view>& pieces) {
-  std::vector<iovec> vectors;
-  vectors.reserve(pieces.size());
+  std::vector<iovec> iovecs;
+  iovecs.reserve(pieces.size());
   for (const std::string_view piece : pieces) {
     if (!piece.empty()) {
-      vectors.push_back(iovec{const_cast<char*>(piece.data()), piece.size()});
+      iovecs.push_back(iovec{const_cast<char*>(piece.data()), piece.size()});
     }
   }
   size_t first = 0;
-  while (first < vectors.size()) {
-    const size_t count = std::min<size_t>(vectors.size() - first, IOV_MAX);
+  while (first < iovecs.size()) {
+    const size_t count = std::min<size_t>(iovecs.size() - first, IOV_MAX);
     const ssize_t written =
-        ::pwritev(descriptor, &vectors[first], static_cast<int>(count), static_cast<off_t>(offset));
+        ::pwritev(descriptor, &iovecs[first], static_cast<int>(count), static_cast<off_t>(offset));
     if (written < 0) {
       if (errno == EINTR) {
         continue;
       }
-      return failure_of("write", errno);
+      return errno_status("write", errno);
     }
     if (written == 0) {
-      return failure_of("write", EIO);
+      return errno_status("write", EIO);
     }
     offset += static_cast<uint64_t>(written);
-    advance(vectors, first, static_cast<size_t>(written));
+    advance_iovecs(iovecs, first, static_cast<size_t>(written));
   }
   return {};
 }
 
 FileState::~FileState() {
   ::close(descriptor);
-  if (direct >= 0) {
-    ::close(direct);
+  if (direct_fd >= 0) {
+    ::close(direct_fd);
   }
 }
 
@@ -232,13 +232,13 @@ size_t IoEngine::count(const FileState& file) {
 bool FileState::write_batch() {
   ASSERT(running.empty() && !syncing, "the file's previous write batch is still in progress");
   running.swap(queued);
-  past.forget();
+  direct_writer.invalidate_last_block();
   bool sync = false;
   for (QueuedWrite& write : running) {
-    if (broken.ok()) {
+    if (sync_error.ok()) {
       write.status = write_all(descriptor, write.offset, write.pieces);
     } else {
-      write.status = broken;
+      write.status = sync_error;
     }
     sync = sync || (write.status.ok() && write.sync == env::SyncMode::kData);
   }
@@ -246,10 +246,11 @@ bool FileState::write_batch() {
   return sync;
 }
 
-bool FileState::lay_batch() {
+bool FileState::prepare_direct_batch() {
   ASSERT(running.empty() && !syncing, "the file's previous write batch is still in progress");
-  if (unsynced || !broken.ok() || queued.size() != 1 || queued[0].sync != env::SyncMode::kData ||
-      !past.lay(descriptor, queued[0].offset, queued[0].pieces)) {
+  if (unsynced || !sync_error.ok() || queued.size() != 1 ||
+      queued[0].sync != env::SyncMode::kData ||
+      !direct_writer.prepare_write(descriptor, queued[0].offset, queued[0].pieces)) {
     return false;
   }
   running.swap(queued);
@@ -257,26 +258,26 @@ bool FileState::lay_batch() {
   return true;
 }
 
-// Completes the direct write that lay_batch() has prepared. `result` is the number of bytes
-// written, or -errno. A short or failed write (except for EIO) is repeated as an ordinary write
-// with a sync. That uses our own copy of the data (`past`), because the caller's buffers may have
-// been freed if the File was destroyed meanwhile.
+// Completes the direct write that prepare_direct_batch() has prepared. `result` is the number of
+// bytes written, or -errno. A short or failed write (except for EIO) is repeated as an ordinary
+// write with a sync. That uses our own copy of the data (`direct_writer`), because the caller's
+// buffers may have been freed if the File was destroyed meanwhile.
 Status FileState::finish_direct_write(int result) {
   is_direct_write = false;
-  if (result == static_cast<int>(past.bytes().size())) {
+  if (result == static_cast<int>(direct_writer.bytes().size())) {
     return {};
   }
   if (result == -EIO) {
-    return failure_of("write " + path, EIO);
+    return errno_status("write " + path, EIO);
   }
-  RETURN_IF_ERROR(write_all(descriptor, past.offset(), {past.bytes()}));
+  RETURN_IF_ERROR(write_all(descriptor, direct_writer.offset(), {direct_writer.bytes()}));
   if (::fdatasync(descriptor) != 0) {
-    return failure_of("sync " + path, errno);
+    return errno_status("sync " + path, errno);
   }
   if (result == -EINVAL || result == -EOPNOTSUPP) {
-    past.forbid();
+    direct_writer.disable();
   } else {
-    past.forget();
+    direct_writer.invalidate_last_block();
   }
   return {};
 }
@@ -286,7 +287,7 @@ void FileState::finish_sync(const Status& status) {
   if (status.ok()) {
     return;
   }
-  broken = status;
+  sync_error = status;
   for (QueuedWrite& write : running) {
     if (write.status.ok() && write.sync == env::SyncMode::kData) {
       write.status = status;
@@ -329,10 +330,10 @@ void DirectIoWriter::release() {
   }
   buffer_.reset();
   capacity_ = size_ = 0;
-  knows_end_ = false;
+  has_last_block_ = false;
 }
 
-void DirectIoWriter::forbid() {
+void DirectIoWriter::disable() {
   release();
   descriptor_ = kForbidden;
 }
@@ -340,9 +341,9 @@ void DirectIoWriter::forbid() {
 bool DirectIoWriter::open(int file) {
   if (descriptor_ == kNotAsked) {
     const std::string self = "/proc/self/fd/" + std::to_string(file);
-    const int direct = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
-    if (direct >= 0) {
-      descriptor_ = direct;
+    const int direct_fd = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
+    if (direct_fd >= 0) {
+      descriptor_ = direct_fd;
     } else if (!is_out_of_descriptors(errno)) {
       descriptor_ = kForbidden;
     }
@@ -350,7 +351,7 @@ bool DirectIoWriter::open(int file) {
   return descriptor_ >= 0;
 }
 
-bool DirectIoWriter::make_room(uint64_t bytes) {
+bool DirectIoWriter::reserve_buffer(uint64_t bytes) {
   if (bytes <= capacity_) {
     return true;
   }
@@ -368,14 +369,15 @@ bool DirectIoWriter::make_room(uint64_t bytes) {
   return true;
 }
 
-bool DirectIoWriter::lay(int file, uint64_t offset, const std::vector<std::string_view>& pieces) {
+bool DirectIoWriter::prepare_write(int file, uint64_t offset,
+                                   const std::vector<std::string_view>& pieces) {
   uint64_t bytes = offset % kBlock;
   const uint64_t head = bytes;
   for (const std::string_view piece : pieces) {
     bytes += piece.size();
   }
   if (bytes == head || bytes % kBlock != 0 || bytes > kBytesMax || !open(file) ||
-      !make_room(bytes) || !take_head(file, offset - head, head)) {
+      !reserve_buffer(bytes) || !load_head(file, offset - head, head)) {
     return false;
   }
   char* at = buffer_.get() + head;
@@ -384,15 +386,15 @@ bool DirectIoWriter::lay(int file, uint64_t offset, const std::vector<std::strin
   }
   offset_ = offset - head;
   size_ = bytes;
-  knows_end_ = true;
+  has_last_block_ = true;
   return true;
 }
 
-bool DirectIoWriter::take_head(int file, uint64_t block, uint64_t bytes) {
+bool DirectIoWriter::load_head(int file, uint64_t block, uint64_t bytes) {
   if (bytes == 0) {
     return true;
   }
-  if (knows_end_ && block + kBlock == offset_ + size_) {
+  if (has_last_block_ && block + kBlock == offset_ + size_) {
     std::memmove(buffer_.get(), buffer_.get() + size_ - kBlock, bytes);
     return true;
   }
@@ -400,7 +402,8 @@ bool DirectIoWriter::take_head(int file, uint64_t block, uint64_t bytes) {
          static_cast<ssize_t>(bytes);
 }
 
-size_t DirectIoWriter::show(uint64_t offset, std::span<char> out, size_t filled) const {
+size_t DirectIoWriter::overlay_pending_write(uint64_t offset, std::span<char> out,
+                                             size_t filled) const {
   const uint64_t begin = std::max(offset, offset_);
   const uint64_t end = std::min(offset + out.size(), offset_ + size_);
   if (begin >= end || begin > offset + filled) {
@@ -415,7 +418,7 @@ size_t DirectIoWriter::show(uint64_t offset, std::span<char> out, size_t filled)
 BackgroundThread::~BackgroundThread() {
   {
     const std::lock_guard lock(mutex_);
-    ends_ = true;
+    is_stopping_ = true;
   }
   wake_.notify_one();
   if (thread_.joinable()) {
@@ -437,29 +440,29 @@ void BackgroundThread::run(Job job, Done done) {
 // Starts the thread with all signals blocked, so that they are delivered to the event loop's
 // thread.
 void BackgroundThread::begin() {
-  sigset_t all;
-  sigset_t before;
-  sigfillset(&all);
-  pthread_sigmask(SIG_SETMASK, &all, &before);
-  thread_ = std::thread([this] { work(); });
-  pthread_sigmask(SIG_SETMASK, &before, nullptr);
+  sigset_t all_signals;
+  sigset_t old_mask;
+  sigfillset(&all_signals);
+  pthread_sigmask(SIG_SETMASK, &all_signals, &old_mask);
+  thread_ = std::thread([this] { worker_loop(); });
+  pthread_sigmask(SIG_SETMASK, &old_mask, nullptr);
 }
 
-void BackgroundThread::work() {
+void BackgroundThread::worker_loop() {
   std::unique_lock lock(mutex_);
-  while (!ends_ || !tasks_.empty()) {
+  while (!is_stopping_ || !tasks_.empty()) {
     std::vector<Task> now = std::exchange(tasks_, {});
     lock.unlock();
     for (Task& task : now) {
-      work_at(task);
+      run_task(task);
     }
     now.clear();
     lock.lock();
-    wake_.wait(lock, [this] { return ends_ || !tasks_.empty(); });
+    wake_.wait(lock, [this] { return is_stopping_ || !tasks_.empty(); });
   }
 }
 
-void BackgroundThread::work_at(Task& task) {
+void BackgroundThread::run_task(Task& task) {
   Status status = task.job();
   if (task.done) {
     loop_.post(lifetime_.guard([done = std::move(task.done), status = std::move(status)]() mutable {
@@ -480,7 +483,7 @@ File::~File() {
 Result<uint64_t> File::size() {
   struct stat info {};
   if (::fstat(state_->descriptor, &info) != 0) {
-    return failure_of("size of " + state_->path, errno);
+    return errno_status("size of " + state_->path, errno);
   }
   return static_cast<uint64_t>(info.st_size);
 }
@@ -494,7 +497,7 @@ Result<size_t> File::read(uint64_t offset, std::span<char> out) {
       if (errno == EINTR) {
         continue;
       }
-      return failure_of("read " + state_->path, errno);
+      return errno_status("read " + state_->path, errno);
     }
     if (n == 0) {
       break;
@@ -502,7 +505,7 @@ Result<size_t> File::read(uint64_t offset, std::span<char> out) {
     filled += static_cast<size_t>(n);
   }
   if (state_->is_direct_write) {
-    return state_->past.show(offset, out, filled);
+    return state_->direct_writer.overlay_pending_write(offset, out, filled);
   }
   return filled;
 }
@@ -514,19 +517,19 @@ void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Syn
   engine_->schedule(state_);
 }
 
-void File::zero(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone done) {
+void File::write_zeros(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone done) {
   ASSERT(offset % kBlockBytes == 0 && bytes <= kZeroBytesMax);
-  const std::shared_ptr<BackgroundThread> side = side_.lock();
-  if (side == nullptr) {
+  const std::shared_ptr<BackgroundThread> background_thread = background_thread_.lock();
+  if (background_thread == nullptr) {
     return;
   }
-  side->run(
+  background_thread->run(
       [state = state_, offset, bytes, sync] {
-        RETURN_IF_ERROR(write_past_cache(*state, offset, {zeros, bytes}));
+        RETURN_IF_ERROR(write_direct(*state, offset, {zeros, bytes}));
         if (sync != env::SyncMode::kData) {
           return Status();
         }
-        return sync_of(*state);
+        return sync_file(*state);
       },
       [state = state_, done = std::move(done)](Status status) mutable {
         if (state->open) {
@@ -535,26 +538,27 @@ void File::zero(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone don
       });
 }
 
-void File::write_aside(uint64_t offset, std::string bytes, env::SyncMode sync, WriteDone done) {
+void File::write_background(uint64_t offset, std::string bytes, env::SyncMode sync,
+                            WriteDone done) {
   ASSERT(offset % kBlockBytes == 0 && bytes.size() % kBlockBytes == 0);
-  const std::shared_ptr<BackgroundThread> side = side_.lock();
-  if (side == nullptr) {
+  const std::shared_ptr<BackgroundThread> background_thread = background_thread_.lock();
+  if (background_thread == nullptr) {
     return;
   }
   state_->unsynced = true;
-  state_->past.forget();
-  side->run(
-      [state = state_, offset, bytes = std::move(bytes), sync, broken = state_->broken] {
-        RETURN_IF_ERROR(broken);
+  state_->direct_writer.invalidate_last_block();
+  background_thread->run(
+      [state = state_, offset, bytes = std::move(bytes), sync, sync_error = state_->sync_error] {
+        RETURN_IF_ERROR(sync_error);
         RETURN_IF_ERROR(write_pieces(*state, offset, bytes));
         if (sync != env::SyncMode::kData) {
           return Status();
         }
-        return sync_of(*state);
+        return sync_file(*state);
       },
       [state = state_, sync, done = std::move(done)](Status status) mutable {
-        if (sync == env::SyncMode::kData && state->broken.ok()) {
-          state->broken = status;  // after a failed sync, all later writes must fail
+        if (sync == env::SyncMode::kData && state->sync_error.ok()) {
+          state->sync_error = status;  // after a failed sync, all later writes must fail
         }
         if (state->open) {
           done(std::move(status));
@@ -566,8 +570,8 @@ void File::write_aside(uint64_t offset, std::string bytes, env::SyncMode sync, W
 // until the file is removed.
 void File::discard(uint64_t offset, uint64_t bytes) {
   ASSERT(offset % kBlockBytes == 0 && bytes % kBlockBytes == 0);
-  if (const std::shared_ptr<BackgroundThread> side = side_.lock()) {
-    side->run(
+  if (const std::shared_ptr<BackgroundThread> background_thread = background_thread_.lock()) {
+    background_thread->run(
         [state = state_, offset, bytes] {
           (void)::fallocate(state->descriptor, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE,
                             static_cast<off_t>(offset), static_cast<off_t>(bytes));
@@ -577,27 +581,27 @@ void File::discard(uint64_t offset, uint64_t bytes) {
   }
 }
 
-Status File::write_now(uint64_t offset, std::string_view bytes) {
-  RETURN_IF_ERROR(state_->broken);
+Status File::write_blocking(uint64_t offset, std::string_view bytes) {
+  RETURN_IF_ERROR(state_->sync_error);
   state_->unsynced = true;
-  state_->past.forget();
+  state_->direct_writer.invalidate_last_block();
   return write_all(state_->descriptor, offset, {bytes});
 }
 
-Status File::sync_now() {
-  RETURN_IF_ERROR(state_->broken);
+Status File::sync_blocking() {
+  RETURN_IF_ERROR(state_->sync_error);
   if (::fdatasync(state_->descriptor) != 0) {
-    state_->broken = failure_of("sync " + state_->path, errno);
+    state_->sync_error = errno_status("sync " + state_->path, errno);
   }
   state_->unsynced = false;
-  return state_->broken;
+  return state_->sync_error;
 }
 
 Status File::truncate(uint64_t size) {
   state_->unsynced = true;
-  state_->past.forget();
+  state_->direct_writer.invalidate_last_block();
   if (::ftruncate(state_->descriptor, static_cast<off_t>(size)) != 0) {
-    return failure_of("truncate " + state_->path, errno);
+    return errno_status("truncate " + state_->path, errno);
   }
   return {};
 }

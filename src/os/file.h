@@ -39,7 +39,7 @@ namespace quorate::os {
 
 // Converts errno to a Status that names the action; a full disk or quota is kResourceExhausted.
 // EMFILE and ENFILE have that code too, and Reason::kOutOfDescriptors.
-[[nodiscard]] Status failure_of(std::string_view action, int error);
+[[nodiscard]] Status errno_status(std::string_view action, int error);
 
 // Writes all pieces at `offset`, and retries after short writes and EINTR. Blocks.
 [[nodiscard]] Status write_all(int descriptor, uint64_t offset,
@@ -72,23 +72,25 @@ class DirectIoWriter {
 
   // Prepares a direct write, by copying the bytes into the aligned buffer. Returns false if they
   // cannot be written with direct I/O. `file` is the file's ordinary descriptor.
-  [[nodiscard]] bool lay(int file, uint64_t offset, const std::vector<std::string_view>& pieces);
-  // The descriptor, bytes and file offset for the write that lay() has prepared. They are valid
-  // until the next call of a non-const function.
+  [[nodiscard]] bool prepare_write(int file, uint64_t offset,
+                                   const std::vector<std::string_view>& pieces);
+  // The descriptor, bytes and file offset for the write that prepare_write() has prepared. They are
+  // valid until the next call of a non-const function.
   [[nodiscard]] int descriptor() const { return descriptor_; }
   [[nodiscard]] std::string_view bytes() const { return {buffer_.get(), size_}; }
   [[nodiscard]] uint64_t offset() const { return offset_; }
   // Lets a read see a direct write that is still in flight. The caller has read `filled` bytes at
   // `offset` from the file into `out`. This function copies the overlapping part of the write into
   // `out`, and returns the new number of valid bytes there.
-  [[nodiscard]] size_t show(uint64_t offset, std::span<char> out, size_t filled) const;
+  [[nodiscard]] size_t overlay_pending_write(uint64_t offset, std::span<char> out,
+                                             size_t filled) const;
   // A direct write must cover whole blocks, so the last block written is cached for the next write.
   // This invalidates that copy. Call it after a buffered write, a truncation or a similar change.
-  void forget() { knows_end_ = false; }
+  void invalidate_last_block() { has_last_block_ = false; }
   // Frees the buffer and closes the O_DIRECT descriptor. The next direct write recreates both.
   void release();
   // Disables direct I/O for good, because the file system or the device rejects it.
-  void forbid();
+  void disable();
 
  private:
   struct FreeDeleter {
@@ -97,8 +99,8 @@ class DirectIoWriter {
   using Memory = std::unique_ptr<char, FreeDeleter>;
 
   [[nodiscard]] bool open(int file);
-  [[nodiscard]] bool make_room(uint64_t bytes);
-  [[nodiscard]] bool take_head(int file, uint64_t block, uint64_t bytes);
+  [[nodiscard]] bool reserve_buffer(uint64_t bytes);
+  [[nodiscard]] bool load_head(int file, uint64_t block, uint64_t bytes);
 
   static constexpr int kNotAsked = -1;
   static constexpr int kForbidden = -2;
@@ -106,8 +108,8 @@ class DirectIoWriter {
   Memory buffer_;
   uint64_t capacity_ = 0;
   uint64_t offset_ = 0;
-  size_t size_ = 0;         // the size of the write that lay() last prepared; whole blocks
-  bool knows_end_ = false;  // the buffer's last block matches the file
+  size_t size_ = 0;  // the size of the write that prepare_write() last prepared; whole blocks
+  bool has_last_block_ = false;  // the buffer's last block matches the file
 };
 
 // The state that a file and the engine share. It outlives the File while the engine holds it.
@@ -129,9 +131,9 @@ struct FileState {
   // cache. Returns true if the batch needs a sync.
   [[nodiscard]] bool write_batch();
   // Like write_batch(), but prepares a direct write: moves `queued` to `running`, and copies the
-  // data into the aligned buffer (`past`). Returns false, and starts nothing, if direct I/O is not
-  // possible.
-  [[nodiscard]] bool lay_batch();
+  // data into the aligned buffer (`direct_writer`). Returns false, and starts nothing, if direct
+  // I/O is not possible.
+  [[nodiscard]] bool prepare_direct_batch();
   // Completes a direct write, given the kernel's result: the number of bytes written, or a negative
   // errno. An incomplete or rejected write is repeated through the page cache and synced. Returns
   // success if the data is durable.
@@ -144,25 +146,26 @@ struct FileState {
 
   const int descriptor;
   const std::string path;
-  // The O_DIRECT descriptor and the aligned buffer for zero() and write_aside(). Only the
-  // background thread (BackgroundThread) uses them.
-  int direct = kNotAsked;
-  std::unique_ptr<char, void (*)(void*)> aligned{nullptr, std::free};
+  // The O_DIRECT descriptor and the aligned buffer for write_zeros() and write_background(). Only
+  // the background thread (BackgroundThread) uses them.
+  int direct_fd = kNotAsked;
+  std::unique_ptr<char, void (*)(void*)> aligned_buffer{nullptr, std::free};
   static constexpr int kNotAsked = -1;
   static constexpr int kNone = -2;  // direct I/O is not available for this file
   std::vector<QueuedWrite> queued;
   std::vector<QueuedWrite> running;
   // The buffer for direct writes, which bypass the page cache.
-  DirectIoWriter past;
-  bool is_direct_write = false;  // true while `running` is a direct write from the buffer `past`
-  bool unsynced = true;          // earlier writes, even of another process, may be unsynced
-  Status broken;
+  DirectIoWriter direct_writer;
+  bool is_direct_write =
+      false;             // true while `running` is a direct write from the buffer `direct_writer`
+  bool unsynced = true;  // earlier writes, even of another process, may be unsynced
+  Status sync_error;
   bool open = true;        // false once the File is destroyed; callbacks no longer run then
   bool scheduled = false;  // the engine will start the queued writes in this iteration of the loop
   bool syncing = false;    // a sync of `running` is in flight
-  bool small =
+  bool is_small_batch =
       false;  // the running batch is small, so its sync time is reported to InlineSyncPolicy
-  Instant sync_began;
+  Instant sync_started_at;
 };
 
 class IoEngine {
@@ -172,9 +175,9 @@ class IoEngine {
     uint64_t bytes = 0;
     uint64_t syncs = 0;
     uint64_t syncs_in_loop = 0;  // syncs that blocked the loop
-    uint64_t past_cache = 0;     // syncs that were direct writes
+    uint64_t direct_writes = 0;  // syncs that were direct writes
     uint64_t failures = 0;
-    Histogram syncs_took;  // sync latency as seen by the loop
+    Histogram sync_latency;  // sync latency as seen by the loop
   };
 
   virtual ~IoEngine() = default;
@@ -196,10 +199,11 @@ class IoEngine {
 // Every sync blocks the loop.
 [[nodiscard]] std::shared_ptr<IoEngine> make_plain_engine(Loop& loop);
 // Creates an engine that syncs asynchronously through io_uring. It uses direct writes where
-// possible, and otherwise pwritev followed by an asynchronous fdatasync. If `in_loop` is true,
-// syncs that are expected to be short (see InlineSyncPolicy) run synchronously on the event loop
-// instead.
-[[nodiscard]] Result<std::shared_ptr<IoEngine>> make_uring_engine(Loop& loop, bool in_loop);
+// possible, and otherwise pwritev followed by an asynchronous fdatasync. If `allow_inline_sync` is
+// true, syncs that are expected to be short (see InlineSyncPolicy) run synchronously on the event
+// loop instead.
+[[nodiscard]] Result<std::shared_ptr<IoEngine>> make_uring_engine(Loop& loop,
+                                                                  bool allow_inline_sync);
 
 // A background thread for disk work that would block the loop and that no client waits for:
 // preallocating files, writing and renaming snapshots, and freeing large files. Jobs run one at a
@@ -226,8 +230,8 @@ class BackgroundThread {
   };
 
   void begin();
-  void work();
-  void work_at(Task& task);
+  void worker_loop();
+  void run_task(Task& task);
 
   Loop& loop_;
   ObjectLifetime lifetime_;
@@ -235,14 +239,16 @@ class BackgroundThread {
   std::mutex mutex_;  // guards the members below
   std::condition_variable wake_;
   std::vector<Task> tasks_;
-  bool ends_ = false;
+  bool is_stopping_ = false;
 };
 
 class File final : public env::File {
  public:
   File(std::shared_ptr<FileState> state, std::shared_ptr<IoEngine> engine,
-       std::weak_ptr<BackgroundThread> side)
-      : state_(std::move(state)), engine_(std::move(engine)), side_(std::move(side)) {}
+       std::weak_ptr<BackgroundThread> background_thread)
+      : state_(std::move(state)),
+        engine_(std::move(engine)),
+        background_thread_(std::move(background_thread)) {}
   ~File() override;
 
   [[nodiscard]] Result<uint64_t> size() override;
@@ -252,17 +258,18 @@ class File final : public env::File {
              WriteDone done) override;
   // These run on the background thread (BackgroundThread), with direct I/O if the file system
   // supports it.
-  void zero(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone done) override;
-  void write_aside(uint64_t offset, std::string bytes, env::SyncMode sync, WriteDone done) override;
+  void write_zeros(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone done) override;
+  void write_background(uint64_t offset, std::string bytes, env::SyncMode sync,
+                        WriteDone done) override;
   void discard(uint64_t offset, uint64_t bytes) override;
-  [[nodiscard]] Status write_now(uint64_t offset, std::string_view bytes) override;
-  [[nodiscard]] Status sync_now() override;
+  [[nodiscard]] Status write_blocking(uint64_t offset, std::string_view bytes) override;
+  [[nodiscard]] Status sync_blocking() override;
   [[nodiscard]] Status truncate(uint64_t size) override;
 
  private:
   const std::shared_ptr<FileState> state_;
   const std::shared_ptr<IoEngine> engine_;
-  const std::weak_ptr<BackgroundThread> side_;
+  const std::weak_ptr<BackgroundThread> background_thread_;
 };
 
 }  // namespace quorate::os

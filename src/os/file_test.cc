@@ -16,8 +16,8 @@ using env::SyncMode;
 // A network block device may serve the same read shortly afterwards, so the error must be
 // retryable. Otherwise recovery would drop data that only this node may have.
 TEST(FileState, a_failed_read_may_be_repeated) {
-  EXPECT_EQ(failure_of("read", EIO).code(), Code::kUnavailable);
-  EXPECT_EQ(failure_of("read", ETIMEDOUT).code(), Code::kUnavailable);
+  EXPECT_EQ(errno_status("read", EIO).code(), Code::kUnavailable);
+  EXPECT_EQ(errno_status("read", ETIMEDOUT).code(), Code::kUnavailable);
 }
 
 // A healthy disk cannot be made to fail a sync, so the test injects the failure into FileState.
@@ -31,7 +31,7 @@ TEST(FileState, after_a_failed_sync_no_later_write_succeeds) {
   queue(SyncMode::kNone);
   queue(SyncMode::kData);
   EXPECT_TRUE(file.write_batch());
-  file.finish_sync(failure_of("sync", EIO));
+  file.finish_sync(errno_status("sync", EIO));
   EXPECT_EQ(file.run_callbacks(), 1u);
   queue(SyncMode::kData);
   EXPECT_FALSE(file.write_batch());

@@ -37,24 +37,24 @@ class InlineSyncPolicy {
   // A sync that takes longer than kFastMax subtracts this many points from the disk's score.
   static constexpr int kProofsPerSlow = 8;
 
-  [[nodiscard]] static constexpr bool small(size_t batch_bytes) {
+  [[nodiscard]] static constexpr bool is_small_batch(size_t batch_bytes) {
     return batch_bytes <= kSmallBytesMax;
   }
   [[nodiscard]] bool may_block(size_t batch_bytes) const {
-    return proofs_ >= kProofs && small(batch_bytes);
+    return score_ >= kProofs && is_small_batch(batch_bytes);
   }
   // Updates the disk's score with the sync time of a small batch. Large batches must not be
   // reported, because they are slow even on a fast disk.
-  void took(Duration duration) {
+  void record_sync_time(Duration duration) {
     if (duration >= kStallMin) {
-      proofs_ = 0;
+      score_ = 0;
     } else {
-      proofs_ = std::clamp(proofs_ + (duration > kFastMax ? -kProofsPerSlow : 1), 0, kProofsMax);
+      score_ = std::clamp(score_ + (duration > kFastMax ? -kProofsPerSlow : 1), 0, kProofsMax);
     }
   }
 
  private:
-  int proofs_ = 0;
+  int score_ = 0;
 };
 
 }  // namespace quorate::os

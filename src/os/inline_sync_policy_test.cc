@@ -12,11 +12,11 @@ TEST(SyncPace, the_event_loop_syncs_inline_only_for_small_writes_on_a_fast_disk)
   const Duration slow = fast + Duration::nanos(1);
   for (int i = 0; i < InlineSyncPolicy::kProofs; ++i) {
     EXPECT_FALSE(pace.may_block(1)) << "not known well enough after " << i;
-    pace.took(fast);
+    pace.record_sync_time(fast);
   }
   EXPECT_TRUE(pace.may_block(InlineSyncPolicy::kSmallBytesMax));
   EXPECT_FALSE(pace.may_block(InlineSyncPolicy::kSmallBytesMax + 1));
-  pace.took(slow);
+  pace.record_sync_time(slow);
   EXPECT_FALSE(pace.may_block(1)) << "there was no more trust than needed";
 }
 
@@ -25,17 +25,17 @@ TEST(SyncPace, inline_syncs_tolerate_rare_slow_syncs_but_stop_after_a_disk_stall
   const Duration fast = InlineSyncPolicy::kFastMax;
   const Duration slow = fast + Duration::nanos(1);
   for (int i = 0; i < 500; ++i) {
-    pace.took(i > 100 && i % 16 == 0 ? slow : fast);
+    pace.record_sync_time(i > 100 && i % 16 == 0 ? slow : fast);
     EXPECT_TRUE(i < InlineSyncPolicy::kProofs || pace.may_block(1)) << i;
   }
-  pace.took(InlineSyncPolicy::kStallMin);
+  pace.record_sync_time(InlineSyncPolicy::kStallMin);
   for (int i = 0; i < InlineSyncPolicy::kProofs; ++i) {
     EXPECT_FALSE(pace.may_block(1)) << "a stall ends all trust; fast ones since: " << i;
-    pace.took(fast);
+    pace.record_sync_time(fast);
   }
   EXPECT_TRUE(pace.may_block(1));
   for (int i = 0; i < 100; ++i) {
-    pace.took(i % 4 == 0 ? slow : fast);
+    pace.record_sync_time(i % 4 == 0 ? slow : fast);
   }
   EXPECT_FALSE(pace.may_block(1)) << "one of four is slow";
 }

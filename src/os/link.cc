@@ -43,11 +43,11 @@ constexpr size_t kTlsWriteBytes = 256 * 1024;
 
 }  // namespace
 
-PeerLink::PeerLink(LinkOptions setup, Socket socket, bool dialled)
-    : setup_(std::move(setup)),
-      owner_(&setup_.owner),
+PeerLink::PeerLink(LinkOptions options, Socket socket, bool dialled)
+    : options_(std::move(options)),
+      delegate_(&options_.delegate),
       socket_(std::move(socket)),
-      resolver_(setup_.loop.context()),
+      resolver_(options_.loop.context()),
       dialled_(dialled) {}
 
 // The destructor only frees memory, because the link is already closed. It may run as late as the
@@ -56,11 +56,11 @@ PeerLink::~PeerLink() = default;
 
 void PeerLink::dial(const std::string& host, uint16_t port, NodeId peer) {
   peer_ = peer;
-  start_deadline(setup_.connect_timeout);
+  start_deadline(options_.connect_timeout);
   // Skip the resolver for a numeric address, because resolving needs a thread and a DNS query.
-  error_code not_numeric;
-  const asio::ip::address address = asio::ip::make_address(host, not_numeric);
-  if (!not_numeric) {
+  error_code parse_error;
+  const asio::ip::address address = asio::ip::make_address(host, parse_error);
+  if (!parse_error) {
     connect({asio::ip::tcp::endpoint(address, port)});
     return;
   }
@@ -68,7 +68,7 @@ void PeerLink::dial(const std::string& host, uint16_t port, NodeId peer) {
   resolver_.async_resolve(host, std::to_string(port),
                           [self = shared_from_this()](const error_code& error, const Found& found) {
                             if (error) {
-                              self->end(CloseReason::kBroken);
+                              self->close_and_notify(CloseReason::kBroken);
                               return;
                             }
                             self->connect(Endpoints(found.begin(), found.end()));
@@ -76,10 +76,10 @@ void PeerLink::dial(const std::string& host, uint16_t port, NodeId peer) {
 }
 
 void PeerLink::start_deadline(Duration timeout) {
-  setup_.loop.cancel(deadline_);
-  deadline_ = setup_.loop.start(setup_.loop.clock().now() + timeout, [weak = weak_from_this()] {
+  options_.loop.cancel(deadline_);
+  deadline_ = options_.loop.start(options_.loop.clock().now() + timeout, [weak = weak_from_this()] {
     if (const auto link = weak.lock(); link != nullptr) {
-      link->end(CloseReason::kTimeout);
+      link->close_and_notify(CloseReason::kTimeout);
     }
   });
 }
@@ -92,35 +92,35 @@ void PeerLink::connect(const Endpoints& endpoints) {
       socket_, endpoints,
       [self = shared_from_this()](const error_code& error, const asio::ip::tcp::endpoint&) {
         if (error) {
-          self->end(CloseReason::kBroken);
+          self->close_and_notify(CloseReason::kBroken);
         } else if (self->state_ != State::kClosed) {
-          self->start_deadline(self->setup_.hello_timeout);
-          self->connected();
+          self->start_deadline(self->options_.hello_timeout);
+          self->on_connected();
         }
       });
 }
 
-void PeerLink::accept(login::Budget& logins) {
-  ticket_ = logins.admit(address(), [this] { end(CloseReason::kTimeout); });
+void PeerLink::accept(login::Budget& login_budget) {
+  ticket_ = login_budget.admit(address(), [this] { close_and_notify(CloseReason::kTimeout); });
   metered_.set_ticket(ticket_);
-  connected();
+  on_connected();
 }
 
-void PeerLink::connected() {
+void PeerLink::on_connected() {
   error_code ignored;
   socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
   // Limit the unsent data in the kernel. Frames then wait in our own queue, where an urgent one can
   // still overtake them.
   ::setsockopt(socket_.native_handle(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentBytesMax,
                sizeof(kUnsentBytesMax));
-  if (setup_.tls == nullptr) {
+  if (options_.tls == nullptr) {
     begin();
   } else if (dialled_) {
     handshake();
   } else {
     metered_.await_input([self = shared_from_this()](const error_code& error) {
       if (error) {
-        return self->end(CloseReason::kBroken);
+        return self->close_and_notify(CloseReason::kBroken);
       }
       self->handshake();
     });
@@ -128,19 +128,20 @@ void PeerLink::connected() {
 }
 
 void PeerLink::handshake() {
-  tls_.emplace(metered_, *setup_.tls);
-  tls_->async_handshake(dialled_ ? asio::ssl::stream_base::client : asio::ssl::stream_base::server,
-                        [self = shared_from_this()](const error_code& error) {
-                          if (!error) {
-                            self->begin();
-                            return;
-                          }
-                          // Only an error from the TLS library counts as a TLS failure. If the
-                          // other side merely closed the connection, nothing is known about its
-                          // certificate.
-                          const bool refused = error.category() == asio::error::get_ssl_category();
-                          self->end(refused ? CloseReason::kTls : CloseReason::kBroken);
-                        });
+  tls_.emplace(metered_, *options_.tls);
+  tls_->async_handshake(
+      dialled_ ? asio::ssl::stream_base::client : asio::ssl::stream_base::server,
+      [self = shared_from_this()](const error_code& error) {
+        if (!error) {
+          self->begin();
+          return;
+        }
+        // Only an error from the TLS library counts as a TLS failure. If the
+        // other side merely closed the connection, nothing is known about its
+        // certificate.
+        const bool is_tls_error = error.category() == asio::error::get_ssl_category();
+        self->close_and_notify(is_tls_error ? CloseReason::kTls : CloseReason::kBroken);
+      });
 }
 
 void PeerLink::begin() {
@@ -150,14 +151,14 @@ void PeerLink::begin() {
   state_ = State::kGreeting;
   // The dialling node sends its identity first. The accepting node verifies it before replying.
   if (dialled_) {
-    greet();
+    send_hello();
   }
   read();
 }
 
-void PeerLink::greet(const std::string& other) {
-  Hello hello = setup_.hello;
-  hello.other = other.substr(0, kHelloOtherBytesMax);
+void PeerLink::send_hello(const std::string& other) {
+  Hello hello = options_.hello;
+  hello.duplicate_address = other.substr(0, kHelloOtherBytesMax);
   queue(OutgoingFrame{{}, 0, Buffer::adopt(encode(hello))});
   flush();
 }
@@ -166,7 +167,7 @@ void PeerLink::read() {
   if (state_ == State::kClosed) {
     return;
   }
-  const std::span<char> space = received_.space();
+  const std::span<char> space = receive_buffer_.writable_space();
   auto done = [self = shared_from_this()](const error_code& error, size_t size) {
     self->on_read(error, size);
   };
@@ -182,76 +183,76 @@ void PeerLink::on_read(const error_code& error, size_t size) {
     return;
   }
   if (error) {
-    end(CloseReason::kBroken);
+    close_and_notify(CloseReason::kBroken);
     return;
   }
-  heard_ = true;
-  setup_.counters.bytes_received += size;
-  received_.filled(size);
-  if (state_ == State::kUp || take_hello()) {
-    take_frames();
+  has_received_ = true;
+  options_.counters.bytes_received += size;
+  receive_buffer_.commit_write(size);
+  if (state_ == State::kUp || read_hello()) {
+    read_frames();
   } else {
     read();
   }
 }
 
-bool PeerLink::take_hello() {
-  if (!may_be_hello(received_.waiting())) {
-    end(CloseReason::kRefused);
+bool PeerLink::read_hello() {
+  if (!may_be_hello(receive_buffer_.unread())) {
+    close_and_notify(CloseReason::kRefused);
     return false;
   }
-  const size_t waiting = received_.waiting().size();
-  if (waiting < kHelloBytes || waiting < hello_bytes(received_.waiting())) {
+  const size_t waiting = receive_buffer_.unread().size();
+  if (waiting < kHelloBytes || waiting < hello_bytes(receive_buffer_.unread())) {
     return false;
   }
-  const std::optional<Hello> hello = decode_hello(received_.waiting());
+  const std::optional<Hello> hello = decode_hello(receive_buffer_.unread());
   if (!hello.has_value()) {
-    end(CloseReason::kRefused);
+    close_and_notify(CloseReason::kRefused);
     return false;
   }
-  received_.consume(hello_bytes(received_.waiting()));
+  receive_buffer_.consume(hello_bytes(receive_buffer_.unread()));
   if (ticket_ != nullptr) {
-    ticket_->log_in();
+    ticket_->on_authenticated();
   }
-  const std::optional<CloseReason> refusal = owner_->on_hello(*this, *hello);
+  const std::optional<CloseReason> refusal = delegate_->on_hello(*this, *hello);
   if (state_ == State::kClosed) {
     return false;  // a callback in on_hello() closed this link
   }
   if (!dialled_ && refusal != CloseReason::kDuplicateId) {
-    greet();  // reply even when refusing, so that the dialling side sees the mismatch too
+    send_hello();  // reply even when refusing, so that the dialling side sees the mismatch too
   }
   if (refusal.has_value()) {
-    end(*refusal);
+    close_and_notify(*refusal);
     return false;
   }
   state_ = State::kUp;
   peer_ = hello->from;
-  process_ = hello->process;
-  setup_.loop.cancel(std::exchange(deadline_, env::TimerId::kNone));
-  owner_->on_up(*this);
+  peer_process_id_ = hello->process_id;
+  options_.loop.cancel(std::exchange(deadline_, env::TimerId::kNone));
+  delegate_->on_up(*this);
   return true;
 }
 
-void PeerLink::take_frames() {
-  const Instant begin = setup_.loop.clock().now();
-  give_out_frames();
-  setup_.loop.took_for_peers(setup_.loop.clock().now() - begin);
+void PeerLink::read_frames() {
+  const Instant begin = options_.loop.clock().now();
+  deliver_frames();
+  options_.loop.extend_client_budget(options_.loop.clock().now() - begin);
 }
 
 // Delivers the complete frames in the receive buffer to the link's owner, then continues reading.
-void PeerLink::give_out_frames() {
+void PeerLink::deliver_frames() {
   std::string_view frame;
   while (state_ == State::kUp) {
-    switch (received_.next(frame)) {
-      case FrameBuffer::ParseStatus::kFrame: owner_->on_frame(*this, frame); break;
+    switch (receive_buffer_.next(frame)) {
+      case FrameBuffer::ParseStatus::kFrame: delegate_->on_frame(*this, frame); break;
       case FrameBuffer::ParseStatus::kMore: read(); return;
-      case FrameBuffer::ParseStatus::kOversized: end(CloseReason::kOversized); return;
-      case FrameBuffer::ParseStatus::kCorrupt: end(CloseReason::kCorrupt); return;
+      case FrameBuffer::ParseStatus::kOversized: close_and_notify(CloseReason::kOversized); return;
+      case FrameBuffer::ParseStatus::kCorrupt: close_and_notify(CloseReason::kCorrupt); return;
     }
     // If the event loop has used up its time for input, handle the remaining frames in its next
     // iteration.
-    if (received_.holds_more() && setup_.loop.took_enough()) {
-      asio::post(setup_.loop.context(), [self = shared_from_this()] { self->take_frames(); });
+    if (receive_buffer_.has_frame_header() && options_.loop.is_input_budget_spent()) {
+      asio::post(options_.loop.context(), [self = shared_from_this()] { self->read_frames(); });
       return;
     }
   }
@@ -265,37 +266,38 @@ std::string PeerLink::address() const {
 }
 
 bool PeerLink::is_certified_as(NodeId node) {
-  return !tls_.has_value() || certificate_names(tls_->native_handle(), node);
+  return !tls_.has_value() || is_peer_certificate_for(tls_->native_handle(), node);
 }
 
-void PeerLink::push(std::string frame, SendPriority order) {
+void PeerLink::push(std::string frame, SendPriority priority) {
   ASSERT(state_ == State::kUp);
-  const Buffer whole = Buffer::adopt(std::move(frame));
-  if (whole.size() <= kPartBytes || order == SendPriority::kFirst) {
-    queue(OutgoingFrame{frame_header(whole.view()), kFrameHeaderBytes, whole, order});
+  const Buffer buffer = Buffer::adopt(std::move(frame));
+  if (buffer.size() <= kPartBytes || priority == SendPriority::kFirst) {
+    queue(OutgoingFrame{frame_header(buffer.view()), kFrameHeaderBytes, buffer, priority});
     return;
   }
-  for (size_t at = 0; at < whole.size(); at += kPartBytes) {
-    const Buffer part = whole.slice(at, std::min(kPartBytes, whole.size() - at));
-    const FragmentKind piece =
-        at + part.size() < whole.size() ? FragmentKind::kPart : FragmentKind::kLastPart;
-    queue(OutgoingFrame{frame_header(part.view(), piece), kFrameHeaderBytes, part, order});
+  for (size_t at = 0; at < buffer.size(); at += kPartBytes) {
+    const Buffer part = buffer.slice(at, std::min(kPartBytes, buffer.size() - at));
+    const FragmentKind fragment_kind =
+        at + part.size() < buffer.size() ? FragmentKind::kPart : FragmentKind::kLastPart;
+    queue(
+        OutgoingFrame{frame_header(part.view(), fragment_kind), kFrameHeaderBytes, part, priority});
   }
 }
 
 void PeerLink::queue(OutgoingFrame outgoing) {
   has_sent_ = true;
   queued_bytes_ += outgoing.size();
-  auto place = outgoing_.end();
-  if (outgoing.order == SendPriority::kFirst) {
+  auto position = outgoing_.end();
+  if (outgoing.priority == SendPriority::kFirst) {
     // Insert the urgent frame before the first ordinary frame, but never before the handshake
     // message (hello) or before a frame that is partly sent.
-    place = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const OutgoingFrame& other) {
-      const bool begun = &other == &outgoing_.front() && sent_of_first_ > 0;
-      return other.order == SendPriority::kInTurn && other.header_bytes > 0 && !begun;
+    position = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const OutgoingFrame& other) {
+      const bool is_partly_sent = &other == &outgoing_.front() && front_sent_bytes_ > 0;
+      return other.priority == SendPriority::kInTurn && other.header_bytes > 0 && !is_partly_sent;
     });
   }
-  outgoing_.insert(place, std::move(outgoing));
+  outgoing_.insert(position, std::move(outgoing));
 }
 
 void PeerLink::flush() {
@@ -308,27 +310,27 @@ void PeerLink::flush() {
 
 void PeerLink::flush_plain() {
   while (!outgoing_.empty() && !writing_ && state_ != State::kClosed) {
-    std::array<iovec, kVectorsPerWrite> vectors;
+    std::array<iovec, kVectorsPerWrite> iovecs;
     size_t count = 0;
-    size_t skip = sent_of_first_;
+    size_t skip = front_sent_bytes_;
     const auto add = [&](std::string_view bytes) {
       const size_t skipped = std::min(skip, bytes.size());
       skip -= skipped;
       if (bytes.size() > skipped) {
-        vectors[count++] = {const_cast<char*>(bytes.data()) + skipped, bytes.size() - skipped};
+        iovecs[count++] = {const_cast<char*>(bytes.data()) + skipped, bytes.size() - skipped};
       }
     };
-    for (auto next = outgoing_.begin(); next != outgoing_.end() && count + 2 <= vectors.size();
+    for (auto next = outgoing_.begin(); next != outgoing_.end() && count + 2 <= iovecs.size();
          ++next) {
       add({next->header.data(), next->header_bytes});
       add(next->body.view());
     }
     msghdr message{};
-    message.msg_iov = vectors.data();
+    message.msg_iov = iovecs.data();
     message.msg_iovlen = count;
     const ssize_t size = ::sendmsg(socket_.native_handle(), &message, MSG_NOSIGNAL | MSG_DONTWAIT);
     if (size >= 0) {
-      sent(static_cast<size_t>(size));
+      on_sent(static_cast<size_t>(size));
     } else if (errno == EAGAIN || errno == EWOULDBLOCK) {
       writing_ = true;
       socket_.async_wait(Socket::wait_write, [self = shared_from_this()](const error_code&) {
@@ -366,23 +368,23 @@ void PeerLink::flush_tls() {
                         return;
                       }
                       if (error) {
-                        self->end(CloseReason::kBroken);
+                        self->close_and_notify(CloseReason::kBroken);
                         return;
                       }
-                      ++self->setup_.counters.writes;
-                      self->setup_.counters.bytes_sent += size;
+                      ++self->options_.counters.writes;
+                      self->options_.counters.bytes_sent += size;
                       self->queued_bytes_ -= size;
                       self->flush();
                     });
 }
 
-void PeerLink::sent(size_t size) {
-  ++setup_.counters.writes;
-  setup_.counters.bytes_sent += size;
+void PeerLink::on_sent(size_t size) {
+  ++options_.counters.writes;
+  options_.counters.bytes_sent += size;
   queued_bytes_ -= size;
-  sent_of_first_ += size;
-  while (!outgoing_.empty() && sent_of_first_ >= outgoing_.front().size()) {
-    sent_of_first_ -= outgoing_.front().size();
+  front_sent_bytes_ += size;
+  while (!outgoing_.empty() && front_sent_bytes_ >= outgoing_.front().size()) {
+    front_sent_bytes_ -= outgoing_.front().size();
     outgoing_.pop_front();
   }
 }
@@ -391,11 +393,11 @@ void PeerLink::tick(int silent_ticks_max) {
   if (state_ != State::kUp) {
     return;
   }
-  if (std::exchange(heard_, false)) {
+  if (std::exchange(has_received_, false)) {
     silent_ticks_ = 0;
-    proven_ = true;
+    is_confirmed_ = true;
   } else if (++silent_ticks_ >= silent_ticks_max) {
-    end(CloseReason::kSilent);
+    close_and_notify(CloseReason::kSilent);
     return;
   }
   if (!std::exchange(has_sent_, false) && outgoing_.empty()) {
@@ -406,24 +408,24 @@ void PeerLink::tick(int silent_ticks_max) {
 }
 
 void PeerLink::close() {
-  owner_ = nullptr;
-  shut();
+  delegate_ = nullptr;
+  close_socket();
 }
 
-void PeerLink::end(CloseReason reason) {
+void PeerLink::close_and_notify(CloseReason reason) {
   if (state_ == State::kClosed) {
     return;
   }
   const auto self = shared_from_this();
-  shut();
-  if (LinkDelegate* const owner = std::exchange(owner_, nullptr); owner != nullptr) {
-    owner->on_closed(*this, reason);
+  close_socket();
+  if (LinkDelegate* const delegate = std::exchange(delegate_, nullptr); delegate != nullptr) {
+    delegate->on_closed(*this, reason);
   }
 }
 
-void PeerLink::shut() {
+void PeerLink::close_socket() {
   state_ = State::kClosed;
-  setup_.loop.cancel(std::exchange(deadline_, env::TimerId::kNone));
+  options_.loop.cancel(std::exchange(deadline_, env::TimerId::kNone));
   if (ticket_ != nullptr) {
     ticket_->release();
   }
@@ -432,14 +434,14 @@ void PeerLink::shut() {
   socket_.close(ignored);
   outgoing_.clear();
   queued_bytes_ = 0;
-  sent_of_first_ = 0;
+  front_sent_bytes_ = 0;
 }
 
 namespace ssl = boost::asio::ssl;
 
 namespace {
 
-bool names_node(X509* certificate, NodeId node) {
+bool is_certificate_for(X509* certificate, NodeId node) {
   const auto names = [certificate](uint32_t number) {
     const std::string name = "node-" + std::to_string(number);
     return ::X509_check_host(certificate, name.data(), name.size(),
@@ -453,7 +455,7 @@ bool names_node(X509* certificate, NodeId node) {
 
 }  // namespace
 
-Result<std::shared_ptr<ssl::context>> make_tls(const TlsFiles& files) {
+Result<std::shared_ptr<ssl::context>> make_tls_context(const TlsFiles& files) {
   const auto context = std::make_shared<ssl::context>(ssl::context::tls);
   SSL_CTX_set_min_proto_version(context->native_handle(), TLS1_3_VERSION);
   RETURN_IF_ERROR(login::allow_only_cheap_key_exchanges(context->native_handle()));
@@ -462,36 +464,36 @@ Result<std::shared_ptr<ssl::context>> make_tls(const TlsFiles& files) {
   SSL_CTX_set_session_cache_mode(context->native_handle(), SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context->native_handle(), 0);
   boost::system::error_code error;
-  const auto failed = [&error](const std::string& what, const std::string& file) {
+  const auto make_error = [&error](const std::string& what, const std::string& file) {
     return Status(Code::kInvalidArgument, what + " " + file + ": " + error.message());
   };
   context->set_verify_mode(ssl::verify_peer | ssl::verify_fail_if_no_peer_cert, error);
   if (!error) {
-    context->load_verify_file(files.authority, error);
+    context->load_verify_file(files.ca_file, error);
   }
   if (error) {
-    return failed("certificate authority", files.authority);
+    return make_error("certificate authority", files.ca_file);
   }
   context->use_certificate_chain_file(files.certificate, error);
   if (error) {
-    return failed("certificate", files.certificate);
+    return make_error("certificate", files.certificate);
   }
   context->use_private_key_file(files.key, ssl::context::pem, error);
   if (error) {
-    return failed("private key", files.key);
+    return make_error("private key", files.key);
   }
   return context;
 }
 
-bool certificate_names(SSL* connection, NodeId node) {
+bool is_peer_certificate_for(SSL* connection, NodeId node) {
   X509* const certificate = ::SSL_get0_peer_certificate(connection);
-  return certificate != nullptr && names_node(certificate, node);
+  return certificate != nullptr && is_certificate_for(certificate, node);
 }
 
 Status check_own_certificate(ssl::context& context, NodeId node) {
   SSL_CTX* const native = context.native_handle();
   X509* const certificate = ::SSL_CTX_get0_certificate(native);
-  if (!names_node(certificate, node)) {
+  if (!is_certificate_for(certificate, node)) {
     return Status(Code::kInvalidArgument, "it does not name node-" + std::to_string(node.value()));
   }
   STACK_OF(X509)* chain = nullptr;

@@ -67,7 +67,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   using TlsContext = std::shared_ptr<boost::asio::ssl::context>;
   struct LinkOptions {
     Loop& loop;
-    LinkDelegate& owner;
+    LinkDelegate& delegate;
     Net::Counters& counters;
     TlsContext tls;  // null without TLS
     Hello hello;     // the hello to send
@@ -75,41 +75,41 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
     Duration hello_timeout;
   };
 
-  PeerLink(LinkOptions setup, Socket socket, bool dialled);
+  PeerLink(LinkOptions options, Socket socket, bool dialled);
   ~PeerLink();
 
   // Connects to host:port. The link is refused unless the node there identifies itself as `peer`.
   void dial(const std::string& host, uint16_t port, NodeId peer);
-  // The link counts against `logins` until the peer has identified itself.
-  void accept(login::Budget& logins);
+  // The link counts against `login_budget` until the peer has identified itself.
+  void accept(login::Budget& login_budget);
   // Closes the link without notifying the owner.
   void close();
   // Closes the link and reports `reason` to the owner's on_closed().
-  void end(CloseReason reason);
+  void close_and_notify(CloseReason reason);
 
   // Sends the handshake message (hello), which identifies this node and precedes all frames. A
   // non-empty `other` tells the peer that it is rejected because another process already uses its
   // node number. `other` is the address of that process.
-  void greet(const std::string& other = {});
+  void send_hello(const std::string& other = {});
   // With kFirst, a frame is queued ahead of all waiting frames, except earlier ones that were also
   // pushed with kFirst.
   enum class SendPriority : uint8_t { kInTurn, kFirst };
-  void push(std::string frame, SendPriority order = SendPriority::kInTurn);
+  void push(std::string frame, SendPriority priority = SendPriority::kInTurn);
   // Writes the queued frames. Never invokes a LinkDelegate callback.
   void flush();
   // Called once per keepalive interval. Sends a keepalive if nothing else was sent, and ends the
   // link after `silent_ticks_max` calls without any data from the other side.
   void tick(int silent_ticks_max);
 
-  [[nodiscard]] bool up() const { return state_ == State::kUp; }
+  [[nodiscard]] bool is_up() const { return state_ == State::kUp; }
   [[nodiscard]] bool dialled() const { return dialled_; }
   [[nodiscard]] NodeId peer() const { return peer_; }
-  [[nodiscard]] uint64_t process() const { return process_; }
+  [[nodiscard]] uint64_t peer_process_id() const { return peer_process_id_; }
   // "host:port" of the other end.
   [[nodiscard]] std::string address() const;
   [[nodiscard]] size_t queued_bytes() const { return queued_bytes_; }
   // Returns true if the link is known to work, because it has received data. Updated by tick().
-  [[nodiscard]] bool proven() const { return proven_; }
+  [[nodiscard]] bool is_confirmed() const { return is_confirmed_; }
   // Returns true if TLS is off, or if the peer's certificate was issued for `node`.
   [[nodiscard]] bool is_certified_as(NodeId node);
 
@@ -119,29 +119,29 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
     FrameHeader header;
     size_t header_bytes;  // 0 for the initial hello message, which has no frame header
     Buffer body;
-    SendPriority order = SendPriority::kInTurn;
+    SendPriority priority = SendPriority::kInTurn;
     [[nodiscard]] size_t size() const { return header_bytes + body.size(); }
   };
   using Endpoints = std::vector<boost::asio::ip::tcp::endpoint>;
 
   void start_deadline(Duration timeout);
   void connect(const Endpoints& endpoints);
-  void connected();
+  void on_connected();
   void handshake();
   void begin();
   void read();
   void on_read(const boost::system::error_code& error, size_t size);
-  [[nodiscard]] bool take_hello();
-  void take_frames();
-  void give_out_frames();
-  void shut();
+  [[nodiscard]] bool read_hello();
+  void read_frames();
+  void deliver_frames();
+  void close_socket();
   void queue(OutgoingFrame outgoing);
   void flush_plain();
   void flush_tls();
-  void sent(size_t size);
+  void on_sent(size_t size);
 
-  LinkOptions setup_;
-  LinkDelegate* owner_;  // nullptr once closed
+  LinkOptions options_;
+  LinkDelegate* delegate_;  // nullptr once closed
   Socket socket_;
   boost::asio::ip::tcp::resolver resolver_;
   std::shared_ptr<login::Ticket> ticket_;  // null if this node has dialled
@@ -150,29 +150,30 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   const bool dialled_;
   State state_ = State::kConnecting;
   NodeId peer_;
-  uint64_t process_ = 0;
+  uint64_t peer_process_id_ = 0;
   env::TimerId deadline_ = env::TimerId::kNone;
 
-  FrameBuffer received_;
+  FrameBuffer receive_buffer_;
   std::deque<OutgoingFrame> outgoing_;
-  size_t sent_of_first_ = 0;
+  size_t front_sent_bytes_ = 0;
   size_t queued_bytes_ = 0;
   std::string tls_record_;  // the bytes of the TLS write in progress
   bool writing_ = false;    // true while the socket is full or a TLS write is in progress
   bool has_sent_ = false;   // something was queued since the last tick
-  bool heard_ = false;
-  bool proven_ = false;
+  bool has_received_ = false;
+  bool is_confirmed_ = false;
   int silent_ticks_ = 0;
 };
 
 // TLS between nodes is mutual: both sides present a certificate signed by the cluster's CA. Node 7
 // is only accepted if its certificate names "node-7".
 
-[[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls(const TlsFiles& files);
+[[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls_context(
+    const TlsFiles& files);
 
 // True if the peer's certificate contains the name of `node`, such as "node-7", either as a DNS
 // subject alternative name or as the common name.
-[[nodiscard]] bool certificate_names(SSL* connection, NodeId node);
+[[nodiscard]] bool is_peer_certificate_for(SSL* connection, NodeId node);
 
 // Fails if other nodes would reject the certificate in `context` as proof of this node's identity.
 [[nodiscard]] Status check_own_certificate(boost::asio::ssl::context& context, NodeId node);

@@ -48,11 +48,11 @@ constexpr uint32_t kYieldsToSkip = 1024;
 // Returns the flag that a thread must hold while it busy-polls. Only one thread per process may
 // busy-poll at a time, because polling occupies a processor that other threads may need.
 std::atomic_flag& spin_permit() {
-  static std::atomic_flag taken;
-  return taken;
+  static std::atomic_flag permit;
+  return permit;
 }
 
-int checked(int descriptor) {
+int check_descriptor(int descriptor) {
   ASSERT(descriptor >= 0, "cannot create a file descriptor for the event loop");
   return descriptor;
 }
@@ -84,14 +84,14 @@ asio::io_context& with_reactor(asio::io_context& context, Loop& loop, bool is_sh
 struct Loop::Reactor {
   explicit Reactor(Loop& loop)
       : wake(with_reactor(context, loop, loop.options_.is_shared),
-             checked(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))) {}
+             check_descriptor(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))) {}
 
   // The argument 1 is Asio's concurrency hint: only one thread runs this context. Other threads may
   // still post to it.
   asio::io_context context{1};
   asio::posix::stream_descriptor wake;
   asio::posix::stream_descriptor alarm{
-      context, checked(::timerfd_create(kInstantClock, TFD_NONBLOCK | TFD_CLOEXEC))};
+      context, check_descriptor(::timerfd_create(kInstantClock, TFD_NONBLOCK | TFD_CLOEXEC))};
   uint64_t wake_count = 0;
   uint64_t alarm_count = 0;
 };
@@ -114,7 +114,7 @@ void Loop::run() {
     if (std::exchange(stop_, false)) {
       return;
     }
-    if (idle()) {
+    if (is_idle()) {
       wait();
     }
   }
@@ -128,27 +128,27 @@ void Loop::stop() {
 void Loop::turn() {
   ++counters_.turns;
   const Instant begin = clock_.now();
-  take_in(begin);
-  const Instant taken_in = clock_.now();
+  poll_input(begin);
+  const Instant input_done_at = clock_.now();
   fire_timers();
   run_posts();
   run_phase(Phase::kStep);
   run_phase(Phase::kSubmit);
   run_phase(Phase::kSend);
-  const Instant sent = clock_.now();
-  counters_.busy = counters_.busy + (sent - begin);
-  const bool has_disk_work = awaits(Phase::kDisk);
+  const Instant sent_at = clock_.now();
+  counters_.busy = counters_.busy + (sent_at - begin);
+  const bool has_disk_work = has_deferred(Phase::kDisk);
   run_phase(Phase::kDisk);
-  others_took_ = (has_disk_work ? clock_.now() : sent) - taken_in;
+  non_input_time_ = (has_disk_work ? clock_.now() : sent_at) - input_done_at;
   yield_if_asked();
 }
 
-void Loop::take_in(Instant begin) {
-  take_in_end_ = begin + kTakeInMax;
-  clients_until_ = begin + std::clamp(others_took_, kClientsMin, kTakeInMax);
+void Loop::poll_input(Instant begin) {
+  input_deadline_ = begin + kTakeInMax;
+  client_deadline_ = begin + std::clamp(non_input_time_, kClientsMin, kTakeInMax);
   for (int i = 0; i < kHandlersPerTurn && reactor_->context.poll_one() > 0; ++i) {
     ++counters_.handlers;
-    if (clock_.now() >= std::min(clients_until_, take_in_end_)) {
+    if (clock_.now() >= std::min(client_deadline_, input_deadline_)) {
       break;
     }
   }
@@ -175,10 +175,10 @@ void Loop::run_posts() {
   {
     const std::lock_guard lock(mutex_);
     counters_.wakes = wakes_;
-    if (posts_.empty()) {
+    if (posted_.empty()) {
       return;
     }
-    running_.swap(posts_);
+    running_.swap(posted_);
   }
   for (Callback& callback : running_) {
     callback();
@@ -199,7 +199,7 @@ void Loop::run_phase(Phase phase) {
 }
 
 void Loop::yield_if_asked() {
-  if (!std::exchange(gives_way_, false)) {
+  if (!std::exchange(yield_requested_, false)) {
     return;
   }
   if (yields_to_skip_ > 0) {
@@ -223,7 +223,7 @@ bool Loop::yield() {
   return false;
 }
 
-bool Loop::idle() const {
+bool Loop::is_idle() const {
   for (const std::vector<Callback>& deferred : deferred_) {
     if (!deferred.empty()) {
       return false;
@@ -238,9 +238,9 @@ void Loop::wait() {
   }
   arm_alarm();
   {
-    // Checking posts_ and setting asleep_ under one lock prevents a lost wake-up.
+    // Checking posted_ and setting asleep_ under one lock prevents a lost wake-up.
     const std::lock_guard lock(mutex_);
-    if (!posts_.empty()) {
+    if (!posted_.empty()) {
       return;
     }
     asleep_ = true;
@@ -290,7 +290,7 @@ bool Loop::spin() {
 
 bool Loop::anything_posted() {
   const std::lock_guard lock(mutex_);
-  return !posts_.empty();
+  return !posted_.empty();
 }
 
 env::TimerId Loop::start(Instant when, Callback callback) {
@@ -303,7 +303,7 @@ void Loop::post(Callback callback) {
   bool wake = false;
   {
     const std::lock_guard lock(mutex_);
-    posts_.push_back(std::move(callback));
+    posted_.push_back(std::move(callback));
     wake = std::exchange(asleep_, false);
     if (wake) {
       ++wakes_;

@@ -9,7 +9,7 @@
 //   submit       asynchronous disk work, in one submission
 //   send         the frames queued in this turn, with one system call per peer
 //   disk         blocking disk work: one write and one sync
-//   yield        if env::Timer::give_way() was called
+//   yield        if env::Timer::request_yield() was called
 //   wait         if nothing is due: polls for Options::spin, and then sleeps in the kernel
 //
 // This order holds no matter in which order the work was queued. As a result, the disk works while
@@ -57,9 +57,9 @@ class TimerQueue {
   using Callback = env::Timer::Callback;
 
   env::TimerId add(Instant when, Callback callback) {
-    const uint32_t slot = take_slot();
+    const uint32_t slot = allocate_slot();
     slots_[slot].callback = std::move(callback);
-    heap_.push_back(Key{when, ++added_, slot});
+    heap_.push_back(Key{when, ++last_sequence_, slot});
     sift_up(heap_.size() - 1);
     return env::TimerId{uint64_t{slots_[slot].generation} << 32 | slot};
   }
@@ -72,7 +72,7 @@ class TimerQueue {
       return false;
     }
     const Callback dropped = std::move(slots_[slot].callback);
-    erase(slots_[slot].place);
+    erase(slots_[slot].heap_index);
     free_slot(slot);
     return true;
   }
@@ -112,77 +112,77 @@ class TimerQueue {
   struct Slot {
     Callback callback;
     uint32_t generation = 1;  // never 0, so that no id equals TimerId::kNone
-    uint32_t place = 0;
+    uint32_t heap_index = 0;
   };
 
-  uint32_t take_slot() {
-    if (free_.empty()) {
+  uint32_t allocate_slot() {
+    if (free_slots_.empty()) {
       slots_.emplace_back();
       return static_cast<uint32_t>(slots_.size() - 1);
     }
-    const uint32_t slot = free_.back();
-    free_.pop_back();
+    const uint32_t slot = free_slots_.back();
+    free_slots_.pop_back();
     return slot;
   }
 
   void free_slot(uint32_t slot) {
     uint32_t& generation = slots_[slot].generation;
     generation = generation == UINT32_MAX ? 1 : generation + 1;
-    free_.push_back(slot);
+    free_slots_.push_back(slot);
   }
 
-  void put(size_t place, const Key& key) {
-    heap_[place] = key;
-    slots_[key.slot].place = static_cast<uint32_t>(place);
+  void put(size_t index, const Key& key) {
+    heap_[index] = key;
+    slots_[key.slot].heap_index = static_cast<uint32_t>(index);
   }
 
-  void sift_up(size_t place) {
-    const Key key = heap_[place];
-    while (place > 0 && key < heap_[(place - 1) / 4]) {
-      put(place, heap_[(place - 1) / 4]);
-      place = (place - 1) / 4;
+  void sift_up(size_t index) {
+    const Key key = heap_[index];
+    while (index > 0 && key < heap_[(index - 1) / 4]) {
+      put(index, heap_[(index - 1) / 4]);
+      index = (index - 1) / 4;
     }
-    put(place, key);
+    put(index, key);
   }
 
-  void sift_down(size_t place) {
-    const Key key = heap_[place];
+  void sift_down(size_t index) {
+    const Key key = heap_[index];
     while (true) {
-      const size_t first = place * 4 + 1;
+      const size_t first = index * 4 + 1;
       if (first >= heap_.size()) {
         break;
       }
-      size_t least = first;
+      size_t smallest = first;
       for (size_t child = first + 1; child < first + 4 && child < heap_.size(); ++child) {
-        if (heap_[child] < heap_[least]) {
-          least = child;
+        if (heap_[child] < heap_[smallest]) {
+          smallest = child;
         }
       }
-      if (!(heap_[least] < key)) {
+      if (!(heap_[smallest] < key)) {
         break;
       }
-      put(place, heap_[least]);
-      place = least;
+      put(index, heap_[smallest]);
+      index = smallest;
     }
-    put(place, key);
+    put(index, key);
   }
 
-  void erase(size_t place) {
-    ASSERT(place < heap_.size());
+  void erase(size_t index) {
+    ASSERT(index < heap_.size());
     const Key last = heap_.back();
     heap_.pop_back();
-    if (place == heap_.size()) {
+    if (index == heap_.size()) {
       return;
     }
-    put(place, last);
-    sift_down(place);
-    sift_up(slots_[last.slot].place);
+    put(index, last);
+    sift_down(index);
+    sift_up(slots_[last.slot].heap_index);
   }
 
   std::vector<Key> heap_;
   std::vector<Slot> slots_;
-  std::vector<uint32_t> free_;
-  uint64_t added_ = 0;
+  std::vector<uint32_t> free_slots_;
+  uint64_t last_sequence_ = 0;
 };
 
 class Loop final : public env::Timer {
@@ -203,7 +203,7 @@ class Loop final : public env::Timer {
     uint64_t turns = 0;
     uint64_t waits = 0;     // turns that ended asleep in the kernel
     uint64_t spins = 0;     // turns that ended by polling
-    uint64_t yields = 0;    // CPU yields requested by give_way()
+    uint64_t yields = 0;    // CPU yields requested by request_yield()
     uint64_t handlers = 0;  // handlers run for sockets and other descriptors
     uint64_t timers = 0;
     uint64_t wakes = 0;  // how often post() had to wake the sleeping loop
@@ -229,14 +229,14 @@ class Loop final : public env::Timer {
   env::TimerId start(Instant when, Callback callback) override;
   void cancel(env::TimerId id) override;
   void defer(Callback callback) override { defer(Phase::kStep, std::move(callback)); }
-  void give_way() override { gives_way_ = true; }
+  void request_yield() override { yield_requested_ = true; }
   void post(Callback callback) override;
   // Like defer() above, but runs the callback in the given phase of the iteration.
   void defer(Phase phase, Callback callback) {
     deferred_[static_cast<size_t>(phase)].push_back(std::move(callback));
   }
   // True if any callback is queued for the given phase.
-  [[nodiscard]] bool awaits(Phase phase) const {
+  [[nodiscard]] bool has_deferred(Phase phase) const {
     return !deferred_[static_cast<size_t>(phase)].empty();
   }
 
@@ -250,10 +250,10 @@ class Loop final : public env::Timer {
     if (!lock.owns_lock()) {
       return;
     }
-    const bool was_idle = idle();
+    const bool was_idle = is_idle();
     const Instant next_timer = timers_.next();
     action();
-    if (was_idle && (!idle() || timers_.next() < next_timer)) {
+    if (was_idle && (!is_idle() || timers_.next() < next_timer)) {
       post([] {});  // a sleeping loop would not notice its new work
     }
   }
@@ -269,10 +269,10 @@ class Loop final : public env::Timer {
   // Returns true if this iteration has used up its time for input, or if the loop has not started.
   // A long-running input handler checks this regularly. On true, the handler stops and posts its
   // remaining work to context().
-  [[nodiscard]] bool took_enough() const { return clock_.now() >= take_in_end_; }
+  [[nodiscard]] bool is_input_budget_spent() const { return clock_.now() >= input_deadline_; }
   // Each iteration has a time budget for client input. This extends that budget by `time`, which
   // the caller has spent on frames from other nodes and not on clients.
-  void took_for_peers(Duration time) { clients_until_ = clients_until_ + time; }
+  void extend_client_budget(Duration time) { client_deadline_ = client_deadline_ + time; }
 
   [[nodiscard]] boost::asio::io_context& context();
   [[nodiscard]] const Clock& clock() const { return clock_; }
@@ -292,11 +292,11 @@ class Loop final : public env::Timer {
       objects_mutex_.unlock_for_loop();
     }
   }
-  void take_in(Instant begin);
+  void poll_input(Instant begin);
   void fire_timers();
   void run_posts();
   void run_phase(Phase phase);
-  [[nodiscard]] bool idle() const;
+  [[nodiscard]] bool is_idle() const;
   // Blocks until there is input, a timer is due or a callback is posted.
   void wait();
   [[nodiscard]] bool spin();
@@ -315,21 +315,21 @@ class Loop final : public env::Timer {
   // The time for which the kernel's timer is set. It may be earlier than the first timer in
   // timers_, but is never later while the loop sleeps.
   Instant alarm_ = Instant::never();
-  Instant clients_until_;
-  Instant take_in_end_;
-  Duration others_took_;  // the duration of the last iteration, without its input phase
+  Instant client_deadline_;
+  Instant input_deadline_;
+  Duration non_input_time_;  // the duration of the last iteration, without its input phase
   std::array<std::vector<Callback>, 4> deferred_;
   std::vector<Callback> running_;  // the callbacks being run; reused for its capacity
   Counters counters_;
   int spin_score_;
   uint32_t spins_skipped_ = 0;
-  bool gives_way_ = false;
+  bool yield_requested_ = false;
   uint32_t yields_to_skip_ = 0;
   bool stop_ = false;
   LoopMutex objects_mutex_;  // used only if Options::is_shared
 
   std::mutex mutex_;  // guards the members below, which other threads access
-  std::vector<Callback> posts_;
+  std::vector<Callback> posted_;
   uint64_t wakes_ = 0;
   bool asleep_ = false;  // true if the next post() must wake the loop
 };

@@ -92,7 +92,7 @@ TEST(Loop, heavy_input_does_not_starve_the_other_phases_of_an_iteration) {
   size_t handled_at_step = 0;
   for (int i = 0; i < 50; ++i) {
     boost::asio::post(loop.context(), [&] {
-      EXPECT_FALSE(loop.took_enough());
+      EXPECT_FALSE(loop.is_input_budget_spent());
       work(loop, Duration::millis(2));
       ++handled;
     });
@@ -139,7 +139,7 @@ TEST(Loop, peer_input_has_its_own_time_limit_separate_from_that_of_clients) {
   const auto handler = [&] {
     const Instant begin = loop.clock().now();
     work(loop, Duration::millis(1));
-    loop.took_for_peers(loop.clock().now() - begin);
+    loop.extend_client_budget(loop.clock().now() - begin);
   };
   const size_t max = handled_per_turn_max(loop, handler, [] {});
   EXPECT_GT(max, 10u);
@@ -299,8 +299,8 @@ TEST(Loop, the_loop_yields_the_cpu_once_per_iteration_that_requests_it) {
   loop.turn();
   EXPECT_EQ(loop.counters().yields, 0U);
   loop.defer([&] {
-    loop.give_way();
-    loop.give_way();
+    loop.request_yield();
+    loop.request_yield();
   });
   loop.turn();
   loop.turn();

@@ -75,20 +75,21 @@ class Net::Core final : public LinkDelegate {
   Core(Loop& loop, Options options)
       : loop_(loop),
         options_(std::move(options)),
-        process_(random_number()),
-        begun_(loop.clock().now()),
-        prng_(process_),
+        process_id_(random_number()),
+        started_at_(loop.clock().now()),
+        prng_(process_id_),
         acceptor_(loop.context()),
-        logins_(loop.clock(), loop,
-                {.connections_max = limits::kGreetingLinksMax,
-                 .timeout = options_.connect_timeout * (options_.tls ? kTlsTimeoutFactor : 1)}) {}
+        login_budget_(
+            loop.clock(), loop,
+            {.connections_max = limits::kGreetingLinksMax,
+             .timeout = options_.connect_timeout * (options_.tls ? kTlsTimeoutFactor : 1)}) {}
   ~Core() override;
 
   [[nodiscard]] Status open();
   [[nodiscard]] Status load_tls();
   void set_peer(NodeId id, const std::string& address);
   void remove_peer(NodeId id);
-  bool send(NodeId id, std::string frame, PeerLink::SendPriority order);
+  bool send(NodeId id, std::string frame, PeerLink::SendPriority priority);
 
   [[nodiscard]] std::optional<CloseReason> on_hello(PeerLink& link, const Hello& hello) override;
   void on_up(PeerLink& link) override;
@@ -97,15 +98,16 @@ class Net::Core final : public LinkDelegate {
 
   struct Peer {
     std::string address;             // empty if the peer is only known from its own connection
-    std::string other_address;       // an alternative address; either one may be stale
+    std::string alternate_address;   // an alternative address; either one may be stale
     std::shared_ptr<PeerLink> link;  // the established connection, or null
     std::shared_ptr<PeerLink> dialing;
-    Duration redial;  // the next backoff delay, before jitter
+    Duration redial_delay;  // the next backoff delay, before jitter
     env::TimerId redial_timer = env::TimerId::kNone;
     // A peer rejects this process if another process with the same node number is connected to it.
-    // `other` is then the address of that process, and `other_at` the time of the rejection.
-    std::string other = {};
-    Instant other_at = {};
+    // `duplicate_address` is then the address of that process, and `rejected_at` the time of the
+    // rejection.
+    std::string duplicate_address = {};
+    Instant rejected_at = {};
   };
   // Returns a peer that has recently rejected this process for using the same node number as
   // another process. Returns null if there is no such peer.
@@ -113,18 +115,18 @@ class Net::Core final : public LinkDelegate {
 
   Loop& loop_;
   Options options_;
-  const uint64_t process_;
-  const Instant begun_;
+  const uint64_t process_id_;
+  const Instant started_at_;
   Prng prng_;
   env::NetHandler* handler_ = nullptr;
   std::map<NodeId, Peer> peers_;
   Net::Counters counters_;
   tcp::acceptor acceptor_;
-  login::Budget logins_;
+  login::Budget login_budget_;
 
  private:
   [[nodiscard]] Status listen();
-  [[nodiscard]] PeerLink::LinkOptions setup(NodeId to);
+  [[nodiscard]] PeerLink::LinkOptions link_options(NodeId to);
   void accept();
   void on_accept(const error_code& error, tcp::socket socket);
   void accept_batch(tcp::socket socket);
@@ -132,23 +134,23 @@ class Net::Core final : public LinkDelegate {
   void redial(NodeId id, Peer& peer);
   void dial(NodeId id);
   void close_all_of(Peer& peer);
-  [[nodiscard]] std::optional<CloseReason> check(PeerLink& link, const Hello& hello) const;
+  [[nodiscard]] std::optional<CloseReason> check_hello(PeerLink& link, const Hello& hello) const;
   [[nodiscard]] bool newer_wins(const PeerLink& older, const PeerLink& newer,
                                 const Hello& hello) const;
-  [[nodiscard]] std::shared_ptr<PeerLink> take_greeting(PeerLink& link);
-  void withdraw();
+  [[nodiscard]] std::shared_ptr<PeerLink> take_handshaking(PeerLink& link);
+  void close_all_links();
   void count(CloseReason end);
-  void tell(NodeId peer, bool up);
+  void notify_link_state(NodeId peer, bool up);
   void flush();
   void tick();
 
   // Accepted connections whose peer has not yet identified itself.
-  std::vector<std::shared_ptr<PeerLink>> greeting_;
+  std::vector<std::shared_ptr<PeerLink>> handshaking_;
   // Two processes may be started with the same node number by mistake. This flag is true once this
   // process has had a working link and no peer has rejected it for a while. The process then counts
   // as the rightful user of its node number. If a peer later reports that number as a duplicate,
   // the links to the other peers stay open.
-  bool settled_ = false;
+  bool is_id_confirmed_ = false;
   std::shared_ptr<asio::ssl::context> tls_;
   std::vector<std::shared_ptr<PeerLink>> unflushed_;
   env::TimerId tick_timer_ = env::TimerId::kNone;
@@ -162,7 +164,7 @@ Net::Core::~Core() {
   for (auto& [id, peer] : peers_) {
     close_all_of(peer);
   }
-  for (const std::shared_ptr<PeerLink>& link : greeting_) {
+  for (const std::shared_ptr<PeerLink>& link : handshaking_) {
     link->close();
   }
 }
@@ -172,16 +174,16 @@ Status Net::Core::open() {
     return Status(Code::kInvalidArgument, "the node number must be above zero");
   }
   RETURN_IF_ERROR(load_tls());
-  if (!options_.listen.empty()) {
+  if (!options_.listen_address.empty()) {
     RETURN_IF_ERROR(listen());
   }
-  tick_timer_ = loop_.start(loop_.clock().now() + options_.keepalive, [this] { tick(); });
+  tick_timer_ = loop_.start(loop_.clock().now() + options_.keepalive_interval, [this] { tick(); });
   return {};
 }
 
 Status Net::Core::load_tls() {
   if (options_.tls.has_value()) {
-    Result<std::shared_ptr<asio::ssl::context>> tls = make_tls(*options_.tls);
+    Result<std::shared_ptr<asio::ssl::context>> tls = make_tls_context(*options_.tls);
     RETURN_IF_ERROR(tls);
     tls_ = std::move(tls).value();
   }
@@ -189,7 +191,7 @@ Status Net::Core::load_tls() {
 }
 
 Status Net::Core::listen() {
-  const Result<Address> address = parse_address(options_.listen);
+  const Result<Address> address = parse_address(options_.listen_address);
   RETURN_IF_ERROR(address);
   error_code error;
   tcp::resolver resolver(loop_.context());
@@ -207,7 +209,8 @@ Status Net::Core::listen() {
     }
   }
   if (error) {
-    return Status(Code::kUnavailable, "listen on " + options_.listen + ": " + error.message());
+    return Status(Code::kUnavailable,
+                  "listen on " + options_.listen_address + ": " + error.message());
   }
   accept();
   return {};
@@ -225,7 +228,7 @@ void Net::Core::on_accept(const error_code& error, tcp::socket socket) {
   }
   Duration pause = kAcceptRetry;
   if (!error) {
-    pause = logins_.meter_accepts([&] { accept_batch(std::move(socket)); });
+    pause = login_budget_.meter_accepts([&] { accept_batch(std::move(socket)); });
   }
   accept_timer_ = loop_.start(loop_.clock().now() + pause, [this] { accept(); });
 }
@@ -235,19 +238,19 @@ void Net::Core::accept_batch(tcp::socket socket) {
   error_code error;
   acceptor_.non_blocking(true, error);
   for (size_t left = limits::kGreetingLinksMax / 4; !error; socket = acceptor_.accept(error)) {
-    const auto link = std::make_shared<PeerLink>(setup(NodeId()), std::move(socket), false);
-    greeting_.push_back(link);
-    link->accept(logins_);
+    const auto link = std::make_shared<PeerLink>(link_options(NodeId()), std::move(socket), false);
+    handshaking_.push_back(link);
+    link->accept(login_budget_);
     if (--left == 0) {
       return;
     }
   }
 }
 
-PeerLink::LinkOptions Net::Core::setup(NodeId to) {
-  const Hello hello{kWireVersion, options_.cluster, process_, options_.self, to};
+PeerLink::LinkOptions Net::Core::link_options(NodeId to) {
+  const Hello hello{kWireVersion, options_.cluster_id, process_id_, options_.self, to};
   return PeerLink::LinkOptions{
-      loop_, *this, counters_, tls_, hello, options_.connect_timeout, logins_.timeout()};
+      loop_, *this, counters_, tls_, hello, options_.connect_timeout, login_budget_.timeout()};
 }
 
 void Net::Core::set_peer(NodeId id, const std::string& address) {
@@ -260,11 +263,11 @@ void Net::Core::set_peer(NodeId id, const std::string& address) {
     return;
   }
   if (peer.dialing != nullptr) {
-    peer.other_address = address;  // tried next if the current attempt fails
+    peer.alternate_address = address;  // tried next if the current attempt fails
     return;
   }
-  peer.other_address = std::exchange(peer.address, address);
-  peer.redial = options_.redial_min;
+  peer.alternate_address = std::exchange(peer.address, address);
+  peer.redial_delay = options_.redial_min;
   if (peer.link == nullptr && peer.dialing == nullptr) {
     dial_later(id, peer, options_.self < id ? Duration() : kHigherNumberWaits);
   }
@@ -296,8 +299,8 @@ void Net::Core::redial(NodeId id, Peer& peer) {
   if (peer.address.empty() || peer.link != nullptr || peer.dialing != nullptr) {
     return;
   }
-  const Duration pause = jittered(peer.redial, prng_);
-  peer.redial = std::min(peer.redial * 2, options_.redial_max);
+  const Duration pause = jittered(peer.redial_delay, prng_);
+  peer.redial_delay = std::min(peer.redial_delay * 2, options_.redial_max);
   dial_later(id, peer, options_.self < id ? pause : pause + kHigherNumberWaits);
 }
 
@@ -312,18 +315,18 @@ void Net::Core::dial(NodeId id) {
     redial(id, peer);
     return;
   }
-  peer.dialing = std::make_shared<PeerLink>(setup(id), tcp::socket(loop_.context()), true);
+  peer.dialing = std::make_shared<PeerLink>(link_options(id), tcp::socket(loop_.context()), true);
   const std::shared_ptr<PeerLink> link = peer.dialing;
   link->dial(address->host, address->port, id);
 }
 
-std::optional<CloseReason> Net::Core::check(PeerLink& link, const Hello& hello) const {
+std::optional<CloseReason> Net::Core::check_hello(PeerLink& link, const Hello& hello) const {
   const bool same_cluster =
-      hello.cluster == options_.cluster || hello.cluster == 0 || options_.cluster == 0;
-  const bool right_node = !hello.from.none() && hello.from != options_.self &&
-                          (hello.to.none() || hello.to == options_.self) &&
-                          (!link.dialled() || hello.from == link.peer());
-  if (hello.version != kWireVersion || !same_cluster || !right_node) {
+      hello.cluster_id == options_.cluster_id || hello.cluster_id == 0 || options_.cluster_id == 0;
+  const bool is_expected_node = !hello.from.none() && hello.from != options_.self &&
+                                (hello.to.none() || hello.to == options_.self) &&
+                                (!link.dialled() || hello.from == link.peer());
+  if (hello.version != kWireVersion || !same_cluster || !is_expected_node) {
     return CloseReason::kRefused;
   }
   if (!link.is_certified_as(hello.from)) {
@@ -343,40 +346,40 @@ bool Net::Core::newer_wins(const PeerLink& older, const PeerLink& newer, const H
   return same_dialler || lower_dialled;
 }
 
-std::shared_ptr<PeerLink> Net::Core::take_greeting(PeerLink& link) {
-  const auto found = std::find_if(greeting_.begin(), greeting_.end(),
+std::shared_ptr<PeerLink> Net::Core::take_handshaking(PeerLink& link) {
+  const auto found = std::find_if(handshaking_.begin(), handshaking_.end(),
                                   [&](const auto& each) { return each.get() == &link; });
-  if (found == greeting_.end()) {
+  if (found == handshaking_.end()) {
     return nullptr;
   }
   std::shared_ptr<PeerLink> taken = std::move(*found);
-  greeting_.erase(found);
+  handshaking_.erase(found);
   return taken;
 }
 
 std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hello) {
-  if (const std::optional<CloseReason> refusal = check(link, hello)) {
+  if (const std::optional<CloseReason> refusal = check_hello(link, hello)) {
     return refusal;
   }
   Peer& peer = peers_[hello.from];
-  peer.other = hello.other;
-  if (!hello.other.empty()) {
-    peer.other_at = loop_.clock().now();
-    if (!settled_) {
-      withdraw();
+  peer.duplicate_address = hello.duplicate_address;
+  if (!hello.duplicate_address.empty()) {
+    peer.rejected_at = loop_.clock().now();
+    if (!is_id_confirmed_) {
+      close_all_links();
     }
     return CloseReason::kDuplicateId;
   }
-  if (!settled_ && rejecting_peer() != nullptr) {
+  if (!is_id_confirmed_ && rejecting_peer() != nullptr) {
     // Another peer has reported that our node number is already in use, so refuse this link too.
     return CloseReason::kDuplicateId;
   }
   std::shared_ptr<PeerLink> older = peer.link;
   // A second process claims this peer's node number. Keep the link to the first process, and send
   // the first process's address to the second.
-  if (older != nullptr && older->process() != hello.process) {
+  if (older != nullptr && older->peer_process_id() != hello.process_id) {
     if (!link.dialled()) {
-      link.greet(older->address());
+      link.send_hello(older->address());
     }
     return CloseReason::kDuplicateId;
   }
@@ -391,19 +394,19 @@ std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hell
   if (link.dialled()) {
     peer.link = std::exchange(peer.dialing, nullptr);
   } else {
-    peer.link = take_greeting(link);
+    peer.link = take_handshaking(link);
   }
   ASSERT(peer.link.get() == &link);
   loop_.cancel(std::exchange(peer.redial_timer, env::TimerId::kNone));
   if (older != nullptr) {
-    tell(hello.from, false);
+    notify_link_state(hello.from, false);
   }
   return std::nullopt;
 }
 
 void Net::Core::on_up(PeerLink& link) {
   ++counters_.links_up;
-  tell(link.peer(), true);
+  notify_link_state(link.peer(), true);
 }
 
 void Net::Core::on_frame(PeerLink& link, std::string_view frame) {
@@ -414,7 +417,7 @@ void Net::Core::on_frame(PeerLink& link, std::string_view frame) {
 
 void Net::Core::on_closed(PeerLink& link, CloseReason end) {
   count(end);
-  if (take_greeting(link) != nullptr) {
+  if (take_handshaking(link) != nullptr) {
     return;
   }
   const auto found = peers_.find(link.peer());
@@ -425,8 +428,8 @@ void Net::Core::on_closed(PeerLink& link, CloseReason end) {
   Peer& peer = found->second;
   if (peer.dialing.get() == &link) {
     peer.dialing = nullptr;
-    if (!peer.other_address.empty()) {
-      peer.address.swap(peer.other_address);
+    if (!peer.alternate_address.empty()) {
+      peer.address.swap(peer.alternate_address);
     }
     redial(id, peer);
   } else if (peer.link.get() == &link) {
@@ -437,7 +440,7 @@ void Net::Core::on_closed(PeerLink& link, CloseReason end) {
     } else {
       redial(id, peer);
     }
-    tell(id, false);
+    notify_link_state(id, false);
   }
 }
 
@@ -449,7 +452,7 @@ void Net::Core::count(CloseReason end) {
     case CloseReason::kDuplicate: ++counters_.links_replaced; return;
     case CloseReason::kDuplicateId: ++counters_.refused_duplicate_ids; return;
     case CloseReason::kTls: ++counters_.refused_tls; return;
-    case CloseReason::kSilent: ++counters_.silent; return;
+    case CloseReason::kSilent: ++counters_.idle_timeouts; return;
     case CloseReason::kCorrupt: ++counters_.corrupt; return;
     case CloseReason::kOversized: ++counters_.oversized; return;
   }
@@ -458,22 +461,22 @@ void Net::Core::count(CloseReason end) {
 const Net::Core::Peer* Net::Core::rejecting_peer() const {
   const Instant now = loop_.clock().now();
   for (const auto& [id, peer] : peers_) {
-    if (!peer.other.empty() && now - peer.other_at < kRefusalStands) {
+    if (!peer.duplicate_address.empty() && now - peer.rejected_at < kRefusalStands) {
       return &peer;
     }
   }
   return nullptr;
 }
 
-void Net::Core::tell(NodeId peer, bool up) {
+void Net::Core::notify_link_state(NodeId peer, bool up) {
   if (handler_ != nullptr) {
     handler_->on_link(peer, up);
   }
 }
 
-bool Net::Core::send(NodeId id, std::string frame, PeerLink::SendPriority order) {
+bool Net::Core::send(NodeId id, std::string frame, PeerLink::SendPriority priority) {
   const auto found = peers_.find(id);
-  if (found == peers_.end() || found->second.link == nullptr || !found->second.link->up()) {
+  if (found == peers_.end() || found->second.link == nullptr || !found->second.link->is_up()) {
     ++counters_.dropped_no_link;
     return false;
   }
@@ -486,7 +489,7 @@ bool Net::Core::send(NodeId id, std::string frame, PeerLink::SendPriority order)
     ++counters_.dropped_full;
     return false;
   }
-  link->push(std::move(frame), order);
+  link->push(std::move(frame), priority);
   // Frames are normally sent at the end of the loop's iteration. A large backlog suggests that this
   // iteration will be long, so send the backlog now to let the receiver start working on it.
   if (link->queued_bytes() >= limits::kFrameBytesTarget) {
@@ -511,7 +514,7 @@ void Net::Core::flush() {
 
 // Closes all links, because another process has this node's number. If each process stayed
 // connected to some of the peers, both would act as the same node.
-void Net::Core::withdraw() {
+void Net::Core::close_all_links() {
   std::vector<std::shared_ptr<PeerLink>> links;
   for (const auto& [id, peer] : peers_) {
     if (peer.link != nullptr) {
@@ -520,7 +523,7 @@ void Net::Core::withdraw() {
   }
   const ObjectLifetime::AliveToken alive = lifetime_.observe();
   for (const std::shared_ptr<PeerLink>& link : links) {
-    link->end(CloseReason::kDuplicateId);
+    link->close_and_notify(CloseReason::kDuplicateId);
     if (!alive) {
       return;
     }
@@ -532,7 +535,7 @@ void Net::Core::withdraw() {
 // but the interval only above 16. Nodes may briefly disagree about the cluster size, and this gap
 // keeps a node from using the short timeout while its peer already uses the long interval.
 void Net::Core::tick() {
-  const Duration pause = options_.keepalive * (peers_.size() > 16 ? 4 : 1);
+  const Duration pause = options_.keepalive_interval * (peers_.size() > 16 ? 4 : 1);
   const Duration timeout = options_.dead_after * (peers_.size() > 12 ? 4 : 1);
   tick_timer_ = loop_.start(loop_.clock().now() + pause, [this] { tick(); });
   const int64_t interval = std::max<int64_t>(pause.nanos(), 1);
@@ -541,10 +544,11 @@ void Net::Core::tick() {
   for (auto& [id, peer] : peers_) {
     if (peer.link != nullptr) {
       links.push_back(peer.link);
-      if (peer.link->proven()) {
-        peer.redial = options_.redial_min;
-        settled_ = settled_ ||
-                   (rejecting_peer() == nullptr && loop_.clock().now() - begun_ >= kRefusalStands);
+      if (peer.link->is_confirmed()) {
+        peer.redial_delay = options_.redial_min;
+        is_id_confirmed_ =
+            is_id_confirmed_ ||
+            (rejecting_peer() == nullptr && loop_.clock().now() - started_at_ >= kRefusalStands);
       }
     }
   }
@@ -574,30 +578,31 @@ bool Net::send(NodeId peer, std::string frame) {
   return core_->send(peer, std::move(frame), PeerLink::SendPriority::kInTurn);
 }
 
-bool Net::send_first(NodeId peer, std::string frame) {
+bool Net::send_urgent(NodeId peer, std::string frame) {
   return core_->send(peer, std::move(frame), PeerLink::SendPriority::kFirst);
 }
 
 size_t Net::queued_bytes(NodeId peer) const {
   const auto found = core_->peers_.find(peer);
-  const bool linked = found != core_->peers_.end() && found->second.link != nullptr;
-  if (!linked) {
+  const bool is_connected = found != core_->peers_.end() && found->second.link != nullptr;
+  if (!is_connected) {
     return 0;
   }
   return found->second.link->queued_bytes();
 }
 
-bool Net::linked(NodeId peer) const {
+bool Net::is_connected(NodeId peer) const {
   const auto found = core_->peers_.find(peer);
-  return found != core_->peers_.end() && found->second.link != nullptr && found->second.link->up();
+  return found != core_->peers_.end() && found->second.link != nullptr &&
+         found->second.link->is_up();
 }
 
-std::string Net::other_process() const {
+std::string Net::duplicate_node_address() const {
   const Core::Peer* const rejecting_peer = core_->rejecting_peer();
   if (rejecting_peer == nullptr) {
     return "";
   }
-  return rejecting_peer->other;
+  return rejecting_peer->duplicate_address;
 }
 
 uint16_t Net::port() const {
@@ -606,8 +611,8 @@ uint16_t Net::port() const {
 }
 
 const Net::Counters& Net::counters() const { return core_->counters_; }
-login::Budget& Net::logins() { return core_->logins_; }
+login::Budget& Net::login_budget() { return core_->login_budget_; }
 Status Net::reload_tls() { return core_->load_tls(); }
-void Net::set_cluster(uint64_t cluster) { core_->options_.cluster = cluster; }
+void Net::set_cluster_id(uint64_t cluster_id) { core_->options_.cluster_id = cluster_id; }
 
 }  // namespace quorate::os

@@ -8,7 +8,7 @@
 // its links to all other peers, and retries until it is accepted (docs/decisions/links.md).
 //
 // The frames of one iteration of the event loop are sent together, with one system call per peer.
-// An idle link sends a keepalive every Options::keepalive, and a link that is silent for
+// An idle link sends a keepalive every Options::keepalive_interval, and a link that is silent for
 // Options::dead_after is closed. A lost link is redialled with exponential backoff and jitter. If a
 // peer has two addresses, they are tried alternately: a restarted node knows one from its
 // configuration and one from its cluster map, and either may be stale.
@@ -34,7 +34,7 @@ namespace quorate::os {
 
 // The paths of the PEM files for TLS between nodes.
 struct TlsFiles {
-  std::string authority;
+  std::string ca_file;
   std::string certificate;  // names this node: "node-<number>"; may be a chain
   std::string key;
 };
@@ -43,12 +43,12 @@ class Net final : public env::Net {
  public:
   struct Options {
     NodeId self;
-    uint64_t cluster = 0;  // the cluster id; 0 if not known yet, which accepts any cluster
+    uint64_t cluster_id = 0;  // the cluster id; 0 if not known yet, which accepts any cluster
     // The address to listen on, as "host:port". Port 0 picks a free port. If the address is empty,
     // the node only makes outgoing connections.
-    std::string listen;
+    std::string listen_address;
     std::optional<TlsFiles> tls;
-    Duration keepalive = Duration::millis(250);
+    Duration keepalive_interval = Duration::millis(250);
     Duration dead_after = Duration::millis(1'000);
     // The time limit for the TCP connect, and then again for the peer to identify itself.
     Duration connect_timeout = Duration::millis(1'000);
@@ -71,7 +71,7 @@ class Net final : public env::Net {
     uint64_t refused_tls = 0;            // links refused for a missing or wrong certificate
     uint64_t corrupt = 0;                // links closed for a bad checksum
     uint64_t oversized = 0;              // links closed for a frame above the size limit
-    uint64_t silent = 0;                 // links closed after Options::dead_after without data
+    uint64_t idle_timeouts = 0;          // links closed after Options::dead_after without data
   };
 
   [[nodiscard]] static Result<std::unique_ptr<Net>> open(Loop& loop, Options options);
@@ -82,20 +82,20 @@ class Net final : public env::Net {
   // Closes the link without a callback to the handler.
   void remove_peer(NodeId peer) override;
   bool send(NodeId peer, std::string frame) override;
-  bool send_first(NodeId peer, std::string frame) override;
+  bool send_urgent(NodeId peer, std::string frame) override;
   [[nodiscard]] size_t queued_bytes(NodeId peer) const override;
 
-  [[nodiscard]] bool linked(NodeId peer) const;
+  [[nodiscard]] bool is_connected(NodeId peer) const;
   // If a peer rejects this process because another one has the same node number, returns the
   // address of that other process. Otherwise returns "".
-  [[nodiscard]] std::string other_process() const;
+  [[nodiscard]] std::string duplicate_node_address() const;
   // Returns the listening port, or 0 if this node does not listen.
   [[nodiscard]] uint16_t port() const;
   [[nodiscard]] const Counters& counters() const;
   // Returns the budget of the connections that have not identified themselves.
-  [[nodiscard]] login::Budget& logins();
-  // Sets Options::cluster, once a joining node has learned the id of its cluster.
-  void set_cluster(uint64_t cluster);
+  [[nodiscard]] login::Budget& login_budget();
+  // Sets Options::cluster_id, once a joining node has learned the id of its cluster.
+  void set_cluster_id(uint64_t cluster_id);
   // Reloads the TLS files for new links. On failure, the previous TLS configuration stays in use.
   [[nodiscard]] Status reload_tls();
 

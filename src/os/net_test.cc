@@ -38,7 +38,7 @@ TEST(Net, frames_arrive_whole_and_in_order_in_both_directions) {
 
 TEST(Net, frames_of_one_loop_iteration_are_sent_in_one_system_call) {
   Net::Options options = options_of(1);
-  options.keepalive = Duration::seconds(60);
+  options.keepalive_interval = Duration::seconds(60);
   ThreadedNode a(options);
   ThreadedNode b(options_of(2));
   a.meet(b);
@@ -99,7 +99,7 @@ TEST(Net, a_link_comes_back_after_the_peer_has_restarted) {
   ThreadedNode a(options_of(1));
   Net::Options options = options_of(2);
   auto b = std::make_unique<ThreadedNode>(options);
-  options.listen = b->address();
+  options.listen_address = b->address();
   a.meet(*b);
   ASSERT_TRUE(linked_both_ways(a, *b));
   b.reset();
@@ -132,7 +132,7 @@ TEST(Net, an_unknown_node_can_connect_and_get_a_response) {
   ThreadedNode member(options_of(1));
   member.echo = true;
   Net::Options options = options_of(9);
-  options.cluster = 0;
+  options.cluster_id = 0;
   ThreadedNode joiner(options);
   joiner.meet(member);
   ASSERT_TRUE(linked_both_ways(joiner, member));
@@ -158,7 +158,7 @@ TEST(Net, a_removed_peer_gets_no_frames_and_causes_no_callbacks) {
 TEST(Net, another_cluster_and_a_wrong_node_are_refused) {
   ThreadedNode a(options_of(1));
   Net::Options options = options_of(2);
-  options.cluster = kCluster + 1;
+  options.cluster_id = kCluster + 1;
   ThreadedNode foreign(options);
   ThreadedNode other(options_of(3));
   a.meet(foreign);
@@ -223,7 +223,7 @@ TEST(Net, a_connection_that_says_nothing_is_closed_and_does_not_block_others) {
 
 TEST(Net, a_silent_link_is_closed_and_an_active_link_stays_open) {
   Net::Options options = options_of(1);
-  options.keepalive = Duration::millis(30);
+  options.keepalive_interval = Duration::millis(30);
   options.dead_after = Duration::millis(150);
   ThreadedNode a(options);
   options.self = NodeId(2);
@@ -233,7 +233,7 @@ TEST(Net, a_silent_link_is_closed_and_an_active_link_stays_open) {
   RawPeer silent(a.port());
   silent.greet(Hello{kWireVersion, kCluster, 5, NodeId(3), NodeId(1)});
   EXPECT_TRUE(wait_until([&] { return a.downs(NodeId(3)) == 1; }));
-  EXPECT_GE(a.counters().silent, 1u);
+  EXPECT_GE(a.counters().idle_timeouts, 1u);
   EXPECT_TRUE(linked_both_ways(a, b));
 }
 
@@ -269,8 +269,8 @@ TEST(Net, a_priority_frame_overtakes_only_ordinary_queued_frames) {
     for (size_t i = 0; i < kGreat; ++i) {
       EXPECT_TRUE(net.send(NodeId(2), std::string(1024 * 1024, static_cast<char>('A' + i))));
     }
-    EXPECT_TRUE(net.send_first(NodeId(2), "one"));
-    EXPECT_TRUE(net.send_first(NodeId(2), "two"));
+    EXPECT_TRUE(net.send_urgent(NodeId(2), "one"));
+    EXPECT_TRUE(net.send_urgent(NodeId(2), "two"));
   });
   read.set_value();
   reader.join();
@@ -303,7 +303,7 @@ TEST(Net, addresses_that_cannot_be_used_are_refused) {
   Loop loop;
   for (const char* listen : {"nonsense", "127.0.0.1:", "127.0.0.1:99999999", "192.0.2.1:7000"}) {
     Net::Options options = options_of(1);
-    options.listen = listen;
+    options.listen_address = listen;
     EXPECT_FALSE(Net::open(loop, options).ok()) << listen;
   }
   Net::Options nobody = options_of(0);

@@ -63,10 +63,10 @@ uint64_t memory_for_process(const std::string& root) {
       group_v1 = path;
     }
   }
-  const uint64_t machine = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
-                           static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
+  const uint64_t physical_bytes = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
+                                  static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
   return std::min(
-      {machine, cgroup_limit(root + "/sys/fs/cgroup", group_v2, "memory.max"),
+      {physical_bytes, cgroup_limit(root + "/sys/fs/cgroup", group_v2, "memory.max"),
        cgroup_limit(root + "/sys/fs/cgroup/memory", group_v1, "memory.limit_in_bytes")});
 }
 
@@ -85,13 +85,14 @@ void start_background_purging() {
 Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, size_t bytes) {
   const int descriptor = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
   if (descriptor < 0) {
-    return failure_of("open " + path, errno);
+    return errno_status("open " + path, errno);
   }
   // Allocate the disk blocks now. Otherwise a write to the mapping would raise SIGBUS on a full
   // disk.
   int error = ::posix_fallocate(descriptor, 0, static_cast<off_t>(bytes));
-  struct statx about = {};
-  if (error == 0 && ::statx(descriptor, "", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, &about) != 0) {
+  struct statx file_info = {};
+  if (error == 0 &&
+      ::statx(descriptor, "", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, &file_info) != 0) {
     error = errno;
   }
   void* data = MAP_FAILED;
@@ -101,11 +102,13 @@ Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, si
   }
   ::close(descriptor);
   if (data == MAP_FAILED) {
-    return failure_of("map " + path, error);
+    return errno_status("map " + path, error);
   }
-  const auto born = (about.stx_mask & STATX_BTIME) != 0 ? about.stx_btime : statx_timestamp{};
-  const uint64_t identity =
-      mix64(about.stx_ino) + static_cast<uint64_t>(born.tv_sec) * 1'000'000'000 + born.tv_nsec;
+  const auto birth_time =
+      (file_info.stx_mask & STATX_BTIME) != 0 ? file_info.stx_btime : statx_timestamp{};
+  const uint64_t identity = mix64(file_info.stx_ino) +
+                            static_cast<uint64_t>(birth_time.tv_sec) * 1'000'000'000 +
+                            birth_time.tv_nsec;
   return std::unique_ptr<MappedFile>(new MappedFile(data, bytes, identity));
 }
 
@@ -113,7 +116,7 @@ MappedFile::~MappedFile() { ::munmap(data_, bytes_); }
 
 Status MappedFile::sync() {
   if (::msync(data_, bytes_, MS_SYNC) != 0) {
-    return failure_of("sync a mapped file", errno);
+    return errno_status("sync a mapped file", errno);
   }
   return Status::success();
 }
@@ -123,10 +126,10 @@ namespace {
 constexpr size_t kProbeFileBytes = 1024 * 1024;
 constexpr size_t kProbeWriteBytes = 4096;
 
-Result<std::vector<Duration>> time_syncs(int descriptor, int samples) {
+Result<std::vector<Duration>> measure_sync_times(int descriptor, int samples) {
   RETURN_IF_ERROR(write_all(descriptor, 0, {std::string(kProbeFileBytes, 'p')}));
   if (::fsync(descriptor) != 0) {
-    return failure_of("sync the probe", errno);
+    return errno_status("sync the probe", errno);
   }
   const Clock clock;
   const std::string block(kProbeWriteBytes, 'q');
@@ -136,7 +139,7 @@ Result<std::vector<Duration>> time_syncs(int descriptor, int samples) {
     const Instant begin = clock.now();
     RETURN_IF_ERROR(write_all(descriptor, offset, {block}));
     if (::fdatasync(descriptor) != 0) {
-      return failure_of("sync the probe", errno);
+      return errno_status("sync the probe", errno);
     }
     times.push_back(clock.now() - begin);
   }
@@ -178,9 +181,9 @@ Result<SyncLatencyStats> measure_sync(const std::string& directory, int samples)
   std::string path = directory + "/sync-probe-XXXXXX";
   const int descriptor = ::mkostemp(path.data(), O_CLOEXEC);
   if (descriptor < 0) {
-    return failure_of("make a probe file in " + directory, errno);
+    return errno_status("make a probe file in " + directory, errno);
   }
-  Result<std::vector<Duration>> times = time_syncs(descriptor, samples);
+  Result<std::vector<Duration>> times = measure_sync_times(descriptor, samples);
   ::close(descriptor);
   ::unlink(path.c_str());
   RETURN_IF_ERROR(times);
@@ -190,11 +193,11 @@ Result<SyncLatencyStats> measure_sync(const std::string& directory, int samples)
 }
 
 Result<DiskSpace> disk_space(const std::string& directory) {
-  struct statvfs system = {};
-  if (::statvfs(directory.c_str(), &system) != 0) {
+  struct statvfs fs_stats = {};
+  if (::statvfs(directory.c_str(), &fs_stats) != 0) {
     return Status(Code::kUnavailable, "the free space of " + directory + " cannot be read");
   }
-  return DiskSpace{system.f_bavail * system.f_frsize, system.f_blocks * system.f_frsize};
+  return DiskSpace{fs_stats.f_bavail * fs_stats.f_frsize, fs_stats.f_blocks * fs_stats.f_frsize};
 }
 
 void raise_descriptor_limit() {

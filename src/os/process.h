@@ -72,8 +72,8 @@ struct SyncLatencyStats {
 struct ProcessUsage {
   int pid = 0;
   uint64_t resident_bytes = 0;
-  Duration user;  // CPU time
-  Duration system;
+  Duration user_time;  // CPU time
+  Duration system_time;
   uint64_t descriptors = 0;
 };
 

@@ -28,8 +28,8 @@ inline constexpr uint64_t kCluster = 77;
 inline Net::Options options_of(uint32_t node) {
   Net::Options options;
   options.self = NodeId(node);
-  options.cluster = kCluster;
-  options.listen = "127.0.0.1:0";
+  options.cluster_id = kCluster;
+  options.listen_address = "127.0.0.1:0";
   options.dead_after = Duration::seconds(5);
   options.connect_timeout = Duration::seconds(5);
   return options;
@@ -111,7 +111,7 @@ class ThreadedNode final : public env::NetHandler {
     return on_loop([&](Net& net) { return net.send(peer, frame); });
   }
   bool linked(NodeId peer) {
-    return on_loop([&](Net& net) { return net.linked(peer); });
+    return on_loop([&](Net& net) { return net.is_connected(peer); });
   }
   std::vector<std::string> frames(NodeId from) {
     const std::lock_guard lock(mutex_);
@@ -188,9 +188,11 @@ inline void expect_that_the_second_waits(ThreadedNode& peer, std::unique_ptr<Thr
                                          ThreadedNode& second) {
   first->meet(peer);
   ASSERT_TRUE(linked_both_ways(peer, *first));
-  EXPECT_EQ(first->on_loop([](Net& net) { return net.other_process(); }), "");
+  EXPECT_EQ(first->on_loop([](Net& net) { return net.duplicate_node_address(); }), "");
   second.meet(peer);
-  const auto other = [&] { return second.on_loop([](Net& net) { return net.other_process(); }); };
+  const auto other = [&] {
+    return second.on_loop([](Net& net) { return net.duplicate_node_address(); });
+  };
   EXPECT_TRUE(wait_until([&] { return second.counters().refused_duplicate_ids >= 3; }));
   EXPECT_EQ(other().rfind("127.0.0.1:", 0), 0u) << other();
   EXPECT_EQ(second.ups(peer.id), 0);

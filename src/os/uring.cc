@@ -38,14 +38,14 @@ constexpr unsigned kRingEntries = 64;
 
 // Makes the file's current batch of writes durable with a blocking system call, without io_uring.
 // As in an io_uring completion, the result is a negative errno on failure.
-int sync_here(const FileState& file) {
+int sync_blocking(const FileState& file) {
   if (!file.is_direct_write) {
     return ::fdatasync(file.descriptor) == 0 ? 0 : -errno;
   }
-  const std::string_view bytes = file.past.bytes();
+  const std::string_view bytes = file.direct_writer.bytes();
   const iovec vector{const_cast<char*>(bytes.data()), bytes.size()};
-  const ssize_t written = ::pwritev2(file.past.descriptor(), &vector, 1,
-                                     static_cast<off_t>(file.past.offset()), RWF_DSYNC);
+  const ssize_t written = ::pwritev2(file.direct_writer.descriptor(), &vector, 1,
+                                     static_cast<off_t>(file.direct_writer.offset()), RWF_DSYNC);
   if (written >= 0) {
     return static_cast<int>(written);
   }
@@ -54,8 +54,10 @@ int sync_here(const FileState& file) {
 
 class UringEngine final : public IoEngine, public std::enable_shared_from_this<UringEngine> {
  public:
-  UringEngine(Loop& loop, int completions, bool in_loop)
-      : loop_(loop), in_loop_(in_loop), completions_(loop.context(), completions) {}
+  UringEngine(Loop& loop, int completions, bool allow_inline_sync)
+      : loop_(loop),
+        allow_inline_sync_(allow_inline_sync),
+        completions_(loop.context(), completions) {}
   ~UringEngine() override {
     if (ring_ready_) {
       close();
@@ -79,24 +81,24 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
 
   void defer_run();
   void run();
-  // Starts the file's next batch of writes. `alone` is true if no other file waits for the disk;
-  // only then may the sync block the loop.
-  void start(const std::shared_ptr<FileState>& file, bool alone);
-  void sync_in_loop(const std::shared_ptr<FileState>& file);
-  void sync_by_ring(const std::shared_ptr<FileState>& file);
+  // Starts the file's next batch of writes. `is_only_file` is true if no other file waits for the
+  // disk; only then may the sync block the loop.
+  void start(const std::shared_ptr<FileState>& file, bool is_only_file);
+  void sync_inline(const std::shared_ptr<FileState>& file);
+  void submit_sync(const std::shared_ptr<FileState>& file);
   void note_direct_write(const std::shared_ptr<FileState>& file);
   void submit();
   // Moves what the kernel has completed from in_flight_ to finished_.
-  void collect();
+  void reap_completions();
   void complete(FileState& file, int result);
   // Runs the callbacks of all finished batches, and schedules writes that were queued meanwhile.
-  void answer();
-  void listen();
+  void run_callbacks();
+  void await_completions();
   void wait_for_writes();
 
   Loop& loop_;
-  const bool in_loop_;
-  InlineSyncPolicy pace_;
+  const bool allow_inline_sync_;
+  InlineSyncPolicy inline_sync_policy_;
   asio::posix::stream_descriptor completions_;
   uint64_t completion_count_ = 0;
   io_uring ring_{};
@@ -113,18 +115,18 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
 Status UringEngine::prepare() {
   const int rc = ::io_uring_queue_init(kRingEntries, &ring_, 0);
   if (rc < 0) {
-    return failure_of("io_uring", -rc);
+    return errno_status("io_uring", -rc);
   }
   ring_ready_ = true;
   const int registered = ::io_uring_register_eventfd(&ring_, completions_.native_handle());
   if (registered < 0) {
-    return failure_of("io_uring eventfd", -registered);
+    return errno_status("io_uring eventfd", -registered);
   }
-  listen();
+  await_completions();
   return {};
 }
 
-void UringEngine::listen() {
+void UringEngine::await_completions() {
   // The handler holds the engine weakly: it must not keep the ring of a closed disk alive.
   completions_.async_read_some(
       asio::buffer(&completion_count_, sizeof(completion_count_)),
@@ -133,10 +135,10 @@ void UringEngine::listen() {
         if (error || self == nullptr || closed_) {
           return;
         }
-        collect();
-        answer();
+        reap_completions();
+        run_callbacks();
         if (!closed_) {
-          listen();
+          await_completions();
         }
       });
 }
@@ -161,54 +163,55 @@ void UringEngine::run() {
     start(file, files.size() == 1 && in_flight_.empty());
   }
   submit();
-  answer();
+  run_callbacks();
 }
 
-void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
+void UringEngine::start(const std::shared_ptr<FileState>& file, bool is_only_file) {
   if (closed_ || !file->open || file->queued.empty()) {
     return;
   }
   const size_t bytes = count(*file);
-  if (file->lay_batch()) {
+  if (file->prepare_direct_batch()) {
     note_direct_write(file);
   } else if (!file->write_batch()) {
     finished_.push_back(file);
     return;
   }
   ++counters_.syncs;
-  file->sync_began = loop_.clock().now();
-  file->small = InlineSyncPolicy::small(bytes);
+  file->sync_started_at = loop_.clock().now();
+  file->is_small_batch = InlineSyncPolicy::is_small_batch(bytes);
   // A short sync is cheaper as a blocking call than through the ring (see InlineSyncPolicy). But do
   // not block while network messages wait to be sent, because the sync would delay them.
-  if (in_loop_ && alone && pace_.may_block(bytes) && !loop_.awaits(Loop::Phase::kSend)) {
-    sync_in_loop(file);
+  if (allow_inline_sync_ && is_only_file && inline_sync_policy_.may_block(bytes) &&
+      !loop_.has_deferred(Loop::Phase::kSend)) {
+    sync_inline(file);
   } else {
-    sync_by_ring(file);
+    submit_sync(file);
   }
 }
 
 // Records that `file` has started a direct write. If the previous direct write went to another
 // file, the log has moved to a new segment, so the previous file's aligned buffer is freed.
 void UringEngine::note_direct_write(const std::shared_ptr<FileState>& file) {
-  ++counters_.past_cache;
-  const std::shared_ptr<FileState> before = last_direct_.lock();
-  if (before != file) {
-    if (before != nullptr && !before->is_direct_write) {
-      before->past.release();
+  ++counters_.direct_writes;
+  const std::shared_ptr<FileState> previous_file = last_direct_.lock();
+  if (previous_file != file) {
+    if (previous_file != nullptr && !previous_file->is_direct_write) {
+      previous_file->direct_writer.release();
     }
     last_direct_ = file;
   }
 }
 
-void UringEngine::sync_in_loop(const std::shared_ptr<FileState>& file) {
+void UringEngine::sync_inline(const std::shared_ptr<FileState>& file) {
   ++counters_.syncs_in_loop;
   int result = 0;
-  loop_.run_unlocked([&] { result = sync_here(*file); });
+  loop_.run_unlocked([&] { result = sync_blocking(*file); });
   complete(*file, result);
   finished_.push_back(file);
 }
 
-void UringEngine::sync_by_ring(const std::shared_ptr<FileState>& file) {
+void UringEngine::submit_sync(const std::shared_ptr<FileState>& file) {
   io_uring_sqe* entry = ::io_uring_get_sqe(&ring_);
   if (entry == nullptr) {
     submit();
@@ -217,13 +220,13 @@ void UringEngine::sync_by_ring(const std::shared_ptr<FileState>& file) {
   if (entry == nullptr) {
     // The ring is full, and the kernel accepts no submissions right now. This is so rare that a
     // blocking sync is acceptable.
-    sync_in_loop(file);
+    sync_inline(file);
     return;
   }
   if (file->is_direct_write) {
-    const std::string_view bytes = file->past.bytes();
-    ::io_uring_prep_write(entry, file->past.descriptor(), bytes.data(),
-                          static_cast<unsigned>(bytes.size()), file->past.offset());
+    const std::string_view bytes = file->direct_writer.bytes();
+    ::io_uring_prep_write(entry, file->direct_writer.descriptor(), bytes.data(),
+                          static_cast<unsigned>(bytes.size()), file->direct_writer.offset());
     entry->rw_flags = RWF_DSYNC;
   } else {
     ::io_uring_prep_fsync(entry, file->descriptor, IORING_FSYNC_DATASYNC);
@@ -246,32 +249,32 @@ void UringEngine::submit() {
   }
 }
 
-void UringEngine::collect() {
+void UringEngine::reap_completions() {
   io_uring_cqe* entry = nullptr;
   while (::io_uring_peek_cqe(&ring_, &entry) == 0) {
     const auto* target = static_cast<FileState*>(::io_uring_cqe_get_data(entry));
     const int result = entry->res;
     ::io_uring_cqe_seen(&ring_, entry);
-    size_t place = 0;
-    while (place < in_flight_.size() && in_flight_[place].get() != target) {
-      ++place;
+    size_t index = 0;
+    while (index < in_flight_.size() && in_flight_[index].get() != target) {
+      ++index;
     }
-    ASSERT(place < in_flight_.size(), "io_uring completed a request that is not in flight");
-    complete(*in_flight_[place], result);
-    finished_.push_back(std::move(in_flight_[place]));
-    in_flight_[place] = std::move(in_flight_.back());
+    ASSERT(index < in_flight_.size(), "io_uring completed a request that is not in flight");
+    complete(*in_flight_[index], result);
+    finished_.push_back(std::move(in_flight_[index]));
+    in_flight_[index] = std::move(in_flight_.back());
     in_flight_.pop_back();
   }
 }
 
 void UringEngine::complete(FileState& file, int result) {
   if (result == -EINTR || result == -EAGAIN) {
-    result = sync_here(file);
+    result = sync_blocking(file);
   }
-  const Duration took = loop_.clock().now() - file.sync_began;
-  counters_.syncs_took.record(took);
-  if (file.small) {
-    pace_.took(took);
+  const Duration elapsed = loop_.clock().now() - file.sync_started_at;
+  counters_.sync_latency.record(elapsed);
+  if (file.is_small_batch) {
+    inline_sync_policy_.record_sync_time(elapsed);
   }
   if (file.is_direct_write) {
     file.finish_sync(file.finish_direct_write(result));
@@ -279,12 +282,12 @@ void UringEngine::complete(FileState& file, int result) {
     if (result >= 0) {
       file.finish_sync(Status());
     } else {
-      file.finish_sync(failure_of("sync " + file.path, -result));
+      file.finish_sync(errno_status("sync " + file.path, -result));
     }
   }
 }
 
-void UringEngine::answer() {
+void UringEngine::run_callbacks() {
   // A callback may destroy the Disk, which owns this engine. This reference keeps the engine alive
   // until the function returns.
   const std::shared_ptr<UringEngine> self = shared_from_this();
@@ -314,7 +317,7 @@ void UringEngine::wait_for_writes() {
     io_uring_cqe* entry = nullptr;
     const int rc = ::io_uring_wait_cqe(&ring_, &entry);
     ASSERT(rc == 0 || rc == -EINTR, "io_uring_wait_cqe() failed");
-    collect();
+    reap_completions();
   }
 }
 
@@ -332,12 +335,12 @@ void UringEngine::close() {
 
 }  // namespace
 
-Result<std::shared_ptr<IoEngine>> make_uring_engine(Loop& loop, bool in_loop) {
+Result<std::shared_ptr<IoEngine>> make_uring_engine(Loop& loop, bool allow_inline_sync) {
   const int completions = ::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
   if (completions < 0) {
-    return failure_of("eventfd", errno);
+    return errno_status("eventfd", errno);
   }
-  const auto engine = std::make_shared<UringEngine>(loop, completions, in_loop);
+  const auto engine = std::make_shared<UringEngine>(loop, completions, allow_inline_sync);
   RETURN_IF_ERROR(engine->prepare());
   return std::shared_ptr<IoEngine>(engine);
 }

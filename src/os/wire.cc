@@ -38,19 +38,19 @@ uint32_t frame_crc(std::string_view size_field, std::string_view bytes) {
 }  // namespace
 
 std::string encode(const Hello& hello) {
-  ASSERT(hello.other.size() <= kHelloOtherBytesMax);
+  ASSERT(hello.duplicate_address.size() <= kHelloOtherBytesMax);
   std::string bytes;
   Writer out(bytes);
   out.u32(kHelloMagic);
   out.u16(hello.version);
-  out.u16(static_cast<uint16_t>(hello.other.size()));
-  out.u64(hello.cluster);
-  out.u64(hello.process);
+  out.u16(static_cast<uint16_t>(hello.duplicate_address.size()));
+  out.u64(hello.cluster_id);
+  out.u64(hello.process_id);
   out.u32(hello.from.value());
   out.u32(hello.to.value());
   out.u32(crc32c(bytes));
   ASSERT(bytes.size() == kHelloBytes);
-  return bytes + hello.other;
+  return bytes + hello.duplicate_address;
 }
 
 bool may_be_hello(std::string_view bytes) {
@@ -73,24 +73,24 @@ std::optional<Hello> decode_hello(std::string_view bytes) {
   Hello hello;
   hello.version = in.u16();
   const size_t other_bytes = in.u16();
-  hello.cluster = in.u64();
-  hello.process = in.u64();
+  hello.cluster_id = in.u64();
+  hello.process_id = in.u64();
   hello.from = NodeId(in.u32());
   hello.to = NodeId(in.u32());
   if (magic != kHelloMagic || in.u32() != crc32c(bytes.substr(0, kHelloBytes - 4))) {
     return std::nullopt;
   }
-  if (other_bytes > kHelloOtherBytesMax || in.left() < other_bytes) {
+  if (other_bytes > kHelloOtherBytesMax || in.remaining() < other_bytes) {
     return std::nullopt;
   }
-  hello.other = in.raw(other_bytes);
+  hello.duplicate_address = in.raw(other_bytes);
   return hello;
 }
 
-FrameHeader frame_header(std::string_view bytes, FragmentKind piece) {
+FrameHeader frame_header(std::string_view bytes, FragmentKind fragment_kind) {
   static_assert(limits::kFrameBytesMax <= kSizeMask);
   ASSERT(bytes.size() <= limits::kFrameBytesMax);
-  const uint32_t size = static_cast<uint32_t>(bytes.size()) | static_cast<uint32_t>(piece);
+  const uint32_t size = static_cast<uint32_t>(bytes.size()) | static_cast<uint32_t>(fragment_kind);
   FrameHeader header;
   std::memcpy(header.data(), &size, sizeof(size));
   const uint32_t crc = frame_crc({header.data(), sizeof(size)}, bytes);
@@ -101,9 +101,9 @@ FrameHeader frame_header(std::string_view bytes, FragmentKind piece) {
 FrameBuffer::FrameBuffer()
     : bytes_(std::make_unique_for_overwrite<char[]>(kUsualBytes)), capacity_(kUsualBytes) {}
 
-std::span<char> FrameBuffer::space() {
+std::span<char> FrameBuffer::writable_space() {
   if (assembled_) {
-    std::string().swap(parts_);
+    std::string().swap(fragments_);
     assembled_ = false;
   }
   if (begin_ == end_) {
@@ -119,21 +119,21 @@ std::span<char> FrameBuffer::space() {
 }
 
 void FrameBuffer::make_room() {
-  const size_t held = end_ - begin_;
-  if (capacity_ - held < std::max(kRoomBytesMin, capacity_ / 4)) {
+  const size_t buffered = end_ - begin_;
+  if (capacity_ - buffered < std::max(kRoomBytesMin, capacity_ / 4)) {
     const size_t capacity = capacity_ * 2;
     auto grown = std::make_unique_for_overwrite<char[]>(capacity);
-    std::memcpy(grown.get(), bytes_.get() + begin_, held);
+    std::memcpy(grown.get(), bytes_.get() + begin_, buffered);
     bytes_ = std::move(grown);
     capacity_ = capacity;
   } else {
-    std::memmove(bytes_.get(), bytes_.get() + begin_, held);
+    std::memmove(bytes_.get(), bytes_.get() + begin_, buffered);
   }
   begin_ = 0;
-  end_ = held;
+  end_ = buffered;
 }
 
-void FrameBuffer::filled(size_t size) {
+void FrameBuffer::commit_write(size_t size) {
   ASSERT(size <= capacity_ - end_);
   end_ += size;
 }
@@ -145,27 +145,27 @@ void FrameBuffer::consume(size_t size) {
 
 FrameBuffer::ParseStatus FrameBuffer::next(std::string_view& frame) {
   while (end_ - begin_ >= kFrameHeaderBytes) {
-    Reader in(waiting());
+    Reader in(unread());
     const uint32_t field = in.u32();
     const uint32_t crc = in.u32();
     const uint32_t size = field & kSizeMask;
-    const uint32_t piece = field & ~kSizeMask;
-    if (size > limits::kFrameBytesMax || piece == kNoPiece) {
+    const uint32_t fragment_kind = field & ~kSizeMask;
+    if (size > limits::kFrameBytesMax || fragment_kind == kNoPiece) {
       return ParseStatus::kOversized;
     }
-    if (in.left() < size) {
+    if (in.remaining() < size) {
       return ParseStatus::kMore;
     }
     const std::string_view bytes = in.raw(size);
-    if (frame_crc(waiting().substr(0, sizeof(field)), bytes) != crc) {
+    if (frame_crc(unread().substr(0, sizeof(field)), bytes) != crc) {
       return ParseStatus::kCorrupt;
     }
     begin_ += kFrameHeaderBytes + size;
-    if (piece != static_cast<uint32_t>(FragmentKind::kWhole)) {
-      const bool last = piece == static_cast<uint32_t>(FragmentKind::kLastPart);
-      const ParseStatus step = take_part(bytes, last, frame);
-      if (step != ParseStatus::kMore) {
-        return step;
+    if (fragment_kind != static_cast<uint32_t>(FragmentKind::kWhole)) {
+      const bool last = fragment_kind == static_cast<uint32_t>(FragmentKind::kLastPart);
+      const ParseStatus status = add_fragment(bytes, last, frame);
+      if (status != ParseStatus::kMore) {
+        return status;
       }
     } else if (size > 0) {
       frame = bytes;
@@ -175,23 +175,23 @@ FrameBuffer::ParseStatus FrameBuffer::next(std::string_view& frame) {
   return ParseStatus::kMore;
 }
 
-FrameBuffer::ParseStatus FrameBuffer::take_part(std::string_view bytes, bool last,
-                                                std::string_view& frame) {
+FrameBuffer::ParseStatus FrameBuffer::add_fragment(std::string_view bytes, bool last,
+                                                   std::string_view& frame) {
   if (std::exchange(assembled_, false)) {
-    parts_.clear();
+    fragments_.clear();
   }
-  if (parts_.size() + bytes.size() > limits::kFrameBytesMax) {
+  if (fragments_.size() + bytes.size() > limits::kFrameBytesMax) {
     return ParseStatus::kOversized;
   }
-  if (parts_.size() >= kGrownBytesMax) {
-    parts_.reserve(limits::kFrameBytesMax);
+  if (fragments_.size() >= kGrownBytesMax) {
+    fragments_.reserve(limits::kFrameBytesMax);
   }
-  parts_.append(bytes);
+  fragments_.append(bytes);
   if (!last) {
     return ParseStatus::kMore;
   }
   assembled_ = true;
-  frame = parts_;
+  frame = fragments_;
   return ParseStatus::kFrame;
 }
 

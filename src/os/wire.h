@@ -11,7 +11,7 @@
 // The dialling side sends a hello as soon as the connection is established (inside TLS, if that is
 // on), and gets one back; then frames follow. The crc of a hello covers everything before it; that
 // of a frame covers the size and the bytes. A frame of size 0 is a keepalive. All numbers are
-// little-endian. `other` is normally empty (see Hello::other).
+// little-endian. `duplicate_address` is normally empty (see Hello::duplicate_address).
 //
 // This code does no I/O: it only converts between bytes and frames.
 #pragma once
@@ -31,19 +31,19 @@ namespace quorate::os {
 
 inline constexpr uint32_t kHelloMagic = 0x45545251;  // "QRTE"
 inline constexpr uint16_t kWireVersion = 8;
-inline constexpr size_t kHelloBytes = 36;          // the size of a hello without Hello::other
+inline constexpr size_t kHelloBytes = 36;  // the size of a hello without Hello::duplicate_address
 inline constexpr size_t kHelloOtherBytesMax = 80;  // fits an IPv6 address with its zone and port
 inline constexpr size_t kFrameHeaderBytes = 8;
 
 struct Hello {
   uint16_t version = kWireVersion;
-  uint64_t cluster = 0;  // the cluster id; 0 if the sender is joining and does not know it yet
-  uint64_t process = 0;  // random for each start; tells two processes with one node number apart
+  uint64_t cluster_id = 0;  // the cluster id; 0 if the sender is joining and does not know it yet
+  uint64_t process_id = 0;  // random for each start; tells two processes with one node number apart
   NodeId from;
   NodeId to;
   // Normally empty. If the sender is already connected to another process that claims to be node
   // `to`, it rejects this connection by putting the address of that process here.
-  std::string other = {};
+  std::string duplicate_address = {};
   bool operator==(const Hello&) const = default;
 };
 
@@ -60,7 +60,7 @@ using FrameHeader = std::array<char, kFrameHeaderBytes>;
 enum class FragmentKind : uint32_t { kWhole = 0, kPart = 1u << 31, kLastPart = 3u << 30 };
 // REQUIRES: bytes.size() <= limits::kFrameBytesMax.
 [[nodiscard]] FrameHeader frame_header(std::string_view bytes,
-                                       FragmentKind piece = FragmentKind::kWhole);
+                                       FragmentKind fragment_kind = FragmentKind::kWhole);
 
 // A receive buffer that splits a byte stream into frames. Frames are returned in place; only those
 // that arrive in parts are copied. Memory grows with the data that has arrived and not with the
@@ -73,11 +73,11 @@ class FrameBuffer {
 
   // Returns free space (at least one byte) for the next read from the socket. Invalidates the
   // frames that next() has returned.
-  [[nodiscard]] std::span<char> space();
-  void filled(size_t size);
-  // waiting() returns the unread bytes, and consume() drops the first `size` of them. They are used
+  [[nodiscard]] std::span<char> writable_space();
+  void commit_write(size_t size);
+  // unread() returns the unread bytes, and consume() drops the first `size` of them. They are used
   // to read the handshake message (Hello), which precedes the frames.
-  [[nodiscard]] std::string_view waiting() const { return {bytes_.get() + begin_, end_ - begin_}; }
+  [[nodiscard]] std::string_view unread() const { return {bytes_.get() + begin_, end_ - begin_}; }
   void consume(size_t size);
 
   // Extracts the next frame. With kFrame, `frame` is valid until the next call; kMore means that
@@ -85,18 +85,19 @@ class FrameBuffer {
   // connection must be closed.
   [[nodiscard]] ParseStatus next(std::string_view& frame);
   // True if the buffer contains at least the header of another frame.
-  [[nodiscard]] bool holds_more() const { return end_ - begin_ >= kFrameHeaderBytes; }
+  [[nodiscard]] bool has_frame_header() const { return end_ - begin_ >= kFrameHeaderBytes; }
 
  private:
   void make_room();
-  [[nodiscard]] ParseStatus take_part(std::string_view bytes, bool last, std::string_view& frame);
+  [[nodiscard]] ParseStatus add_fragment(std::string_view bytes, bool last,
+                                         std::string_view& frame);
 
   std::unique_ptr<char[]> bytes_;
   size_t capacity_;
   size_t begin_ = 0;
   size_t end_ = 0;
-  std::string parts_;
-  bool assembled_ = false;  // parts_ holds a frame that was already returned
+  std::string fragments_;
+  bool assembled_ = false;  // fragments_ holds a frame that was already returned
 };
 
 }  // namespace quorate::os

@@ -32,10 +32,10 @@ std::string framed(std::string_view bytes) {
 
 // Copies as many bytes as fit into the buffer, and returns their number.
 size_t feed(FrameBuffer& buffer, std::string_view bytes) {
-  const std::span<char> space = buffer.space();
+  const std::span<char> space = buffer.writable_space();
   const size_t size = std::min(space.size(), bytes.size());
   std::copy_n(bytes.begin(), size, space.begin());
-  buffer.filled(size);
+  buffer.commit_write(size);
   return size;
 }
 
@@ -128,7 +128,7 @@ TEST(Wire, a_declared_frame_size_allocates_nothing_and_is_refused_above_the_limi
   feed(buffer, header);
   std::string_view frame;
   EXPECT_EQ(buffer.next(frame), ParseStatus::kMore);
-  EXPECT_LT(buffer.space().size(), 1024u * 1024u);
+  EXPECT_LT(buffer.writable_space().size(), 1024u * 1024u);
   FrameBuffer other;
   const auto size = static_cast<uint32_t>(limits::kFrameBytesMax + 1);
   std::memcpy(header.data(), &size, sizeof(size));
@@ -146,7 +146,7 @@ TEST(Wire, a_frame_of_maximum_size_is_parsed_and_its_buffer_is_freed) {
   }
   ASSERT_EQ(buffer.next(frame), ParseStatus::kFrame);
   EXPECT_EQ(frame.size(), limits::kFrameBytesMax);
-  EXPECT_LT(buffer.space().size(), limits::kFrameBytesMax) << "the memory is given back";
+  EXPECT_LT(buffer.writable_space().size(), limits::kFrameBytesMax) << "the memory is given back";
 }
 
 std::string framed_as(FragmentKind piece, std::string_view bytes) {

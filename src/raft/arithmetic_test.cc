@@ -34,7 +34,7 @@ TEST(quorum, the_quorum_index_is_the_median_of_the_voters) {
   };
   for (const Row& row : rows) {
     std::vector<uint64_t> values = row.values;
-    EXPECT_EQ(majority_reached(std::span(values)), row.reached);
+    EXPECT_EQ(majority_value(std::span(values)), row.reached);
   }
 }
 
@@ -56,7 +56,7 @@ TEST(quorum, a_joint_configuration_uses_the_lower_quorum_index_of_its_halves) {
     Config config;
     config.voters = nodes(row.voters);
     config.outgoing = nodes(row.outgoing);
-    EXPECT_EQ(quorum_reached(config, [](NodeId node) { return uint64_t{10} * node.value(); }),
+    EXPECT_EQ(quorum_value(config, [](NodeId node) { return uint64_t{10} * node.value(); }),
               row.reached);
   }
 }
@@ -81,10 +81,10 @@ TEST(quorum, an_election_is_won_with_a_majority_and_lost_once_a_majority_is_impo
   for (const Row& row : rows) {
     EXPECT_EQ(tally_of(row.voters, row.yes, row.no), row.tally);
   }
-  EXPECT_EQ(both(VoteResult::kWon, VoteResult::kWon), VoteResult::kWon);
-  EXPECT_EQ(both(VoteResult::kWon, VoteResult::kPending), VoteResult::kPending);
-  EXPECT_EQ(both(VoteResult::kLost, VoteResult::kPending), VoteResult::kLost);
-  EXPECT_EQ(both(VoteResult::kPending, VoteResult::kLost), VoteResult::kLost);
+  EXPECT_EQ(joint_result(VoteResult::kWon, VoteResult::kWon), VoteResult::kWon);
+  EXPECT_EQ(joint_result(VoteResult::kWon, VoteResult::kPending), VoteResult::kPending);
+  EXPECT_EQ(joint_result(VoteResult::kLost, VoteResult::kPending), VoteResult::kLost);
+  EXPECT_EQ(joint_result(VoteResult::kPending, VoteResult::kLost), VoteResult::kLost);
 }
 
 TEST(quorum, any_two_quorums_of_consecutive_configurations_intersect) {
@@ -130,14 +130,14 @@ TEST(progress, a_rejection_moves_the_next_index_back_to_where_the_logs_may_match
   };
   for (const Row& row : rows) {
     Progress peer;
-    peer.flow = row.flow;
+    peer.state = row.flow;
     peer.match = Index(row.match);
     peer.next = Index(row.next);
-    EXPECT_EQ(peer.refuse(Index(row.previous), Index(row.hint)), row.acted) << row.what;
+    EXPECT_EQ(peer.on_rejected(Index(row.previous), Index(row.hint)), row.acted) << row.what;
     EXPECT_EQ(peer.match.value(), row.match_after) << row.what;
     EXPECT_EQ(peer.next.value(), row.next_after) << row.what;
     if (row.acted) {
-      EXPECT_EQ(peer.flow, ProgressState::kProbe) << row.what;
+      EXPECT_EQ(peer.state, ProgressState::kProbe) << row.what;
     }
   }
 }
@@ -150,10 +150,10 @@ TEST(progress, an_acknowledgement_frees_the_inflight_window_up_to_its_index) {
   peer.match = Index(1);
   peer.next = Index(2);
   peer.become_replicate();
-  peer.sent(Index(3), 40);
-  peer.sent(Index(5), 40);
+  peer.on_append_sent(Index(3), 40);
+  peer.on_append_sent(Index(5), 40);
   EXPECT_TRUE(peer.may_append(options));
-  peer.sent(Index(6), 40);
+  peer.on_append_sent(Index(6), 40);
   EXPECT_FALSE(peer.may_append(options));
   EXPECT_EQ(peer.next, Index(7));
   EXPECT_TRUE(peer.acknowledge(Index(5)));
@@ -171,11 +171,11 @@ TEST(progress, a_follower_moves_from_probe_to_replicate_state_when_it_acknowledg
   peer.match = Index(0);
   peer.next = Index(5);
   EXPECT_TRUE(peer.may_append(Options()));
-  peer.sent(Index(7), 10);
+  peer.on_append_sent(Index(7), 10);
   EXPECT_FALSE(peer.may_append(Options()));
   EXPECT_EQ(peer.next, Index(5));
   EXPECT_TRUE(peer.acknowledge(Index(7)));
-  EXPECT_EQ(peer.flow, ProgressState::kReplicate);
+  EXPECT_EQ(peer.state, ProgressState::kReplicate);
   EXPECT_EQ(peer.next, Index(8));
 }
 
@@ -220,7 +220,7 @@ void check_rows(const std::vector<ConfigRow>& rows) {
     EXPECT_EQ(after.ok() ? Code::kOk : after.status().code(), row.code) << row.what;
     if (after.ok() && row.code == Code::kOk) {
       EXPECT_EQ(*after, row.after) << row.what;
-      EXPECT_TRUE(well_formed(*after)) << row.what;
+      EXPECT_TRUE(is_well_formed(*after)) << row.what;
     }
   }
 }
@@ -337,13 +337,13 @@ TEST(read_queue, a_read_is_confirmed_by_its_own_round_or_a_later_one) {
   ReadQueue queue;
   EXPECT_TRUE(queue.add(1, NodeId(), Index(5)));
   EXPECT_TRUE(queue.wants_round());
-  queue.assign(10);
+  queue.assign_round(10);
   EXPECT_TRUE(queue.add(2, NodeId(), Index(6)));
-  EXPECT_TRUE(queue.confirmed(9).empty());
-  EXPECT_EQ(queue.confirmed(10).size(), 1u);
-  EXPECT_TRUE(queue.confirmed(100).empty()) << "it has no round yet";
-  queue.assign(20);
-  const std::vector<PendingRead> done = queue.confirmed(30);
+  EXPECT_TRUE(queue.take_confirmed(9).empty());
+  EXPECT_EQ(queue.take_confirmed(10).size(), 1u);
+  EXPECT_TRUE(queue.take_confirmed(100).empty()) << "it has no round yet";
+  queue.assign_round(20);
+  const std::vector<PendingRead> done = queue.take_confirmed(30);
   ASSERT_EQ(done.size(), 1u);
   EXPECT_EQ(done.front().context, 2u);
   EXPECT_TRUE(queue.empty());
@@ -352,12 +352,12 @@ TEST(read_queue, a_read_is_confirmed_by_its_own_round_or_a_later_one) {
 TEST(read_queue, a_retried_read_does_not_get_the_index_of_its_first_attempt) {
   ReadQueue queue;
   EXPECT_TRUE(queue.add(1, NodeId(), Index(5)));
-  queue.assign(10);
-  queue.forget(1);
+  queue.assign_round(10);
+  queue.cancel(1);
   EXPECT_TRUE(queue.add(1, NodeId(), Index(8)));
-  queue.forget(9);
-  queue.assign(11);
-  const std::vector<PendingRead> done = queue.confirmed(11);
+  queue.cancel(9);
+  queue.assign_round(11);
+  const std::vector<PendingRead> done = queue.take_confirmed(11);
   ASSERT_EQ(done.size(), 1u);
   EXPECT_EQ(done.front().index, Index(8));
 }

@@ -24,12 +24,12 @@ constexpr Duration kLateVotesCount = Duration::seconds(2);
 // To let the preferred replica campaign first, a replica waits one extra `spread` for each step
 // that its priority is below the group's highest. The extra wait is capped at four times `spread`,
 // so that priorities cannot delay a failover for long.
-void Node::Core::arm_election() {
+void Node::Core::reset_election_timer() {
   const Duration spread = timeout_max - timeout_min;
   const int64_t jitter = spread.nanos() > 0 ? prng.between(0, spread.nanos() - 1) : 0;
   // 64 bits avoid an overflow: a user may choose any priority, and INT32_MIN stands for "none".
-  const auto behind = static_cast<int64_t>(highest_priority) - options.priority;
-  const int steps = static_cast<int>(std::clamp<int64_t>(behind, 0, 4));
+  const auto priority_gap = static_cast<int64_t>(highest_priority) - options.priority;
+  const int steps = static_cast<int>(std::clamp<int64_t>(priority_gap, 0, 4));
   const Duration wait = timeout_min + Duration::nanos(jitter) + spread * steps;
   election_deadline = now + wait * timeout_factor();
 }
@@ -56,33 +56,38 @@ int Node::Core::timeout_factor() const {
 // Returns true if this replica may be a candidate. A replica that is being removed may campaign
 // until the membership change is committed, because it may be the only replica that has the entry
 // with the change. Its own vote does not count in that election.
-bool Node::Core::may_stand() const {
+bool Node::Core::may_campaign() const {
   const bool voter = is_voter(configs.newest(), options.id) ||
                      (configs.newest_index() > commit && is_voter(configs.at(commit), options.id));
-  return voter && !retired && trusted() && (receiving == nullptr || !receiving->last);
+  return voter && !is_campaign_disabled && is_log_intact() &&
+         (incoming_snapshot == nullptr || !incoming_snapshot->last);
 }
 
 // Returns true if the log is intact: no entry is unreadable (a hole), and none may be missing at
 // the end (suspect). Only such a replica may lead, because a leader must be able to send every
 // entry that it once acknowledged.
-bool Node::Core::trusted() const { return (!suspect && !log.has_holes()) || MUTANT(hole_votes); }
+bool Node::Core::is_log_intact() const {
+  return (!suspect && !log.has_holes()) || MUTANT(hole_votes);
+}
 
 // A voter must know where its own log ends, because it only votes for a candidate whose log is at
 // least as up to date. An unreadable entry (a hole) in the middle does not affect that comparison,
 // but the last entry must be readable. See docs/decisions/damaged-replicas.md.
-bool Node::Core::may_vote() const { return (!suspect && !log.end_lost()) || MUTANT(hole_votes); }
+bool Node::Core::may_vote() const {
+  return (!suspect && !log.is_last_entry_lost()) || MUTANT(hole_votes);
+}
 
 // Returns true if this replica cannot vote now, or is still marked on disk as suspect (it may have
 // lost entries). That mark would keep it from voting after a restart. A membership change must not
 // rely on the vote of such a replica.
-bool Node::Core::doubted() const { return kept_suspect || !may_vote(); }
+bool Node::Core::is_vote_unreliable() const { return suspect_on_disk || !may_vote(); }
 
-bool Node::Core::heard_leader() const {
+bool Node::Core::has_recent_leader() const {
   return std::holds_alternative<Leader>(role) || is_quiet() ||
-         (now < contact + options.election_timeout_min && !MUTANT(votes_while_led));
+         (now < last_leader_contact + options.election_timeout_min && !MUTANT(votes_while_led));
 }
 
-bool Node::Core::up_to_date(Index last, Term last_term) const {
+bool Node::Core::is_log_up_to_date(Index last, Term last_term) const {
   if (last_term == log.last_term()) {
     return last >= log.last();
   }
@@ -92,7 +97,7 @@ bool Node::Core::up_to_date(Index last, Term last_term) const {
 // Returns true if this replica is the only voter, and so can elect itself without waiting. The
 // membership change that made it the only voter must be committed, because until then the previous
 // leader may still hold a lease.
-bool Node::Core::only_voter() const {
+bool Node::Core::is_only_voter() const {
   const Config& config = configs.newest();
   return !config.joint() && config.voters.size() == 1 && config.voters.front() == options.id &&
          configs.newest_index() <= commit;
@@ -102,21 +107,21 @@ void Node::Core::campaign() {
   if (std::holds_alternative<Leader>(role)) {
     return;
   }
-  arm_election();
-  // A replica normally forgets a silent leader when it campaigns. But a `retired` replica, which
-  // can no longer apply its log, never campaigns. If all replicas were retired, they would report
-  // the old leader for ever, so forget it here.
-  if (retired && !heard_leader() && !known_leader().none()) {
+  reset_election_timer();
+  // A replica normally forgets a silent leader when it campaigns. But a `is_campaign_disabled`
+  // replica, which can no longer apply its log, never campaigns. If all replicas were retired, they
+  // would report the old leader for ever, so forget it here.
+  if (is_campaign_disabled && !has_recent_leader() && !known_leader().none()) {
     become_follower(term, NodeId());
   }
-  if (!may_stand()) {
+  if (!may_campaign()) {
     return;
   }
-  if (only_voter()) {
+  if (is_only_voter()) {
     return start_election(false);
   }
-  if (heard_leader()) {
-    election_deadline = contact + options.election_timeout_min;
+  if (has_recent_leader()) {
+    election_deadline = last_leader_contact + options.election_timeout_min;
     return;
   }
   start_pre_vote();
@@ -125,57 +130,57 @@ void Node::Core::campaign() {
 void Node::Core::start_pre_vote() {
   leave_role();
   role.emplace<Candidate>();
-  out().role_changed = true;
-  ask_for_votes(false, false);
+  output().role_changed = true;
+  request_votes(false, false);
   record_vote(options.id, true);
 }
 
-void Node::Core::start_election(bool forced) {
-  ASSERT(may_stand());
+void Node::Core::start_election(bool is_transfer) {
+  ASSERT(may_campaign());
   leave_role();
   set_term(term.next());
   vote = options.id;
   // The candidate's own vote is counted in on_persisted(), once it is durable.
   Candidate& candidate = role.emplace<Candidate>();
-  candidate.real = true;
-  candidate.forced = forced;
-  out().role_changed = true;
-  arm_election();
-  ask_for_votes(true, forced);
+  candidate.is_real_vote = true;
+  candidate.is_transfer = is_transfer;
+  output().role_changed = true;
+  reset_election_timer();
+  request_votes(true, is_transfer);
 }
 
-void Node::Core::ask_for_votes(bool real, bool forced) {
+void Node::Core::request_votes(bool is_real_vote, bool is_transfer) {
   for (const NodeId node : members(configs.newest())) {
     if (node == options.id || !is_voter(configs.newest(), node)) {
       continue;
     }
-    if (real) {
-      send(make(node, VoteRequest{log.last(), log.last_term(), forced}));
+    if (is_real_vote) {
+      send(make_message(node, VoteRequest{log.last(), log.last_term(), is_transfer}));
     } else {
-      ask_for_pre_vote(node);
+      request_pre_vote(node);
     }
   }
 }
 
-void Node::Core::ask_for_pre_vote(NodeId node) {
-  Message question = make(node, PreVoteRequest{log.last(), log.last_term()});
-  question.term = term.next();
-  send(std::move(question));
+void Node::Core::request_pre_vote(NodeId node) {
+  Message request = make_message(node, PreVoteRequest{log.last(), log.last_term()});
+  request.term = term.next();
+  send(std::move(request));
 }
 
 void Node::Core::record_vote(NodeId from, bool granted) {
   auto& candidate = std::get<Candidate>(role);
   auto& votes = candidate.votes;
-  const auto known = std::find_if(votes.begin(), votes.end(),
-                                  [&](const auto& entry) { return entry.first == from; });
-  if (known != votes.end() || !is_voter(configs.newest(), from)) {
+  const auto recorded = std::find_if(votes.begin(), votes.end(),
+                                     [&](const auto& entry) { return entry.first == from; });
+  if (recorded != votes.end() || !is_voter(configs.newest(), from)) {
     return;
   }
   votes.emplace_back(from, granted);
   const VoteResult result = tally(configs.newest(), [&](NodeId node) {
-    for (const auto& [voter, yes] : votes) {
+    for (const auto& [voter, is_granted] : votes) {
       if (voter == node) {
-        return yes ? Vote::kYes : Vote::kNo;
+        return is_granted ? Vote::kYes : Vote::kNo;
       }
     }
     return Vote::kMissing;
@@ -183,7 +188,7 @@ void Node::Core::record_vote(NodeId from, bool granted) {
   if (result == VoteResult::kLost) {
     become_follower(term, NodeId());
   } else if (result == VoteResult::kWon) {
-    if (candidate.real) {
+    if (candidate.is_real_vote) {
       become_leader();
     } else {
       start_election(false);
@@ -191,12 +196,12 @@ void Node::Core::record_vote(NodeId from, bool granted) {
   }
 }
 
-void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& question) {
-  const bool granted = message.term > term && may_vote() && !heard_leader() &&
-                       up_to_date(question.last, question.last_term) &&
-                       message.from != doubted_leader;
-  note_doubt(message.from);
-  Message answer = make(message.from, PreVoteAnswer{!granted});
+void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& request) {
+  const bool granted = message.term > term && may_vote() && !has_recent_leader() &&
+                       is_log_up_to_date(request.last, request.last_term) &&
+                       message.from != distrusted_leader;
+  wake_on_pre_vote(message.from);
+  Message answer = make_message(message.from, PreVoteAnswer{!granted});
   answer.term = granted ? message.term : term;
   send(std::move(answer));
 }
@@ -209,33 +214,34 @@ void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& quest
 //
 // The request may not have reached the leader, if only the link between `from` and the leader is
 // broken. So a follower sends its own pre-vote request, which wakes the leader and is rejected.
-void Node::Core::note_doubt(NodeId from) {
+void Node::Core::wake_on_pre_vote(NodeId from) {
   if (!is_quiet() || !is_member(configs.newest(), from)) {
     return;
   }
-  contact = now;
+  last_leader_contact = now;
   wake();
   if (const NodeId leader = known_leader(); leader != options.id && leader != from) {
-    ask_for_pre_vote(leader);
+    request_pre_vote(leader);
   }
 }
 
-void Node::Core::on_vote(NodeId from, const VoteRequest& question) {
-  const bool free =
-      (vote == from || (vote.none() && known_leader().none())) && from != doubted_leader;
-  const bool granted = free && may_vote() && up_to_date(question.last, question.last_term) &&
-                       (question.forced || !heard_leader());
+void Node::Core::on_vote(NodeId from, const VoteRequest& request) {
+  const bool can_vote =
+      (vote == from || (vote.none() && known_leader().none())) && from != distrusted_leader;
+  const bool granted = can_vote && may_vote() &&
+                       is_log_up_to_date(request.last, request.last_term) &&
+                       (request.is_transfer || !has_recent_leader());
   if (granted && vote.none()) {
     vote = from;
     state_dirty = true;
-    arm_election();
+    reset_election_timer();
   }
-  send(make(from, VoteAnswer{!granted}));
+  send(make_message(from, VoteAnswer{!granted}));
 }
 
 void Node::Core::on_pre_vote_answer(const Message& message, const PreVoteAnswer& answer) {
   const auto* candidate = std::get_if<Candidate>(&role);
-  if (candidate != nullptr && !candidate->real &&
+  if (candidate != nullptr && !candidate->is_real_vote &&
       message.term == (answer.refused ? term : term.next())) {
     record_vote(message.from, !answer.refused);
   }
@@ -243,7 +249,7 @@ void Node::Core::on_pre_vote_answer(const Message& message, const PreVoteAnswer&
 
 void Node::Core::on_vote_answer(NodeId from, const VoteAnswer& answer) {
   const auto* candidate = std::get_if<Candidate>(&role);
-  if (candidate == nullptr || !candidate->real) {
+  if (candidate == nullptr || !candidate->is_real_vote) {
     return note_late_vote();
   }
   record_vote(from, !answer.refused);
@@ -253,7 +259,7 @@ void Node::Core::on_vote_answer(NodeId from, const VoteAnswer& answer) {
 // "forced": replicas may vote in it even though they have recently heard from the leader.
 void Node::Core::on_timeout_now(NodeId from) {
   const auto* follower = std::get_if<Follower>(&role);
-  if (follower == nullptr || !may_stand()) {
+  if (follower == nullptr || !may_campaign()) {
     return;
   }
   if (follower->leader.none() || follower->leader == from) {

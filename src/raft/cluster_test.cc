@@ -372,7 +372,7 @@ bool Cluster::deliver_single(const Message& message, const Buffer& bytes) {
   const uint32_t to = message.to.value();
   AppendAck answer;
   if (decode(bytes.view(), answer)) {
-    return node(to).acknowledged(answer, message.from, now);
+    return node(to).try_handle_ack(answer, message.from, now);
   }
   SingleAppend append;
   Ready ready;

@@ -20,21 +20,23 @@ void insert(std::vector<NodeId>& sorted, NodeId node) {
 void erase(std::vector<NodeId>& sorted, NodeId node) { std::erase(sorted, node); }
 
 std::vector<NodeId> intersection(const std::vector<NodeId>& a, const std::vector<NodeId>& b) {
-  std::vector<NodeId> both;
-  std::set_intersection(a.begin(), a.end(), b.begin(), b.end(), std::back_inserter(both));
-  return both;
+  std::vector<NodeId> intersection_nodes;
+  std::set_intersection(a.begin(), a.end(), b.begin(), b.end(),
+                        std::back_inserter(intersection_nodes));
+  return intersection_nodes;
 }
 
-std::vector<NodeId> united(const std::vector<NodeId>& a, const std::vector<NodeId>& b) {
-  std::vector<NodeId> either;
-  std::set_union(a.begin(), a.end(), b.begin(), b.end(), std::back_inserter(either));
-  return either;
+std::vector<NodeId> set_union_of(const std::vector<NodeId>& a, const std::vector<NodeId>& b) {
+  std::vector<NodeId> union_nodes;
+  std::set_union(a.begin(), a.end(), b.begin(), b.end(), std::back_inserter(union_nodes));
+  return union_nodes;
 }
 
 size_t difference(const std::vector<NodeId>& a, const std::vector<NodeId>& b) {
-  std::vector<NodeId> apart;
-  std::set_symmetric_difference(a.begin(), a.end(), b.begin(), b.end(), std::back_inserter(apart));
-  return apart.size();
+  std::vector<NodeId> difference_nodes;
+  std::set_symmetric_difference(a.begin(), a.end(), b.begin(), b.end(),
+                                std::back_inserter(difference_nodes));
+  return difference_nodes.size();
 }
 
 bool sorted_distinct(const std::vector<NodeId>& nodes) {
@@ -85,7 +87,7 @@ Status remove(Config& next, const MemberChange& change) {
   return Status::success();
 }
 
-Status apply_one(Config& next, const MemberChange& change) {
+Status apply_member_change(Config& next, const MemberChange& change) {
   if (change.node.none()) {
     return Status(Code::kInvalidArgument, "a change must name a node");
   }
@@ -117,7 +119,7 @@ Status check_result(const Config& next) {
   if (next.voters.empty()) {
     return Status(Code::kInvalidArgument, "a group must have at least one voter");
   }
-  if (!well_formed(next)) {
+  if (!is_well_formed(next)) {
     return Status(Code::kTooLarge, "too many replicas");
   }
   return Status::success();
@@ -191,10 +193,10 @@ bool is_member(const Config& config, NodeId node) {
 }
 
 std::vector<NodeId> members(const Config& config) {
-  return united(united(config.voters, config.outgoing), config.learners);
+  return set_union_of(set_union_of(config.voters, config.outgoing), config.learners);
 }
 
-bool well_formed(const Config& config) {
+bool is_well_formed(const Config& config) {
   for (const std::vector<NodeId>* nodes :
        {&config.voters, &config.outgoing, &config.learners, &config.learners_next}) {
     // Learners have a higher limit, because every node of the cluster is a member of the meta
@@ -204,8 +206,8 @@ bool well_formed(const Config& config) {
       return false;
     }
   }
-  const auto votes = [&config](NodeId node) { return is_voter(config, node); };
-  return std::none_of(config.learners.begin(), config.learners.end(), votes) &&
+  const auto is_voting = [&config](NodeId node) { return is_voter(config, node); };
+  return std::none_of(config.learners.begin(), config.learners.end(), is_voting) &&
          std::includes(config.outgoing.begin(), config.outgoing.end(), config.learners_next.begin(),
                        config.learners_next.end());
 }
@@ -220,8 +222,8 @@ Result<Config> apply_change(const Config& config, const ConfigChange& change) {
   }
   RETURN_IF_ERROR(check_changes(change));
   Config next = config;
-  for (const MemberChange& one : change.changes) {
-    RETURN_IF_ERROR(apply_one(next, one));
+  for (const MemberChange& member_change : change.changes) {
+    RETURN_IF_ERROR(apply_member_change(next, member_change));
   }
   // If at most one voter is added or removed, every old majority overlaps every new majority. A
   // larger change needs a joint configuration, which requires both majorities.
@@ -232,7 +234,7 @@ Result<Config> apply_change(const Config& config, const ConfigChange& change) {
   }
   if (joint) {
     make_joint(config, next);
-    ASSERT(well_formed(next), "joining two valid configurations must give a valid one");
+    ASSERT(is_well_formed(next), "joining two valid configurations must give a valid one");
   }
   return next;
 }
@@ -250,7 +252,7 @@ Config decode_config(Reader& in) {
   config.outgoing = decode_nodes(in);
   config.learners = decode_nodes(in);
   config.learners_next = decode_nodes(in);
-  if (!well_formed(config)) {
+  if (!is_well_formed(config)) {
     in.fail();
     return {};
   }
@@ -262,9 +264,9 @@ std::string encode(const ConfigChange& change) {
   Writer out(bytes);
   out.boolean(change.joint);
   out.varint(change.changes.size());
-  for (const MemberChange& one : change.changes) {
-    out.u8(static_cast<uint8_t>(one.kind));
-    out.id(one.node);
+  for (const MemberChange& member_change : change.changes) {
+    out.u8(static_cast<uint8_t>(member_change.kind));
+    out.id(member_change.node);
   }
   return bytes;
 }
@@ -279,7 +281,7 @@ std::string encode(const ConfigChange& change, const Config& result) {
 Result<ConfigChange> decode_config_change(std::string_view bytes) {
   Reader in(bytes);
   const ConfigChange change = read_change(in);
-  if (in.left() > 0) {
+  if (in.remaining() > 0) {
     // In the payload, the change is followed by the resulting configuration. That part is decoded
     // here only to validate it; decode_config_result() returns it.
     (void)decode_config(in);
@@ -293,7 +295,7 @@ Result<ConfigChange> decode_config_change(std::string_view bytes) {
 std::optional<Config> decode_config_result(std::string_view bytes) {
   Reader in(bytes);
   (void)read_change(in);
-  if (in.left() == 0) {
+  if (in.remaining() == 0) {
     return std::nullopt;
   }
   Config config = decode_config(in);
@@ -306,79 +308,80 @@ std::optional<Config> decode_config_result(std::string_view bytes) {
 ConfigHistory::ConfigHistory(Index base, Config config) { reset(base, std::move(config)); }
 
 void ConfigHistory::reset(Index base, Config config) {
-  all_.clear();
-  all_.push_back(ConfigEntry{base, {}, std::move(config), true});
+  entries_.clear();
+  entries_.push_back(ConfigEntry{base, {}, std::move(config), true});
 }
 
-// Recomputes the configurations in all_ from position `first` on, by applying each change to the
-// configuration before it. An invalid change leaves the configuration as it was. An element is
-// skipped if its log entry contained the resulting configuration (`stated`).
+// Recomputes the configurations in entries_ from position `first` on, by applying each change to
+// the configuration before it. An invalid change leaves the configuration as it was. An element is
+// skipped if its log entry contained the resulting configuration (`is_explicit`).
 void ConfigHistory::replay(size_t first) {
-  ASSERT(first > 0 && first <= all_.size());
-  for (size_t i = first; i < all_.size(); ++i) {
-    if (all_[i].stated) {
+  ASSERT(first > 0 && first <= entries_.size());
+  for (size_t i = first; i < entries_.size(); ++i) {
+    if (entries_[i].is_explicit) {
       continue;
     }
-    Result<Config> next = apply_change(all_[i - 1].config, all_[i].change);
+    Result<Config> next = apply_change(entries_[i - 1].config, entries_[i].change);
     if (next.ok()) {
-      all_[i].config = *std::move(next);
+      entries_[i].config = *std::move(next);
     } else {
-      all_[i].config = all_[i - 1].config;
+      entries_[i].config = entries_[i - 1].config;
     }
   }
 }
 
 void ConfigHistory::add(const Entry& entry) {
-  ASSERT(entry.kind == EntryKind::kConfig && entry.index > all_.front().index);
+  ASSERT(entry.kind == EntryKind::kConfig && entry.index > entries_.front().index);
   Result<ConfigChange> change = decode_config_change(entry.payload.view());
   if (!change.ok()) {
     return;
   }
-  const auto at = std::find_if(all_.begin(), all_.end(),
+  const auto at = std::find_if(entries_.begin(), entries_.end(),
                                [&](const ConfigEntry& step) { return step.index >= entry.index; });
   // If the entry was lost on disk and has been fetched again from a peer, its configuration may
   // still be in the list.
-  if (at != all_.end() && at->index == entry.index) {
+  if (at != entries_.end() && at->index == entry.index) {
     return;
   }
   std::optional<Config> result = decode_config_result(entry.payload.view());
-  const bool stated = result.has_value();
-  const auto added = all_.insert(at, ConfigEntry{entry.index, *std::move(change),
-                                                 std::move(result).value_or(Config()), stated});
-  replay(static_cast<size_t>(added - all_.begin()));
+  const bool is_explicit = result.has_value();
+  const auto added =
+      entries_.insert(at, ConfigEntry{entry.index, *std::move(change),
+                                      std::move(result).value_or(Config()), is_explicit});
+  replay(static_cast<size_t>(added - entries_.begin()));
 }
 
 bool ConfigHistory::truncate(Index last) {
-  const size_t before = all_.size();
-  while (all_.size() > 1 && all_.back().index > last) {
-    all_.pop_back();
+  const size_t before = entries_.size();
+  while (entries_.size() > 1 && entries_.back().index > last) {
+    entries_.pop_back();
   }
-  return all_.size() != before;
+  return entries_.size() != before;
 }
 
 void ConfigHistory::compact(Index base) {
   // Keep the newest configuration at or before `base`, because it is the snapshot's configuration.
   size_t kept = 0;
-  while (kept + 1 < all_.size() && all_[kept + 1].index <= base) {
+  while (kept + 1 < entries_.size() && entries_[kept + 1].index <= base) {
     ++kept;
   }
-  all_.erase(all_.begin(), all_.begin() + static_cast<std::ptrdiff_t>(kept));
+  entries_.erase(entries_.begin(), entries_.begin() + static_cast<std::ptrdiff_t>(kept));
 }
 
 void ConfigHistory::rebase(Index base, Config config) {
   compact(base);
-  all_.front() = ConfigEntry{base, {}, std::move(config), true};
-  if (all_.size() > 1) {
+  entries_.front() = ConfigEntry{base, {}, std::move(config), true};
+  if (entries_.size() > 1) {
     replay(1);
   }
 }
 
 const Config& ConfigHistory::at(Index index) const {
-  size_t i = all_.size() - 1;
-  while (i > 0 && all_[i].index > index) {
+  size_t i = entries_.size() - 1;
+  while (i > 0 && entries_[i].index > index) {
     --i;
   }
-  return all_[i].config;
+  return entries_[i].config;
 }
 
 }  // namespace quorate::raft

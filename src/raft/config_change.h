@@ -36,7 +36,7 @@ namespace quorate::raft {
 // Returns true if each list of nodes is sorted, free of duplicates and within its size limit, no
 // learner is also a voter, and `learners_next` is a subset of `outgoing`. A configuration that was
 // read from a disk or a socket must pass this check before it is used.
-[[nodiscard]] bool well_formed(const Config& config);
+[[nodiscard]] bool is_well_formed(const Config& config);
 
 void encode(const Config& config, Writer& out);
 [[nodiscard]] Config decode_config(Reader& in);
@@ -69,8 +69,8 @@ class ConfigHistory {
   // Applies a received snapshot that replaces the whole log.
   void reset(Index base, Config config);
 
-  [[nodiscard]] const Config& newest() const { return all_.back().config; }
-  [[nodiscard]] Index newest_index() const { return all_.back().index; }
+  [[nodiscard]] const Config& newest() const { return entries_.back().config; }
+  [[nodiscard]] Index newest_index() const { return entries_.back().index; }
   [[nodiscard]] const Config& at(Index index) const;
 
  private:
@@ -78,13 +78,13 @@ class ConfigHistory {
     Index index;
     ConfigChange change;
     Config config;
-    bool stated = false;  // `config` was read from the entry, not computed from `change`
+    bool is_explicit = false;  // `config` was read from the entry, not computed from `change`
   };
-  // Recomputes the configurations in all_[first] and later, each by applying its change to the
+  // Recomputes the configurations in entries_[first] and later, each by applying its change to the
   // configuration before it.
   void replay(size_t first);
 
-  std::vector<ConfigEntry> all_;
+  std::vector<ConfigEntry> entries_;
 };
 
 }  // namespace quorate::raft

@@ -51,12 +51,12 @@ TEST_F(DiskPitfallTest, a_follower_detects_that_its_leader_lacks_committed_entri
        {std::pair(false, kAllEntries), {true, kAllEntries}, {false, kOneEntry}}) {
     build(3, append_bytes_max);
     lose_history(is_compacted);
-    EXPECT_FALSE(node(1).diverged());
-    EXPECT_FALSE(node(3).diverged());
+    EXPECT_FALSE(node(1).has_diverged());
+    EXPECT_FALSE(node(3).has_diverged());
     cluster_->start(2);
     node(cluster_->leader()).on_link(NodeId(2), true, cluster_->now);
     run(200);
-    EXPECT_TRUE(node(2).diverged()) << is_compacted << ' ' << append_bytes_max;
+    EXPECT_TRUE(node(2).has_diverged()) << is_compacted << ' ' << append_bytes_max;
   }
 }
 
@@ -104,12 +104,12 @@ TEST_F(DiskPitfallTest, two_replicas_do_not_discard_committed_entries_for_the_lo
   cluster_->crash(former);
   cluster_->start(2);
   run(1'000);
-  EXPECT_FALSE(node(other).diverged()) << "nobody else follows that leader";
+  EXPECT_FALSE(node(other).has_diverged()) << "nobody else follows that leader";
   cluster_->start(former);
   run(3'000);
-  EXPECT_FALSE(node(1).diverged());
-  EXPECT_FALSE(node(3).diverged());
-  EXPECT_TRUE(node(2).diverged());
+  EXPECT_FALSE(node(1).has_diverged());
+  EXPECT_FALSE(node(3).has_diverged());
+  EXPECT_TRUE(node(2).has_diverged());
   EXPECT_NE(cluster_->leader(), 2u);
 }
 
@@ -144,11 +144,11 @@ TEST_F(DiskPitfallTest, a_replica_that_lost_data_forms_no_quorum_with_a_paused_d
   cluster_->drain(1);
   cluster_->run_until_idle();
   run(400);
-  EXPECT_TRUE(node(3).suspect());
-  EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
+  EXPECT_TRUE(node(3).is_suspect());
+  EXPECT_FALSE(node(1).lease_read_index(cluster_->now).has_value());
   cluster_->start(2);
   run(2'000);
-  EXPECT_FALSE(node(3).suspect());
+  EXPECT_FALSE(node(3).is_suspect());
   for (const uint32_t id : {1u, 2u, 3u}) {
     EXPECT_GE(node(id).commit(), committed);
     EXPECT_NE(cluster_->at(id).machine.words.find("acknowledged"), std::string::npos) << id;
@@ -161,7 +161,7 @@ TEST_F(DiskPitfallTest, a_recovered_replica_is_not_trusted_until_its_recovery_is
   build(3);
   const auto doubted = [&] {
     const std::vector<PeerView> peers = node(1).peers();
-    return std::pair(peers[0].doubted, peers[1].doubted);
+    return std::pair(peers[0].vote_unreliable, peers[1].vote_unreliable);
   };
   EXPECT_EQ(doubted(), std::pair(false, false));
   cluster_->crash(3);
@@ -169,9 +169,9 @@ TEST_F(DiskPitfallTest, a_recovered_replica_is_not_trusted_until_its_recovery_is
   cluster_->at(3).durable.log.clear();
   cluster_->start(3);
   run(200);
-  EXPECT_FALSE(node(3).suspect());
+  EXPECT_FALSE(node(3).is_suspect());
   EXPECT_EQ(doubted(), std::pair(false, true));
-  node(3).on_trusted();
+  node(3).on_suspect_cleared();
   run(200);
   EXPECT_EQ(doubted(), std::pair(false, false));
 }

@@ -9,9 +9,9 @@ namespace quorate::raft {
 namespace {
 
 // Returns true if the entries have consecutive indexes after `append.previous`, and their terms
-// never decrease and do not exceed the leader's term (`leaders`). Log asserts these properties, so
-// a message from the network must be checked first.
-bool well_ordered(const Append& append, Term leaders) {
+// never decrease and do not exceed the leader's term (`leader_term`). Log asserts these properties,
+// so a message from the network must be checked first.
+bool is_well_ordered(const Append& append, Term leader_term) {
   Index index = append.previous;
   Term term = append.previous_term;
   for (const Entry& entry : append.entries) {
@@ -21,7 +21,7 @@ bool well_ordered(const Append& append, Term leaders) {
     }
     term = entry.term;
   }
-  return term <= leaders;
+  return term <= leader_term;
 }
 
 }  // namespace
@@ -37,42 +37,43 @@ bool Node::Core::accept_leader(NodeId from) {
   auto& follower = std::get<Follower>(role);
   if (follower.leader.none()) {
     follower.leader = from;
-    out().role_changed = true;
+    output().role_changed = true;
   }
   if (follower.leader != from) {
     return false;
   }
-  if (from != doubted_leader) {
+  if (from != distrusted_leader) {
     note_leader_contact(follower);
   }
   return true;
 }
 
 void Node::Core::note_leader_contact(Follower& follower) {
-  contact = now;
+  last_leader_contact = now;
   follower.quiet = false;
-  arm_election();
+  reset_election_timer();
 }
 
 void Node::Core::on_append(NodeId from, Append& append) {
   // While a snapshot is being loaded into the state machine (receiving->last), the log must not
   // change: entries committed now would be applied to a state that is about to be overwritten.
-  if (diverged || (receiving != nullptr && receiving->last) || !well_ordered(append, term)) {
+  if (diverged || (incoming_snapshot != nullptr && incoming_snapshot->last) ||
+      !is_well_ordered(append, term)) {
     return;
   }
   if (lacks_committed(append)) {
-    return doubt_leader(from);
+    return distrust_leader(from);
   }
-  if (from == doubted_leader && append.entries.empty()) {
+  if (from == distrusted_leader && append.entries.empty()) {
     // This leader's log earlier appeared to lack an entry that is committed here. An append without
     // entries is no evidence to the contrary, so ignore it.
     return;
   }
-  if (!agrees(append)) {
-    return refuse(from, append);
+  if (!log_matches(append)) {
+    return reject_append(from, append);
   }
-  doubted_leader = NodeId();
-  accept(append);
+  distrusted_leader = NodeId();
+  accept_append(append);
 }
 
 // Called when the log of `leader` lacks an entry that is committed here. This means that a disk was
@@ -83,9 +84,9 @@ void Node::Core::on_append(NodeId from, Append& append) {
 // its log only when a heartbeat shows that `leader` has committed an entry of its own term, and so
 // has a majority. If replicas gave up at once, a single stale node could make a majority discard
 // their logs, and none of them could vote afterwards.
-void Node::Core::doubt_leader(NodeId leader) {
-  doubted_leader = leader;
-  doubted_in = term;
+void Node::Core::distrust_leader(NodeId leader) {
+  distrusted_leader = leader;
+  distrusted_term = term;
 }
 
 // Returns true if `append` conflicts with an entry that is committed here. Raft guarantees that
@@ -99,23 +100,23 @@ bool Node::Core::lacks_committed(const Append& append) const {
                      [this](const Entry& entry) { return contradicts(entry.index, entry.term); });
 }
 
-// Returns true if the leader's entry at `index`, whose term is `at`, differs from the entry that
-// this replica has committed there. If the local entry is compacted, its term was at most the
-// snapshot's term, so only a higher `at` proves a conflict. If the local log has unreadable entries
-// (holes), the result is always false, because their recorded terms may be guesses.
-bool Node::Core::contradicts(Index index, Term at) const {
+// Returns true if the leader's entry at `index`, whose term is `entry_term`, differs from the entry
+// that this replica has committed there. If the local entry is compacted, its term was at most the
+// snapshot's term, so only a higher `entry_term` proves a conflict. If the local log has unreadable
+// entries (holes), the result is always false, because their recorded terms may be guesses.
+bool Node::Core::contradicts(Index index, Term entry_term) const {
   // A leader that has compacted an entry no longer knows its term, and sends zero instead.
-  const bool is_known = at != Term() || index == Index();
+  const bool is_known = entry_term != Term() || index == Index();
   if (!is_known || index > std::min(commit, log.last()) || log.has_holes()) {
     return false;
   }
   if (index < log.base()) {
-    return at > log.term_at(log.base());
+    return entry_term > log.term_at(log.base());
   }
-  return log.term_at(index) != at;
+  return log.term_at(index) != entry_term;
 }
 
-bool Node::Core::agrees(const Append& append) const {
+bool Node::Core::log_matches(const Append& append) const {
   const Index previous = append.previous;
   if (previous > log.last()) {
     return false;
@@ -127,7 +128,7 @@ bool Node::Core::agrees(const Append& append) const {
          MUTANT(appends_without_agreeing);
 }
 
-void Node::Core::accept(Append& append) {
+void Node::Core::accept_append(Append& append) {
   if (MUTANT(truncate_committed)) {
     truncate(std::max(append.previous, log.base()));
   }
@@ -138,7 +139,7 @@ void Node::Core::accept(Append& append) {
     }
     if (entry.index <= log.last()) {
       if (log.term_at(entry.index) == entry.term) {
-        fill(entry);
+        repair_entry(entry);
         continue;
       }
       if (entry.index <= commit) {
@@ -155,14 +156,14 @@ void Node::Core::accept(Append& append) {
   follower.matched = std::max(follower.matched, std::min(matched, log.last()));
   follow_commit(append.commit);
   acknowledge(follower.matched, append.round);
-  end_suspicion();
+  maybe_clear_suspect();
 }
 
 // Rejects an append. The response has a hint that tells the leader where to retry: this log's last
 // entry whose term is at most `append.previous_term`. Later entries cannot match, so the leader can
 // skip a whole term per rejection. The hint is below the commit index only if this replica has lost
 // entries.
-void Node::Core::refuse(NodeId from, const Append& append) {
+void Node::Core::reject_append(NodeId from, const Append& append) {
   Index hint = std::min(append.previous.previous(), log.last());
   if (append.previous <= log.last()) {
     hint = log.last_with_term_at_most(hint, append.previous_term);
@@ -171,12 +172,12 @@ void Node::Core::refuse(NodeId from, const Append& append) {
   if (!log.holes().empty()) {
     hint = std::min(hint, log.holes().front().first.previous());
   }
-  send(make(from, AppendAnswer{.refused = true,
-                               .previous = append.previous,
-                               .hint = hint,
-                               .hint_term = log.term_at(hint),
-                               .round = append.round,
-                               .suspect = suspect}));
+  send(make_message(from, AppendAnswer{.refused = true,
+                                       .previous = append.previous,
+                                       .hint = hint,
+                                       .hint_term = log.term_at(hint),
+                                       .round = append.round,
+                                       .suspect = suspect}));
 }
 
 // Tells the leader that the log matches through `index`. If these entries are not yet durable, the
@@ -187,12 +188,12 @@ void Node::Core::acknowledge(Index index, uint64_t round) {
   if (!log.holes().empty()) {
     matched = std::min(matched, log.holes().front().first.previous());
   }
-  Message answer =
-      make(known_leader(), AppendAnswer{.matched = matched, .round = round, .suspect = suspect});
+  Message answer = make_message(
+      known_leader(), AppendAnswer{.matched = matched, .round = round, .suspect = suspect});
   if (log.durable() >= matched || MUTANT(ack_before_persist)) {
     return send(std::move(answer));
   }
-  out().after_persist.push_back(std::move(answer));
+  output().after_persist.push_back(std::move(answer));
 }
 
 void Node::Core::follow_commit(Index leader_commit) {
@@ -202,43 +203,43 @@ void Node::Core::follow_commit(Index leader_commit) {
 }
 
 void Node::Core::on_heartbeat(NodeId from, const Heartbeat& heartbeat) {
-  if (from == doubted_leader) {
+  if (from == distrusted_leader) {
     // This leader lacks an entry that is committed here, because some disk was restored from an old
     // copy. If the leader has nevertheless committed an entry of its own term, a majority follows
     // its history, and this replica is the one that diverged.
-    diverged = diverged || (doubted_in == term && heartbeat.commit_term == term);
+    diverged = diverged || (distrusted_term == term && heartbeat.commit_term == term);
     return;
   }
   auto& follower = std::get<Follower>(role);
   highest_priority = heartbeat.highest_priority;
-  if (receiving == nullptr || !receiving->last) {
+  if (incoming_snapshot == nullptr || !incoming_snapshot->last) {
     follow_commit(heartbeat.commit);
   }
   if (heartbeat.round > 0 && follower.first_round == 0) {
     follower.first_round = heartbeat.round;
   }
   follower.is_quorum_confirmed |=
-      follower.first_round > 0 && heartbeat.settled_round > follower.first_round;
-  end_suspicion();
-  give_up_snapshot();
+      follower.first_round > 0 && heartbeat.confirmed_round > follower.first_round;
+  maybe_clear_suspect();
+  abort_incoming_snapshot();
   // With `heartbeat.quiet`, the leader announces that the group is idle and that heartbeats will
   // stop. This follower stops its election timer only if it has stored and applied everything.
   // Otherwise it responds as usual, so that the leader sees the lag and resumes its heartbeats.
-  if (heartbeat.quiet && trusted() && receiving == nullptr && commit == log.last() &&
+  if (heartbeat.quiet && is_log_intact() && incoming_snapshot == nullptr && commit == log.last() &&
       heartbeat.commit == commit && log.durable() == commit && applied == commit) {
     follower.quiet = true;
-    return rest();
+    return release_idle_memory();
   }
   if (heartbeat.round == 0) {
     return;  // the heartbeat only carried a commit index
   }
-  send(make(from, HeartbeatAnswer{.durable = log.durable(),
-                                  .applied = applied,
-                                  .matched = follower.matched,
-                                  .round = heartbeat.round,
-                                  .priority = options.priority,
-                                  .doubted = doubted(),
-                                  .suspect = suspect}));
+  send(make_message(from, HeartbeatAnswer{.durable = log.durable(),
+                                          .applied = applied,
+                                          .matched = follower.matched,
+                                          .round = heartbeat.round,
+                                          .priority = options.priority,
+                                          .vote_unreliable = is_vote_unreliable(),
+                                          .suspect = suspect}));
 }
 
 // A replica is suspect if its log may have lost acknowledged entries; it then counts in no quorum.
@@ -248,19 +249,19 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& heartbeat) {
 // 2. A quorum has confirmed that leader in a heartbeat round that began after this process started
 //    (`is_quorum_confirmed`). This proves that the leader has not been deposed. A suspect replica
 //    may have forgotten a newer term, and must not help a deposed leader to form a quorum.
-void Node::Core::end_suspicion() {
+void Node::Core::maybe_clear_suspect() {
   const auto* follower = std::get_if<Follower>(&role);
   if (!suspect || follower == nullptr || log.has_holes()) {
     return;
   }
-  const Index reached = std::min(follower->matched, log.durable());
-  if (follower->is_quorum_confirmed && reached >= follower->leader_commit &&
+  const Index durable_match = std::min(follower->matched, log.durable());
+  if (follower->is_quorum_confirmed && durable_match >= follower->leader_commit &&
       log.term_at(follower->leader_commit) == term) {
     suspect = false;
   }
 }
 
-Status Node::Core::ask_leader(uint64_t context, ReadKind kind) {
+Status Node::Core::request_read_index(uint64_t context, ReadKind kind) {
   auto* follower = std::get_if<Follower>(&role);
   if (follower == nullptr || follower->leader.none()) {
     return {Code::kUnavailable, "no leader is known"};
@@ -268,15 +269,15 @@ Status Node::Core::ask_leader(uint64_t context, ReadKind kind) {
   if (follower->reads.size() >= limits::kPendingRequestsMax) {
     return {Code::kResourceExhausted, "too many reads are waiting for a read index"};
   }
-  const bool quorum = kind == ReadKind::kQuorum;
+  const bool needs_quorum = kind == ReadKind::kQuorum;
   // All reads that arrive before the next Ready is taken share one request to the leader. This is
   // linearizable because the request is sent after all of them have arrived.
-  if (follower->open_question == 0 || follower->open_quorum != quorum) {
-    follower->open_question = ++asked_number;
-    follower->open_quorum = quorum;
-    send(make(follower->leader, ReadIndexRequest{asked_number, quorum}));
+  if (follower->unsent_read_request == 0 || follower->unsent_read_needs_quorum != needs_quorum) {
+    follower->unsent_read_request = ++last_read_request;
+    follower->unsent_read_needs_quorum = needs_quorum;
+    send(make_message(follower->leader, ReadIndexRequest{last_read_request, needs_quorum}));
   }
-  follower->reads.push_back({follower->open_question, context, now + timeout_max});
+  follower->reads.push_back({follower->unsent_read_request, context, now + timeout_max});
   return Status::success();
 }
 
@@ -289,10 +290,10 @@ void Node::Core::on_read_index_answer(NodeId from, const ReadIndexAnswer& answer
     if (read.number != answer.number) {
       return false;
     }
-    out().reads.push_back({read.context, answer.index, !answer.refused});
+    output().reads.push_back({read.context, answer.index, !answer.refused});
     return true;
   });
-  if (receiving == nullptr || !receiving->last) {
+  if (incoming_snapshot == nullptr || !incoming_snapshot->last) {
     follow_commit(answer.commit);
   }
 }
@@ -305,10 +306,10 @@ void Node::Core::expire_reads() {
     return;
   }
   std::erase_if(follower->reads, [&](const ForwardedRead& read) {
-    if (read.expires > now) {
+    if (read.deadline > now) {
       return false;
     }
-    out().reads.push_back({read.context, Index(), false});
+    output().reads.push_back({read.context, Index(), false});
     return true;
   });
 }
@@ -324,7 +325,7 @@ void Node::Core::expire_reads() {
 // So even if a majority has lost an acknowledged entry, the group elects no leader that lacks the
 // entry. The group waits for a replica that still has a copy.
 
-void Node::Core::ask_for_repair() {
+void Node::Core::request_repair() {
   if (log.holes().empty()) {
     repair_at = Instant::never();
     return;
@@ -332,7 +333,7 @@ void Node::Core::ask_for_repair() {
   const LogHole& hole = log.holes().front();
   for (const NodeId node : members(configs.newest())) {
     if (node != options.id) {
-      out().messages.push_back(make(node, RepairRequest{hole.first, hole.last}));
+      output().messages.push_back(make_message(node, RepairRequest{hole.first, hole.last}));
     }
   }
   repair_at = now + timeout_min;
@@ -340,9 +341,9 @@ void Node::Core::ask_for_repair() {
 
 // Sends a peer the log entries that it has lost. Cached entries are sent from memory. If the
 // entries are not cached, the next Ready requests a disk read, and on_log_read() sends them.
-void Node::Core::on_repair(NodeId from, const RepairRequest& question) {
-  const Index first = question.first;
-  Index last = std::min(question.last, log.persisted());
+void Node::Core::on_repair(NodeId from, const RepairRequest& request) {
+  const Index first = request.first;
+  Index last = std::min(request.last, log.persisted());
   for (const LogHole& hole : log.holes()) {
     if (hole.last >= first) {
       last = std::min(last, hole.first.previous());
@@ -351,30 +352,31 @@ void Node::Core::on_repair(NodeId from, const RepairRequest& question) {
   if (first <= log.base() || first > last) {
     return;
   }
-  if (first >= log.cached_from()) {
+  if (first >= log.first_cached()) {
     Entries entries = log.copy(first, options.append_bytes_max);
-    entries.cut(last - first + 1);
+    entries.truncate(last - first + 1);
     return answer_repair(from, std::move(entries));
   }
-  const bool busy = std::any_of(serving.begin(), serving.end(),
-                                [&](const PendingRepair& one) { return one.peer == from; });
-  if (busy || serving.size() >= 2 * limits::kReplicasMax) {
+  const bool is_pending =
+      std::any_of(pending_repairs.begin(), pending_repairs.end(),
+                  [&](const PendingRepair& repair) { return repair.peer == from; });
+  if (is_pending || pending_repairs.size() >= 2 * limits::kReplicasMax) {
     return;
   }
-  serving.push_back({from, first});
-  out().log_reads.push_back({from, first, last, options.append_bytes_max});
+  pending_repairs.push_back({from, first});
+  output().log_reads.push_back({from, first, last, options.append_bytes_max});
 }
 
 void Node::Core::answer_repair(NodeId peer, Entries entries) {
   if (!entries.empty()) {
-    out().messages.push_back(make(peer, RepairAnswer{std::move(entries)}));
+    output().messages.push_back(make_message(peer, RepairAnswer{std::move(entries)}));
   }
 }
 
 void Node::Core::on_repair_answer(const RepairAnswer& answer) {
   bool found = false;
   for (const Entry& entry : answer.entries) {
-    found |= fill(entry);
+    found |= repair_entry(entry);
   }
   if (found && !log.holes().empty()) {
     repair_at = now;  // request the remaining entries at once
@@ -382,19 +384,19 @@ void Node::Core::on_repair_answer(const RepairAnswer& answer) {
 }
 
 void Node::Core::on_hole(const LogHole& hole) {
-  const auto holds = [&](const LogHole& known) {
-    return known.first <= hole.first && hole.last <= known.last;
+  const auto covers_hole = [&](const LogHole& known_hole) {
+    return known_hole.first <= hole.first && hole.last <= known_hole.last;
   };
-  if (std::any_of(log.holes().begin(), log.holes().end(), holds)) {
+  if (std::any_of(log.holes().begin(), log.holes().end(), covers_hole)) {
     return;  // already known, and already requested from the peers
   }
-  log.lose(hole);
-  for (Index i = std::max(hole.first, log.cached_from()); i <= std::min(hole.last, log.last());
+  log.add_hole(hole);
+  for (Index i = std::max(hole.first, log.first_cached()); i <= std::min(hole.last, log.last());
        ++i) {
     const Entry copy = *log.find(i);
-    (void)fill(copy);  // the entry is still cached in memory
+    (void)repair_entry(copy);  // the entry is still cached in memory
   }
-  if (std::holds_alternative<Candidate>(role) && !trusted()) {
+  if (std::holds_alternative<Candidate>(role) && !is_log_intact()) {
     become_follower(term, NodeId());  // a replica with lost entries must not become the leader
   }
   if (log.holes().empty()) {
@@ -406,8 +408,8 @@ void Node::Core::on_hole(const LogHole& hole) {
   }
 }
 
-void Node::Core::retire() {
-  retired = true;
+void Node::Core::disable_campaigning() {
+  is_campaign_disabled = true;
   if (!std::holds_alternative<Follower>(role)) {
     become_follower(term, NodeId());
   }
@@ -415,23 +417,24 @@ void Node::Core::retire() {
 
 // Builds the last message of a replica that is about to be replaced. The message is a heartbeat
 // response that reports an empty log and lost data, so that the leader sends its log again. See
-// Node::farewell().
-std::optional<Message> Node::Core::farewell() const {
+// Node::log_reset_message().
+std::optional<Message> Node::Core::log_reset_message() const {
   const NodeId leader = known_leader();
   if (leader.none() || leader == options.id) {
     return std::nullopt;
   }
-  return make(leader,
-              HeartbeatAnswer{.priority = options.priority, .doubted = true, .suspect = true});
+  return make_message(
+      leader,
+      HeartbeatAnswer{.priority = options.priority, .vote_unreliable = true, .suspect = true});
 }
 
-bool Node::Core::fill(const Entry& entry) {
-  if (!log.has_holes() || !log.fill(entry)) {
+bool Node::Core::repair_entry(const Entry& entry) {
+  if (!log.has_holes() || !log.repair_entry(entry)) {
     return false;
   }
   if (entry.kind == EntryKind::kConfig) {
     configs.add(entry);
-    config_changed();
+    on_config_changed();
   }
   return true;
 }

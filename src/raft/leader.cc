@@ -9,76 +9,78 @@
 namespace quorate::raft {
 namespace {
 
-// Appends can take the place of heartbeats (see appends_make_round()), but real heartbeats are
-// still sent about once in this many heartbeat intervals.
+// Appends can take the place of heartbeats (see appends_replace_heartbeat()), but real heartbeats
+// are still sent about once in this many heartbeat intervals.
 constexpr int kHeartbeatsSkippedMax = 4;
 
 }  // namespace
 
 void Node::Core::become_leader() {
-  ASSERT(may_stand());
+  ASSERT(may_campaign());
   leave_role();
-  receiving.reset();  // drop a partly received snapshot: a leader has all committed entries
+  incoming_snapshot.reset();  // drop a partly received snapshot: a leader has all committed entries
   Leader& leader = role.emplace<Leader>();
-  leader.first = log.last().next();
-  for (const Index index : options.withheld) {
-    leader.withheld = std::max(leader.withheld, index < leader.first ? index : Index());
+  leader.term_first_index = log.last().next();
+  for (const Index index : options.withheld_entries) {
+    leader.last_withheld =
+        std::max(leader.last_withheld, index < leader.term_first_index ? index : Index());
   }
-  leader.busy_at = now;
+  leader.last_activity_at = now;
   leader.last_heartbeat_at = now;
   leader.rounds.begin(now);
   leader.heartbeat_at = now + options.heartbeat_interval;
   sync_peers();
-  leader.settled = std::min(commit, log.persisted());
-  for (Index i = std::max(leader.settled.next(), log.cached_from()); i <= log.last(); ++i) {
-    leader.uncommitted_bytes += cost_of(*log.find(i));
+  leader.committed_durable = std::min(commit, log.persisted());
+  for (Index i = std::max(leader.committed_durable.next(), log.first_cached()); i <= log.last();
+       ++i) {
+    leader.uncommitted_bytes += entry_size(*log.find(i));
   }
-  out().role_changed = true;
+  output().role_changed = true;
   // The no-op commits the entries of earlier terms (section 8 of the Raft paper).
-  append_own(EntryKind::kNoop, stamp, Buffer());
-  leader.busy_at = briefly_busy_at();
-  settle_rounds();
+  append_as_leader(EntryKind::kNoop, stamp, Buffer());
+  leader.last_activity_at = backdated_activity_time();
+  update_confirmed_round();
 }
 
 void Node::Core::tick_leader() {
-  Leader& leader = lead();
-  if (!leader.transfer.target.none() && now >= leader.transfer.expires) {
+  Leader& leader = leader_state();
+  if (!leader.transfer.target.none() && now >= leader.transfer.deadline) {
     leader.transfer = LeaderTransfer();
     leave_joint_when_committed();
   }
   if (leader.quiet) {
     return;
   }
-  if (now >= leader.check_at) {
+  if (now >= leader.quorum_check_at) {
     // CheckQuorum: step down if no quorum has responded for an election timeout. Responses can only
     // postpone that deadline, so it is recomputed here and not after each response.
-    leader.check_at = quorum_heard() + timeout_max * timeout_factor();
-    if (now >= leader.check_at) {
+    leader.quorum_check_at = quorum_contact_time() + timeout_max * timeout_factor();
+    if (now >= leader.quorum_check_at) {
       return become_follower(term, NodeId());
     }
   }
   if (now >= leader.heartbeat_at) {
-    if (may_go_quiet()) {
-      go_quiet();
+    if (may_quiesce()) {
+      quiesce();
     } else {
-      begin_round();
+      begin_heartbeat_round();
     }
     return;
   }
-  if (now >= leader.notify_at) {
-    tell_commit();
+  if (now >= leader.commit_broadcast_at) {
+    broadcast_commit();
   }
 }
 
-void Node::Core::tell_commit() {
+void Node::Core::broadcast_commit() {
   auto* const leader = std::get_if<Leader>(&role);
   if (leader == nullptr || leader->quiet) {
     return;
   }
-  leader->notify_at = Instant::never();
+  leader->commit_broadcast_at = Instant::never();
   for (Progress& peer : leader->peers) {
     if (peer.commit_sent < commit) {
-      heartbeat(peer, 0, false);
+      send_heartbeat(peer, 0, false);
     }
   }
 }
@@ -87,51 +89,52 @@ void Node::Core::tell_commit() {
 
 // Sends a heartbeat to every follower. Each such broadcast is a numbered round. When a quorum has
 // answered a round, this replica is known to have been the leader when the round began.
-void Node::Core::begin_round() {
-  Leader& leader = lead();
+void Node::Core::begin_heartbeat_round() {
+  Leader& leader = leader_state();
   const uint64_t round = leader.rounds.begin(now);
-  leader.reads.assign(round);
+  leader.reads.assign_round(round);
   leader.last_heartbeat_at = now;
   leader.heartbeat_at = now + options.heartbeat_interval;
-  leader.notify_at = Instant::never();
+  leader.commit_broadcast_at = Instant::never();
   for (Progress& peer : leader.peers) {
-    heartbeat(peer, round, false);
+    send_heartbeat(peer, round, false);
   }
-  settle_rounds();
+  update_confirmed_round();
 }
 
 // Returns true if the appends that are about to be sent can replace a round of heartbeats. If every
 // follower receives one, the responses confirm the leadership just as well. Real heartbeats are
 // still needed in three cases:
 // - Periodically, because only heartbeat responses report a follower's state.
-// - While a follower reports that it cannot vote (`doubted`), because a membership change may be
+// - While a follower reports that it cannot vote (`vote_unreliable`), because a membership change
+// may be
 //   waiting until the follower can vote again.
 // - If a follower was silent for an interval. Its disk may be slow, and it responds to an append
 //   only after writing it.
-bool Node::Core::appends_make_round() const {
-  const Leader& leader = lead();
+bool Node::Core::appends_replace_heartbeat() const {
+  const Leader& leader = leader_state();
   if (leader.peers.empty() ||
       now - leader.last_heartbeat_at >= options.heartbeat_interval * kHeartbeatsSkippedMax) {
     return false;
   }
   return std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
-    return peer.flow == ProgressState::kReplicate && peer.next <= log.last() &&
-           peer.next >= log.cached_from() && peer.may_append(options) && !peer.doubted &&
-           now - peer.heard < options.heartbeat_interval;
+    return peer.state == ProgressState::kReplicate && peer.next <= log.last() &&
+           peer.next >= log.first_cached() && peer.may_append(options) && !peer.vote_unreliable &&
+           now - peer.last_contact < options.heartbeat_interval;
   });
 }
 
 void Node::Core::begin_append_round() {
-  Leader& leader = lead();
+  Leader& leader = leader_state();
   (void)leader.rounds.begin(now);
   leader.heartbeat_at = now + options.heartbeat_interval;
-  leader.notify_at = Instant::never();
+  leader.commit_broadcast_at = Instant::never();
 }
 
 // A heartbeat with round zero only carries the commit index and gets no response.
-void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
+void Node::Core::send_heartbeat(Progress& peer, uint64_t round, bool quiet) {
   int largest = INT32_MIN;
-  for (const Progress& other : lead().peers) {
+  for (const Progress& other : leader_state().peers) {
     if (is_voter(configs.newest(), other.node)) {
       largest = std::max(largest, other.priority);
     }
@@ -139,38 +142,38 @@ void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   Heartbeat heartbeat;
   heartbeat.commit = commit;
   // If a disk was restored from an old copy, a follower's committed entries can conflict with the
-  // leader's log. commit_term lets the follower detect that (see doubt_leader()). Such a follower
-  // stops responding, so the leader sees it as lagging or is probing it. Other followers do not
-  // need commit_term.
-  if (peer.match < commit || peer.flow != ProgressState::kReplicate) {
+  // leader's log. commit_term lets the follower detect that (see distrust_leader()). Such a
+  // follower stops responding, so the leader sees it as lagging or is probing it. Other followers
+  // do not need commit_term.
+  if (peer.match < commit || peer.state != ProgressState::kReplicate) {
     heartbeat.commit_term = log.term_at(commit);
   }
   heartbeat.round = round;
-  heartbeat.settled_round = peer.suspect ? lead().settled_round : 0;
+  heartbeat.confirmed_round = peer.suspect ? leader_state().confirmed_round : 0;
   heartbeat.highest_priority = largest;
   heartbeat.quiet = quiet;
   peer.commit_sent = commit;
-  send(make(peer.node, heartbeat));
+  send(make_message(peer.node, heartbeat));
 }
 
-void Node::Core::note_round(Progress& peer, uint64_t round) {
-  if (round > peer.round && round <= lead().rounds.newest()) {
+void Node::Core::record_round_ack(Progress& peer, uint64_t round) {
+  if (round > peer.round && round <= leader_state().rounds.newest()) {
     peer.round = round;
-    settle_rounds();
+    update_confirmed_round();
   }
 }
 
-// Returns the largest value that a quorum has reached, such as a log index or a round number. `own`
-// is the leader's value and `of(peer)` a follower's. A suspect follower, which may have lost
-// entries, counts as zero. There is a fast path for the common case that the leader is a voter and
-// the configuration is not joint (Leader::plain).
+// Returns the largest value that a quorum has reached, such as a log index or a round number.
+// `own_value` is the leader's value and `of(peer)` a follower's. A suspect follower, which may have
+// lost entries, counts as zero. There is a fast path for the common case that the leader is a voter
+// and the configuration is not joint (Leader::is_simple_quorum).
 template <class ValueOf>
-uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
-  if (!lead().plain) {
-    return quorum_reached(configs.newest(), [&](NodeId node) -> uint64_t {
+uint64_t Node::Core::quorum_with_own(uint64_t own_value, ValueOf&& of) const {
+  if (!leader_state().is_simple_quorum) {
+    return quorum_value(configs.newest(), [&](NodeId node) -> uint64_t {
       const Progress* peer = find_peer(node);
       if (node == options.id) {
-        return own;
+        return own_value;
       }
       if (peer == nullptr || peer->suspect) {
         return 0;
@@ -180,63 +183,64 @@ uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
   }
   std::array<uint64_t, limits::kReplicasMax> values;
   size_t count = 0;
-  values[count++] = own;
-  for (const Progress& peer : lead().peers) {
-    if (peer.votes) {
+  values[count++] = own_value;
+  for (const Progress& peer : leader_state().peers) {
+    if (peer.is_voter) {
       values[count++] = peer.suspect ? 0 : of(peer);
     }
   }
-  return majority_reached(std::span(values.data(), count));
+  return majority_value(std::span(values.data(), count));
 }
 
 // Finds the newest heartbeat round that a quorum has answered, extends the lease and confirms
 // reads.
-void Node::Core::settle_rounds() {
-  Leader& leader = lead();
-  const uint64_t reached =
-      quorum_of(leader.rounds.newest(), [](const Progress& peer) { return peer.round; });
-  const uint64_t round = std::min(reached, leader.rounds.newest());
-  leader.settled_round = round;
-  Duration agreed;
+void Node::Core::update_confirmed_round() {
+  Leader& leader = leader_state();
+  const uint64_t quorum_result =
+      quorum_with_own(leader.rounds.newest(), [](const Progress& peer) { return peer.round; });
+  const uint64_t round = std::min(quorum_result, leader.rounds.newest());
+  leader.confirmed_round = round;
+  Duration safe_lease;
   if (MUTANT(lease_of_own_timeout)) {
-    agreed = options.election_timeout_min;
+    safe_lease = options.election_timeout_min;
   } else {
-    agreed = std::min({options.lease, options.election_timeout_min, timing.leader_stickiness});
+    safe_lease = std::min({options.lease, options.election_timeout_min, timing.leader_stickiness});
   }
   const Duration lease =
-      agreed * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) / 1000;
+      safe_lease * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) /
+      1000;
   // The lease starts when the heartbeats were sent, not when they were answered. Each follower
   // rejects votes for a fixed time from when it receives its heartbeat, so a lease that starts
   // earlier ends before any of them may vote.
   leader.lease_until = (MUTANT(lease_from_the_answer) ? now : leader.rounds.sent_at(round)) + lease;
-  answer_reads(leader.reads.confirmed(round), true);
+  answer_reads(leader.reads.take_confirmed(round), true);
 }
 
-Instant Node::Core::quorum_heard() const {
-  const auto number = [](Instant heard) {
-    return static_cast<uint64_t>(std::max<int64_t>(heard.nanos(), 0));
+Instant Node::Core::quorum_contact_time() const {
+  const auto number = [](Instant last_contact) {
+    return static_cast<uint64_t>(std::max<int64_t>(last_contact.nanos(), 0));
   };
-  const uint64_t reached =
-      quorum_of(number(now), [&](const Progress& peer) { return number(peer.heard); });
+  const uint64_t quorum_result =
+      quorum_with_own(number(now), [&](const Progress& peer) { return number(peer.last_contact); });
   return Instant::from_nanos(
-      static_cast<int64_t>(std::min(reached, static_cast<uint64_t>(now.nanos()))));
+      static_cast<int64_t>(std::min(quorum_result, static_cast<uint64_t>(now.nanos()))));
 }
 
-void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answer) {
-  Leader& leader = lead();
-  peer.applied = answer.applied;
-  peer.priority = answer.priority;
-  peer.doubted = answer.doubted;
-  note_round(peer, answer.round);
-  if (answer.durable < peer.match) {
-    peer.lose_after(answer.durable);  // lost entries must not count towards a commit
-    leader.busy_at = now;
-  } else if (answer.matched < peer.match && peer.flow == ProgressState::kReplicate) {
+void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& ack) {
+  Leader& leader = leader_state();
+  peer.applied = ack.applied;
+  peer.priority = ack.priority;
+  peer.vote_unreliable = ack.vote_unreliable;
+  record_round_ack(peer, ack.round);
+  if (ack.durable < peer.match) {
+    peer.on_entries_lost(ack.durable);  // lost entries must not count towards a commit
+    leader.last_activity_at = now;
+  } else if (ack.matched < peer.match && peer.state == ProgressState::kReplicate) {
     peer.become_probe();  // the follower restarted and forgot how far its log matches
-    leader.busy_at = now;
-  } else if (peer.flow == ProgressState::kProbe) {
+    leader.last_activity_at = now;
+  } else if (peer.state == ProgressState::kProbe) {
     repeat_probe(peer);
-  } else if (peer.flow == ProgressState::kSnapshot) {
+  } else if (peer.state == ProgressState::kSnapshot) {
     repeat_chunk(peer);
   } else if (peer.match == peer.heartbeat_match && peer.match < peer.next.previous()) {
     // The follower has made no progress since the last heartbeat, so an append may be lost. Send an
@@ -244,8 +248,8 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answ
     send_append(peer, {});
   }
   peer.heartbeat_match = peer.match;
-  pump_due = pump_due || wants_pump(peer);
-  if (leader.quiet && (answer.durable < log.last() || answer.applied < log.last())) {
+  replication_due = replication_due || needs_replication(peer);
+  if (leader.quiet && (ack.durable < log.last() || ack.applied < log.last())) {
     wake();
   }
 }
@@ -254,10 +258,10 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answ
 
 // Returns true if the leader may stop its heartbeats: the group has been idle for a while, and
 // every connected follower has stored and applied the whole log.
-bool Node::Core::may_go_quiet() const {
-  const Leader& leader = lead();
+bool Node::Core::may_quiesce() const {
+  const Leader& leader = leader_state();
   const Index last = log.last();
-  if (options.quiet_after <= Duration() || now - leader.busy_at < options.quiet_after ||
+  if (options.quiet_after <= Duration() || now - leader.last_activity_at < options.quiet_after ||
       commit != last || applied != last || log.durable() != last || configs.newest().joint() ||
       !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
@@ -265,39 +269,40 @@ bool Node::Core::may_go_quiet() const {
   // An idle leader stops its heartbeats, and resuming them (wake()) resets each peer's last-heard
   // time. So a quorum must respond before they stop again. Otherwise an isolated leader could stop
   // and resume for ever, and never step down.
-  if (leader.settled_round < leader.waking_round) {
+  if (leader.confirmed_round < leader.first_round_after_quiet) {
     return false;
   }
   // Heartbeats may stop even if a disconnected follower lags, since it may be down for a long time.
   // on_link() resumes the heartbeats when a follower reconnects.
-  const Duration recently = timeout_min * timeout_factor();
-  return now - quorum_heard() < recently &&
+  const Duration active_window = timeout_min * timeout_factor();
+  return now - quorum_contact_time() < active_window &&
          std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
-           return std::find(cut.begin(), cut.end(), peer.node) != cut.end() ||
+           return std::find(disconnected_peers.begin(), disconnected_peers.end(), peer.node) !=
+                      disconnected_peers.end() ||
                   (peer.match == last && peer.applied == last &&
-                   peer.flow == ProgressState::kReplicate && !peer.doubted &&
-                   now - peer.heard < recently);
+                   peer.state == ProgressState::kReplicate && !peer.vote_unreliable &&
+                   now - peer.last_contact < active_window);
          });
 }
 
-void Node::Core::go_quiet() {
-  for (Progress& peer : lead().peers) {
-    heartbeat(peer, lead().rounds.newest(), true);
+void Node::Core::quiesce() {
+  for (Progress& peer : leader_state().peers) {
+    send_heartbeat(peer, leader_state().rounds.newest(), true);
   }
-  lead().quiet = true;
-  lead().notify_at = Instant::never();
-  rest();
+  leader_state().quiet = true;
+  leader_state().commit_broadcast_at = Instant::never();
+  release_idle_memory();
 }
 
 // ---- reads -------------------------------------------------------------------------------------
 
-bool Node::Core::lease_valid(Instant at) const {
+bool Node::Core::is_lease_valid(Instant at) const {
   const auto* leader = std::get_if<Leader>(&role);
   if (leader == nullptr || !options.lease_reads ||
-      (commit < leader->first && !MUTANT(reads_before_own_entry))) {
+      (commit < leader->term_first_index && !MUTANT(reads_before_own_entry))) {
     return false;
   }
-  if (leader->lease_given_up && !MUTANT(transfer_keeps_lease)) {
+  if (leader->lease_revoked && !MUTANT(transfer_keeps_lease)) {
     return false;
   }
   return at < leader->lease_until || MUTANT(skip_lease_check);
@@ -308,59 +313,61 @@ bool Node::Core::lease_valid(Instant at) const {
 // earlier entries are too.
 Status Node::Core::read(uint64_t context, ReadKind kind) {
   if (context <= context_max) {
-    forget_read(context);
+    cancel_read(context);
   }
   context_max = std::max(context_max, context);
   auto* leader = std::get_if<Leader>(&role);
   if (leader == nullptr) {
-    return ask_leader(context, kind);
+    return request_read_index(context, kind);
   }
-  if (kind == ReadKind::kLeaseOrQuorum && lease_valid(now)) {
-    out().reads.push_back({context, commit, true});
+  if (kind == ReadKind::kLeaseOrQuorum && is_lease_valid(now)) {
+    output().reads.push_back({context, commit, true});
     return Status::success();
   }
   if (leader->quiet) {
     wake();
-    leader->busy_at = now;
+    leader->last_activity_at = now;
   }
-  if (!leader->reads.add(context, NodeId(), std::max(commit, leader->first))) {
+  if (!leader->reads.add(context, NodeId(), std::max(commit, leader->term_first_index))) {
     return {Code::kResourceExhausted, "too many reads are waiting for a read index"};
   }
-  pump_due = true;
+  replication_due = true;
   return Status::success();
 }
 
 // Drops a pending read and its result, because the caller is retrying the read with the same
 // context. The old read index must not be used for the retry: it may miss an entry that was
 // committed in between.
-void Node::Core::forget_read(uint64_t context) {
-  std::erase_if(out().reads, [&](const ReadIndexResult& read) { return read.context == context; });
+void Node::Core::cancel_read(uint64_t context) {
+  std::erase_if(output().reads,
+                [&](const ReadIndexResult& read) { return read.context == context; });
   if (auto* leader = std::get_if<Leader>(&role)) {
-    leader->reads.forget(context);
+    leader->reads.cancel(context);
   } else if (auto* follower = std::get_if<Follower>(&role)) {
     std::erase_if(follower->reads,
                   [&](const ForwardedRead& read) { return read.context == context; });
   }
 }
 
-void Node::Core::on_read_index(NodeId from, const ReadIndexRequest& question) {
+void Node::Core::on_read_index(NodeId from, const ReadIndexRequest& request) {
   auto* leader = std::get_if<Leader>(&role);
-  const PendingRead read{question.number, from,
-                         leader == nullptr ? Index() : std::max(commit, leader->first), 0};
+  const PendingRead read{request.number, from,
+                         leader == nullptr ? Index() : std::max(commit, leader->term_first_index),
+                         0};
   if (leader == nullptr) {
     return answer_read(read, false);
   }
   if (leader->quiet) {
     wake();
-    leader->busy_at = now;
+    leader->last_activity_at = now;
   }
-  if (!question.quorum && lease_valid(now)) {
+  if (!request.needs_quorum && is_lease_valid(now)) {
     return answer_read(read, true);
   }
   if (!leader->reads.add(read.context, read.from, read.index)) {
     return answer_read(read, false);
   }
-  pump_due = true;
+  replication_due = true;
 }
 
 void Node::Core::answer_reads(const std::vector<PendingRead>& reads, bool ok) {
@@ -371,13 +378,13 @@ void Node::Core::answer_reads(const std::vector<PendingRead>& reads, bool ok) {
 
 void Node::Core::answer_read(const PendingRead& read, bool ok) {
   if (read.from.none()) {
-    out().reads.push_back({read.context, read.index, ok});
+    output().reads.push_back({read.context, read.index, ok});
     return;
   }
-  send(make(read.from, ReadIndexAnswer{.number = read.context,
-                                       .index = read.index,
-                                       .commit = ok ? commit : Index(),
-                                       .refused = !ok}));
+  send(make_message(read.from, ReadIndexAnswer{.number = read.context,
+                                               .index = read.index,
+                                               .commit = ok ? commit : Index(),
+                                               .refused = !ok}));
 }
 
 // ---- commit ------------------------------------------------------------------------------------
@@ -388,14 +395,14 @@ void Node::Core::step_leader(const Message& message) {
   if (peer == nullptr) {
     return;  // this replica no longer leads, or the sender is no longer a member
   }
-  peer->heard = now;
+  peer->last_contact = now;
   const bool was_suspect = peer->suspect;
   if (const auto* const append = message.as<AppendAnswer>()) {
     peer->suspect = append->suspect;
     on_append_answer(*peer, *append);
-  } else if (const auto* const beat = message.as<HeartbeatAnswer>()) {
-    peer->suspect = beat->suspect;
-    on_heartbeat_answer(*peer, *beat);
+  } else if (const auto* const heartbeat_answer = message.as<HeartbeatAnswer>()) {
+    peer->suspect = heartbeat_answer->suspect;
+    on_heartbeat_answer(*peer, *heartbeat_answer);
   } else if (const auto* const snapshot = message.as<SnapshotAnswer>()) {
     peer->suspect = snapshot->suspect;
     on_snapshot_answer(*peer, *snapshot);
@@ -403,17 +410,17 @@ void Node::Core::step_leader(const Message& message) {
   // A follower that may have lost entries (`suspect`) counts in no quorum. It may have recovered
   // with this response, so recompute the lease and the commit index.
   if (was_suspect && std::holds_alternative<Leader>(role)) {
-    settle_rounds();
-    count_commit();
+    update_confirmed_round();
+    maybe_commit();
   }
 }
 
-void Node::Core::count_commit() {
+void Node::Core::maybe_commit() {
   // Like a follower, the leader counts towards the quorum only with its durable entries.
-  const Index own = MUTANT(ack_before_persist) ? log.last() : log.durable();
-  const uint64_t reached =
-      quorum_of(own.value(), [](const Progress& peer) { return peer.match.value(); });
-  const Index index = std::min(Index(reached), log.last());
+  const Index own_value = MUTANT(ack_before_persist) ? log.last() : log.durable();
+  const uint64_t quorum_result =
+      quorum_with_own(own_value.value(), [](const Progress& peer) { return peer.match.value(); });
+  const Index index = std::min(Index(quorum_result), log.last());
   if (index <= commit) {
     return;
   }
@@ -422,12 +429,14 @@ void Node::Core::count_commit() {
   if (log.term_at(index) != term && !MUTANT(commit_old_term_by_counting)) {
     return;
   }
-  Leader& leader = lead();
+  Leader& leader = leader_state();
   commit_to(index);
-  settle_entries(std::min(commit, log.persisted()));
-  // Followers learn the commit index from the next append, or from tell_commit() at `notify_at`.
-  leader.notify_at = std::min(leader.notify_at, now + options.heartbeat_interval / 8);
-  if (!leader.plain) {
+  release_uncommitted_bytes(std::min(commit, log.persisted()));
+  // Followers learn the commit index from the next append, or from broadcast_commit() at
+  // `commit_broadcast_at`.
+  leader.commit_broadcast_at =
+      std::min(leader.commit_broadcast_at, now + options.heartbeat_interval / 8);
+  if (!leader.is_simple_quorum) {
     leave_joint_when_committed();
     step_down_if_removed();
   }
@@ -436,13 +445,13 @@ void Node::Core::count_commit() {
 // A leader refuses proposals while too many bytes are uncommitted. Removes the entries through
 // `last` from that count (`uncommitted_bytes`). They are committed and durable here, so they no
 // longer have to stay in memory.
-void Node::Core::settle_entries(Index last) {
-  Leader& leader = lead();
-  for (Index i = std::max(leader.settled.next(), log.cached_from()); i <= last; ++i) {
-    const size_t cost = cost_of(*log.find(i));
+void Node::Core::release_uncommitted_bytes(Index last) {
+  Leader& leader = leader_state();
+  for (Index i = std::max(leader.committed_durable.next(), log.first_cached()); i <= last; ++i) {
+    const size_t cost = entry_size(*log.find(i));
     leader.uncommitted_bytes -= std::min(cost, leader.uncommitted_bytes);
   }
-  leader.settled = std::max(leader.settled, last);
+  leader.committed_durable = std::max(leader.committed_durable, last);
 }
 
 // ---- replication --------------------------------------------------------------------------------
@@ -451,11 +460,11 @@ void Node::Core::settle_entries(Index last) {
 // unacknowledged appends per follower.
 //
 //   propose  -> log -> take_ready: each follower gets the new entries, within its window
-//   accepted -> advance match, free the window -> count_commit
+//   accepted -> advance match, free the window -> maybe_commit
 //   rejected -> probe for the index where the logs diverge
 
 Progress* Node::Core::find_peer(NodeId node) {
-  for (Progress& peer : lead().peers) {
+  for (Progress& peer : leader_state().peers) {
     if (peer.node == node) {
       return &peer;
     }
@@ -464,7 +473,7 @@ Progress* Node::Core::find_peer(NodeId node) {
 }
 
 const Progress* Node::Core::find_peer(NodeId node) const {
-  for (const Progress& peer : lead().peers) {
+  for (const Progress& peer : leader_state().peers) {
     if (peer.node == node) {
       return &peer;
     }
@@ -472,7 +481,7 @@ const Progress* Node::Core::find_peer(NodeId node) const {
   return nullptr;
 }
 
-Status Node::Core::may_propose(size_t bytes) const {
+Status Node::Core::check_can_propose(size_t bytes) const {
   const auto* leader = std::get_if<Leader>(&role);
   if (leader == nullptr) {
     return {Code::kNotLeader, "this replica is not the leader"};
@@ -491,65 +500,67 @@ Status Node::Core::may_propose(size_t bytes) const {
 }
 
 Result<Index> Node::Core::propose(EntryKind kind, Stamp at, Buffer payload) {
-  RETURN_IF_ERROR(may_propose(payload.size()));
+  RETURN_IF_ERROR(check_can_propose(payload.size()));
   if (kind == EntryKind::kConfig) {
     return Status(Code::kInvalidArgument, "a configuration must be proposed with propose_config");
   }
-  append_own(kind, at, std::move(payload));
+  append_as_leader(kind, at, std::move(payload));
   return log.last();
 }
 
-void Node::Core::append_own(EntryKind kind, Stamp at, Buffer payload) {
-  Leader& leader = lead();
+void Node::Core::append_as_leader(EntryKind kind, Stamp at, Buffer payload) {
+  Leader& leader = leader_state();
   if (leader.quiet) {
     wake();
   }
   Entry entry{log.last().next(), term, kind, at, std::move(payload)};
-  leader.uncommitted_bytes += cost_of(entry);
-  leader.busy_at = now;
+  leader.uncommitted_bytes += entry_size(entry);
+  leader.last_activity_at = now;
   append(std::move(entry));
-  pump_due = true;
+  replication_due = true;
 }
 
 // True if something may be left to send to the follower.
-bool Node::Core::wants_pump(const Progress& peer) const {
-  return peer.flow != ProgressState::kReplicate || peer.next <= log.last();
+bool Node::Core::needs_replication(const Progress& peer) const {
+  return peer.state != ProgressState::kReplicate || peer.next <= log.last();
 }
 
 // A follower that lacks this entry can only catch up from a snapshot.
-Index Node::Core::last_unsendable() const { return std::max(log.base(), lead().withheld); }
+Index Node::Core::last_unsendable() const {
+  return std::max(log.base(), leader_state().last_withheld);
+}
 
-void Node::Core::pump_all() {
-  for (Progress& peer : lead().peers) {
-    pump(peer);
+void Node::Core::replicate_to_all() {
+  for (Progress& peer : leader_state().peers) {
+    replicate_to(peer);
   }
 }
 
 // Sends the follower as many entries as flow control allows. If the entries are no longer in
 // memory, the next Ready asks the caller to read them from disk. If they have been compacted, the
 // follower gets a snapshot.
-void Node::Core::pump(Progress& peer) {
+void Node::Core::replicate_to(Progress& peer) {
   while (peer.may_append(options)) {
     if (peer.next <= last_unsendable()) {
       peer.become_snapshot();
       break;
     }
     if (peer.next > log.last()) {
-      if (peer.flow == ProgressState::kProbe) {
+      if (peer.state == ProgressState::kProbe) {
         send_append(peer, {});
       }
       return;
     }
-    if (peer.next < log.cached_from()) {
-      peer.reading = true;
-      const Index last = log.cached_from().previous();
-      out().log_reads.push_back({peer.node, peer.next, last, options.append_bytes_max});
+    if (peer.next < log.first_cached()) {
+      peer.is_reading_log = true;
+      const Index last = log.first_cached().previous();
+      output().log_reads.push_back({peer.node, peer.next, last, options.append_bytes_max});
       return;
     }
     send_append(peer, log.copy(peer.next, options.append_bytes_max));
   }
-  if (peer.flow == ProgressState::kSnapshot) {
-    pump_snapshot(peer);
+  if (peer.state == ProgressState::kSnapshot) {
+    replicate_snapshot(peer);
   }
 }
 
@@ -558,47 +569,47 @@ void Node::Core::pump(Progress& peer) {
 // is repeated without its entries. Resending them after each heartbeat would saturate a slow link
 // and delay all groups that use it.
 void Node::Core::repeat_probe(Progress& peer) {
-  if (peer.waiting && peer.next > last_unsendable()) {
+  if (peer.is_paused && peer.next > last_unsendable()) {
     return send_append(peer, {});
   }
-  peer.waiting = false;  // the follower needs a snapshot
+  peer.is_paused = false;  // the follower needs a snapshot
 }
 
 void Node::Core::send_append(Progress& peer, Entries entries) {
   const Index previous = peer.next.previous();
   peer.commit_sent = commit;
-  if (!entries.empty() || peer.flow == ProgressState::kProbe) {
+  if (!entries.empty() || peer.state == ProgressState::kProbe) {
     size_t bytes = 0;
     for (const Entry& entry : entries) {
-      bytes += cost_of(entry);
+      bytes += entry_size(entry);
     }
-    peer.sent(previous + entries.size(), bytes);
+    peer.on_append_sent(previous + entries.size(), bytes);
   }
-  send(make(peer.node, Append{previous, log.term_at(previous), commit, lead().rounds.newest(),
-                              std::move(entries)}));
+  send(make_message(peer.node, Append{previous, log.term_at(previous), commit,
+                                      leader_state().rounds.newest(), std::move(entries)}));
 }
 
-void Node::Core::on_append_answer(Progress& peer, const AppendAnswer& answer) {
-  note_round(peer, answer.round);
-  if (answer.refused) {
-    pump_due = true;
-    lead().busy_at = now;
+void Node::Core::on_append_answer(Progress& peer, const AppendAnswer& ack) {
+  record_round_ack(peer, ack.round);
+  if (ack.refused) {
+    replication_due = true;
+    leader_state().last_activity_at = now;
     // The follower's entries up to `hint` have terms of at most `hint_term`, so the leader's
     // entries with a higher term cannot match them. Move the hint back past those entries. If that
     // reaches the compacted part of the log, the follower gets a snapshot.
-    Index hint = answer.hint;
+    Index hint = ack.hint;
     if (hint >= log.base()) {
-      const Index agreed = log.last_with_term_at_most(hint, answer.hint_term);
-      if (agreed.none() && !log.base().none()) {
+      const Index match_hint = log.last_with_term_at_most(hint, ack.hint_term);
+      if (match_hint.none() && !log.base().none()) {
         hint = log.base().previous();
       } else {
-        hint = agreed;
+        hint = match_hint;
       }
     }
-    peer.refuse(answer.previous, hint);
+    peer.on_rejected(ack.previous, hint);
     return;
   }
-  on_acknowledgement(peer, answer.matched);
+  on_acknowledgement(peer, ack.matched);
 }
 
 void Node::Core::on_acknowledgement(Progress& peer, Index index) {
@@ -609,13 +620,13 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
     return;
   }
   const bool has_advanced = peer.acknowledge(index);
-  if (peer.flow == ProgressState::kSnapshot && peer.match >= last_unsendable()) {
+  if (peer.state == ProgressState::kSnapshot && peer.match >= last_unsendable()) {
     peer.become_probe();  // the follower has caught up without the snapshot
   }
-  pump_due = pump_due || wants_pump(peer);
+  replication_due = replication_due || needs_replication(peer);
   if (has_advanced) {
-    push_transfer();
-    count_commit();
+    advance_transfer();
+    maybe_commit();
   }
 }
 
@@ -630,19 +641,19 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
 bool Node::Core::propose_single(SingleAppend& append, AppendRecipients& followers,
                                 ReadyState& ready_state) {
   auto* const leader = std::get_if<Leader>(&role);
-  if (leader == nullptr || leader->quiet || leader->reads.wants_round() || !at_ease() ||
-      !may_propose(append.payload.size()).ok()) {
+  if (leader == nullptr || leader->quiet || leader->reads.wants_round() ||
+      !is_fast_path_allowed() || !check_can_propose(append.payload.size()).ok()) {
     return false;
   }
   const Index last = log.last();
   for (const Progress& peer : leader->peers) {
-    if (peer.flow != ProgressState::kReplicate || peer.next != last.next() ||
+    if (peer.state != ProgressState::kReplicate || peer.next != last.next() ||
         !peer.may_append(options)) {
       return false;
     }
   }
-  append_own(EntryKind::kCommand, append.at, append.payload);
-  if (appends_make_round()) {
+  append_as_leader(EntryKind::kCommand, append.timestamp, append.payload);
+  if (appends_replace_heartbeat()) {
     begin_append_round();
   }
   append.term = term;
@@ -650,52 +661,53 @@ bool Node::Core::propose_single(SingleAppend& append, AppendRecipients& follower
   append.previous_term = log.term_at(last);
   append.commit = commit;
   append.round = leader->rounds.newest();
-  const size_t bytes = cost_of(*log.find(log.last()));
+  const size_t bytes = entry_size(*log.find(log.last()));
   for (Progress& peer : leader->peers) {
     peer.commit_sent = commit;
-    peer.sent(log.last(), bytes);
+    peer.on_append_sent(log.last(), bytes);
     followers.push_back(peer.node);
   }
-  pump_due = false;
-  take_newest(ready_state);
+  replication_due = false;
+  take_last_entry(ready_state);
   return true;
 }
 
 bool Node::Core::accept_single(const SingleAppend& append, NodeId from, ReadyState& ready_state) {
   auto* const follower = std::get_if<Follower>(&role);
-  if (follower == nullptr || follower->leader != from || append.term != term || !at_ease() ||
-      suspect || log.has_holes() || append.previous != log.last() ||
+  if (follower == nullptr || follower->leader != from || append.term != term ||
+      !is_fast_path_allowed() || suspect || log.has_holes() || append.previous != log.last() ||
       (append.previous_term != log.last_term() && !MUTANT(single_appends_without_agreeing)) ||
       MUTANT(ack_before_persist)) {
     return false;
   }
   note_leader_contact(*follower);
-  this->append({append.previous.next(), term, EntryKind::kCommand, append.at, append.payload});
+  this->append(
+      {append.previous.next(), term, EntryKind::kCommand, append.timestamp, append.payload});
   follower->matched = log.last();
   follow_commit(append.commit);
-  take_newest(ready_state);
+  take_last_entry(ready_state);
   return true;
 }
 
-bool Node::Core::acknowledged(const AppendAck& answer, NodeId from) {
+bool Node::Core::try_handle_ack(const AppendAck& ack, NodeId from) {
   auto* const leader = std::get_if<Leader>(&role);
-  Progress* const peer = leader == nullptr || answer.term != term ? nullptr : find_peer(from);
+  Progress* const peer = leader == nullptr || ack.term != term ? nullptr : find_peer(from);
   if (peer == nullptr || peer->suspect) {
     return false;
   }
-  peer->heard = now;
-  note_round(*peer, answer.round);
-  on_acknowledgement(*peer, answer.matched);
+  peer->last_contact = now;
+  record_round_ack(*peer, ack.round);
+  on_acknowledgement(*peer, ack.matched);
   return true;
 }
 
 void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
-  entries.cut(limits::kAppendEntriesMax);  // the disk read is limited in bytes, not in entries
-  const auto asked = std::find_if(serving.begin(), serving.end(), [&](const PendingRepair& one) {
-    return one.peer == node && one.first == first;
-  });
-  if (asked != serving.end()) {
-    serving.erase(asked);
+  entries.truncate(limits::kAppendEntriesMax);  // the disk read is limited in bytes, not in entries
+  const auto pending_repair = std::find_if(
+      pending_repairs.begin(), pending_repairs.end(),
+      [&](const PendingRepair& repair) { return repair.peer == node && repair.first == first; });
+  if (pending_repair != pending_repairs.end()) {
+    pending_repairs.erase(pending_repair);
     answer_repair(node, std::move(entries));
     return;
   }
@@ -703,11 +715,11 @@ void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
     return;
   }
   Progress* peer = find_peer(node);
-  if (peer == nullptr || !peer->reading) {
+  if (peer == nullptr || !peer->is_reading_log) {
     return;
   }
-  peer->reading = false;
-  pump_due = true;
+  peer->is_reading_log = false;
+  replication_due = true;
   if (peer->next != first || !peer->may_append(options)) {
     return;  // the follower's state changed during the read
   }
@@ -723,13 +735,13 @@ void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
 // Called when the connection to `node` breaks or comes back. Messages in flight are considered
 // lost, so a leader probes the follower again. Its match index stays valid.
 void Node::Core::on_link(NodeId node, bool up) {
-  const auto known = std::find(cut.begin(), cut.end(), node);
-  if (up && known != cut.end()) {
-    *known = cut.back();
-    cut.pop_back();
+  const auto disconnected = std::find(disconnected_peers.begin(), disconnected_peers.end(), node);
+  if (up && disconnected != disconnected_peers.end()) {
+    *disconnected = disconnected_peers.back();
+    disconnected_peers.pop_back();
     // `cut` lists all disconnected nodes, even non-members, because they may join the group later.
-  } else if (!up && known == cut.end()) {
-    cut.push_back(node);
+  } else if (!up && disconnected == disconnected_peers.end()) {
+    disconnected_peers.push_back(node);
   }
   if (!std::holds_alternative<Leader>(role)) {
     return;
@@ -738,13 +750,13 @@ void Node::Core::on_link(NodeId node, bool up) {
   if (peer == nullptr) {
     return;
   }
-  if (peer->flow != ProgressState::kSnapshot) {
+  if (peer->state != ProgressState::kSnapshot) {
     peer->become_probe();
   }
-  peer->waiting = !up;
-  peer->chunk_at = now;  // a snapshot chunk in flight is lost, so restart its timing
+  peer->is_paused = !up;
+  peer->chunk_sent_at = now;  // a snapshot chunk in flight is lost, so restart its timing
   peer->chunk_timeout = Duration();
-  pump_due = true;
+  replication_due = true;
   if (up && is_quiet()) {
     wake();
   }

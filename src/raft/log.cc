@@ -13,9 +13,9 @@ namespace {
 
 // Estimated size of an entry without its payload.
 constexpr size_t kEntryOverheadBytes = 64;
-// points_ records how far the log will be durable after each unfinished disk write. At this number
-// of records, a new write is merged into the last one. The entries of both writes then count as
-// durable only when the new write completes.
+// persist_marks_ records how far the log will be durable after each unfinished disk write. At this
+// number of records, a new write is merged into the last one. The entries of both writes then count
+// as durable only when the new write completes.
 constexpr size_t kPointsMax = 1024;
 
 bool overlaps(const LogHole& hole, Index first, Index last) {
@@ -24,7 +24,7 @@ bool overlaps(const LogHole& hole, Index first, Index last) {
 
 }  // namespace
 
-size_t cost_of(const Entry& entry) { return entry.payload.size() + kEntryOverheadBytes; }
+size_t entry_size(const Entry& entry) { return entry.payload.size() + kEntryOverheadBytes; }
 
 RestoredState made_consistent(RestoredState restored) {
   const Index base = restored.snapshot.index;
@@ -53,25 +53,25 @@ RestoredState made_consistent(RestoredState restored) {
 }
 
 Log::Log(const RestoredState& restored)
-    : base_(restored.snapshot.index), last_(restored.last), taken_(last_), persisted_(last_) {
-  runs_.push_back({base_, restored.snapshot.term});
+    : base_(restored.snapshot.index), last_(restored.last), submitted_(last_), persisted_(last_) {
+  term_runs_.push_back({base_, restored.snapshot.term});
   for (const TermRun& run : restored.terms) {
-    note_term(std::max(run.first, base_.next()), run.term);
+    record_term(std::max(run.first, base_.next()), run.term);
   }
   for (const LogHole& hole : restored.holes) {
-    lose(hole);
+    add_hole(hole);
   }
 }
 
 // Records the term of the entry at `index`. Terms must be known even for entries that are no longer
 // in memory. They change rarely, so they are run-length encoded.
-void Log::note_term(Index index, Term term) {
-  while (runs_.size() > 1 && runs_.back().first >= index) {
-    runs_.pop_back();
+void Log::record_term(Index index, Term term) {
+  while (term_runs_.size() > 1 && term_runs_.back().first >= index) {
+    term_runs_.pop_back();
   }
-  ASSERT(term >= runs_.back().term, "terms must not decrease along the log");
-  if (term != runs_.back().term) {
-    runs_.push_back({index, term});
+  ASSERT(term >= term_runs_.back().term, "terms must not decrease along the log");
+  if (term != term_runs_.back().term) {
+    term_runs_.push_back({index, term});
   }
 }
 
@@ -79,88 +79,88 @@ Term Log::term_at(Index index) const {
   if (index < base_ || index > last_) {
     return Term();
   }
-  size_t i = runs_.size() - 1;
-  while (runs_[i].first > index) {
+  size_t i = term_runs_.size() - 1;
+  while (term_runs_[i].first > index) {
     --i;
   }
-  return runs_[i].term;
+  return term_runs_[i].term;
 }
 
 // Returns the last index, up to `upto`, whose term is at most `term`. A leader and a follower use
 // this to find where their logs agree, skipping whole terms instead of trying each index.
 Index Log::last_with_term_at_most(Index upto, Term term) const {
   Index end = std::min(upto, last_);
-  for (size_t i = runs_.size(); i-- > 0;) {
-    if (runs_[i].first > end) {
+  for (size_t i = term_runs_.size(); i-- > 0;) {
+    if (term_runs_[i].first > end) {
       continue;
     }
-    if (runs_[i].term <= term) {
+    if (term_runs_[i].term <= term) {
       return end;
     }
-    if (runs_[i].first == base_) {
+    if (term_runs_[i].first == base_) {
       break;
     }
-    end = runs_[i].first.previous();
+    end = term_runs_[i].first.previous();
   }
   return Index();
 }
 
-Index Log::cached_from() const { return last_ - cached() + 1; }
+Index Log::first_cached() const { return last_ - cached_count() + 1; }
 
 const Entry* Log::find(Index index) const {
-  if (index > last_ || index < cached_from()) {
+  if (index > last_ || index < first_cached()) {
     return nullptr;
   }
-  return &entries_[head_ + (index - cached_from())];
+  return &entries_[head_ + (index - first_cached())];
 }
 
 Entries Log::copy(Index first, size_t bytes_max) const {
-  ASSERT(first >= cached_from() && first <= last_);
-  const size_t skipped = first - cached_from();
+  ASSERT(first >= first_cached() && first <= last_);
+  const size_t skipped = first - first_cached();
   const auto begin = entries_.begin() + static_cast<std::ptrdiff_t>(head_ + skipped);
   auto end = begin;
   size_t bytes = 0;
   size_t count = 0;
   // The first entry is copied whatever its size. Otherwise a large one could never be sent.
   do {
-    bytes += cost_of(*end);
+    bytes += entry_size(*end);
     ++end;
     ++count;
   } while (end != entries_.end() && count < limits::kAppendEntriesMax &&
-           bytes + cost_of(*end) <= bytes_max);
+           bytes + entry_size(*end) <= bytes_max);
   return Entries(begin, end);
 }
 
 void Log::append(Entry entry) {
   ASSERT(entry.index == last_.next(), "log indexes must be contiguous");
-  note_term(entry.index, entry.term);
+  record_term(entry.index, entry.term);
   last_ = entry.index;
-  cached_bytes_ += cost_of(entry);
+  cached_bytes_ += entry_size(entry);
   entries_.push_back(std::move(entry));
 }
 
-void Log::truncate(Index keep) {
-  ASSERT(keep >= base_);
-  if (keep >= last_) {
+void Log::truncate(Index last_kept) {
+  ASSERT(last_kept >= base_);
+  if (last_kept >= last_) {
     return;
   }
-  while (cached() > 0 && entries_.back().index > keep) {
-    cached_bytes_ -= cost_of(entries_.back());
+  while (cached_count() > 0 && entries_.back().index > last_kept) {
+    cached_bytes_ -= entry_size(entries_.back());
     entries_.pop_back();
   }
-  while (runs_.size() > 1 && runs_.back().first > keep) {
-    runs_.pop_back();
+  while (term_runs_.size() > 1 && term_runs_.back().first > last_kept) {
+    term_runs_.pop_back();
   }
-  last_ = keep;
+  last_ = last_kept;
   // Disk writes that are still in progress may contain truncated entries. When they complete, they
-  // must mark the log as durable only through `keep`, because the later indexes may hold different
-  // entries by then.
-  taken_ = std::min(taken_, keep);
-  persisted_ = std::min(persisted_, keep);
-  for (PersistMark& point : points_) {
-    point.last = std::min(point.last, keep);
+  // must mark the log as durable only through `last_kept`, because the later indexes may hold
+  // different entries by then.
+  submitted_ = std::min(submitted_, last_kept);
+  persisted_ = std::min(persisted_, last_kept);
+  for (PersistMark& point : persist_marks_) {
+    point.last = std::min(point.last, last_kept);
   }
-  cut_holes_after(keep);
+  cut_holes_after(last_kept);
 }
 
 void Log::compact(Index base) {
@@ -169,15 +169,15 @@ void Log::compact(Index base) {
     return;
   }
   const Term term = term_at(base);
-  while (runs_.size() > 1 && runs_[1].first <= base) {
-    runs_.drop_front(1);
+  while (term_runs_.size() > 1 && term_runs_[1].first <= base) {
+    term_runs_.drop_front(1);
   }
-  runs_.front() = {base, term};
-  if (base >= cached_from()) {
-    drop_front(base - cached_from() + 1);
+  term_runs_.front() = {base, term};
+  if (base >= first_cached()) {
+    drop_front(base - first_cached() + 1);
   }
   base_ = base;
-  taken_ = std::max(taken_, base);
+  submitted_ = std::max(submitted_, base);
   persisted_ = std::max(persisted_, base);
   cut_holes_through(base);
 }
@@ -186,21 +186,21 @@ void Log::reset(Index base, Term term) {
   entries_.clear();
   head_ = 0;
   cached_bytes_ = 0;
-  base_ = last_ = taken_ = persisted_ = base;
-  runs_.clear();
-  runs_.push_back({base, term});
-  for (PersistMark& point : points_) {
+  base_ = last_ = submitted_ = persisted_ = base;
+  term_runs_.clear();
+  term_runs_.push_back({base, term});
+  for (PersistMark& point : persist_marks_) {
     point.last = base;
   }
   holes_.clear();
-  filling_.clear();
-  fills_.clear();
+  repairs_.clear();
+  repaired_entries_.clear();
 }
 
 void Log::drop_front(size_t count) {
-  ASSERT(count <= cached());
+  ASSERT(count <= cached_count());
   for (size_t i = 0; i < count; ++i) {
-    cached_bytes_ -= cost_of(entries_[head_ + i]);
+    cached_bytes_ -= entry_size(entries_[head_ + i]);
     // This frees the payload now. The slot itself may stay for a while.
     entries_[head_ + i] = Entry();
   }
@@ -215,11 +215,11 @@ void Log::drop_front(size_t count) {
 
 void Log::evict(Index applied, size_t bytes_max) {
   // An entry may leave memory only when it can be read back from the disk.
-  const Index upto = std::min({applied, persisted_, taken_});
+  const Index upto = std::min({applied, persisted_, submitted_});
   size_t count = 0;
   size_t bytes = cached_bytes_;
-  while (count < cached() && bytes > bytes_max && entries_[head_ + count].index <= upto) {
-    bytes -= cost_of(entries_[head_ + count]);
+  while (count < cached_count() && bytes > bytes_max && entries_[head_ + count].index <= upto) {
+    bytes -= entry_size(entries_[head_ + count]);
     ++count;
   }
   if (count > 0) {
@@ -227,81 +227,83 @@ void Log::evict(Index applied, size_t bytes_max) {
   }
   if (bytes_max == 0 && entries_.empty()) {
     entries_.shrink_to_fit();
-    points_.shrink_to_fit();
+    persist_marks_.shrink_to_fit();
   }
 }
 
-void Log::hand_over(uint64_t number, Entries& entries) {
+void Log::take_unwritten(uint64_t number, Entries& entries) {
   entries.clear();
-  // Repaired entries (fills_), which were lost on disk and resent by a peer, are written first. New
-  // entries wait for the next Ready, because the entries of one Ready must be contiguous.
-  if (!fills_.empty()) {
-    return take_fills(number, entries);
+  // Repaired entries (repaired_entries_), which were lost on disk and resent by a peer, are written
+  // first. New entries wait for the next Ready, because the entries of one Ready must be
+  // contiguous.
+  if (!repaired_entries_.empty()) {
+    return take_repaired(number, entries);
   }
-  if (taken_ < last_) {
-    ASSERT(taken_.next() >= cached_from(), "unpersisted entries must stay in memory");
-    const size_t skipped = taken_.next() - cached_from();
+  if (submitted_ < last_) {
+    ASSERT(submitted_.next() >= first_cached(), "unpersisted entries must stay in memory");
+    const size_t skipped = submitted_.next() - first_cached();
     entries.assign(entries_.begin() + static_cast<std::ptrdiff_t>(head_ + skipped), entries_.end());
-    note_taken(number);
+    mark_submitted(number);
   }
 }
 
-void Log::take_newest(uint64_t number) {
-  ASSERT(taken_.next() == last_ && fills_.empty());
-  note_taken(number);
+void Log::take_last_entry(uint64_t number) {
+  ASSERT(submitted_.next() == last_ && repaired_entries_.empty());
+  mark_submitted(number);
 }
 
-void Log::note_taken(uint64_t number) {
-  taken_ = last_;
-  if (points_.size() >= kPointsMax) {
-    points_.back() = {number, taken_};
+void Log::mark_submitted(uint64_t number) {
+  submitted_ = last_;
+  if (persist_marks_.size() >= kPointsMax) {
+    persist_marks_.back() = {number, submitted_};
   } else {
-    points_.push_back({number, taken_});
+    persist_marks_.push_back({number, submitted_});
   }
 }
 
 // Puts repaired entries (lost on disk, then resent by a peer) into `entries`, to be written again.
 // Only the first contiguous range is taken; other ranges wait for the next Ready.
-void Log::take_fills(uint64_t number, Entries& entries) {
+void Log::take_repaired(uint64_t number, Entries& entries) {
   size_t count = 1;
-  while (count < fills_.size() && fills_[count].index == fills_[count - 1].index.next()) {
+  while (count < repaired_entries_.size() &&
+         repaired_entries_[count].index == repaired_entries_[count - 1].index.next()) {
     ++count;
   }
-  const auto end = fills_.begin() + static_cast<std::ptrdiff_t>(count);
-  entries.assign(fills_.begin(), end);
-  fills_.erase(fills_.begin(), end);
-  for (HoleRepair& filling : filling_) {
-    if (filling.index >= entries.front().index && filling.index <= entries.back().index) {
-      filling.number = number;
+  const auto end = repaired_entries_.begin() + static_cast<std::ptrdiff_t>(count);
+  entries.assign(repaired_entries_.begin(), end);
+  repaired_entries_.erase(repaired_entries_.begin(), end);
+  for (HoleRepair& repair : repairs_) {
+    if (repair.index >= entries.front().index && repair.index <= entries.back().index) {
+      repair.number = number;
     }
   }
 }
 
 void Log::on_persisted(uint64_t number) {
   size_t done = 0;
-  while (done < points_.size() && points_[done].number <= number) {
-    persisted_ = std::max(persisted_, std::min(points_[done].last, taken_));
+  while (done < persist_marks_.size() && persist_marks_[done].number <= number) {
+    persisted_ = std::max(persisted_, std::min(persist_marks_[done].last, submitted_));
     ++done;
   }
-  points_.drop_front(done);
-  std::erase_if(filling_, [&](const HoleRepair& filling) {
-    return filling.number != 0 && filling.number <= number;
+  persist_marks_.drop_front(done);
+  std::erase_if(repairs_, [&](const HoleRepair& repair) {
+    return repair.number != 0 && repair.number <= number;
   });
 }
 
-Index Log::durable() const { return std::min(persisted_, whole()); }
+Index Log::durable() const { return std::min(persisted_, intact_through()); }
 
 // Returns how far the log can be read after `applied` without reaching a lost entry. A repaired
-// entry (lost on disk, then resent by a peer) counts as readable once hand_over() has passed it on
-// to be written. In contrast, whole() counts the entry only when it is durable.
-Index Log::readable_after(Index applied) const {
+// entry (lost on disk, then resent by a peer) counts as readable once take_unwritten() has passed
+// it on to be written. In contrast, intact_through() counts the entry only when it is durable.
+Index Log::last_readable_after(Index applied) const {
   Index end = last_;
   for (const LogHole& hole : holes_) {
     if (hole.last > applied) {
       end = std::min(end, std::max(applied, hole.first.previous()));
     }
   }
-  for (const Entry& entry : fills_) {
+  for (const Entry& entry : repaired_entries_) {
     if (entry.index > applied) {
       end = std::min(end, entry.index.previous());
     }
@@ -309,24 +311,24 @@ Index Log::readable_after(Index applied) const {
   return end;
 }
 
-Index Log::whole() const {
+Index Log::intact_through() const {
   Index end = last_;
   for (const LogHole& hole : holes_) {
     end = std::min(end, hole.first.previous());
   }
-  for (const HoleRepair& filling : filling_) {
-    end = std::min(end, filling.index.previous());
+  for (const HoleRepair& repair : repairs_) {
+    end = std::min(end, repair.index.previous());
   }
   return end;
 }
 
-bool Log::end_lost() const {
+bool Log::is_last_entry_lost() const {
   return (!holes_.empty() && holes_.back().last == last_) ||
-         std::any_of(filling_.begin(), filling_.end(),
-                     [&](const HoleRepair& filling) { return filling.index == last_; });
+         std::any_of(repairs_.begin(), repairs_.end(),
+                     [&](const HoleRepair& repair) { return repair.index == last_; });
 }
 
-void Log::lose(LogHole hole) {
+void Log::add_hole(LogHole hole) {
   // Only entries that exist solely on disk can be lost: those through base_ are covered by the
   // snapshot, and those after persisted_ are still in memory.
   hole.first = std::max(hole.first, base_.next());
@@ -348,7 +350,7 @@ void Log::lose(LogHole hole) {
   holes_.insert(at, hole);
 }
 
-bool Log::fill(const Entry& entry) {
+bool Log::repair_entry(const Entry& entry) {
   const auto at = std::find_if(holes_.begin(), holes_.end(), [&](const LogHole& hole) {
     return overlaps(hole, entry.index, entry.index);
   });
@@ -364,26 +366,26 @@ bool Log::fill(const Entry& entry) {
     holes_.insert(next, LogHole{entry.index.next(), hole.last});
   }
   if (hole.first < entry.index) {
-    const auto before = std::find_if(holes_.begin(), holes_.end(), [&](const LogHole& other) {
+    const auto next_hole = std::find_if(holes_.begin(), holes_.end(), [&](const LogHole& other) {
       return other.first > hole.first;
     });
-    holes_.insert(before, LogHole{hole.first, entry.index.previous()});
+    holes_.insert(next_hole, LogHole{hole.first, entry.index.previous()});
   }
-  const auto place =
-      std::upper_bound(fills_.begin(), fills_.end(), entry,
+  const auto position =
+      std::upper_bound(repaired_entries_.begin(), repaired_entries_.end(), entry,
                        [](const Entry& a, const Entry& b) { return a.index < b.index; });
-  fills_.insert(place, entry);
-  filling_.push_back({entry.index, 0});
+  repaired_entries_.insert(position, entry);
+  repairs_.push_back({entry.index, 0});
   return true;
 }
 
-void Log::cut_holes_after(Index keep) {
-  std::erase_if(holes_, [&](const LogHole& hole) { return hole.first > keep; });
+void Log::cut_holes_after(Index last_kept) {
+  std::erase_if(holes_, [&](const LogHole& hole) { return hole.first > last_kept; });
   for (LogHole& hole : holes_) {
-    hole.last = std::min(hole.last, keep);
+    hole.last = std::min(hole.last, last_kept);
   }
-  std::erase_if(filling_, [&](const HoleRepair& filling) { return filling.index > keep; });
-  std::erase_if(fills_, [&](const Entry& entry) { return entry.index > keep; });
+  std::erase_if(repairs_, [&](const HoleRepair& repair) { return repair.index > last_kept; });
+  std::erase_if(repaired_entries_, [&](const Entry& entry) { return entry.index > last_kept; });
 }
 
 void Log::cut_holes_through(Index base) {
@@ -391,23 +393,24 @@ void Log::cut_holes_through(Index base) {
   for (LogHole& hole : holes_) {
     hole.first = std::max(hole.first, base.next());
   }
-  std::erase_if(filling_, [&](const HoleRepair& filling) { return filling.index <= base; });
-  std::erase_if(fills_, [&](const Entry& entry) { return entry.index <= base; });
+  std::erase_if(repairs_, [&](const HoleRepair& repair) { return repair.index <= base; });
+  std::erase_if(repaired_entries_, [&](const Entry& entry) { return entry.index <= base; });
 }
 
 void Log::check_invariants() const {
-  ASSERT(base_ <= persisted_ && persisted_ <= taken_ && taken_ <= last_);
-  ASSERT(runs_.front().first == base_ && runs_.back().first <= last_);
-  for (size_t i = 1; i < runs_.size(); ++i) {
-    ASSERT(runs_[i - 1].first < runs_[i].first && runs_[i - 1].term < runs_[i].term);
+  ASSERT(base_ <= persisted_ && persisted_ <= submitted_ && submitted_ <= last_);
+  ASSERT(term_runs_.front().first == base_ && term_runs_.back().first <= last_);
+  for (size_t i = 1; i < term_runs_.size(); ++i) {
+    ASSERT(term_runs_[i - 1].first < term_runs_[i].first &&
+           term_runs_[i - 1].term < term_runs_[i].term);
   }
-  ASSERT(taken_.next() >= cached_from() || taken_ == last_,
+  ASSERT(submitted_.next() >= first_cached() || submitted_ == last_,
          "unpersisted entries must stay in memory");
   size_t bytes = 0;
   for (size_t i = head_; i < entries_.size(); ++i) {
-    ASSERT(entries_[i].index == cached_from() + (i - head_), "cached entries must be contiguous");
+    ASSERT(entries_[i].index == first_cached() + (i - head_), "cached entries must be contiguous");
     ASSERT(entries_[i].term == term_at(entries_[i].index));
-    bytes += cost_of(entries_[i]);
+    bytes += entry_size(entries_[i]);
   }
   ASSERT(bytes == cached_bytes_);
   for (size_t i = 0; i < holes_.size(); ++i) {

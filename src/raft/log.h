@@ -7,7 +7,7 @@
 //   snap-   entries in the WAL;    entries in memory       entries only
 //   shot    only terms in memory   and in the WAL          in memory
 //
-// The class does no I/O. It hands new entries to its caller in numbered batches; `taken` is the
+// The class does no I/O. It hands new entries to its caller in numbered batches; `submitted` is the
 // last entry handed out. The caller writes them to the WAL and reports each batch's number when its
 // write is durable, which advances `persisted`. A write does not count for entries that were
 // truncated while it was in progress. For example, if entry 7 of term 2 is replaced by entry 7 of
@@ -30,7 +30,7 @@ namespace quorate::raft {
 
 // Returns the size of an entry for the purpose of memory and message limits: its payload plus a
 // fixed overhead.
-[[nodiscard]] size_t cost_of(const Entry& entry);
+[[nodiscard]] size_t entry_size(const Entry& entry);
 
 // Makes the state that was recovered from disk consistent. There are two cases:
 // - If the entries after the snapshot have a smaller term than the snapshot, they are dropped.
@@ -45,24 +45,24 @@ class Log {
   explicit Log(const RestoredState& restored);
 
   [[nodiscard]] Index base() const { return base_; }
-  [[nodiscard]] Term base_term() const { return runs_.front().term; }
+  [[nodiscard]] Term base_term() const { return term_runs_.front().term; }
   [[nodiscard]] Index last() const { return last_; }
-  [[nodiscard]] Term last_term() const { return runs_.back().term; }
+  [[nodiscard]] Term last_term() const { return term_runs_.back().term; }
   // Returns the term of the entry at `index`, or zero if `index` is outside [base(), last()].
   [[nodiscard]] Term term_at(Index index) const;
   // The largest index in [base, upto] whose term is at most `term`; zero if there is none.
   [[nodiscard]] Index last_with_term_at_most(Index upto, Term term) const;
   // Null if the entry is not in memory, because it is too old, does not exist yet, or was lost.
   [[nodiscard]] const Entry* find(Index index) const;
-  [[nodiscard]] Index cached_from() const;
+  [[nodiscard]] Index first_cached() const;
   [[nodiscard]] size_t cached_bytes() const { return cached_bytes_; }
   // Returns cached entries from `first` on, up to `bytes_max`, but at least one.
   [[nodiscard]] Entries copy(Index first, size_t bytes_max) const;
 
   // REQUIRES: entry.index == last + 1, entry.term >= last_term.
   void append(Entry entry);
-  // Drops everything after `keep`. REQUIRES: base <= keep.
-  void truncate(Index keep);
+  // Drops everything after `last_kept`. REQUIRES: base <= keep.
+  void truncate(Index last_kept);
   // Drops the entries through `base`, which a snapshot now covers.
   void compact(Index base);
   // Empties the log after a snapshot was installed, so that it continues after index `base`. Writes
@@ -74,16 +74,18 @@ class Log {
 
   // ---- durability ---------------------------------------------------------------------------
   // Returns true if some entries have not yet been handed to the caller to be written to disk.
-  [[nodiscard]] bool untaken() const { return taken_ < last_ || !fills_.empty(); }
+  [[nodiscard]] bool has_unwritten() const {
+    return submitted_ < last_ || !repaired_entries_.empty();
+  }
   // Fills `entries` with the next batch to write to disk: either one contiguous range of lost
   // entries that peers have resent, or all new entries. Pass `number` to on_persisted() afterwards.
-  void hand_over(uint64_t number, Entries& entries);
-  // Like hand_over(), but copies nothing. REQUIRES: only the newest entry remains to be written,
-  // and the caller already has a copy of it.
-  void take_newest(uint64_t number);
+  void take_unwritten(uint64_t number, Entries& entries);
+  // Like take_unwritten(), but copies nothing. REQUIRES: only the newest entry remains to be
+  // written, and the caller already has a copy of it.
+  void take_last_entry(uint64_t number);
   void on_persisted(uint64_t number);
   [[nodiscard]] Index persisted() const { return persisted_; }
-  [[nodiscard]] Index taken() const { return taken_; }
+  [[nodiscard]] Index submitted() const { return submitted_; }
   // Returns the last index through which the log is on disk without a hole, and so survives a
   // crash.
   [[nodiscard]] Index durable() const;
@@ -91,19 +93,19 @@ class Log {
   // ---- holes --------------------------------------------------------------------------------
   // True if the log has a hole: entries that became unreadable on disk. A hole counts as repaired
   // once the entries have been fetched from a peer and are durable again.
-  [[nodiscard]] bool has_holes() const { return !holes_.empty() || !filling_.empty(); }
+  [[nodiscard]] bool has_holes() const { return !holes_.empty() || !repairs_.empty(); }
   [[nodiscard]] const std::vector<LogHole>& holes() const { return holes_; }
   // Returns how far the log can be read, starting after `applied`, before it reaches an entry that
   // was lost on disk (a hole).
-  [[nodiscard]] Index readable_after(Index applied) const;
+  [[nodiscard]] Index last_readable_after(Index applied) const;
   // True if the last entry of the log became unreadable on disk, and has not been repaired yet.
-  [[nodiscard]] bool end_lost() const;
+  [[nodiscard]] bool is_last_entry_lost() const;
   // Returns the index just before the first unrepaired hole, or last() if the log has no holes.
-  [[nodiscard]] Index whole() const;
-  void lose(LogHole hole);
+  [[nodiscard]] Index intact_through() const;
+  void add_hole(LogHole hole);
   // Repairs one entry of a hole with `entry`, a copy from a peer. Returns false if no hole contains
   // an entry with that index and term.
-  bool fill(const Entry& entry);
+  bool repair_entry(const Entry& entry);
 
   void check_invariants() const;
 
@@ -117,29 +119,29 @@ class Log {
     uint64_t number;  // the number of the Ready that writes the repaired entry; zero if none yet
   };
 
-  [[nodiscard]] size_t cached() const { return entries_.size() - head_; }
-  void note_term(Index index, Term term);
+  [[nodiscard]] size_t cached_count() const { return entries_.size() - head_; }
+  void record_term(Index index, Term term);
   void drop_front(size_t count);
-  void cut_holes_after(Index keep);
+  void cut_holes_after(Index last_kept);
   void cut_holes_through(Index base);
-  void take_fills(uint64_t number, Entries& entries);
-  void note_taken(uint64_t number);
+  void take_repaired(uint64_t number, Entries& entries);
+  void mark_submitted(uint64_t number);
 
   Index base_;
   Index last_;
-  Index taken_;
+  Index submitted_;
   Index persisted_;
   size_t head_ = 0;  // first live element of entries_, which is used as a queue
   size_t cached_bytes_ = 0;
-  // One PersistMark for each disk write in progress (see hand_over()). When write `number`
+  // One PersistMark for each disk write in progress (see take_unwritten()). When write `number`
   // completes, the log is durable through index `last`. There are usually few points, so they are
   // stored inline. That saves a cache miss per group when a node loops over many groups.
-  SmallVector<PersistMark, 2> points_;
+  SmallVector<PersistMark, 2> persist_marks_;
   // The terms of all entries from base_ on, run-length encoded.
-  SmallVector<TermRun, 2> runs_;
+  SmallVector<TermRun, 2> term_runs_;
   std::vector<LogHole> holes_;
-  std::vector<HoleRepair> filling_;
-  std::vector<Entry> fills_;  // repaired entries that wait to be written to disk; sorted
+  std::vector<HoleRepair> repairs_;
+  std::vector<Entry> repaired_entries_;  // repaired entries that wait to be written to disk; sorted
   SmallVector<Entry, 2> entries_;
 };
 

@@ -27,7 +27,7 @@ Log with_terms(const std::vector<uint64_t>& terms) {
 
 Entries hand_over(Log& log, uint64_t number) {
   Entries entries;
-  log.hand_over(number, entries);
+  log.take_unwritten(number, entries);
   return entries;
 }
 
@@ -85,7 +85,7 @@ TEST(log, copies_at_least_one_entry_and_as_many_as_fit) {
   for (uint64_t i = 1; i <= 4; ++i) {
     log.append(entry(i, 1, std::string(100, 'x')));
   }
-  const size_t each = cost_of(entry(1, 1, std::string(100, 'x')));
+  const size_t each = entry_size(entry(1, 1, std::string(100, 'x')));
   EXPECT_EQ(log.copy(Index(1), 1).size(), 1u);
   EXPECT_EQ(log.copy(Index(1), each).size(), 1u);
   EXPECT_EQ(log.copy(Index(1), 2 * each).size(), 2u);
@@ -95,7 +95,7 @@ TEST(log, copies_at_least_one_entry_and_as_many_as_fit) {
 TEST(log, each_entry_is_handed_to_storage_once_and_is_durable_when_acknowledged) {
   Log log = with_terms({1, 1});
   EXPECT_EQ(hand_over(log, 1).size(), 2u);
-  EXPECT_FALSE(log.untaken());
+  EXPECT_FALSE(log.has_unwritten());
   log.append(entry(3, 1));
   EXPECT_EQ(hand_over(log, 2).size(), 1u);
   EXPECT_EQ(log.durable(), Index(0));
@@ -132,26 +132,26 @@ TEST(log, eviction_keeps_entries_that_are_not_durable_or_not_applied) {
   Log log = with_terms({1, 1, 1, 1});
   (void)hand_over(log, 1);
   log.evict(Index(4), 0);
-  EXPECT_EQ(log.cached_from(), Index(1));
+  EXPECT_EQ(log.first_cached(), Index(1));
   log.on_persisted(1);
   log.evict(Index(2), 0);
-  EXPECT_EQ(log.cached_from(), Index(3));
+  EXPECT_EQ(log.first_cached(), Index(3));
   log.evict(Index(4), 0);
-  EXPECT_EQ(log.cached_from(), Index(5));
+  EXPECT_EQ(log.first_cached(), Index(5));
   EXPECT_EQ(log.cached_bytes(), 0u);
 }
 
 TEST(log, damaged_entries_limit_the_durable_index_until_they_are_repaired_and_synced) {
   Log log = with_terms({1, 1, 2, 2, 2});
   persist(log, 1);
-  log.lose({Index(2), Index(3)});
+  log.add_hole({Index(2), Index(3)});
   EXPECT_EQ(log.durable(), Index(1));
-  EXPECT_EQ(log.readable_after(Index(0)), Index(1));
-  EXPECT_EQ(log.readable_after(Index(3)), Index(5)) << "what is applied is not needed";
-  EXPECT_FALSE(log.fill(entry(3, 1))) << "another term is another entry";
-  EXPECT_FALSE(log.fill(entry(4, 2))) << "nothing is lost there";
-  EXPECT_TRUE(log.fill(entry(3, 2)));
-  EXPECT_TRUE(log.fill(entry(2, 1)));
+  EXPECT_EQ(log.last_readable_after(Index(0)), Index(1));
+  EXPECT_EQ(log.last_readable_after(Index(3)), Index(5)) << "what is applied is not needed";
+  EXPECT_FALSE(log.repair_entry(entry(3, 1))) << "another term is another entry";
+  EXPECT_FALSE(log.repair_entry(entry(4, 2))) << "nothing is lost there";
+  EXPECT_TRUE(log.repair_entry(entry(3, 2)));
+  EXPECT_TRUE(log.repair_entry(entry(2, 1)));
   EXPECT_TRUE(log.holes().empty());
   EXPECT_TRUE(log.has_holes()) << "found, and not yet durable";
   const Entries taken = hand_over(log, 2);
@@ -166,10 +166,10 @@ TEST(log, damaged_entries_limit_the_durable_index_until_they_are_repaired_and_sy
 TEST(log, each_repaired_range_of_entries_is_persisted_separately_before_new_entries) {
   Log log = with_terms({1, 1, 1, 1});
   persist(log, 1);
-  log.lose({Index(1), Index(1)});
-  log.lose({Index(3), Index(3)});
-  EXPECT_TRUE(log.fill(entry(3, 1)));
-  EXPECT_TRUE(log.fill(entry(1, 1)));
+  log.add_hole({Index(1), Index(1)});
+  log.add_hole({Index(3), Index(3)});
+  EXPECT_TRUE(log.repair_entry(entry(3, 1)));
+  EXPECT_TRUE(log.repair_entry(entry(1, 1)));
   log.append(entry(5, 1));
   EXPECT_EQ(hand_over(log, 2).front().index, Index(1));
   EXPECT_EQ(hand_over(log, 3).front().index, Index(3));
@@ -181,10 +181,10 @@ TEST(log, each_repaired_range_of_entries_is_persisted_separately_before_new_entr
 TEST(log, adjacent_holes_are_merged) {
   Log log = with_terms({1, 1, 1, 1, 1, 1, 1, 1});
   persist(log, 1);
-  log.lose({Index(6), Index(6)});
-  log.lose({Index(2), Index(3)});
+  log.add_hole({Index(6), Index(6)});
+  log.add_hole({Index(2), Index(3)});
   EXPECT_EQ(log.holes().size(), 2u);
-  log.lose({Index(4), Index(5)});
+  log.add_hole({Index(4), Index(5)});
   ASSERT_EQ(log.holes().size(), 1u);
   EXPECT_EQ(log.holes().front(), (LogHole{Index(2), Index(6)}));
   log.truncate(Index(4));

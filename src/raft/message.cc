@@ -44,7 +44,7 @@ constexpr uint8_t kSameTerm = 0x80;
 // The smallest encoded entry has one byte each for its kind, timestamp and length.
 constexpr size_t kEntryBytesMin = 3;
 
-constexpr uint32_t bit(bool present, FieldBit field) { return present ? uint32_t{field} : 0; }
+constexpr uint32_t bit_if(bool present, FieldBit field) { return present ? uint32_t{field} : 0; }
 
 template <class Position>
 Position read_position(Reader& in) {
@@ -56,11 +56,11 @@ Position read_position(Reader& in) {
 }
 
 // ZigZag encoding: small negative numbers become small varints.
-uint64_t fold_sign(uint64_t difference) {
+uint64_t zigzag_encode(uint64_t difference) {
   return (difference << 1) ^ (static_cast<int64_t>(difference) < 0 ? ~uint64_t{0} : 0);
 }
 
-uint64_t unfold_sign(uint64_t value) { return (value >> 1) ^ (~(value & 1) + 1); }
+uint64_t zigzag_decode(uint64_t value) { return (value >> 1) ^ (~(value & 1) + 1); }
 
 // Large enough for everything before the first payload: kind, mask, six terms or indexes, context,
 // offset, the count and first index of the entries, and the first entry's kind, term, timestamp and
@@ -75,13 +75,13 @@ void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
   Index index = entries.front().index;
   for (const Entry& entry : entries) {
     ASSERT(entry.index == index, "the entries of a message must be contiguous");
-    const bool same = entry.term == term;
-    out.u8(static_cast<uint8_t>(entry.kind) | (same ? kSameTerm : 0));
-    if (!same) {
+    const bool is_same_term = entry.term == term;
+    out.u8(static_cast<uint8_t>(entry.kind) | (is_same_term ? kSameTerm : 0));
+    if (!is_same_term) {
       out.id(entry.term);
     }
-    const auto stamp = static_cast<uint64_t>(entry.at.micros());
-    out.varint(fold_sign(stamp - at));
+    const auto stamp = static_cast<uint64_t>(entry.timestamp.micros());
+    out.varint(zigzag_encode(stamp - at));
     out.varint(entry.payload.size());
     out.move_to(bytes);
     bytes.append(entry.payload.view());
@@ -109,7 +109,7 @@ Entry decode_entry(Reader& in, const Buffer& frame) {
   if ((kind & kSameTerm) == 0) {
     entry.term = read_position<Term>(in);
   }
-  entry.at = Stamp::from_micros(static_cast<int64_t>(unfold_sign(in.varint())));
+  entry.timestamp = Stamp::from_micros(static_cast<int64_t>(zigzag_decode(in.varint())));
   entry.payload = slice_of(frame, in.bytes());
   return entry;
 }
@@ -133,8 +133,8 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
     if (entry.term.none()) {
       in.fail();
     }
-    at += static_cast<uint64_t>(entry.at.micros());
-    entry.at = Stamp::from_micros(static_cast<int64_t>(at));
+    at += static_cast<uint64_t>(entry.timestamp.micros());
+    entry.timestamp = Stamp::from_micros(static_cast<int64_t>(at));
     entry.index = index;
     term = entry.term;
     ++index;
@@ -151,15 +151,15 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
 template <class T, class Kind>
 concept SameMessage = std::same_as<std::remove_const_t<T>, Kind>;
 
-void fields(auto& io, SameMessage<PreVoteRequest> auto& question) {
-  io(kIndex, question.last);
-  io(kLogTerm, question.last_term);
+void fields(auto& io, SameMessage<PreVoteRequest> auto& request) {
+  io(kIndex, request.last);
+  io(kLogTerm, request.last_term);
 }
 void fields(auto& io, SameMessage<PreVoteAnswer> auto& answer) { io(kReject, answer.refused); }
-void fields(auto& io, SameMessage<VoteRequest> auto& question) {
-  io(kIndex, question.last);
-  io(kLogTerm, question.last_term);
-  io(kFlag, question.forced);
+void fields(auto& io, SameMessage<VoteRequest> auto& request) {
+  io(kIndex, request.last);
+  io(kLogTerm, request.last_term);
+  io(kFlag, request.is_transfer);
 }
 void fields(auto& io, SameMessage<VoteAnswer> auto& answer) { io(kReject, answer.refused); }
 void fields(auto& io, SameMessage<Append> auto& append) {
@@ -178,7 +178,7 @@ void fields(auto& io, SameMessage<AppendAnswer> auto& answer) {
   io(kFlag, answer.suspect);
 }
 void fields(auto& io, SameMessage<Heartbeat> auto& heartbeat) {
-  io(kIndex, heartbeat.settled_round);
+  io(kIndex, heartbeat.confirmed_round);
   io(kLogTerm, heartbeat.commit_term);
   io(kCommit, heartbeat.commit);
   io(kContext, heartbeat.round);
@@ -192,11 +192,11 @@ void fields(auto& io, SameMessage<HeartbeatAnswer> auto& answer) {
   io(kContext, answer.round);
   io(kOffset, answer.priority);
   io(kReject, answer.suspect);
-  io(kFlag, answer.doubted);
+  io(kFlag, answer.vote_unreliable);
 }
-void fields(auto& io, SameMessage<ReadIndexRequest> auto& question) {
-  io(kContext, question.number);
-  io(kFlag, question.quorum);
+void fields(auto& io, SameMessage<ReadIndexRequest> auto& request) {
+  io(kContext, request.number);
+  io(kFlag, request.needs_quorum);
 }
 void fields(auto& io, SameMessage<ReadIndexAnswer> auto& answer) {
   io(kIndex, answer.index);
@@ -220,9 +220,9 @@ void fields(auto& io, SameMessage<SnapshotAnswer> auto& answer) {
   io(kReject, answer.failed);
   io(kFlag, answer.installed);
 }
-void fields(auto& io, SameMessage<RepairRequest> auto& question) {
-  io(kIndex, question.first);
-  io(kHintIndex, question.last);
+void fields(auto& io, SameMessage<RepairRequest> auto& request) {
+  io(kIndex, request.first);
+  io(kHintIndex, request.last);
 }
 void fields(auto& io, SameMessage<RepairAnswer> auto& answer) { io(kEntries, answer.entries); }
 
@@ -232,11 +232,11 @@ class FieldMaskBuilder {
   template <class Value>
   void operator()(FieldBit field, const Value& value) {
     if constexpr (std::integral<Value>) {
-      bits_ |= bit(value != 0, field);
+      bits_ |= bit_if(value != 0, field);
     } else if constexpr (requires { value.none(); }) {
-      bits_ |= bit(!value.none(), field);
+      bits_ |= bit_if(!value.none(), field);
     } else if constexpr (requires { value.empty(); }) {
-      bits_ |= bit(!value.empty(), field);
+      bits_ |= bit_if(!value.empty(), field);
     } else {
       bits_ |= field;
     }
@@ -270,7 +270,7 @@ class FieldWriter {
 
  private:
   void write(std::unsigned_integral auto number) { out_.varint(number); }
-  void write(int number) { out_.varint(fold_sign(static_cast<uint64_t>(int64_t{number}))); }
+  void write(int number) { out_.varint(zigzag_encode(static_cast<uint64_t>(int64_t{number}))); }
   template <class Tag>
   void write(StrongInteger<Tag> position) {
     out_.id(position);
@@ -334,7 +334,7 @@ class FieldReader {
     }
     number = static_cast<Number>(value);
   }
-  void read(int& number) { number = static_cast<int>(unfold_sign(in_.varint())); }
+  void read(int& number) { number = static_cast<int>(zigzag_decode(in_.varint())); }
   template <class Tag>
   void read(StrongInteger<Tag>& position) {
     position = read_position<StrongInteger<Tag>>(in_);
@@ -401,7 +401,7 @@ namespace {
 
 // Writes a field unless it is zero. A message starts with a bit mask of its nonzero fields, so a
 // zero takes no bytes.
-void put(uint64_t value, MessageHeaderBuffer& out) {
+void write_if_nonzero(uint64_t value, MessageHeaderBuffer& out) {
   if (value != 0) {
     out.varint(value);
   }
@@ -412,7 +412,7 @@ void put(uint64_t value, MessageHeaderBuffer& out) {
 Message to_message(const SingleAppend& append) {
   Append body{append.previous, append.previous_term, append.commit, append.round, {}};
   body.entries.push_back(
-      {append.previous.next(), append.term, EntryKind::kCommand, append.at, append.payload});
+      {append.previous.next(), append.term, EntryKind::kCommand, append.timestamp, append.payload});
   return {NodeId(), NodeId(), append.term, std::move(body)};
 }
 
@@ -424,30 +424,31 @@ Message to_message(const AppendAck& answer) {
 }
 
 void encode_head(const SingleAppend& append, MessageHeaderBuffer& out) {
-  const uint32_t bits =
-      kTerm | bit(!append.previous.none(), kIndex) | bit(!append.previous_term.none(), kLogTerm) |
-      bit(!append.commit.none(), kCommit) | bit(append.round != 0, kContext) | kEntries;
+  const uint32_t bits = kTerm | bit_if(!append.previous.none(), kIndex) |
+                        bit_if(!append.previous_term.none(), kLogTerm) |
+                        bit_if(!append.commit.none(), kCommit) |
+                        bit_if(append.round != 0, kContext) | kEntries;
   out.u8(Append::kKind);
   out.varint(bits);
   out.id(append.term);
-  put(append.previous.value(), out);
-  put(append.previous_term.value(), out);
-  put(append.commit.value(), out);
-  put(append.round, out);
+  write_if_nonzero(append.previous.value(), out);
+  write_if_nonzero(append.previous_term.value(), out);
+  write_if_nonzero(append.commit.value(), out);
+  write_if_nonzero(append.round, out);
   out.u8(1);
   out.id(append.previous.next());
   out.u8(static_cast<uint8_t>(EntryKind::kCommand));
   out.id(append.term);
-  out.varint(fold_sign(static_cast<uint64_t>(append.at.micros())));
+  out.varint(zigzag_encode(static_cast<uint64_t>(append.timestamp.micros())));
   out.varint(append.payload.size());
 }
 
 void encode(const AppendAck& answer, MessageHeaderBuffer& out) {
   out.u8(AppendAnswer::kKind);
-  out.varint(kTerm | bit(!answer.matched.none(), kIndex) | bit(answer.round != 0, kContext));
+  out.varint(kTerm | bit_if(!answer.matched.none(), kIndex) | bit_if(answer.round != 0, kContext));
   out.id(answer.term);
-  put(answer.matched.value(), out);
-  put(answer.round, out);
+  write_if_nonzero(answer.matched.value(), out);
+  write_if_nonzero(answer.round, out);
 }
 
 bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append) {
@@ -470,7 +471,7 @@ bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append) {
       in.u8() != static_cast<uint8_t>(EntryKind::kCommand) || in.id<Term>() != append.term) {
     return false;
   }
-  append.at = Stamp::from_micros(static_cast<int64_t>(unfold_sign(in.varint())));
+  append.timestamp = Stamp::from_micros(static_cast<int64_t>(zigzag_decode(in.varint())));
   const std::string_view payload = in.bytes();
   if (!in.done() || payload.empty()) {
     return false;

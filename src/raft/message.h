@@ -41,7 +41,7 @@ struct VoteRequest {
   Term last_term;
   // True in a leadership transfer. The receiver may then vote even though it has recently heard
   // from the leader.
-  bool forced = false;
+  bool is_transfer = false;
   bool operator==(const VoteRequest&) const = default;
 };
 
@@ -85,7 +85,7 @@ struct Heartbeat {
   uint64_t round = 0;
   // The newest heartbeat round that a quorum has answered. It is only sent to a follower that may
   // have lost data (Node::suspect()), which needs proof that the sender still leads.
-  uint64_t settled_round = 0;
+  uint64_t confirmed_round = 0;
   int highest_priority = 0;  // the highest election priority among the voting followers
   bool quiet = false;        // the group is idle, and the leader stops its heartbeats
   bool operator==(const Heartbeat&) const = default;
@@ -98,16 +98,16 @@ struct HeartbeatAnswer {
   Index matched = {};  // the follower's log is known to match the leader's through this index
   uint64_t round = 0;  // echoes Heartbeat::round
   int priority = 0;
-  bool doubted = false;  // the follower cannot vote now, or could not after a restart
-  bool suspect = false;  // the follower may have lost entries, so it counts in no quorum
+  bool vote_unreliable = false;  // the follower cannot vote now, or could not after a restart
+  bool suspect = false;          // the follower may have lost entries, so it counts in no quorum
   bool operator==(const HeartbeatAnswer&) const = default;
 };
 
 // A follower's request for a read index: the log index that it must apply before it serves a read.
 struct ReadIndexRequest {
   static constexpr uint8_t kKind = 9;
-  uint64_t number = 0;  // chosen by the follower and echoed in the response
-  bool quorum = false;  // the leader must confirm with a quorum, even if it has a lease
+  uint64_t number = 0;        // chosen by the follower and echoed in the response
+  bool needs_quorum = false;  // the leader must confirm with a quorum, even if it has a lease
   bool operator==(const ReadIndexRequest&) const = default;
 };
 
@@ -226,7 +226,7 @@ struct SingleAppend {
   Term previous_term;
   Index commit;
   uint64_t round = 0;
-  Stamp at;
+  Stamp timestamp;
   Buffer payload;
 };
 // An AppendAnswer that is not a refusal.

@@ -166,7 +166,7 @@ TEST(message_codec, the_fast_path_encodes_the_same_bytes_as_the_general_path) {
                         maybe(),
                         Stamp(),
                         Buffer::adopt(std::string(1 + random.below(300), 'p'))};
-    append.at = Stamp::from_micros(static_cast<int64_t>(random.next()));
+    append.timestamp = Stamp::from_micros(static_cast<int64_t>(random.next()));
     std::string bytes;
     encode(to_message(append), bytes);
     MessageHeaderBuffer head;
@@ -343,9 +343,9 @@ TEST(small_vector, stores_elements_inline_and_on_the_heap) {
       EXPECT_EQ(few.back().value, i);
     }
     EXPECT_EQ(values_of(few), (std::vector<int>{0, 1, 2, 3, 4, 5, 6, 7, 8}));
-    few.cut(20);
+    few.truncate(20);
     EXPECT_EQ(few.size(), 9u);
-    few.cut(1);
+    few.truncate(1);
     EXPECT_EQ(values_of(few), (std::vector<int>{0}));
     few.clear();
     EXPECT_TRUE(few.empty());

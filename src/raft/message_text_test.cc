@@ -29,7 +29,7 @@ std::string fields(const PreVoteRequest& question) {
 std::string fields(const PreVoteAnswer& answer) { return mark("refused", answer.refused); }
 std::string fields(const VoteRequest& question) {
   return field("last", question.last) + field("last_term", question.last_term) +
-         mark("forced", question.forced);
+         mark("forced", question.is_transfer);
 }
 std::string fields(const VoteAnswer& answer) { return mark("refused", answer.refused); }
 std::string fields(const Append& append) {
@@ -47,10 +47,12 @@ std::string fields(const Heartbeat& heartbeat) {
 }
 std::string fields(const HeartbeatAnswer& answer) {
   return field("durable", answer.durable) + field("applied", answer.applied) +
-         field("matched", answer.matched) + mark("doubted", answer.doubted) +
+         field("matched", answer.matched) + mark("doubted", answer.vote_unreliable) +
          mark("suspect", answer.suspect);
 }
-std::string fields(const ReadIndexRequest& question) { return mark("quorum", question.quorum); }
+std::string fields(const ReadIndexRequest& question) {
+  return mark("quorum", question.needs_quorum);
+}
 std::string fields(const ReadIndexAnswer& answer) {
   return field("index", answer.index) + field("commit", answer.commit) +
          mark("refused", answer.refused);

@@ -55,7 +55,7 @@ std::string render(const Config& config) {
 
 std::string render(const Progress& peer) {
   std::string out = "\n  " + number(peer.node) + ": ";
-  switch (peer.flow) {
+  switch (peer.state) {
     case ProgressState::kProbe: out += "probe"; break;
     case ProgressState::kReplicate: out += "replicate"; break;
     case ProgressState::kSnapshot: out += "snapshot"; break;
@@ -64,13 +64,13 @@ std::string render(const Progress& peer) {
   if (peer.inflight.messages() > 0) {
     out += " inflight " + number(uint64_t{peer.inflight.messages()});
   }
-  if (peer.flow == ProgressState::kSnapshot) {
+  if (peer.state == ProgressState::kSnapshot) {
     out += " offset " + number(peer.snapshot_offset);
   }
-  if (peer.waiting) {
+  if (peer.is_paused) {
     out += " waiting";
   }
-  if (peer.reading) {
+  if (peer.is_reading_log) {
     out += " reading";
   }
   return out;
@@ -88,7 +88,7 @@ const char* name_of(const std::variant<Follower, Candidate, Leader>& role) {
   if (candidate == nullptr) {
     return "follower";
   }
-  return candidate->real ? "candidate" : "pre-candidate";
+  return candidate->is_real_vote ? "candidate" : "pre-candidate";
 }
 
 }  // namespace
@@ -104,35 +104,35 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
       now(start),
       vote(MUTANT(restart_forgets_vote) ? NodeId() : restored.hard_state.vote),
       suspect(restored.tail_suspect),
-      kept_suspect(restored.tail_suspect),
+      suspect_on_disk(restored.tail_suspect),
       log(restored),
-      contact(start),
+      last_leader_contact(start),
       prng(mix64(options_in.seed) ^ mix64(options_in.id.value())),
       highest_priority(std::max(options_in.priority, restored.highest_priority)),
       options(options_in),
       configs(restored.snapshot.index, restored.snapshot.config),
-      near_window_bytes(options.inflight_bytes_max) {
+      base_inflight_bytes(options.inflight_bytes_max) {
   set_timing({});
   for (const Entry& entry : restored.configs) {
     if (entry.index > log.base() && entry.index <= log.last()) {
       configs.add(entry);
-      stamp = std::max(stamp, entry.at);
+      stamp = std::max(stamp, entry.timestamp);
     }
   }
   // After a restart, a replica refuses to vote for one election timeout, because a leader may still
   // hold a lease that this replica confirmed. A new replica, or one without a saved term, has
   // confirmed no lease. Backdate its last contact with a leader, so that it can vote at once.
   if (term.none() || restored.is_newly_created || MUTANT(restart_forgets_loyalty)) {
-    contact = start - options.election_timeout_max;
+    last_leader_contact = start - options.election_timeout_max;
   }
   // A follower numbers its ReadIndex requests. Start at a random number, so that a response from
   // before a restart matches no new request.
-  asked_number = mix64(options.seed ^ static_cast<uint64_t>(start.nanos())) >> 16;
+  last_read_request = mix64(options.seed ^ static_cast<uint64_t>(start.nanos())) >> 16;
   if (log.has_holes()) {
     repair_at = start;
   }
-  arm_election();
-  if (only_voter()) {
+  reset_election_timer();
+  if (is_only_voter()) {
     campaign();
   }
 }
@@ -144,22 +144,23 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
 void Node::Core::set_timing(const PeerTiming& new_timing) {
   constexpr Duration kWindowLasts = Duration::millis(20);
   timing = new_timing;
-  const Duration trips = new_timing.round_trip * 3;
+  const Duration round_trip_margin = new_timing.round_trip * 3;
   const Duration spread = options.election_timeout_max - options.election_timeout_min;
   timeout_min = options.election_timeout_min;
-  if (trips > options.heartbeat_interval) {
-    timeout_min = std::max(timeout_min, trips + options.heartbeat_interval * 2);
+  if (round_trip_margin > options.heartbeat_interval) {
+    timeout_min = std::max(timeout_min, round_trip_margin + options.heartbeat_interval * 2);
   }
-  timeout_max = timeout_min + std::max(spread, trips);
-  const auto windows =
+  timeout_max = timeout_min + std::max(spread, round_trip_margin);
+  const auto window_factor =
       static_cast<size_t>(1 + new_timing.round_trip.nanos() / kWindowLasts.nanos());
-  options.inflight_bytes_max = std::max(
-      near_window_bytes, std::min(near_window_bytes * windows, Options().inflight_bytes_max));
+  options.inflight_bytes_max =
+      std::max(base_inflight_bytes,
+               std::min(base_inflight_bytes * window_factor, Options().inflight_bytes_max));
 }
 
-void Node::Core::note_now(Instant instant) {
+void Node::Core::advance_time(Instant instant) {
   now = std::max(now, instant);
-  ++changes;
+  ++change_count;
 }
 
 void Node::Core::step(Message& message) {
@@ -170,75 +171,76 @@ void Node::Core::step(Message& message) {
   // and term, so the sender's own term does not matter.
   const bool is_repair =
       message.as<RepairRequest>() != nullptr || message.as<RepairAnswer>() != nullptr;
-  if (is_repair || settle_term(message)) {
+  if (is_repair || handle_message_term(message)) {
     step_role(message);
   }
 }
 
 // Adopts the message's term if it is newer. Returns true if the message should be processed.
-bool Node::Core::settle_term(const Message& message) {
+bool Node::Core::handle_message_term(const Message& message) {
   if (message.term == term) {
     return true;
   }
   if (message.term < term) {
-    answer_stale(message);
+    reply_to_stale_term(message);
     return false;
   }
-  const auto* const answer = message.as<PreVoteAnswer>();
-  if (message.as<PreVoteRequest>() != nullptr || (answer != nullptr && !answer->refused)) {
+  const auto* const ack = message.as<PreVoteAnswer>();
+  if (message.as<PreVoteRequest>() != nullptr || (ack != nullptr && !ack->refused)) {
     return true;  // a pre-vote carries a term that has not begun
   }
-  if (const auto* const question = message.as<VoteRequest>()) {
+  if (const auto* const request = message.as<VoteRequest>()) {
     // A replica that has recently heard from a leader ignores the request and does not adopt its
     // term, so that the candidate cannot depose a working leader.
-    if (heard_leader() && !question->forced) {
-      note_doubt(message.from);
+    if (has_recent_leader() && !request->is_transfer) {
+      wake_on_pre_vote(message.from);
       return false;
     }
     become_follower(message.term, NodeId());
     return true;
   }
-  const bool leads = message.as<Append>() != nullptr || message.as<Heartbeat>() != nullptr ||
-                     message.as<InstallSnapshot>() != nullptr;
+  const bool is_leader = message.as<Append>() != nullptr || message.as<Heartbeat>() != nullptr ||
+                         message.as<InstallSnapshot>() != nullptr;
   // A non-member, such as a removed node, must not make this replica adopt a higher term.
-  if (!leads && !is_member(configs.newest(), message.from)) {
+  if (!is_leader && !is_member(configs.newest(), message.from)) {
     return false;
   }
-  become_follower(message.term, leads ? message.from : NodeId());
-  return answer == nullptr;
+  become_follower(message.term, is_leader ? message.from : NodeId());
+  return ack == nullptr;
 }
 
 // Responds to a message of an older term, so that the sender learns this replica's term. If the
 // sender is a leader, it then steps down. Without the response, a replica whose term ran ahead
 // during a partition would ignore the leader's messages forever, and never rejoin the group.
-void Node::Core::answer_stale(const Message& message) {
+void Node::Core::reply_to_stale_term(const Message& message) {
   const NodeId to = message.from;
-  std::visit(Overloaded{
-                 [&](const Append& append) {
-                   send(make(to, AppendAnswer{.refused = true, .previous = append.previous}));
-                 },
-                 [&](const Heartbeat&) { send(make(to, HeartbeatAnswer{.suspect = true})); },
-                 [&](const InstallSnapshot&) { send(make(to, SnapshotAnswer{.failed = true})); },
-                 [&](const PreVoteRequest&) { send(make(to, PreVoteAnswer{.refused = true})); },
-                 [&](const ReadIndexRequest& question) {
-                   send(make(to, ReadIndexAnswer{.number = question.number, .refused = true}));
-                 },
-                 [&](const VoteAnswer&) { note_late_vote(); },
-                 [](const auto&) {},
-             },
-             message.body);
+  std::visit(
+      Overloaded{
+          [&](const Append& append) {
+            send(make_message(to, AppendAnswer{.refused = true, .previous = append.previous}));
+          },
+          [&](const Heartbeat&) { send(make_message(to, HeartbeatAnswer{.suspect = true})); },
+          [&](const InstallSnapshot&) { send(make_message(to, SnapshotAnswer{.failed = true})); },
+          [&](const PreVoteRequest&) { send(make_message(to, PreVoteAnswer{.refused = true})); },
+          [&](const ReadIndexRequest& request) {
+            send(make_message(to, ReadIndexAnswer{.number = request.number, .refused = true}));
+          },
+          [&](const VoteAnswer&) { note_late_vote(); },
+          [](const auto&) {},
+      },
+      message.body);
 }
 
 void Node::Core::step_role(Message& message) {
   const NodeId from = message.from;
   std::visit(Overloaded{
-                 [&](const PreVoteRequest& question) { on_pre_vote(message, question); },
-                 [&](const PreVoteAnswer& answer) { on_pre_vote_answer(message, answer); },
-                 [&](const VoteRequest& question) { on_vote(from, question); },
-                 [&](const VoteAnswer& answer) { on_vote_answer(from, answer); },
+                 [&](const PreVoteRequest& request) { on_pre_vote(message, request); },
+                 [&](const PreVoteAnswer& ack) { on_pre_vote_answer(message, ack); },
+                 [&](const VoteRequest& request) { on_vote(from, request); },
+                 [&](const VoteAnswer& ack) { on_vote_answer(from, ack); },
                  [&](const TimeoutNow&) { on_timeout_now(from); },
-                 [&](const ReadIndexRequest& question) { on_read_index(from, question); },
-                 [&](const ReadIndexAnswer& answer) { on_read_index_answer(from, answer); },
+                 [&](const ReadIndexRequest& request) { on_read_index(from, request); },
+                 [&](const ReadIndexAnswer& ack) { on_read_index_answer(from, ack); },
                  [&](Append& append) {
                    if (accept_leader(from)) {
                      on_append(from, append);
@@ -257,15 +259,15 @@ void Node::Core::step_role(Message& message) {
                  [&](const AppendAnswer&) { step_leader(message); },
                  [&](const HeartbeatAnswer&) { step_leader(message); },
                  [&](const SnapshotAnswer&) { step_leader(message); },
-                 [&](const RepairRequest& question) { on_repair(from, question); },
-                 [&](const RepairAnswer& answer) { on_repair_answer(answer); },
+                 [&](const RepairRequest& request) { on_repair(from, request); },
+                 [&](const RepairAnswer& ack) { on_repair_answer(ack); },
              },
              message.body);
 }
 
-void Node::Core::set_term(Term newer) {
-  ASSERT(newer > term, "the term must increase");
-  term = newer;
+void Node::Core::set_term(Term new_term) {
+  ASSERT(new_term > term, "the term must increase");
+  term = new_term;
   vote = NodeId();
   state_dirty = true;
 }
@@ -277,8 +279,8 @@ void Node::Core::become_follower(Term at, NodeId new_leader) {
     set_term(at);
   }
   role.emplace<Follower>().leader = new_leader;
-  out().role_changed = true;
-  arm_election();
+  output().role_changed = true;
+  reset_election_timer();
 }
 
 // Fails the pending reads when the replica changes its role. The caller retries them, and the
@@ -288,7 +290,7 @@ void Node::Core::leave_role() {
     answer_reads(leader->reads.take_all(), false);
   } else if (auto* follower = std::get_if<Follower>(&role)) {
     for (const ForwardedRead& read : follower->reads) {
-      out().reads.push_back({read.context, Index(), false});
+      output().reads.push_back({read.context, Index(), false});
     }
     follower->reads.clear();
   }
@@ -296,7 +298,7 @@ void Node::Core::leave_role() {
 
 void Node::Core::tick() {
   if (now >= repair_at) {
-    ask_for_repair();
+    request_repair();
   }
   if (std::holds_alternative<Leader>(role)) {
     return tick_leader();
@@ -311,16 +313,17 @@ Instant Node::Core::deadline() const {
   Instant next = repair_at;
   if (const auto* leader = std::get_if<Leader>(&role)) {
     if (!leader->quiet) {
-      next = std::min({next, leader->heartbeat_at, leader->notify_at, leader->check_at});
+      next = std::min(
+          {next, leader->heartbeat_at, leader->commit_broadcast_at, leader->quorum_check_at});
     }
     if (!leader->transfer.target.none()) {
-      next = std::min(next, leader->transfer.expires);
+      next = std::min(next, leader->transfer.deadline);
     }
     return next;
   }
   if (const auto* follower = std::get_if<Follower>(&role)) {
     for (const ForwardedRead& read : follower->reads) {
-      next = std::min(next, read.expires);
+      next = std::min(next, read.deadline);
     }
   }
   if (is_quiet()) {
@@ -330,11 +333,11 @@ Instant Node::Core::deadline() const {
 }
 
 // A group stops its heartbeats once it has been idle for Options::quiet_after. Returns a backdated
-// value for Leader::busy_at that shortens this wait to two heartbeat intervals. Two intervals are
-// enough to check that all replicas are up to date. The value is used after an election and when an
-// idle group is woken, for example by a reconnect. Such events can wake thousands of groups at
-// once, whose heartbeats would delay one another.
-Instant Node::Core::briefly_busy_at() const {
+// value for Leader::last_activity_at that shortens this wait to two heartbeat intervals. Two
+// intervals are enough to check that all replicas are up to date. The value is used after an
+// election and when an idle group is woken, for example by a reconnect. Such events can wake
+// thousands of groups at once, whose heartbeats would delay one another.
+Instant Node::Core::backdated_activity_time() const {
   return now - std::max(options.quiet_after - options.heartbeat_interval * 2, Duration());
 }
 
@@ -342,38 +345,39 @@ void Node::Core::wake() {
   if (auto* leader = std::get_if<Leader>(&role)) {
     if (leader->quiet) {
       leader->quiet = false;
-      leader->busy_at = briefly_busy_at();
+      leader->last_activity_at = backdated_activity_time();
       for (Progress& peer : leader->peers) {
-        peer.heard = now;
+        peer.last_contact = now;
       }
-      begin_round();
-      leader->waking_round = leader->rounds.newest();
+      begin_heartbeat_round();
+      leader->first_round_after_quiet = leader->rounds.newest();
     }
   } else if (is_quiet()) {
     std::get<Follower>(role).quiet = false;
-    arm_election();
+    reset_election_timer();
   }
 }
 
 // ---- log and commit, whatever the role ---------------------------------------------------------
 
 void Node::Core::append(Entry entry) {
-  stamp = std::max(stamp, entry.at);
+  stamp = std::max(stamp, entry.timestamp);
   if (entry.kind != EntryKind::kConfig) {
     return log.append(std::move(entry));
   }
   log.append(entry);
   if (!MUTANT(config_applied_late)) {
     configs.add(entry);
-    config_changed();
+    on_config_changed();
   }
 }
 
-void Node::Core::truncate(Index keep) {
-  ASSERT(keep >= commit || MUTANT(truncate_committed), "committed entries must not be truncated");
-  log.truncate(keep);
-  if (!MUTANT(config_survives_truncation) && configs.truncate(keep)) {
-    config_changed();
+void Node::Core::truncate(Index last_kept) {
+  ASSERT(last_kept >= commit || MUTANT(truncate_committed),
+         "committed entries must not be truncated");
+  log.truncate(last_kept);
+  if (!MUTANT(config_survives_truncation) && configs.truncate(last_kept)) {
+    on_config_changed();
   }
 }
 
@@ -386,7 +390,7 @@ void Node::Core::commit_to(Index index) {
     for (Index i = commit.next(); i <= index; ++i) {
       if (const Entry* entry = log.find(i); entry != nullptr && entry->kind == EntryKind::kConfig) {
         configs.add(*entry);
-        config_changed();
+        on_config_changed();
       }
     }
   }
@@ -395,16 +399,16 @@ void Node::Core::commit_to(Index index) {
 
 // Frees the caches and buffers of a replica whose group has become idle (quiet). A node may have
 // thousands of idle replicas, so their memory adds up.
-void Node::Core::rest() {
+void Node::Core::release_idle_memory() {
   log.evict(applied, 0);
-  shrink_to_fit(serving);
+  shrink_to_fit(pending_repairs);
   if (auto* leader = std::get_if<Leader>(&role)) {
     for (Progress& peer : leader->peers) {
       peer.inflight = Inflight();
     }
   }
   if (!has_ready()) {
-    outbox.reset();
+    pending_ready.reset();
     may_have_output = false;
   }
 }
@@ -436,70 +440,70 @@ Node::Node(const Options& options, RestoredState restored, Instant now)
 Node::~Node() = default;
 
 void Node::step(Message&& message, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->step(message);
 }
 
 void Node::tick(Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->tick();
 }
 
 Result<Index> Node::propose(EntryKind kind, Stamp at, Buffer payload, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   return core_->propose(kind, at, std::move(payload));
 }
 
 Result<Index> Node::propose_config(const ConfigChange& change, Stamp at, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   return core_->propose_config(change, at);
 }
 
 Status Node::transfer_leadership(NodeId target, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   return core_->transfer_leadership(target);
 }
 
-bool Node::transferring() const {
+bool Node::is_transferring() const {
   const auto* const leader = std::get_if<Leader>(&core_->role);
   return leader != nullptr && !leader->transfer.target.none();
 }
 
 void Node::campaign(Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->wake();
   core_->campaign();
 }
 
 Status Node::read(uint64_t context, ReadKind kind, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   return core_->read(context, kind);
 }
 
-std::optional<Index> Node::lease_read(Instant now) const {
-  if (!core_->lease_valid(now)) {
+std::optional<Index> Node::lease_read_index(Instant now) const {
+  if (!core_->is_lease_valid(now)) {
     return std::nullopt;
   }
   return core_->commit;
 }
 
-void Node::tell_commit(Instant now) {
-  core_->note_now(now);
-  core_->tell_commit();
+void Node::broadcast_commit(Instant now) {
+  core_->advance_time(now);
+  core_->broadcast_commit();
 }
 
 void Node::wake(Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->wake();
 }
 
 void Node::set_timing(const PeerTiming& timing) {
-  ++core_->changes;
+  ++core_->change_count;
   core_->set_timing(timing);
 }
 
 Duration Node::round_trip() const { return core_->timing.round_trip; }
-bool Node::quiet() const { return core_->is_quiet(); }
+bool Node::is_quiet() const { return core_->is_quiet(); }
 bool Node::has_ready() const { return core_->has_ready(); }
 Ready Node::take_ready() {
   Ready ready;
@@ -507,103 +511,103 @@ Ready Node::take_ready() {
   return ready;
 }
 void Node::take_ready(Ready& ready) {
-  ++core_->changes;
+  ++core_->change_count;
   core_->take_ready(ready);
 }
 Instant Node::deadline() const { return core_->deadline(); }
 
 bool Node::propose_single(SingleAppend& append, AppendRecipients& followers,
                           ReadyState& ready_state, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   return core_->propose_single(append, followers, ready_state);
 }
 
 bool Node::accept_single(const SingleAppend& append, NodeId from, ReadyState& ready_state,
                          Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   return core_->accept_single(append, from, ready_state);
 }
 
-bool Node::acknowledged(const AppendAck& answer, NodeId from, Instant now) {
-  core_->note_now(now);
-  return core_->acknowledged(answer, from);
+bool Node::try_handle_ack(const AppendAck& ack, NodeId from, Instant now) {
+  core_->advance_time(now);
+  return core_->try_handle_ack(ack, from);
 }
 
 bool Node::take_commit(Index& commit) {
-  ++core_->changes;
+  ++core_->change_count;
   return core_->take_commit(commit);
 }
 
 void Node::on_persisted(const PersistPoint& point, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_persisted(point);
 }
 
 void Node::on_applied(Index index) {
   ASSERT(index <= core_->commit);
-  ++core_->changes;
+  ++core_->change_count;
   core_->applied = std::max(core_->applied, index);
-  core_->evict();
+  core_->evict_cached_entries();
 }
 
 void Node::on_log_read(NodeId peer, Index first, Entries entries, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_log_read(peer, first, std::move(entries));
 }
 
 void Node::on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_snapshot_read(peer, std::move(piece));
 }
 
 void Node::on_snapshot_read_failed(NodeId peer, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_snapshot_read_failed(peer);
 }
 
 void Node::on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_next, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_snapshot_written(meta, offset_next);
 }
 
 void Node::on_snapshot_installed(const SnapshotMeta& meta, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_snapshot_installed(meta);
 }
 
 void Node::on_snapshot_failed(const SnapshotMeta& meta, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_snapshot_failed(meta);
 }
 
 void Node::on_link(NodeId peer, bool up, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_link(peer, up);
 }
 
 void Node::on_hole(const LogHole& hole, Instant now) {
-  core_->note_now(now);
+  core_->advance_time(now);
   core_->on_hole(hole);
 }
 
-void Node::retire(Instant now) {
-  core_->note_now(now);
-  core_->retire();
+void Node::disable_campaigning(Instant now) {
+  core_->advance_time(now);
+  core_->disable_campaigning();
 }
 
-void Node::reinstate() {
-  ++core_->changes;
-  core_->retired = false;
+void Node::enable_campaigning() {
+  ++core_->change_count;
+  core_->is_campaign_disabled = false;
 }
 
-void Node::on_trusted() {
+void Node::on_suspect_cleared() {
   ASSERT(!core_->suspect, "a replica that may have lost data must stay marked as suspect on disk");
-  ++core_->changes;
-  core_->kept_suspect = false;
+  ++core_->change_count;
+  core_->suspect_on_disk = false;
 }
 
 void Node::on_compacted(const SnapshotMeta& meta) {
-  ++core_->changes;
+  ++core_->change_count;
   core_->on_compacted(meta);
 }
 
@@ -615,10 +619,10 @@ Role Node::role() const {
   if (candidate == nullptr) {
     return Role::kFollower;
   }
-  return candidate->real ? Role::kCandidate : Role::kPreCandidate;
+  return candidate->is_real_vote ? Role::kCandidate : Role::kPreCandidate;
 }
 
-uint64_t Node::changes() const { return core_->changes; }
+uint64_t Node::change_count() const { return core_->change_count; }
 Term Node::term() const { return core_->term; }
 NodeId Node::vote() const { return core_->vote; }
 NodeId Node::leader() const { return core_->known_leader(); }
@@ -631,16 +635,16 @@ const Entry* Node::entry_at(Index index) const { return core_->log.find(index); 
 const Config& Node::config() const { return core_->configs.newest(); }
 const Config& Node::config_at(Index index) const { return core_->configs.at(index); }
 Index Node::config_index() const { return core_->configs.newest_index(); }
-bool Node::suspect() const { return core_->suspect; }
-bool Node::diverged() const { return core_->diverged; }
-std::optional<Message> Node::farewell() const { return core_->farewell(); }
-bool Node::doubted() const { return core_->doubted(); }
+bool Node::is_suspect() const { return core_->suspect; }
+bool Node::has_diverged() const { return core_->diverged; }
+std::optional<Message> Node::log_reset_message() const { return core_->log_reset_message(); }
+bool Node::is_vote_unreliable() const { return core_->is_vote_unreliable(); }
 bool Node::has_holes() const { return core_->log.has_holes(); }
 Index Node::first_hole() const {
   if (!core_->log.has_holes()) {
     return Index();
   }
-  return core_->log.whole().next();
+  return core_->log.intact_through().next();
 }
 void Node::prefetch() const {
   constexpr size_t kLineBytes = 64;
@@ -663,10 +667,10 @@ std::vector<PeerView> Node::peers() const {
     views.push_back({.node = peer.node,
                      .match = peer.match,
                      .next = peer.next,
-                     .active = leader->quiet || core_->now - peer.heard < core_->timeout_max,
-                     .snapshotting = peer.flow == ProgressState::kSnapshot,
+                     .active = leader->quiet || core_->now - peer.last_contact < core_->timeout_max,
+                     .snapshotting = peer.state == ProgressState::kSnapshot,
                      .learner = contains(config().learners, peer.node),
-                     .doubted = peer.doubted,
+                     .vote_unreliable = peer.vote_unreliable,
                      .applied = peer.applied});
   }
   return views;
@@ -677,35 +681,37 @@ std::vector<PeerView> Node::peers() const {
 // While the replica processes its inputs, it collects messages and other output in the outbox.
 // take_ready() passes that output to the caller as a Ready.
 
-Ready& Node::Core::out() {
-  if (outbox == nullptr) {
-    outbox = std::make_unique<Ready>();
+Ready& Node::Core::output() {
+  if (pending_ready == nullptr) {
+    pending_ready = std::make_unique<Ready>();
   }
   may_have_output = true;
-  return *outbox;
+  return *pending_ready;
 }
 
-bool Node::Core::vote_durable() const { return !state_dirty && persisted_number >= state_number; }
+bool Node::Core::is_vote_durable() const {
+  return !state_dirty && persisted_number >= hard_state_ready_number;
+}
 
 void Node::Core::send(Message&& message) {
-  if (vote_durable() || MUTANT(vote_before_persist)) {
-    out().messages.push_back(std::move(message));
+  if (is_vote_durable() || MUTANT(vote_before_persist)) {
+    output().messages.push_back(std::move(message));
   } else {
-    out().after_persist.push_back(std::move(message));
+    output().after_persist.push_back(std::move(message));
   }
 }
 
 bool Node::Core::has_ready() const {
-  if (state_dirty || pump_due || log.untaken()) {
+  if (state_dirty || replication_due || log.has_unwritten()) {
     return true;
   }
-  if (commit > commit_reported && appliable() > commit_reported) {
+  if (commit > commit_reported && appliable_index() > commit_reported) {
     return true;
   }
   if (!may_have_output) {
     return false;
   }
-  const Ready& ready = *outbox;
+  const Ready& ready = *pending_ready;
   return !ready.messages.empty() || !ready.after_persist.empty() || !ready.reads.empty() ||
          !ready.log_reads.empty() || !ready.snapshot_reads.empty() ||
          !ready.snapshot_writes.empty() || ready.role_changed || ready.config_changed;
@@ -729,113 +735,114 @@ void Ready::clear() {
 void Node::Core::take_ready(Ready& ready) {
   if (auto* leader = std::get_if<Leader>(&role)) {
     if (leader->reads.wants_round()) {
-      begin_round();
-    } else if (appends_make_round()) {
+      begin_heartbeat_round();
+    } else if (appends_replace_heartbeat()) {
       begin_append_round();
     }
-    pump_all();
+    replicate_to_all();
   }
-  pump_due = false;
+  replication_due = false;
   if (auto* follower = std::get_if<Follower>(&role)) {
-    follower->open_question = 0;
+    follower->unsent_read_request = 0;
   }
   ready.clear();
   if (std::exchange(may_have_output, false)) {
-    ready.messages.swap(outbox->messages);
-    ready.after_persist.swap(outbox->after_persist);
-    ready.reads.swap(outbox->reads);
-    ready.log_reads.swap(outbox->log_reads);
-    ready.snapshot_reads.swap(outbox->snapshot_reads);
-    ready.snapshot_writes.swap(outbox->snapshot_writes);
-    ready.role_changed = std::exchange(outbox->role_changed, false);
-    ready.config_changed = std::exchange(outbox->config_changed, false);
+    ready.messages.swap(pending_ready->messages);
+    ready.after_persist.swap(pending_ready->after_persist);
+    ready.reads.swap(pending_ready->reads);
+    ready.log_reads.swap(pending_ready->log_reads);
+    ready.snapshot_reads.swap(pending_ready->snapshot_reads);
+    ready.snapshot_writes.swap(pending_ready->snapshot_writes);
+    ready.role_changed = std::exchange(pending_ready->role_changed, false);
+    ready.config_changed = std::exchange(pending_ready->config_changed, false);
   }
   if (is_quiet()) {
-    outbox.reset();  // an idle (quiet) replica frees its outbox to save memory
+    pending_ready.reset();  // an idle (quiet) replica frees its outbox to save memory
   }
   ++ready_number;
-  take_durable(ready);
+  take_persist_work(ready);
   take_ready_state(ready);
 }
 
 // Tells the caller how far it may apply the log, and what to pass to on_persisted(). Used both by
-// take_ready() and by take_newest().
+// take_ready() and by take_last_entry().
 void Node::Core::take_ready_state(ReadyState& ready_state) {
-  commit_reported = std::max(commit_reported, appliable());
+  commit_reported = std::max(commit_reported, appliable_index());
   ready_state.commit = commit_reported;
-  ready_state.persist_through = {ready_number, log.taken(), term};
-  evict();
+  ready_state.persist_through = {ready_number, log.submitted(), term};
+  evict_cached_entries();
 }
 
 // Replaces take_ready() on the fast path, which appends a single entry without building a Ready. It
 // copies no entries, because only the newest entry remains to be written, and the caller already
 // has that entry.
-void Node::Core::take_newest(ReadyState& ready_state) {
+void Node::Core::take_last_entry(ReadyState& ready_state) {
   ++ready_number;
-  log.take_newest(ready_number);
+  log.take_last_entry(ready_number);
   save_state(ready_state);
   take_ready_state(ready_state);
 }
 
 bool Node::Core::take_commit(Index& index) {
-  if (may_have_output || state_dirty || pump_due || log.untaken()) {
+  if (may_have_output || state_dirty || replication_due || log.has_unwritten()) {
     return false;
   }
-  commit_reported = std::max(commit_reported, appliable());
+  commit_reported = std::max(commit_reported, appliable_index());
   index = commit_reported;
-  evict();
+  evict_cached_entries();
   return true;
 }
 
 // True if nothing is waiting to be sent or persisted. Only then may an entry take the fast path
 // that bypasses Ready (see node.h), because it cannot overtake earlier output.
-bool Node::Core::at_ease() const {
-  return !may_have_output && !log.untaken() && vote_durable() && receiving == nullptr;
+bool Node::Core::is_fast_path_allowed() const {
+  return !may_have_output && !log.has_unwritten() && is_vote_durable() &&
+         incoming_snapshot == nullptr;
 }
 
 // Shrinks the cache of entries. An applied entry is rarely needed again if every follower has it,
 // or if this replica is not the leader. Such entries may fill only 1/16 of the cache, so that new
 // entries reuse memory that is still in the CPU cache.
-void Node::Core::evict() {
+void Node::Core::evict_cached_entries() {
   constexpr size_t kFew = 16;
   const size_t max = is_quiet() ? 0 : options.cached_bytes_max;
   if (max > 0 && log.cached_bytes() <= max / kFew) {
     return;
   }
-  Index settled = applied;
+  Index committed_durable = applied;
   if (const auto* leader = std::get_if<Leader>(&role)) {
     for (const Progress& peer : leader->peers) {
-      settled = std::min(settled, peer.match);
+      committed_durable = std::min(committed_durable, peer.match);
     }
   }
-  log.evict(settled, max / kFew);
+  log.evict(committed_durable, max / kFew);
   log.evict(applied, max);
 }
 
 // Returns the highest index that may be applied. Applying stops before an unreadable entry, and
 // pauses while a snapshot replaces the state machine.
-Index Node::Core::appliable() const {
-  if (receiving != nullptr && receiving->last) {
+Index Node::Core::appliable_index() const {
+  if (incoming_snapshot != nullptr && incoming_snapshot->last) {
     return commit_reported;
   }
-  return std::min(commit, log.readable_after(commit_reported));
+  return std::min(commit, log.last_readable_after(commit_reported));
 }
 
 // Puts the hard state and the next entries to write into `ready`. Entries that were fetched from
 // peers to repair a damaged log are written separately, so some entries may be left for a later
 // Ready. The `after_persist` messages are then held back too, because they may acknowledge the
 // entries that were left.
-void Node::Core::take_durable(Ready& ready) {
-  log.hand_over(ready_number, ready.entries);
+void Node::Core::take_persist_work(Ready& ready) {
+  log.take_unwritten(ready_number, ready.entries);
   if (state_dirty || !ready.entries.empty()) {
     save_state(ready);
   }
   if (state_dirty) {
     state_dirty = false;
-    state_number = ready_number;
+    hard_state_ready_number = ready_number;
   }
-  if (log.untaken()) {
-    std::swap(out().after_persist, ready.after_persist);
+  if (log.has_unwritten()) {
+    std::swap(output().after_persist, ready.after_persist);
     ready.after_persist.clear();
   }
 }
@@ -860,22 +867,22 @@ void Node::Core::on_persisted(const PersistPoint& point) {
     // Update the durable index in the queued heartbeat responses. They are sent after the
     // acknowledgements of this write, so an older value would make the leader think that entries
     // were lost.
-    for (Message& message : outbox->messages) {
-      if (auto* const answer = message.as<HeartbeatAnswer>()) {
-        answer->durable = log.durable();
+    for (Message& message : pending_ready->messages) {
+      if (auto* const ack = message.as<HeartbeatAnswer>()) {
+        ack->durable = log.durable();
       }
     }
   }
   if (auto* candidate = std::get_if<Candidate>(&role)) {
     // The candidate counts its own vote only now that the vote is durable.
-    if (candidate->real && vote_durable()) {
+    if (candidate->is_real_vote && is_vote_durable()) {
       record_vote(options.id, true);
     }
   } else if (std::holds_alternative<Leader>(role)) {
-    settle_entries(std::min(commit, log.persisted()));
-    count_commit();
+    release_uncommitted_bytes(std::min(commit, log.persisted()));
+    maybe_commit();
   } else {
-    end_suspicion();
+    maybe_clear_suspect();
   }
 }
 
@@ -889,53 +896,53 @@ void Node::Core::on_persisted(const PersistPoint& point) {
 // produce two disjoint majorities. It is also refused until the leader has committed an entry of
 // its own term, because an uncommitted change of an earlier leader may exist on another node.
 Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
-  RETURN_IF_ERROR(may_propose(0));
-  if (!committed_own_term() || configs.newest_index() > commit) {
+  RETURN_IF_ERROR(check_can_propose(0));
+  if (!has_committed_in_term() || configs.newest_index() > commit) {
     return Status(Code::kUnavailable, "another membership change is not yet committed");
   }
   const Result<Config> next = apply_change(configs.newest(), change);
   RETURN_IF_ERROR(next);
-  append_own(EntryKind::kConfig, at, Buffer::adopt(encode(change, *next)));
+  append_as_leader(EntryKind::kConfig, at, Buffer::adopt(encode(change, *next)));
   return log.last();
 }
 
-bool Node::Core::committed_own_term() const {
+bool Node::Core::has_committed_in_term() const {
   const auto* leader = std::get_if<Leader>(&role);
-  return leader != nullptr && commit >= leader->first;
+  return leader != nullptr && commit >= leader->term_first_index;
 }
 
-void Node::Core::config_changed() {
-  out().config_changed = true;
+void Node::Core::on_config_changed() {
+  output().config_changed = true;
   if (std::holds_alternative<Leader>(role)) {
     sync_peers();
-    settle_rounds();
-    pump_due = true;
+    update_confirmed_round();
+    replication_due = true;
   }
 }
 
 // Rebuilds the list of peers from the configuration, and keeps the progress of remaining members.
 void Node::Core::sync_peers() {
-  Leader& leader = lead();
+  Leader& leader = leader_state();
   SmallVector<Progress, 2> peers;
   for (const NodeId node : members(configs.newest())) {
     if (node == options.id) {
       continue;
     }
-    if (Progress* known = find_peer(node); known != nullptr) {
-      peers.push_back(std::move(*known));
+    if (Progress* existing = find_peer(node); existing != nullptr) {
+      peers.push_back(std::move(*existing));
       continue;
     }
-    Progress& fresh = peers.emplace_back();
-    fresh.node = node;
-    fresh.next = log.last().next();
-    fresh.heard = now;
+    Progress& added = peers.emplace_back();
+    added.node = node;
+    added.next = log.last().next();
+    added.last_contact = now;
   }
   leader.peers = std::move(peers);
-  leader.plain = !configs.newest().joint() && is_voter(configs.newest(), options.id);
+  leader.is_simple_quorum = !configs.newest().joint() && is_voter(configs.newest(), options.id);
   for (Progress& peer : leader.peers) {
-    peer.votes = is_voter(configs.newest(), peer.node);
+    peer.is_voter = is_voter(configs.newest(), peer.node);
   }
-  leader.check_at = now;  // the quorum has changed, so check it again
+  leader.quorum_check_at = now;  // the quorum has changed, so check it again
   if (!leader.transfer.target.none() && !is_voter(configs.newest(), leader.transfer.target)) {
     leader.transfer = LeaderTransfer();
   }
@@ -943,10 +950,10 @@ void Node::Core::sync_peers() {
 
 void Node::Core::leave_joint_when_committed() {
   if (configs.newest().joint() && configs.newest_index() <= commit &&
-      lead().transfer.target.none()) {
-    const ConfigChange leave;
-    const Result<Config> next = apply_change(configs.newest(), leave);
-    append_own(EntryKind::kConfig, stamp, Buffer::adopt(encode(leave, *next)));
+      leader_state().transfer.target.none()) {
+    const ConfigChange leave_change;
+    const Result<Config> next = apply_change(configs.newest(), leave_change);
+    append_as_leader(EntryKind::kConfig, stamp, Buffer::adopt(encode(leave_change, *next)));
   }
 }
 
@@ -958,8 +965,8 @@ void Node::Core::step_down_if_removed() {
     return;
   }
   const Progress* transferee = nullptr;
-  for (Progress& peer : lead().peers) {
-    heartbeat(peer, 0, false);
+  for (Progress& peer : leader_state().peers) {
+    send_heartbeat(peer, 0, false);
     if (is_voter(configs.newest(), peer.node) &&
         (transferee == nullptr || peer.match > transferee->match)) {
       transferee = &peer;
@@ -987,22 +994,22 @@ Status Node::Core::transfer_leadership(NodeId target) {
   }
   wake();
   leader->transfer = {target, now + timeout_max, false};
-  leader->busy_at = now;
-  pump_due = true;
-  push_transfer();
+  leader->last_activity_at = now;
+  replication_due = true;
+  advance_transfer();
   return Status::success();
 }
 
 // Sends TimeoutNow once the target of the leadership transfer has the whole log. The target can
 // catch up because proposals are refused during a transfer.
-void Node::Core::push_transfer() {
-  LeaderTransfer& transfer = lead().transfer;
-  if (transfer.target.none() || transfer.sent) {
+void Node::Core::advance_transfer() {
+  LeaderTransfer& transfer = leader_state().transfer;
+  if (transfer.target.none() || transfer.timeout_now_sent) {
     return;
   }
   const Progress* peer = find_peer(transfer.target);
   if (peer != nullptr && peer->match == log.last()) {
-    transfer.sent = true;
+    transfer.timeout_now_sent = true;
     send_timeout_now(transfer.target);
   }
 }
@@ -1012,8 +1019,8 @@ void Node::Core::push_transfer() {
 // late. The leader therefore gives up its lease for the rest of the term, even if the transfer
 // fails.
 void Node::Core::send_timeout_now(NodeId target) {
-  lead().lease_given_up = true;
-  send(make(target, TimeoutNow()));
+  leader_state().lease_revoked = true;
+  send(make_message(target, TimeoutNow()));
 }
 
 // ---- snapshots ----------------------------------------------------------------------------------
@@ -1040,21 +1047,21 @@ void Node::Core::send_timeout_now(NodeId target) {
 
 // ---- leader ------------------------------------------------------------------------------------
 
-void Node::Core::pump_snapshot(Progress& peer) {
-  if (peer.waiting) {
+void Node::Core::replicate_snapshot(Progress& peer) {
+  if (peer.is_paused) {
     return;
   }
-  peer.waiting = true;
-  peer.chunk_at = std::min(peer.chunk_at, now);
-  out().snapshot_reads.push_back({peer.node, peer.snapshot_index, peer.snapshot_offset,
-                                  options.snapshot_chunk_bytes << peer.chunk_doublings});
+  peer.is_paused = true;
+  peer.chunk_sent_at = std::min(peer.chunk_sent_at, now);
+  output().snapshot_reads.push_back({peer.node, peer.snapshot_index, peer.snapshot_offset,
+                                     options.snapshot_chunk_bytes << peer.chunk_doublings});
 }
 
-void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
-  peer.chunk_timeout = std::min(took * 2, kChunkTimeoutMax);
-  if (took < timing.round_trip * 2 && peer.chunk_doublings < kChunkDoublingsMax) {
+void Node::Core::note_chunk_time(Progress& peer, Duration elapsed) const {
+  peer.chunk_timeout = std::min(elapsed * 2, kChunkTimeoutMax);
+  if (elapsed < timing.round_trip * 2 && peer.chunk_doublings < kChunkDoublingsMax) {
     ++peer.chunk_doublings;
-  } else if (took >= timing.round_trip * 3 && peer.chunk_doublings > 0) {
+  } else if (elapsed >= timing.round_trip * 3 && peer.chunk_doublings > 0) {
     --peer.chunk_doublings;
   }
 }
@@ -1064,20 +1071,20 @@ void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
 // and doubles with each retry.
 void Node::Core::repeat_chunk(Progress& peer) {
   peer.chunk_timeout = std::max(peer.chunk_timeout, timeout_max);
-  const Duration waited = now - peer.chunk_at;
-  if (peer.waiting && waited >= peer.chunk_timeout) {
-    peer.waiting = false;
+  const Duration waited = now - peer.chunk_sent_at;
+  if (peer.is_paused && waited >= peer.chunk_timeout) {
+    peer.is_paused = false;
     peer.chunk_timeout = waited + std::min(waited, kChunkTimeoutMax);
   }
 }
 
 void Node::Core::send_piece(Progress& peer, SnapshotPiece piece) {
-  send(make(peer.node, InstallSnapshot{Boxed(std::move(piece))}));
+  send(make_message(peer.node, InstallSnapshot{Boxed(std::move(piece))}));
 }
 
 void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
-  if (peer == nullptr || peer->flow != ProgressState::kSnapshot ||
+  if (peer == nullptr || peer->state != ProgressState::kSnapshot ||
       piece.offset != peer->snapshot_offset) {
     return;
   }
@@ -1091,7 +1098,7 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
   }
   if (peer->snapshot_index != piece.snapshot.index) {
     peer->become_snapshot();
-    pump_due = true;
+    replication_due = true;
     return;
   }
   send_piece(*peer, std::move(piece));
@@ -1101,43 +1108,43 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
 // leader probes it again, and starts a new transfer if it still needs a snapshot.
 void Node::Core::on_snapshot_read_failed(NodeId node) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
-  if (peer != nullptr && peer->flow == ProgressState::kSnapshot) {
+  if (peer != nullptr && peer->state == ProgressState::kSnapshot) {
     peer->become_probe();
     // The follower may have the withheld entry after all. Without its acknowledgements, this leader
     // might never commit an entry, and so never get a snapshot that is new enough.
-    peer->next = std::max(peer->next, lead().withheld.next());
-    peer->waiting = true;
+    peer->next = std::max(peer->next, leader_state().last_withheld.next());
+    peer->is_paused = true;
   }
 }
 
-void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& answer) {
-  if (peer.flow != ProgressState::kSnapshot) {
+void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& ack) {
+  if (peer.state != ProgressState::kSnapshot) {
     return;
   }
-  if (answer.failed) {
+  if (ack.failed) {
     peer.become_probe();
-    peer.waiting = true;
+    peer.is_paused = true;
     return;
   }
-  if (answer.installed) {
-    if (answer.index > log.last()) {
+  if (ack.installed) {
+    if (ack.index > log.last()) {
       return;
     }
-    (void)peer.acknowledge(MUTANT(snapshot_index_off) ? answer.index.next() : answer.index);
+    (void)peer.acknowledge(MUTANT(snapshot_index_off) ? ack.index.next() : ack.index);
     peer.become_probe();
-    pump_due = true;
-    push_transfer();
-    return count_commit();
+    replication_due = true;
+    advance_transfer();
+    return maybe_commit();
   }
   // Ignore duplicate responses, which a resent chunk causes.
-  if (answer.index == peer.snapshot_index && answer.offset != peer.snapshot_offset) {
-    if (peer.chunk_at <= now) {
-      note_chunk_time(peer, now - peer.chunk_at);
+  if (ack.index == peer.snapshot_index && ack.offset != peer.snapshot_offset) {
+    if (peer.chunk_sent_at <= now) {
+      note_chunk_time(peer, now - peer.chunk_sent_at);
     }
-    peer.chunk_at = Instant::never();
-    peer.snapshot_offset = answer.offset;
-    peer.waiting = false;
-    pump_due = true;
+    peer.chunk_sent_at = Instant::never();
+    peer.snapshot_offset = ack.offset;
+    peer.is_paused = false;
+    replication_due = true;
   }
 }
 
@@ -1145,47 +1152,47 @@ void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& answer
 
 void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
   const SnapshotMeta& meta = piece.snapshot;
-  if (meta.index.none() || meta.term.none() || meta.term > term || !well_formed(meta.config) ||
-      (receiving != nullptr && receiving->last)) {
+  if (meta.index.none() || meta.term.none() || meta.term > term || !is_well_formed(meta.config) ||
+      (incoming_snapshot != nullptr && incoming_snapshot->last)) {
     return;
   }
   if (diverged) {
     return;
   }
   if (contradicts(meta.index, meta.term)) {
-    return doubt_leader(from);
+    return distrust_leader(from);
   }
   if (meta.index <= std::min(commit, log.durable())) {
     return answer_snapshot(meta, 0, true);
   }
-  if (meta.index <= commit_reported && !hole_ahead(meta.index)) {
+  if (meta.index <= commit_reported && !has_hole_ahead(meta.index)) {
     // Some entries that the snapshot covers are damaged or not yet durable in this replica's log,
     // but its state machine has already applied them, or soon will. Decline the leader's snapshot:
     // the replica can take a snapshot of its own to replace those entries.
     return on_snapshot_failed(meta);
   }
-  if (receiving == nullptr || receiving->snapshot != meta) {
+  if (incoming_snapshot == nullptr || incoming_snapshot->snapshot != meta) {
     if (piece.offset != 0) {
       return answer_snapshot(meta, 0, false);
     }
-    receiving = std::make_unique<IncomingSnapshot>();
-    receiving->snapshot = meta;
+    incoming_snapshot = std::make_unique<IncomingSnapshot>();
+    incoming_snapshot->snapshot = meta;
   }
-  if (receiving->writing) {
+  if (incoming_snapshot->writing) {
     return;
   }
-  if (piece.offset != receiving->offset) {
-    return answer_snapshot(meta, receiving->offset, false);
+  if (piece.offset != incoming_snapshot->offset) {
+    return answer_snapshot(meta, incoming_snapshot->offset, false);
   }
-  receiving->writing = true;
-  receiving->last = piece.last;
-  out().snapshot_writes.push_back(std::move(piece));
+  incoming_snapshot->writing = true;
+  incoming_snapshot->last = piece.last;
+  output().snapshot_writes.push_back(std::move(piece));
 }
 
 // Returns true if an unreadable range of entries (a hole) begins after `applied` and at or before
 // `last`. The state machine is stuck before such a hole. If the peers have compacted those entries,
 // only installing their snapshot gets it past the hole.
-bool Node::Core::hole_ahead(Index last) const {
+bool Node::Core::has_hole_ahead(Index last) const {
   return std::any_of(log.holes().begin(), log.holes().end(), [&](const LogHole& hole) {
     return hole.first > applied && hole.first <= last;
   });
@@ -1195,24 +1202,27 @@ void Node::Core::answer_snapshot(const SnapshotMeta& meta, uint64_t offset, bool
   if (known_leader().none() || known_leader() == options.id) {
     return;
   }
-  send(make(known_leader(),
-            SnapshotAnswer{
-                .index = meta.index, .offset = offset, .installed = done, .suspect = suspect}));
+  send(make_message(
+      known_leader(),
+      SnapshotAnswer{
+          .index = meta.index, .offset = offset, .installed = done, .suspect = suspect}));
 }
 
 void Node::Core::on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_next) {
-  if (receiving == nullptr || receiving->snapshot != meta || receiving->last) {
+  if (incoming_snapshot == nullptr || incoming_snapshot->snapshot != meta ||
+      incoming_snapshot->last) {
     return;
   }
-  receiving->writing = false;
-  receiving->offset = offset_next;
+  incoming_snapshot->writing = false;
+  incoming_snapshot->offset = offset_next;
   answer_snapshot(meta, offset_next, false);
 }
 
 void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
-  ASSERT(receiving != nullptr && receiving->last && receiving->snapshot == meta);
+  ASSERT(incoming_snapshot != nullptr && incoming_snapshot->last &&
+         incoming_snapshot->snapshot == meta);
   ASSERT(meta.index > applied, "an installed snapshot must be ahead of the applied index");
-  receiving.reset();
+  incoming_snapshot.reset();
   if (log.term_at(meta.index) == meta.term) {
     log.compact(meta.index);  // the later entries are still valid
     configs.rebase(meta.index, meta.config);
@@ -1226,28 +1236,28 @@ void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
   if (auto* follower = std::get_if<Follower>(&role)) {
     follower->matched = std::max(follower->matched, meta.index);
   }
-  config_changed();
-  end_suspicion();
+  on_config_changed();
+  maybe_clear_suspect();
   answer_snapshot(meta, 0, true);
 }
 
 void Node::Core::on_snapshot_failed(const SnapshotMeta& meta) {
-  if (receiving != nullptr && receiving->snapshot == meta) {
-    receiving.reset();
+  if (incoming_snapshot != nullptr && incoming_snapshot->snapshot == meta) {
+    incoming_snapshot.reset();
   }
   if (known_leader().none() || known_leader() == options.id) {
     return;
   }
-  send(make(known_leader(),
-            SnapshotAnswer{.index = meta.index, .failed = true, .suspect = suspect}));
+  send(make_message(known_leader(),
+                    SnapshotAnswer{.index = meta.index, .failed = true, .suspect = suspect}));
 }
 
 // Abandons a partial snapshot if the log has caught up with it. This happens when a new leader
 // sends entries instead; the remaining chunks will never arrive.
-void Node::Core::give_up_snapshot() {
-  if (receiving != nullptr && !receiving->last &&
-      receiving->snapshot.index <= std::min(commit, log.durable())) {
-    receiving.reset();
+void Node::Core::abort_incoming_snapshot() {
+  if (incoming_snapshot != nullptr && !incoming_snapshot->last &&
+      incoming_snapshot->snapshot.index <= std::min(commit, log.durable())) {
+    incoming_snapshot.reset();
   }
 }
 
@@ -1257,7 +1267,7 @@ void Node::Core::on_compacted(const SnapshotMeta& meta) {
     return;
   }
   if (std::holds_alternative<Leader>(role)) {
-    settle_entries(meta.index);
+    release_uncommitted_bytes(meta.index);
   }
   log.compact(meta.index);
   configs.compact(meta.index);
@@ -1285,13 +1295,13 @@ std::string Node::Core::describe_self() const {
   if (suspect) {
     text += " suspect";
   }
-  if (retired) {
+  if (is_campaign_disabled) {
     text += " retired";
   }
   if (is_quiet()) {
     text += " quiet";
   }
-  if (receiving != nullptr) {
+  if (incoming_snapshot != nullptr) {
     text += " receiving";
   }
   text += " " + render(configs.newest());
@@ -1322,14 +1332,14 @@ namespace {
 void check_peer(const Progress& peer, const Log& log) {
   ASSERT(peer.match < peer.next, "a follower's next index must be above its match index");
   ASSERT(peer.next <= log.last().next() && peer.match <= log.last());
-  ASSERT(peer.flow == ProgressState::kReplicate || peer.inflight.messages() == 0);
+  ASSERT(peer.state == ProgressState::kReplicate || peer.inflight.messages() == 0);
 }
 
 }  // namespace
 
-void Node::Core::check() const {
+void Node::Core::check_invariants() const {
   log.check_invariants();
-  ASSERT(well_formed(configs.newest()));
+  ASSERT(is_well_formed(configs.newest()));
   ASSERT(log.base() <= commit && commit <= log.last());
   ASSERT(applied <= commit && commit_reported <= commit);
   ASSERT(configs.newest_index() <= log.last());
@@ -1337,7 +1347,7 @@ void Node::Core::check() const {
          "the last entry's term must not exceed the current term");
   if (const auto* leader = std::get_if<Leader>(&role)) {
     ASSERT(log.holes().empty() && !suspect, "a replica that may have lost entries must not lead");
-    ASSERT(log.term_at(leader->first) == term || leader->first <= log.base());
+    ASSERT(log.term_at(leader->term_first_index) == term || leader->term_first_index <= log.base());
     ASSERT(log.last_term() == term);
     ASSERT(!leader->quiet || commit == log.last());
     for (const Progress& peer : leader->peers) {
@@ -1348,11 +1358,11 @@ void Node::Core::check() const {
     ASSERT(follower->matched <= log.last());
     ASSERT(!follower->quiet || commit == log.last());
   }
-  if (const auto* candidate = std::get_if<Candidate>(&role); candidate && candidate->real) {
+  if (const auto* candidate = std::get_if<Candidate>(&role); candidate && candidate->is_real_vote) {
     ASSERT(vote == options.id, "a candidate must have voted for itself");
   }
 }
 
-void Node::check_invariants() const { core_->check(); }
+void Node::check_invariants() const { core_->check_invariants(); }
 
 }  // namespace quorate::raft

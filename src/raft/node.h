@@ -40,8 +40,8 @@ struct PeerView {
   bool active = false;  // answered within the last election timeout
   bool snapshotting = false;
   bool learner = false;
-  bool doubted = false;  // the peer cannot vote now, or could not after a restart
-  Index applied = {};    // as of the peer's last response to a heartbeat
+  bool vote_unreliable = false;  // the peer cannot vote now, or could not after a restart
+  Index applied = {};            // as of the peer's last response to a heartbeat
 };
 
 class Node {
@@ -62,25 +62,25 @@ class Node {
   [[nodiscard]] Status transfer_leadership(NodeId target, Instant now);
   // True while a leadership transfer is in progress. Proposals are refused until it has succeeded
   // or timed out.
-  [[nodiscard]] bool transferring() const;
+  [[nodiscard]] bool is_transferring() const;
   // Starts an election without waiting for the timeout. A sole voter does so automatically.
   void campaign(Instant now);
   // Requests a read index, which arrives as a ReadIndexResult with the same context. A follower
   // forwards the request to the leader. Returns kUnavailable if no leader is known.
   [[nodiscard]] Status read(uint64_t context, ReadKind kind, Instant now);
   // The index at which a linearizable read may be served right now under the leader's lease.
-  [[nodiscard]] std::optional<Index> lease_read(Instant now) const;
+  [[nodiscard]] std::optional<Index> lease_read_index(Instant now) const;
   // Sends the commit index to the followers now instead of with the next append. A client in a
   // blocking call on a follower's node wakes up only when that follower applies the entry. Does
   // nothing if this replica is not the leader, or has already sent that index.
-  void tell_commit(Instant now);
+  void broadcast_commit(Instant now);
   void set_timing(const PeerTiming& timing);
   // Restarts the heartbeats or the election timer of a quiet (idle) group. Call this when work is
   // expected, or when contact with the leader's node is lost.
   void wake(Instant now);
   // True while the group is quiet (quiesced): it is idle and sends no heartbeats. The replica then
   // has no deadline and relies on the caller to detect a failure of the leader's node.
-  [[nodiscard]] bool quiet() const;
+  [[nodiscard]] bool is_quiet() const;
 
   // ---- outputs and their completions ----------------------------------------------------------
   [[nodiscard]] bool has_ready() const;
@@ -108,14 +108,14 @@ class Node {
   void on_hole(const LogHole& hole, Instant now);
   // Reports that the caller can no longer apply the log to its state machine. The replica still
   // votes and stores entries, but a leader steps down, and the replica does not stand for election
-  // until reinstate().
-  void retire(Instant now);
-  // Undoes retire().
-  void reinstate();
+  // until enable_campaigning().
+  void disable_campaigning(Instant now);
+  // Undoes disable_campaigning().
+  void enable_campaigning();
   // A replica that may have lost entries is marked as suspect on disk, so that it does not vote
   // even after a restart. Once the replica has caught up, the caller clears the mark and then calls
   // this function. REQUIRES: !suspect().
-  void on_trusted();
+  void on_suspect_cleared();
   // Reports that a durable local snapshot covers the log through `meta.index`, so that these
   // entries may be dropped.
   void on_compacted(const SnapshotMeta& meta);
@@ -135,14 +135,14 @@ class Node {
   [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, ReadyState& ready_state,
                                    Instant now);
   // The fast path for step() with an AppendAck.
-  [[nodiscard]] bool acknowledged(const AppendAck& answer, NodeId from, Instant now);
+  [[nodiscard]] bool try_handle_ack(const AppendAck& ack, NodeId from, Instant now);
   // The fast path for take_ready(), if only the commit index has changed.
   [[nodiscard]] bool take_commit(Index& commit);
 
   // ---- views ------------------------------------------------------------------------------------
   // Returns a counter that increases with every input and every call of take_ready(). If two calls
   // return the same value, the replica has not changed between them.
-  [[nodiscard]] uint64_t changes() const;
+  [[nodiscard]] uint64_t change_count() const;
   [[nodiscard]] Duration round_trip() const;  // the value last passed to set_timing()
   [[nodiscard]] Role role() const;
   [[nodiscard]] Term term() const;
@@ -169,19 +169,19 @@ class Node {
   // Returns true if the end of the log may lack entries that this replica once acknowledged
   // (RestoredState::tail_suspect). A suspect replica does not vote, campaign or count towards a
   // quorum until a leader has brought it up to date.
-  [[nodiscard]] bool suspect() const;
+  [[nodiscard]] bool is_suspect() const;
   // True if the leader's log lacks an entry that this replica has committed. This only happens if a
   // disk was restored from an old copy. The replica cannot be repaired, so the caller must replace
   // it with an empty one. Until then the replica ignores the leader's messages.
-  [[nodiscard]] bool diverged() const;
+  [[nodiscard]] bool has_diverged() const;
   // Before the caller replaces this replica with an empty one (see diverged()), it must send this
   // message, which tells the leader that the log is gone. Otherwise the new replica might never get
   // the log: it knows no peers, and the leader of an idle group sends no heartbeats. Returns
   // nothing if no leader is known.
-  [[nodiscard]] std::optional<Message> farewell() const;
+  [[nodiscard]] std::optional<Message> log_reset_message() const;
   // True if the replica cannot vote now, or would be unable to vote after a restart. A membership
   // change must not rely on the vote of such a replica.
-  [[nodiscard]] bool doubted() const;
+  [[nodiscard]] bool is_vote_unreliable() const;
   // Bytes of entries held in memory.
   [[nodiscard]] size_t cached_bytes() const;
   // Prefetches the replica's state into the processor's cache, because it will be stepped soon.

@@ -41,21 +41,21 @@ bool Progress::acknowledge(Index index) {
   match = std::max(match, index);
   next = std::max(next, index.next());
   inflight.free_through(index);
-  if (flow == ProgressState::kProbe && index.next() >= next) {
+  if (state == ProgressState::kProbe && index.next() >= next) {
     become_replicate();
   }
   return has_advanced;
 }
 
-bool Progress::refuse(Index previous, Index hint) {
+bool Progress::on_rejected(Index previous, Index hint) {
   // If the follower rejects an index that it has already acknowledged, assume that it has lost
   // entries. If the rejection was merely delayed, this only causes a cheap, unnecessary resend.
   if (previous <= match || hint < match) {
-    lose_after(std::min(hint, previous.none() ? previous : previous.previous()));
+    on_entries_lost(std::min(hint, previous.none() ? previous : previous.previous()));
     return true;
   }
-  if (flow == ProgressState::kSnapshot ||
-      (flow == ProgressState::kProbe && next.previous() != previous)) {
+  if (state == ProgressState::kSnapshot ||
+      (state == ProgressState::kProbe && next.previous() != previous)) {
     return false;
   }
   become_probe();
@@ -63,17 +63,17 @@ bool Progress::refuse(Index previous, Index hint) {
   return true;
 }
 
-void Progress::lose_after(Index index) {
+void Progress::on_entries_lost(Index index) {
   match = std::min(match, index);
-  doubted = true;
-  if (flow != ProgressState::kSnapshot) {
+  vote_unreliable = true;
+  if (state != ProgressState::kSnapshot) {
     become_probe();
   }
 }
 
 void Progress::become_probe() {
-  flow = ProgressState::kProbe;
-  waiting = false;
+  state = ProgressState::kProbe;
+  is_paused = false;
   next = match.next();
   inflight.clear();
   snapshot_index = Index();
@@ -81,37 +81,37 @@ void Progress::become_probe() {
 }
 
 void Progress::become_replicate() {
-  flow = ProgressState::kReplicate;
-  waiting = false;
+  state = ProgressState::kReplicate;
+  is_paused = false;
   next = std::max(next, match.next());
   ASSERT(inflight.messages() == 0);
 }
 
 void Progress::become_snapshot() {
-  flow = ProgressState::kSnapshot;
-  waiting = false;
+  state = ProgressState::kSnapshot;
+  is_paused = false;
   inflight.clear();
   snapshot_index = Index();
   snapshot_offset = 0;
-  chunk_at = Instant::never();
+  chunk_sent_at = Instant::never();
   chunk_timeout = Duration();
   chunk_doublings = 0;
 }
 
-void Progress::sent(Index last, size_t bytes) {
-  if (flow == ProgressState::kProbe) {
-    waiting = true;
+void Progress::on_append_sent(Index last, size_t bytes) {
+  if (state == ProgressState::kProbe) {
+    is_paused = true;
     return;
   }
-  ASSERT(flow == ProgressState::kReplicate && last >= next);
+  ASSERT(state == ProgressState::kReplicate && last >= next);
   next = last.next();
   inflight.add(last, bytes);
 }
 
 bool Progress::may_append(const Options& options) const {
-  switch (flow) {
-    case ProgressState::kProbe: return !waiting && !reading;
-    case ProgressState::kReplicate: return !reading && !inflight.full(options);
+  switch (state) {
+    case ProgressState::kProbe: return !is_paused && !is_reading_log;
+    case ProgressState::kReplicate: return !is_reading_log && !inflight.full(options);
     case ProgressState::kSnapshot: return false;
   }
   return false;
@@ -120,13 +120,13 @@ bool Progress::may_append(const Options& options) const {
 uint64_t HeartbeatRounds::begin(Instant now) {
   const auto at = static_cast<uint64_t>(std::max<int64_t>(now.nanos(), 1));
   newest_ = std::max(at, newest_ + 1);
-  ahead_ = std::max(ahead_, newest_ - at);
+  max_offset_ = std::max(max_offset_, newest_ - at);
   return newest_;
 }
 
 Instant HeartbeatRounds::sent_at(uint64_t round) const {
   ASSERT(round <= newest_);
-  return Instant::from_nanos(static_cast<int64_t>(round) - static_cast<int64_t>(ahead_));
+  return Instant::from_nanos(static_cast<int64_t>(round) - static_cast<int64_t>(max_offset_));
 }
 
 bool ReadQueue::add(uint64_t context, NodeId from, Index index) {
@@ -138,7 +138,7 @@ bool ReadQueue::add(uint64_t context, NodeId from, Index index) {
   return true;
 }
 
-void ReadQueue::forget(uint64_t context) {
+void ReadQueue::cancel(uint64_t context) {
   const auto retried = std::find_if(reads_.begin(), reads_.end(), [&](const PendingRead& read) {
     return read.from.none() && read.context == context;
   });
@@ -150,7 +150,7 @@ void ReadQueue::forget(uint64_t context) {
   }
 }
 
-void ReadQueue::assign(uint64_t round) {
+void ReadQueue::assign_round(uint64_t round) {
   ASSERT(unassigned_ <= reads_.size());
   for (size_t i = reads_.size() - unassigned_; i < reads_.size(); ++i) {
     reads_[i].round = round;
@@ -158,7 +158,7 @@ void ReadQueue::assign(uint64_t round) {
   unassigned_ = 0;
 }
 
-std::vector<PendingRead> ReadQueue::confirmed(uint64_t round) {
+std::vector<PendingRead> ReadQueue::take_confirmed(uint64_t round) {
   const size_t assigned = reads_.size() - unassigned_;
   size_t count = 0;
   while (count < assigned && reads_[count].round <= round) {

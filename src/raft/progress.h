@@ -51,19 +51,20 @@ class Inflight {
 
 struct Progress {
   NodeId node;
-  bool doubted = true;  // true if the follower may be unable to vote; see Node::doubted()
+  bool vote_unreliable =
+      true;  // true if the follower may be unable to vote; see Node::vote_unreliable()
   // True if the follower's latest report says that it may have lost entries. Such a follower does
   // not count towards any quorum.
   bool suspect = false;
-  ProgressState flow = ProgressState::kProbe;
-  bool waiting = false;  // a probe or chunk is in flight, or the chunk is being read
-  bool reading = false;  // entries for this follower are being read from disk
-  bool votes = false;    // a voter in the newest configuration
-  Index match;           // the last entry known to be durable on the follower
-  Index next;            // the next entry to send
-  Index commit_sent;     // the newest commit index sent
-  Instant heard;         // time of the last response in this term
-  uint64_t round = 0;    // the newest heartbeat round that the follower has answered
+  ProgressState state = ProgressState::kProbe;
+  bool is_paused = false;       // a probe or chunk is in flight, or the chunk is being read
+  bool is_reading_log = false;  // entries for this follower are being read from disk
+  bool is_voter = false;        // a voter in the newest configuration
+  Index match;                  // the last entry known to be durable on the follower
+  Index next;                   // the next entry to send
+  Index commit_sent;            // the newest commit index sent
+  Instant last_contact;         // time of the last response in this term
+  uint64_t round = 0;           // the newest heartbeat round that the follower has answered
   Inflight inflight;
   Index applied;          // the applied index that the follower last reported
   Index heartbeat_match;  // `match` at the last heartbeat response, to detect stalls
@@ -71,22 +72,22 @@ struct Progress {
   // The index of the snapshot being sent. Zero until its first chunk has been read.
   Index snapshot_index;
   uint64_t snapshot_offset = 0;
-  Instant chunk_at = Instant::never();  // when the current snapshot chunk was first sent
-  Duration chunk_timeout;               // the chunk is resent after this time
-  uint8_t chunk_doublings = 0;          // how often the initial chunk size has been doubled
+  Instant chunk_sent_at = Instant::never();  // when the current snapshot chunk was first sent
+  Duration chunk_timeout;                    // the chunk is resent after this time
+  uint8_t chunk_doublings = 0;               // how often the initial chunk size has been doubled
 
   // Records that the follower has all entries through `index`. Returns true if `match` advanced.
   bool acknowledge(Index index);
   // Records that the follower rejected an append whose prevLogIndex was `previous`. `hint` is the
   // last index where the logs may match. Returns false if the rejection is stale.
-  bool refuse(Index previous, Index hint);
+  bool on_rejected(Index previous, Index hint);
   // Records that the follower has lost acknowledged entries after `index`.
-  void lose_after(Index index);
+  void on_entries_lost(Index index);
   void become_probe();
   void become_replicate();
   void become_snapshot();
   // Records that an append with the entries through `last` was sent to the follower.
-  void sent(Index last, size_t bytes);
+  void on_append_sent(Index last, size_t bytes);
   [[nodiscard]] bool may_append(const Options& options) const;
 };
 
@@ -98,7 +99,7 @@ struct Progress {
 //
 // A round is one broadcast of heartbeats. Its number is its start time in nanoseconds. Responses
 // echo the number, so the leader can count its lease from the start of the round. If two rounds
-// start at the same instant, the second number is increased to keep it unique. `ahead_` is the
+// start at the same instant, the second number is increased to keep it unique. `max_offset_` is the
 // largest such increase so far; sent_at() subtracts it, so that a lease never starts too late.
 //
 // The caller identifies each read by a number, its `context`. A retry with the same number replaces
@@ -114,7 +115,7 @@ class HeartbeatRounds {
 
  private:
   uint64_t newest_ = 0;
-  uint64_t ahead_ = 0;
+  uint64_t max_offset_ = 0;
 };
 
 struct PendingRead {
@@ -131,13 +132,13 @@ class ReadQueue {
   // Returns false if the queue is full.
   [[nodiscard]] bool add(uint64_t context, NodeId from, Index index);
   // Drops this node's own read with the id `context`, because that read is being retried.
-  void forget(uint64_t context);
+  void cancel(uint64_t context);
   // Called when the heartbeats of `round` are sent. All reads that have no round yet now wait for a
   // quorum to answer these heartbeats.
-  void assign(uint64_t round);
+  void assign_round(uint64_t round);
   // Removes and returns the reads that may be served now that a quorum has answered the heartbeats
   // of `round`.
-  [[nodiscard]] std::vector<PendingRead> confirmed(uint64_t round);
+  [[nodiscard]] std::vector<PendingRead> take_confirmed(uint64_t round);
   [[nodiscard]] std::vector<PendingRead> take_all();
   [[nodiscard]] bool wants_round() const { return unassigned_ > 0; }
   [[nodiscard]] bool empty() const { return reads_.empty(); }

@@ -25,7 +25,7 @@ namespace quorate::raft {
 
 // Returns the largest value that more than half of `values` have reached: 5 for {3, 5, 9}. Reorders
 // `values`. If there are none, nobody has to agree, so the result is the largest possible number.
-[[nodiscard]] inline uint64_t majority_reached(std::span<uint64_t> values) {
+[[nodiscard]] inline uint64_t majority_value(std::span<uint64_t> values) {
   if (values.empty()) {
     return std::numeric_limits<uint64_t>::max();
   }
@@ -54,7 +54,7 @@ enum class VoteResult : uint8_t { kPending, kWon, kLost };
   return voters - no < needed ? VoteResult::kLost : VoteResult::kPending;
 }
 // The result of a joint election, which needs a majority of both the old and the new voters.
-[[nodiscard]] constexpr VoteResult both(VoteResult incoming, VoteResult outgoing) {
+[[nodiscard]] constexpr VoteResult joint_result(VoteResult incoming, VoteResult outgoing) {
   if (incoming == VoteResult::kLost || outgoing == VoteResult::kLost) {
     return VoteResult::kLost;
   }
@@ -65,22 +65,22 @@ enum class VoteResult : uint8_t { kPending, kWon, kLost };
 }
 
 template <class ValueOf>
-[[nodiscard]] uint64_t majority_reached(const std::vector<NodeId>& voters, ValueOf&& value_of) {
+[[nodiscard]] uint64_t majority_value(const std::vector<NodeId>& voters, ValueOf&& value_of) {
   std::array<uint64_t, limits::kReplicasMax> values;
   ASSERT(voters.size() <= values.size());
   std::transform(voters.begin(), voters.end(), values.begin(), value_of);
-  return majority_reached(std::span(values.data(), voters.size()));
+  return majority_value(std::span(values.data(), voters.size()));
 }
 
 // Returns the largest value that a quorum of `config` has reached. `value_of(NodeId)` must return a
 // voter's value as uint64_t.
 template <class ValueOf>
-[[nodiscard]] uint64_t quorum_reached(const Config& config, ValueOf&& value_of) {
-  const uint64_t incoming = majority_reached(config.voters, value_of);
+[[nodiscard]] uint64_t quorum_value(const Config& config, ValueOf&& value_of) {
+  const uint64_t incoming = majority_value(config.voters, value_of);
   if (!config.joint() || MUTANT(joint_counts_one_majority)) {
     return incoming;
   }
-  return std::min(incoming, majority_reached(config.outgoing, value_of));
+  return std::min(incoming, majority_value(config.outgoing, value_of));
 }
 
 template <class VoteOf>
@@ -106,7 +106,7 @@ template <class VoteOf>
   if (!config.joint() || MUTANT(joint_counts_one_majority)) {
     return incoming;
   }
-  return both(incoming, tally(config.outgoing, vote_of));
+  return joint_result(incoming, tally(config.outgoing, vote_of));
 }
 
 }  // namespace quorate::raft

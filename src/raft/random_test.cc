@@ -346,7 +346,7 @@ void History::examine() {
     } else {
       seen_.erase(id);
     }
-    if (up(id) && cluster_.node(id).diverged()) {
+    if (up(id) && cluster_.node(id).has_diverged()) {
       fail("a leader lacks what is committed at " + std::to_string(id));
     }
     if (up(id) && cluster_.node(id).role() == Role::kLeader) {
@@ -359,16 +359,17 @@ void History::examine() {
 // A caller may skip a replica whose changes() has not increased, so every change must be counted.
 void History::examine_changes(uint32_t id) {
   const Node& node = cluster_.node(id);
-  const auto [known, fresh] = seen_.try_emplace(id, node.changes(), node.describe());
-  if (!fresh && known->second.first == node.changes() && known->second.second != node.describe()) {
+  const auto [known, fresh] = seen_.try_emplace(id, node.change_count(), node.describe());
+  if (!fresh && known->second.first == node.change_count() &&
+      known->second.second != node.describe()) {
     fail("a change of " + std::to_string(id) + " was not counted");
   }
-  known->second = {node.changes(), node.describe()};
+  known->second = {node.change_count(), node.describe()};
 }
 
 // A replica that may read under a lease must see every acknowledged write.
 void History::examine_lease(uint32_t id) {
-  const std::optional<Index> index = cluster_.node(id).lease_read(cluster_.now);
+  const std::optional<Index> index = cluster_.node(id).lease_read_index(cluster_.now);
   if (index.has_value() && *index < newest_applied_) {
     fail("a lease read of " + std::to_string(id) + " at " + std::to_string(index->value()) +
          " misses entry " + std::to_string(newest_applied_.value()));

@@ -55,8 +55,8 @@ class SmallVector {
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] size_t size() const { return size_; }
   [[nodiscard]] size_t capacity() const { return capacity_; }
-  [[nodiscard]] T* data() { return is_inside() ? inside() : outside_; }
-  [[nodiscard]] const T* data() const { return is_inside() ? inside() : outside_; }
+  [[nodiscard]] T* data() { return is_inline() ? inline_data() : heap_data_; }
+  [[nodiscard]] const T* data() const { return is_inline() ? inline_data() : heap_data_; }
   iterator begin() { return data(); }
   iterator end() { return data() + size_; }
   const_iterator begin() const { return data(); }
@@ -74,10 +74,10 @@ class SmallVector {
     if (size_ == capacity_) {
       reserve(size_t{capacity_} * 2);
     }
-    T* const place =
+    T* const element =
         ::new (static_cast<void*>(data() + size_)) T(std::forward<Arguments>(arguments)...);
     ++size_;
-    return *place;
+    return *element;
   }
   void push_back(T value) { emplace_back(std::move(value)); }
   template <std::forward_iterator It>
@@ -99,37 +99,37 @@ class SmallVector {
       return;
     }
     ASSERT(count <= UINT32_MAX);
-    T* const room = std::allocator<T>().allocate(count);
-    std::uninitialized_move(begin(), end(), room);
+    T* const new_data = std::allocator<T>().allocate(count);
+    std::uninitialized_move(begin(), end(), new_data);
     std::destroy(begin(), end());
-    give_back();
-    outside_ = room;
+    free_heap();
+    heap_data_ = new_data;
     capacity_ = static_cast<uint32_t>(count);
   }
   // Truncates to `count` elements and keeps the capacity.
-  void cut(size_t count) {
+  void truncate(size_t count) {
     if (count < size_) {
       std::destroy(begin() + count, end());
       size_ = static_cast<uint32_t>(count);
     }
   }
-  void clear() { cut(0); }
+  void clear() { truncate(0); }
   // REQUIRES: not empty.
-  void pop_back() { cut(size_ - size_t{1}); }
+  void pop_back() { truncate(size_ - size_t{1}); }
   // Removes the first `count` elements and shifts the remaining ones to the front.
   void drop_front(size_t count) {
     if (count > 0) {
       std::move(begin() + count, end(), begin());
-      cut(size_ - count);
+      truncate(size_ - count);
     }
   }
   // Frees the heap storage if the elements fit inline.
   void shrink_to_fit() {
-    if (!is_inside() && size_ <= N) {
-      SmallVector few;
-      std::move(begin(), end(), std::back_inserter(few));
+    if (!is_inline() && size_ <= N) {
+      SmallVector inlined;
+      std::move(begin(), end(), std::back_inserter(inlined));
       release();
-      move_from(few);
+      move_from(inlined);
     }
   }
 
@@ -138,31 +138,31 @@ class SmallVector {
   }
 
  private:
-  [[nodiscard]] bool is_inside() const { return capacity_ == N; }
-  T* inside() { return std::launder(static_cast<T*>(static_cast<void*>(bytes_))); }
-  [[nodiscard]] const T* inside() const {
+  [[nodiscard]] bool is_inline() const { return capacity_ == N; }
+  T* inline_data() { return std::launder(static_cast<T*>(static_cast<void*>(bytes_))); }
+  [[nodiscard]] const T* inline_data() const {
     return std::launder(static_cast<const T*>(static_cast<const void*>(bytes_)));
   }
-  void give_back() {
-    if (!is_inside()) {
-      std::allocator<T>().deallocate(outside_, capacity_);
+  void free_heap() {
+    if (!is_inline()) {
+      std::allocator<T>().deallocate(heap_data_, capacity_);
       capacity_ = N;
     }
   }
   // Leaves the vector empty, with inline storage.
   void release() {
     clear();
-    give_back();
+    free_heap();
   }
   // REQUIRES: this vector is empty and uses inline storage.
   void move_from(SmallVector& other) {
-    if (other.is_inside()) {
-      std::uninitialized_move(other.begin(), other.end(), inside());
+    if (other.is_inline()) {
+      std::uninitialized_move(other.begin(), other.end(), inline_data());
       size_ = other.size_;
       other.clear();
       return;
     }
-    outside_ = other.outside_;
+    heap_data_ = other.heap_data_;
     size_ = std::exchange(other.size_, 0);
     capacity_ = std::exchange(other.capacity_, static_cast<uint32_t>(N));
   }
@@ -170,7 +170,7 @@ class SmallVector {
   uint32_t size_ = 0;
   uint32_t capacity_ = N;
   union {
-    T* outside_;
+    T* heap_data_;
     alignas(T) std::byte bytes_[N * sizeof(T)];
   };
 };

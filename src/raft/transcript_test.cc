@@ -44,7 +44,7 @@ Duration duration_of(const std::string& text) {
 }
 
 std::string text_of(const Status& status) {
-  return status.ok() ? "ok" : std::string(row_of(status.code()).name) + ": " + status.message();
+  return status.ok() ? "ok" : std::string(info_of(status.code()).name) + ": " + status.message();
 }
 
 class RaftScript : public quorate::testing::TranscriptInterpreter {
@@ -212,7 +212,7 @@ class RaftScript : public quorate::testing::TranscriptInterpreter {
     return status.ok() ? "" : text_of(status);
   }
   std::string lease(const Line& line) {
-    const std::optional<Index> index = node(line).lease_read(cluster_.now);
+    const std::optional<Index> index = node(line).lease_read_index(cluster_.now);
     return index.has_value() ? "may read at " + std::to_string(index->value()) : "no lease";
   }
   std::string compact(const Line& line) {
@@ -402,7 +402,7 @@ class RaftScript : public quorate::testing::TranscriptInterpreter {
   }
 
   std::string retire(const Line& line) {
-    node(line).retire(cluster_.now);
+    node(line).disable_campaigning(cluster_.now);
     cluster_.drain(id(line));
     return "";
   }

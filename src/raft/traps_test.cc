@@ -62,7 +62,7 @@ class WithholdingTest : public PitfallTest {
   // Node 1 leads again afterwards, but has not heard from its followers in the new term.
   void restart_leader(Index withheld) {
     cluster_->crash(1);
-    cluster_->at(1).options.withheld = {withheld, Index(1'000)};
+    cluster_->at(1).options.withheld_entries = {withheld, Index(1'000)};
     cluster_->start(1);
     pause(1'000);
     campaign(1);
@@ -193,14 +193,14 @@ TEST_F(PitfallTest, a_new_leader_changes_no_configuration_before_it_commits_in_i
 }
 
 TEST_F(PitfallTest, a_lease_does_not_outlive_the_pause_of_its_leader) {
-  ASSERT_TRUE(node(1).lease_read(cluster_->now).has_value());
+  ASSERT_TRUE(node(1).lease_read_index(cluster_->now).has_value());
   isolate(1);
   cluster_->now = cluster_->now + Duration::millis(200);  // node 1 does not even tick
   campaign(2);
   cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
   ASSERT_EQ(node(1).role(), Role::kLeader);
-  EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
+  EXPECT_FALSE(node(1).lease_read_index(cluster_->now).has_value());
 }
 
 // Timeouts differ like this during a rolling change from one timing preset to another.
@@ -213,20 +213,20 @@ TEST_F(PitfallTest, a_lease_does_not_outlast_the_shorter_election_timeouts_of_fo
   pause(310);
   campaign(1);
   run(60);
-  ASSERT_TRUE(node(1).lease_read(cluster_->now).has_value());
+  ASSERT_TRUE(node(1).lease_read_index(cluster_->now).has_value());
   isolate(1);
   cluster_->now = cluster_->now + Duration::millis(200);
   campaign(2);
   cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
   ASSERT_EQ(node(1).role(), Role::kLeader);
-  EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
+  EXPECT_FALSE(node(1).lease_read_index(cluster_->now).has_value());
 }
 
 TEST_F(PitfallTest, a_lease_ends_when_leadership_is_handed_over) {
-  ASSERT_TRUE(node(1).lease_read(cluster_->now).has_value());
+  ASSERT_TRUE(node(1).lease_read_index(cluster_->now).has_value());
   ASSERT_TRUE(node(1).transfer_leadership(NodeId(2), cluster_->now).ok());
-  EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
+  EXPECT_FALSE(node(1).lease_read_index(cluster_->now).has_value());
 }
 
 TEST_F(PitfallTest, a_replica_that_extended_a_lease_still_withholds_its_vote_after_a_restart) {
@@ -237,7 +237,7 @@ TEST_F(PitfallTest, a_replica_that_extended_a_lease_still_withholds_its_vote_aft
   isolate(1);
   campaign(3);
   cluster_->run_until_idle();
-  EXPECT_TRUE(node(1).lease_read(cluster_->now).has_value());
+  EXPECT_TRUE(node(1).lease_read_index(cluster_->now).has_value());
   EXPECT_NE(node(3).role(), Role::kLeader);
 }
 
@@ -425,7 +425,7 @@ TEST_F(PitfallTest, a_lease_lasts_no_longer_than_the_other_voters_withhold_their
   build(3);
   run(200);
   const auto has_lease = [this] {
-    return node(1).lease_read(cluster_->now + Duration::millis(70)).has_value();
+    return node(1).lease_read_index(cluster_->now + Duration::millis(70)).has_value();
   };
   EXPECT_TRUE(has_lease());
   node(1).set_timing({.round_trip = {}, .leader_stickiness = Duration::millis(70)});

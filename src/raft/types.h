@@ -28,7 +28,7 @@ struct Entry {
   Index index;
   Term term;
   EntryKind kind = EntryKind::kNoop;
-  Stamp at;  // the leader's wall time, made monotonic within the group
+  Stamp timestamp;  // the leader's wall time, made monotonic within the group
   Buffer payload;
   bool operator==(const Entry&) const = default;
 };
@@ -146,7 +146,7 @@ struct Options {
   // Committed entries that this replica, as a leader, must not pass on. A follower that lacks one
   // gets a later snapshot instead, and waits if there is none yet. An index has no effect in a term
   // that begins at or before it, because the entry was then not committed.
-  std::vector<Index> withheld = {};
+  std::vector<Index> withheld_entries = {};
 };
 
 // Timing information about the other members, passed to Node::set_timing().

@@ -50,7 +50,7 @@ constexpr std::string_view kForeignChannel =
 //
 // The error EXISTS is a limit error only if a unique index was violated, and not if the client's
 // own condition, such as NX, has failed.
-Status limit_in(std::string_view error) {
+Status limit_status_of(std::string_view error) {
   const Status status = parse_error(error);
   const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
                         status.reason() == Reason::kNotUnique || error == kEmptyKey ||
@@ -82,47 +82,47 @@ std::string_view paging_advice(const Command& command) {
   return "ask for less";
 }
 
-void add_effect(BatchContext& session, Arguments arguments) {
-  if (session.effects_db != session.db) {
-    const std::string db = std::to_string(session.db);
-    append_command(std::array<std::string_view, 2>{"select", db}, *session.effects);
-    session.effects_db = session.db;
+void add_effect(BatchContext& context, Arguments arguments) {
+  if (context.effects_db != context.db) {
+    const std::string db = std::to_string(context.db);
+    append_command(std::array<std::string_view, 2>{"select", db}, *context.effects);
+    context.effects_db = context.db;
   }
-  append_command(arguments, *session.effects);
+  append_command(arguments, *context.effects);
 }
 
 // Charges the budget for the size of a reply. This happens after the command has run, so it cannot
 // fail that command. It only leaves less budget for the next commands of a transaction or script.
-void charge_reply(BatchContext& session, size_t bytes) {
-  if (session.store != nullptr) {
-    session.steps += std::min(bytes, limits::kRedisReplyBytesMax) / 64;
+void charge_reply(BatchContext& context, size_t bytes) {
+  if (context.store != nullptr) {
+    context.steps += std::min(bytes, limits::kRedisReplyBytesMax) / 64;
   }
 }
 
-void perform(BatchContext& session, const Command& command, Arguments arguments,
-             ReplyWriter& reply) {
+void invoke_command(BatchContext& context, const Command& command, Arguments arguments,
+                    ReplyWriter& reply) {
   const bool is_speculative = (command.flags & kSpeculative) != 0;
-  if (is_speculative && session.store != nullptr && session.effects == nullptr) {
+  if (is_speculative && context.store != nullptr && context.effects == nullptr) {
     Call::fail("ERR this command must be executed speculatively on the leader");
   }
-  const uint64_t revision = session.view.revision();
-  Call call(session, command, arguments, reply);
+  const uint64_t revision = context.view.revision();
+  Call call(context, command, arguments, reply);
   call.maybe_yield(4);
-  if (session.store != nullptr && (command.flags & kWrite) != 0) {
-    session.store->note_write(!may_grow(command));
+  if (context.store != nullptr && (command.flags & kWrite) != 0) {
+    context.store->note_write(!may_grow(command));
   }
   command.function(call);
-  Call::require_ok(session.limit);
+  Call::require_ok(context.limit);
   call.require_reply_room();
   // Only the leader runs a script, and the log gets the commands that changed data. Record this
   // command for that purpose, unless it is itself a command like EVAL (kSpeculative), whose nested
   // commands have been recorded already.
-  if (session.effects != nullptr && !is_speculative && session.view.revision() != revision) {
-    add_effect(session, arguments);
+  if (context.effects != nullptr && !is_speculative && context.view.revision() != revision) {
+    add_effect(context, arguments);
   }
-  if (session.store != nullptr && command.may_change()) {
+  if (context.store != nullptr && command.may_change()) {
     call.charge_changes();
-    Call::require_ok(session.store->commit());
+    Call::require_ok(context.store->commit());
   }
 }
 
@@ -133,7 +133,7 @@ std::string_view access_error(const ClientAccess& access, const Command& command
     return kCommandDenied;
   }
   if ((command.flags & kAllKeys) != 0) {
-    if (!access.may(command.may_change() ? rights::kWrite : rights::kRead, {})) {
+    if (!access.has_rights(command.may_change() ? rights::kWrite : rights::kRead, {})) {
       return kNoRight;
     }
     if (!access.has_all_slots()) {
@@ -143,7 +143,7 @@ std::string_view access_error(const ClientAccess& access, const Command& command
   KeyUses uses;
   command.add_keys(arguments, uses);
   for (const KeyUse& use : uses) {
-    if (!access.may(use.rights, use.key)) {
+    if (!access.has_rights(use.rights, use.key)) {
       return kNoRight;
     }
     if (access.has_all_slots() ||
@@ -162,108 +162,109 @@ std::string_view access_error(const ClientAccess& access, const Command& command
   return {};
 }
 
-ScriptCallCount& script_calls_of(BatchContext& session, const Command& command, Arguments words) {
-  const bool is_subcommand = !is_word(words[0], command.name);
+ScriptCallCount& script_calls_of(BatchContext& context, const Command& command, Arguments words) {
+  const bool is_subcommand = !equals_ignore_case(words[0], command.name);
   const ScriptCallCount wanted{is_subcommand ? find_command(words[0])->name : command.name,
                                is_subcommand ? command.name : std::string_view()};
-  const auto found = std::ranges::find_if(session.script_calls, [&](const ScriptCallCount& calls) {
+  const auto found = std::ranges::find_if(context.script_calls, [&](const ScriptCallCount& calls) {
     return calls.name == wanted.name && calls.subcommand == wanted.subcommand;
   });
-  if (found != session.script_calls.end()) {
+  if (found != context.script_calls.end()) {
     return *found;
   }
-  return session.script_calls.emplace_back(wanted);
+  return context.script_calls.emplace_back(wanted);
 }
 
 }  // namespace
 
-Outcome execute(BatchContext& session, Arguments arguments, ReplyWriter& reply) {
+Outcome execute(BatchContext& context, Arguments arguments, ReplyWriter& reply) {
   std::string error;
   const Command* const command = find_command(arguments, error);
   if (command == nullptr) {
     reply.error(error);
     return Outcome::kDone;
   }
-  return execute(session, *command, arguments, reply);
+  return execute(context, *command, arguments, reply);
 }
 
-Outcome execute(BatchContext& session, const Command& command, Arguments arguments,
+Outcome execute(BatchContext& context, const Command& command, Arguments arguments,
                 ReplyWriter& reply) {
-  const ReplyWriter::Savepoint mark = reply.mark();
-  const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
-  const DbIndex effects_db = session.effects_db;
-  const DbIndex db = session.db;
-  const LookupCounters lookups = session.lookups;
-  const uint64_t temporary_bytes = session.temporary_bytes;
-  const bool may_change = session.store != nullptr && command.may_change();
+  const ReplyWriter::Savepoint savepoint = reply.savepoint();
+  const size_t effects = context.effects == nullptr ? 0 : context.effects->size();
+  const DbIndex effects_db = context.effects_db;
+  const DbIndex db = context.db;
+  const LookupCounters lookups = context.lookups;
+  const uint64_t temporary_bytes = context.temporary_bytes;
+  const bool may_change = context.store != nullptr && command.may_change();
   if (may_change) {
-    session.store->begin();
+    context.store->begin();
   }
-  CommandAborted ending;
+  CommandAborted aborted;
   try {
-    perform(session, command, arguments, reply);
-    session.temporary_bytes = temporary_bytes;
-    charge_reply(session, reply.weight() - mark.weight);
+    invoke_command(context, command, arguments, reply);
+    context.temporary_bytes = temporary_bytes;
+    charge_reply(context, reply.weight() - savepoint.weight);
     return Outcome::kDone;
   } catch (CommandAborted& thrown) {
-    ending = std::move(thrown);  // undo() may yield, so it must run outside the catch block
+    aborted = std::move(thrown);  // undo() may yield, so it must run outside the catch block
   }
-  session.steps += kExceptionSteps;
+  context.steps += kExceptionSteps;
   if (may_change) {
-    session.store->undo();
+    context.store->undo();
   }
-  if (session.effects != nullptr) {
-    session.effects->resize(effects);
+  if (context.effects != nullptr) {
+    context.effects->resize(effects);
   }
-  if (ending.outcome != Outcome::kDone) {
-    session.lookups = lookups;  // hits and misses are counted when the command is retried
+  if (aborted.outcome != Outcome::kDone) {
+    context.lookups = lookups;  // hits and misses are counted when the command is retried
   }
-  session.effects_db = effects_db;
-  session.db = db;
-  session.temporary_bytes = temporary_bytes;
-  charge_reply(session, reply.weight() - mark.weight);
-  reply.return_to(mark);
-  if (session.limit.ok()) {
-    session.limit = limit_in(ending.error);
+  context.effects_db = effects_db;
+  context.db = db;
+  context.temporary_bytes = temporary_bytes;
+  charge_reply(context, reply.weight() - savepoint.weight);
+  reply.roll_back_to(savepoint);
+  if (context.limit.ok()) {
+    context.limit = limit_status_of(aborted.error);
   }
-  if (!ending.error.empty()) {
-    reply.error(ending.error);
+  if (!aborted.error.empty()) {
+    reply.error(aborted.error);
   }
-  return ending.outcome;
+  return aborted.outcome;
 }
 
 Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {
   std::string error;
   const Command* const inner = find_command(words, error);
   if (inner != nullptr && !MUTANT(scripts_have_all_rights)) {
-    error = access_error(session.access, *inner, words);
+    error = access_error(context.access, *inner, words);
   }
   if (inner != nullptr && error.empty()) {
-    error = level_error(*inner, words, session.level);
+    error = level_error(*inner, words, context.level);
   }
   const bool is_counted = inner != nullptr && (inner->flags & kInternal) == 0;
   if (!error.empty()) {
     if (is_counted && (error == kNoRight || error == kCommandDenied)) {
-      ++script_calls_of(session, *inner, words).denied;
+      ++script_calls_of(context, *inner, words).denied;
     }
-    if (session.limit.ok()) {
-      session.limit = limit_in(error);
+    if (context.limit.ok()) {
+      context.limit = limit_status_of(error);
     }
     out.error(error);
     return Outcome::kDone;
   }
-  if (is_destructive(inner->flags) && std::ranges::count(session.destructive, inner->name) == 0) {
-    session.destructive.push_back(inner->name);
+  if (is_destructive(inner->flags) &&
+      std::ranges::count(context.destructive_commands, inner->name) == 0) {
+    context.destructive_commands.push_back(inner->name);
   }
   // Nested commands never block, and cannot be run again by themselves.
-  const bool may_block = std::exchange(session.may_block, false);
-  const bool defers_large_reply = std::exchange(session.defers_large_reply, false);
+  const bool may_block = std::exchange(context.may_block, false);
+  const bool defers_large_reply = std::exchange(context.defers_large_reply, false);
   const size_t begin = out.out().size();
-  const Outcome outcome = execute(session, *inner, words, out);
-  session.may_block = may_block;
-  session.defers_large_reply = defers_large_reply;
+  const Outcome outcome = execute(context, *inner, words, out);
+  context.may_block = may_block;
+  context.defers_large_reply = defers_large_reply;
   if (is_counted) {
-    ScriptCallCount& calls = script_calls_of(session, *inner, words);
+    ScriptCallCount& calls = script_calls_of(context, *inner, words);
     ++calls.executed;
     if (out.out()[begin] == '-') {
       ++calls.failed;
@@ -272,7 +273,7 @@ Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {
   return outcome;
 }
 
-bool ClientAccess::may(uint8_t rights, std::string_view name) const {
+bool ClientAccess::has_rights(uint8_t rights, std::string_view name) const {
   for (const Grant& grant : grants) {
     if (name.starts_with(grant.prefix)) {
       rights &= static_cast<uint8_t>(~grant.rights);
@@ -309,9 +310,9 @@ std::string error_text(const Status& status) {
       return "OOM command not allowed when used memory > 'maxmemory'. Cause: " + status.message();
     default: break;
   }
-  std::string text = std::string(row_of(status.code()).resp) + " " + status.message();
+  std::string text = std::string(info_of(status.code()).resp) + " " + status.message();
   if (status.reason() != Reason::kNone) {
-    text.append(" [").append(row_of(status.reason()).name).append("]");
+    text.append(" [").append(info_of(status.reason()).name).append("]");
   }
   return text;
 }
@@ -328,8 +329,8 @@ Status parse_error(std::string_view text) {
   }
   const std::string_view message = text.substr(word.size() + 1);
   if (const size_t open = message.rfind(" ["); open != message.npos && message.ends_with(']')) {
-    const Reason reason = reason_named(message.substr(open + 2, message.size() - open - 3));
-    if (row_of(reason).code == row->code) {
+    const Reason reason = reason_from_name(message.substr(open + 2, message.size() - open - 3));
+    if (info_of(reason).code == row->code) {
       return Status(row->code, std::string(message.substr(0, open)), reason);
     }
   }
@@ -338,7 +339,7 @@ Status parse_error(std::string_view text) {
 
 int64_t Call::integer(size_t at, std::string_view error) const {
   int64_t value = 0;
-  require(state::parse_whole((*this)[at], value), error);
+  require(state::parse_int64((*this)[at], value), error);
   return value;
 }
 
@@ -362,37 +363,37 @@ void Call::require_reply_room(size_t bytes) const {
   if (reply.weight() + bytes <= reply.weight_max()) {
     return;
   }
-  if (session.defers_large_reply && command.is_plain_read()) {
-    end_like(Outcome::kLargeReply);
+  if (context.defers_large_reply && command.is_plain_read()) {
+    abort_with(Outcome::kLargeReply);
   }
   std::string limit = std::to_string(reply.weight_max() >> 20) + " MiB";
-  if (session.store != nullptr && reply.weight_max() == limits::kRedisReplyBytesMax) {
+  if (context.store != nullptr && reply.weight_max() == limits::kRedisReplyBytesMax) {
     limit += ", the limit for scripts and for requests that write";
   }
   fail("TOOLARGE the response would have more than " + limit + "; " +
        std::string(paging_advice(command)));
 }
 
-void Call::end_like(Outcome outcome) {
+void Call::abort_with(Outcome outcome) {
   throw CommandAborted{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
 }
 
 uint64_t Call::random() {
   if ((command.flags & kWrite) == 0 || MUTANT(writes_draw_by_the_seed)) {
-    return mix64(++session.seed);
+    return mix64(++context.seed);
   }
   // Every replica must draw the same numbers for a write, so they derive from the revision.
-  return mix64(mix64(session.view.revision()) + ++random_count_);
+  return mix64(mix64(context.view.revision()) + ++random_count_);
 }
 
-void Call::pause() {
+void Call::yield_now() {
   require_reply_room();
-  if (session.steps > session.steps_max) {
+  if (context.steps > context.steps_max) {
     // The command has exceeded its work budget. A write fails with TOOLARGE. A read does not fail:
     // the outcome kTooLong makes it run again on the write path. That path has a much larger
     // budget, because a command there can yield to the event loop.
-    require(session.store == nullptr, kTooManySteps);
-    end_like(Outcome::kTooLong);
+    require(context.store == nullptr, kTooManySteps);
+    abort_with(Outcome::kTooLong);
   }
   maybe_yield_prepaid(kStepsPerYield);
 }
@@ -401,21 +402,21 @@ void Call::maybe_yield_prepaid(uint64_t steps) {
   prepaid_steps_ += steps;
   if (prepaid_steps_ >= kStepsPerYield) {
     prepaid_steps_ = 0;
-    if (session.yielder != nullptr && !session.yielder->maybe_yield()) {
-      end_like(Outcome::kStopped);
+    if (context.yielder != nullptr && !context.yielder->maybe_yield()) {
+      abort_with(Outcome::kStopped);
     }
   }
 }
 
 void Call::allocate(uint64_t bytes) {
-  session.temporary_bytes += bytes;
-  require(session.changed_bytes + session.temporary_bytes <= session.memory_bytes_max,
+  context.temporary_bytes += bytes;
+  require(context.changed_bytes + context.temporary_bytes <= context.memory_bytes_max,
           kTooMuchMemory);
 }
 
 void Call::charge_changes() {
   const Store::WriteCost cost = store().collect_cost();
-  session.changed_bytes = cost.memory_bytes;
+  context.changed_bytes = cost.memory_bytes;
   allocate(0);
   maybe_yield(cost.steps);
 }
@@ -424,13 +425,14 @@ void Call::charge_changes() {
 
 // No key can exist under an invalid name, such as an empty one. So a read reports the key as
 // missing, and only a write fails with an error.
-KeyEntry Call::peek(DbKey at, bool with_value) {
-  const KeyEntry key = key_error(at.key).empty() ? session.view.find(at, with_value) : KeyEntry();
+KeyEntry Call::peek(DbKey db_key, bool with_value) {
+  const KeyEntry key =
+      key_error(db_key.key).empty() ? context.view.find(db_key, with_value) : KeyEntry();
   if (lookups_to_count_ > 0) {
     --lookups_to_count_;
-    ++(key.found ? session.lookups.hits : session.lookups.misses);
+    ++(key.found ? context.lookups.hits : context.lookups.misses);
   }
-  maybe_yield(kLookupSteps + at.key.size() / 128 + (key.was_decompressed ? key.bytes / 32 : 0));
+  maybe_yield(kLookupSteps + db_key.key.size() / 128 + (key.was_decompressed ? key.bytes / 32 : 0));
   return key;
 }
 
@@ -438,13 +440,13 @@ KeyEntry Call::peek(DbKey at, bool with_value) {
 // capped, so that a single value never exceeds the budget. A write pays for its reply instead.
 void Call::charge_read(size_t bytes) {
   constexpr size_t kCountedBytesMax = 1024 * 1024;
-  if (session.store == nullptr) {
+  if (context.store == nullptr) {
     maybe_yield(std::min(bytes, kCountedBytesMax) / 128);
   }
 }
 
-KeyEntry Call::find(DbKey at, bool with_value) {
-  const KeyEntry key = peek(at, with_value);
+KeyEntry Call::find(DbKey db_key, bool with_value) {
+  const KeyEntry key = peek(db_key, with_value);
   if (with_value) {
     charge_read(key.value.size());
   }
@@ -452,36 +454,36 @@ KeyEntry Call::find(DbKey at, bool with_value) {
 }
 
 KeyEntry Call::peek_string(std::string_view key) {
-  const KeyEntry found = peek(address(key), true);
+  const KeyEntry found = peek(db_key(key), true);
   require(found.type == Type::kString, kWrongType);
   return found;
 }
 
 KeyEntry Call::find(std::string_view key, Type type) {
-  const KeyEntry found = find(address(key), true);
+  const KeyEntry found = find(db_key(key), true);
   require(!found.found || found.type == type, kWrongType);
   return found;
 }
 
 Store& Call::store() const {
   ASSERT(command.may_change(), "a command that writes must be flagged as changing the state");
-  if (session.store == nullptr) {
-    end_like(Outcome::kWrites);
+  if (context.store == nullptr) {
+    abort_with(Outcome::kWrites);
   }
-  return *session.store;
+  return *context.store;
 }
 
-void Call::put(DbKey at, const KeyEntry& key) {
-  require(key_error(at.key).empty(), key_error(at.key));
+void Call::put(DbKey db_key, const KeyEntry& key) {
+  require(key_error(db_key.key).empty(), key_error(db_key.key));
   require_string_size(key.value.size());
   if (key.expires <= now()) {
-    remove(at);
+    remove(db_key);
     return;
   }
-  const bool is_new = session.view.has_listeners() && !find(at).found;
-  require_ok(store().put(at, key));
+  const bool is_new = context.view.has_listeners() && !find(db_key).found;
+  require_ok(store().put(db_key, key));
   if (is_new) {
-    notify(KeyspaceEventClass::kNew, "new", at);
+    notify(KeyspaceEventClass::kNew, "new", db_key);
   }
   charge_changes();
 }
@@ -491,19 +493,19 @@ void Call::patch_string(std::string_view key, StringPatches patches) {
     require_string_size(patch.end());
   }
   require(key_error(key).empty(), key_error(key));
-  const bool is_new = session.view.has_listeners() && !find(key).found;
-  require_ok(store().patch(address(key), patches));
+  const bool is_new = context.view.has_listeners() && !find(key).found;
+  require_ok(store().patch(db_key(key), patches));
   if (is_new) {
     notify(KeyspaceEventClass::kNew, "new", key);
   }
   charge_changes();
 }
 
-bool Call::remove(DbKey at) {
-  if (!find(at).found) {
+bool Call::remove(DbKey key) {
+  if (!find(key).found) {
     return false;
   }
-  store().remove(at, false);
+  store().remove(key, false);
   charge_changes();
   return true;
 }
@@ -514,7 +516,7 @@ bool Call::expire(std::string_view key, Stamp expires) {
   }
   const KeyEntry found = find(key);
   if (found.found) {
-    store().expire(address(key), expires);
+    store().expire(db_key(key), expires);
     charge_changes();
   }
   return found.found;
@@ -547,31 +549,31 @@ void Call::copy(DbKey source, DbKey target) {
   to.count = from.count;
   to.fields = from.fields;
   to.expires = from.expires;
-  to.fields_expire = from.fields_expire;
+  to.field_expiry = from.field_expiry;
   to.save();
 }
 
 // ---- other clients ------------------------------------------------------------------------------
 
-void Call::notify(KeyspaceEventClass event, std::string_view name, DbKey at) {
-  if (session.view.has_listeners()) {
-    redis::notify(store(), event, name, at, [this](uint64_t steps) { maybe_yield(steps); });
+void Call::notify(KeyspaceEventClass event, std::string_view name, DbKey key) {
+  if (context.view.has_listeners()) {
+    redis::notify(store(), event, name, key, [this](uint64_t steps) { maybe_yield(steps); });
   }
 }
 
 void Call::block(BlockedResult blocked) {
-  if (session.may_block) {
-    session.blocked = std::move(blocked);
+  if (context.may_block) {
+    context.blocked = std::move(blocked);
   }
 }
 
-void Call::add_unacked_pop(Arguments putting_back) {
-  if (session.may_block && session.effects == nullptr) {
+void Call::add_unacked_pop(Arguments undo_command) {
+  if (context.may_block && context.effects == nullptr) {
     std::string bytes;
-    append_command(putting_back, bytes);
+    append_command(undo_command, bytes);
     require(bytes.size() <= limits::kValueBytesMax + limits::kKeyBytesMax * 2,
             "TOOLARGE a blocking pop takes at most 8 MiB; ask for less");
-    store().add_unacked_pop(session.db, bytes);
+    store().add_unacked_pop(context.db, bytes);
   }
 }
 

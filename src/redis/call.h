@@ -75,7 +75,7 @@ struct ClientAccess {
   }
   // True if the client has all of `rights` for the key `name`. An empty name asks whether the
   // client has these rights for every key of the keyspace.
-  [[nodiscard]] bool may(uint8_t rights, std::string_view name) const;
+  [[nodiscard]] bool has_rights(uint8_t rights, std::string_view name) const;
   [[nodiscard]] bool has_all_slots() const { return first_slot == 0 && end_slot == kSlots; }
   static void fields(auto& self, auto& io) {
     io("user", self.user);
@@ -92,8 +92,8 @@ struct ClientAccess {
 
 // The result of a blocking command that found no data and must wait.
 struct BlockedResult {
-  int64_t timeout_millis = 0;           // 0: no timeout
-  std::vector<std::string> again = {};  // the command to retry; empty: the same command
+  int64_t timeout_millis = 0;                   // 0: no timeout
+  std::vector<std::string> retry_command = {};  // the command to retry; empty: the same command
   // If not 0, the command must be retried after this time even if none of its keys has changed.
   uint64_t retry_millis = 0;
 };
@@ -153,7 +153,7 @@ struct BatchContext {
   LookupCounters lookups = {};
   // The names of the destructive commands, such as FLUSHALL, that scripts have called, without
   // duplicates. The audit log records them.
-  std::vector<std::string_view> destructive = {};
+  std::vector<std::string_view> destructive_commands = {};
   std::vector<ScriptCallCount> script_calls = {};
   std::string head_buffer = {};  // reused by each Collection::save()
 };
@@ -172,9 +172,9 @@ enum class Outcome : uint8_t {
   kLargeReply,
 };
 // Runs a command, and appends its reply.
-[[nodiscard]] Outcome execute(BatchContext& session, Arguments arguments, ReplyWriter& reply);
+[[nodiscard]] Outcome execute(BatchContext& context, Arguments arguments, ReplyWriter& reply);
 // The same, if the caller already has the result of find_command() for these arguments.
-[[nodiscard]] Outcome execute(BatchContext& session, const Command& command, Arguments arguments,
+[[nodiscard]] Outcome execute(BatchContext& context, const Command& command, Arguments arguments,
                               ReplyWriter& reply);
 // Writes the reply of a HELP subcommand.
 void help(Call& call, std::string_view name, std::span<const Command> subcommands);
@@ -202,10 +202,10 @@ enum class KeyspaceEventClass : char {
 
 class Call {
  public:
-  Call(BatchContext& of, const Command& row, Arguments words, ReplyWriter& out)
-      : session(of), command(row), arguments(words), reply(out) {}
+  Call(BatchContext& batch_context, const Command& spec, Arguments words, ReplyWriter& out)
+      : context(batch_context), command(spec), arguments(words), reply(out) {}
 
-  BatchContext& session;
+  BatchContext& context;
   const Command& command;
   const Arguments arguments;
   ReplyWriter& reply;
@@ -218,15 +218,15 @@ class Call {
     return arguments[at];
   }
   // True if the argument exists and equals this word, ignoring case.
-  [[nodiscard]] bool is(size_t at, std::string_view lower_word) const {
-    return at < size() && is_word(arguments[at], lower_word);
+  [[nodiscard]] bool is_keyword(size_t at, std::string_view lower_word) const {
+    return at < size() && equals_ignore_case(arguments[at], lower_word);
   }
   [[nodiscard]] int64_t integer(size_t at, std::string_view error = kNotAnInteger) const;
 
   // ---- ending -----------------------------------------------------------------------------------
   [[noreturn]] static void fail(std::string_view error);
-  static void require(bool holds, std::string_view error) {
-    if (!holds) {
+  static void require(bool condition, std::string_view error) {
+    if (!condition) {
       fail(error);
     }
   }
@@ -236,23 +236,23 @@ class Call {
   void require_reply_room(size_t bytes = 0) const;
   // Aborts this command with `outcome`. Call it when run() returns an outcome other than kDone for
   // a nested command.
-  [[noreturn]] static void end_like(Outcome outcome);
+  [[noreturn]] static void abort_with(Outcome outcome);
 
   // ---- time, randomness and work ----------------------------------------------------------------
-  [[nodiscard]] Stamp now() const { return session.now; }
+  [[nodiscard]] Stamp now() const { return context.now; }
   // Fails the command if the group's time is far from the system clocks. A command must call this
   // before it uses an absolute expiry time from its arguments.
-  void require_accurate_clock() const { require(!session.is_clock_skewed, kClockSkewed); }
+  void require_accurate_clock() const { require(!context.is_clock_skewed, kClockSkewed); }
   // Returns the next random number. In a write, it depends only on the replicated state.
   [[nodiscard]] uint64_t random();
   // Charges `steps` to the command's budget. A step is about 100 ns, or 256 copied bytes. The call
   // may pause the command so that the event loop can serve other groups. It aborts the command if
   // the budget is used up, or if the command was told to stop.
   void maybe_yield(uint64_t steps = 1) {
-    const uint64_t before = session.steps;
-    session.steps += steps;
-    if (before / kStepsPerYield != session.steps / kStepsPerYield) {
-      pause();
+    const uint64_t before = context.steps;
+    context.steps += steps;
+    if (before / kStepsPerYield != context.steps / kStepsPerYield) {
+      yield_now();
     }
   }
   void maybe_yield_for(size_t bytes) { maybe_yield(1 + bytes / 256); }
@@ -262,7 +262,7 @@ class Call {
   // Counts `bytes` of temporary data against the memory budget, until deallocate() or the end of
   // the command. It allocates nothing itself, and fails the command if the budget is exceeded.
   void allocate(uint64_t bytes);
-  void deallocate(uint64_t bytes) { session.temporary_bytes -= bytes; }
+  void deallocate(uint64_t bytes) { context.temporary_bytes -= bytes; }
   // Charges the budget for the work and memory that the store has used for changes since the last
   // call.
   void charge_changes();
@@ -270,17 +270,17 @@ class Call {
   // ---- keys -------------------------------------------------------------------------------------
   // Returns the address of a key in the selected database. The functions below take either a key
   // name in that database, or a DbKey, which can refer to any database.
-  [[nodiscard]] DbKey address(std::string_view key) const { return {session.db, key}; }
+  [[nodiscard]] DbKey db_key(std::string_view key) const { return {context.db, key}; }
   // These functions look up a key. find(key, type) and find_string() include the value of a string,
   // and fail with WRONGTYPE if the key has another type. The other two functions may omit the
   // value, unless `with_value` is true.
-  [[nodiscard]] KeyEntry find(std::string_view key) { return find(address(key)); }
-  [[nodiscard]] KeyEntry find(DbKey at, bool with_value = false);
+  [[nodiscard]] KeyEntry find(std::string_view key) { return find(db_key(key)); }
+  [[nodiscard]] KeyEntry find(DbKey key, bool with_value = false);
   [[nodiscard]] KeyEntry find(std::string_view key, Type type);
   [[nodiscard]] KeyEntry find_string(std::string_view key) { return find(key, Type::kString); }
   // Like find() and find_string(), for a command that reads only part of the value, and charges
   // that part itself.
-  [[nodiscard]] KeyEntry peek(DbKey at, bool with_value);
+  [[nodiscard]] KeyEntry peek(DbKey key, bool with_value);
   [[nodiscard]] KeyEntry peek_string(std::string_view key);
   // Charges for returning this many bytes of a string.
   void charge_read(size_t bytes);
@@ -293,14 +293,14 @@ class Call {
   // be longer than limits::kValueBytesMax, or point into a stored value. An expiry time in the past
   // removes the key.
   void put_string(std::string_view key, std::string_view value, Stamp expires) {
-    put(address(key), {.value = value, .expires = expires});
+    put(db_key(key), {.value = value, .expires = expires});
   }
-  void put(DbKey at, const KeyEntry& key);
+  void put(DbKey db_key, const KeyEntry& key);
   // Changes parts of a string; see Store::patch().
   void patch_string(std::string_view key, StringPatches patches);
   // These return false if the key is not found.
-  bool remove(std::string_view key) { return remove(address(key)); }
-  bool remove(DbKey at);
+  bool remove(std::string_view key) { return remove(db_key(key)); }
+  bool remove(DbKey key);
   bool expire(std::string_view key, Stamp expires);
   // move() and copy() both replace the target and keep the source's expiry time. REQUIRES: the
   // source exists and is not the target.
@@ -312,24 +312,24 @@ class Call {
 
   // ---- other clients ----------------------------------------------------------------------------
   void notify(KeyspaceEventClass event, std::string_view name, std::string_view key) {
-    notify(event, name, address(key));
+    notify(event, name, db_key(key));
   }
-  void notify(KeyspaceEventClass event, std::string_view name, DbKey at);
+  void notify(KeyspaceEventClass event, std::string_view name, DbKey key);
   // Asks the client's node to retry the command whenever one of its keys changes. The command must
   // still write a reply, which the client gets on timeout or if blocking is not allowed.
   void block(BlockedResult blocked);
   // A blocking pop calls this with the command that would put the popped elements back, such as an
   // LPUSH. The group runs that command if the reply of the pop may not have reached the client.
-  void add_unacked_pop(Arguments putting_back);
+  void add_unacked_pop(Arguments undo_command);
 
   // Runs a nested command, such as one that a script calls, with the client's rights, and appends
   // its reply or error. Never throws. If the outcome is not kDone, the caller must pass it to
-  // end_like().
+  // abort_with().
   [[nodiscard]] Outcome run(Arguments words, ReplyWriter& out) noexcept;
 
  private:
   static constexpr uint64_t kStepsPerYield = 256;
-  void pause();
+  void yield_now();
 
   size_t lookups_to_count_ = (command.flags & kWrite) != 0 ? 0 : SIZE_MAX;
   uint64_t random_count_ = 0;

@@ -34,7 +34,7 @@ void prefetch_rows_after(state::Table::Cursor at) {
 }
 
 // Returns the first key after all keys with this prefix. REQUIRES: not all bytes are 0xff.
-std::string behind(std::string prefix) {
+std::string prefix_end(std::string prefix) {
   while (static_cast<uint8_t>(prefix.back()) == 0xff) {
     prefix.pop_back();
   }
@@ -65,22 +65,22 @@ uint64_t read_big_endian(std::string_view text, size_t bytes) {
   return number;
 }
 
-bool parse_head(std::string_view value, CollectionHeader& head) {
+bool parse_header(std::string_view value, CollectionHeader& header) {
   Reader reader(value);
-  head.id = reader.varint();
-  head.count = reader.varint();
-  head.bytes = reader.varint();
-  head.fields = reader.rest();
+  header.id = reader.varint();
+  header.count = reader.varint();
+  header.bytes = reader.varint();
+  header.fields = reader.rest();
   return reader.ok();
 }
 
-void append_head(const CollectionHeader& head, std::string& out) {
+void append_header(const CollectionHeader& header, std::string& out) {
   FixedBufferWriter<30> numbers;
-  numbers.varint(head.id);
-  numbers.varint(head.count);
-  numbers.varint(head.bytes);
+  numbers.varint(header.id);
+  numbers.varint(header.count);
+  numbers.varint(header.bytes);
   numbers.move_to(out);
-  out.append(head.fields);
+  out.append(header.fields);
 }
 
 std::string rows_prefix(uint64_t id) {
@@ -96,9 +96,9 @@ std::string meta_rows_prefix(uint32_t keyspace) {
   return prefix;
 }
 
-void for_each_field_ttl(const state::Table& table, const CollectionHeader& head,
+void for_each_field_ttl(const state::Table& table, const CollectionHeader& header,
                         const std::function<void(std::string_view field, Stamp expires)>& visit) {
-  const std::string prefix = rows_prefix(head.id).append(kFieldTtlTag);
+  const std::string prefix = rows_prefix(header.id).append(kFieldTtlTag);
   for (auto at = table.at_or_after(prefix); at.valid() && at.key().starts_with(prefix); at.next()) {
     visit(at.key().substr(prefix.size()),
           Stamp::from_millis(static_cast<int64_t>(read_big_endian(at.record()))));
@@ -107,24 +107,24 @@ void for_each_field_ttl(const state::Table& table, const CollectionHeader& head,
 
 // ---- collections --------------------------------------------------------------------------------
 
-Collection::Collection(Call& call, DbKey at, Type type, OpenMode open)
-    : call_(call), at_(at), type_(type) {
-  const KeyEntry key = open == kReplace ? KeyEntry() : call.find(at);
+Collection::Collection(Call& call, DbKey db_key, Type type, OpenMode open)
+    : call_(call), key_(db_key), type_(type) {
+  const KeyEntry key = open == kReplace ? KeyEntry() : call.find(db_key);
   if (key.found) {
     Call::require(key.type == type, kWrongType);
-    CollectionHeader head;
-    found_ = parse_head(key.value, head);
+    CollectionHeader header;
+    found_ = parse_header(key.value, header);
     ASSERT(found_, "cannot decode the stored header of a collection");
-    id_ = head.id;
-    count = head.count;
-    bytes_ = head.bytes;
-    fields = head.fields;
+    id_ = header.id;
+    count = header.count;
+    bytes_ = header.bytes;
+    fields = header.fields;
     // Charge the copy of `fields` to the command's memory budget. Such copies add up, because a
     // command such as SUNION may open many keys.
     allocate(fields.size());
     call.maybe_yield(fields.size() / 256);
     expires = key.expires;
-    fields_expire = key.fields_expire;
+    field_expiry = key.field_expiry;
   }
   prefix_ = rows_prefix(id_);
 }
@@ -134,7 +134,7 @@ void Collection::allocate(uint64_t bytes) {
   call_.allocate(bytes);
 }
 
-void Collection::forget_rows() {
+void Collection::mark_no_rows() {
   id_ = bytes_ = 0;
   prefix_ = rows_prefix(id_);
 }
@@ -142,33 +142,33 @@ void Collection::forget_rows() {
 size_t Collection::score_bytes() const { return type_ == Type::kSortedSet ? Score::kBytes : 0; }
 
 bool Collection::save() {
-  const bool stays = count > 0 || type_ == Type::kStream;
+  const bool still_exists = count > 0 || type_ == Type::kStream;
   // A new collection may have written element records (rows) and then ended up empty. Store its key
   // even then, so that remove() below can find those rows and free them.
-  if (stays || (!found_ && id_ != 0)) {
+  if (still_exists || (!found_ && id_ != 0)) {
     encode_fields();
-    std::string& value = call_.session.head_buffer;
+    std::string& value = call_.context.head_buffer;
     value.clear();
     value.reserve(fields.size() + 3 * sizeof(uint64_t));
-    append_head({id_, count, bytes_, fields}, value);
-    call_.put(at_,
-              {.type = type_, .value = value, .expires = expires, .fields_expire = fields_expire});
+    append_header({id_, count, bytes_, fields}, value);
+    call_.put(key_,
+              {.type = type_, .value = value, .expires = expires, .field_expiry = field_expiry});
   }
-  if (!stays) {
-    call_.remove(at_);
-    forget_rows();
+  if (!still_exists) {
+    call_.remove(key_);
+    mark_no_rows();
     fields.clear();
-    forget_decoded_rows();
-    expires = fields_expire = Stamp::never();
+    invalidate_decoded_rows();
+    expires = field_expiry = Stamp::never();
   }
-  found_ = stays;
-  return stays;
+  found_ = still_exists;
+  return still_exists;
 }
 
 // ---- rows ---------------------------------------------------------------------------------------
 
 CollectionRows::CollectionRows(Call& call, MetaRowKind meta_rows, std::string_view tag)
-    : call_(&call), tag_(meta_rows_prefix(call.session.view.keyspace())) {
+    : call_(&call), tag_(meta_rows_prefix(call.context.view.keyspace())) {
   tag_.append(1, static_cast<char>(meta_rows)).append(tag);
 }
 
@@ -205,13 +205,14 @@ std::string CollectionRows::key_of(std::string_view name) const {
 }
 
 std::optional<std::string_view> CollectionRows::find(std::string_view name) const {
-  if (const Decoded small = decoded()) {
-    const size_t rank = small->rank(name);
-    const bool is_found = rank < small->rows().size() && small->rows()[rank].name == name;
+  if (const Decoded decoded_rows = decoded()) {
+    const size_t rank = decoded_rows->rank(name);
+    const bool is_found =
+        rank < decoded_rows->rows().size() && decoded_rows->rows()[rank].name == name;
     if (!is_found) {
       return std::nullopt;
     }
-    return small->rows()[rank].value;
+    return decoded_rows->rows()[rank].value;
   }
   call_->maybe_yield(steps_to_seek(tag_.size() + name.size()));
   return table().find(key_of(name));
@@ -232,28 +233,28 @@ void CollectionRows::prepare_write(size_t name_bytes, size_t value_bytes) const 
 bool CollectionRows::put(std::string_view name, std::string_view value) const {
   prepare_write(name.size(), value.size());
   const std::string key = key_of(name);
-  const state::Table::LookupHint place = table().locate(key);
+  const state::Table::LookupHint hint = table().locate(key);
   if (owner_ != nullptr) {
     owner_->bytes_ += value.size();
-    owner_->bytes_ += place.found() ? -table().record(place).size()
-                                    : tag_.size() + name.size() + kRowOverheadBytes;
+    owner_->bytes_ +=
+        hint.found() ? -table().record(hint).size() : tag_.size() + name.size() + kRowOverheadBytes;
   }
-  call_->store().put_row(place, value);
+  call_->store().put_row(hint, value);
   call_->charge_changes();
-  return !place.found();
+  return !hint.found();
 }
 
 bool CollectionRows::erase(std::string_view name) const {
   const std::string key = key_of(name);
-  const state::Table::LookupHint place = table().locate(key);
-  if (!place.found()) {
+  const state::Table::LookupHint hint = table().locate(key);
+  if (!hint.found()) {
     return false;
   }
-  const size_t bytes = table().record(place).size();
+  const size_t bytes = table().record(hint).size();
   if (owner_ != nullptr) {
     owner_->bytes_ -= tag_.size() + name.size() + bytes + kRowOverheadBytes;
   }
-  call_->store().erase_row(place);
+  call_->store().erase_row(hint);
   call_->charge_changes();
   return true;
 }
@@ -296,24 +297,24 @@ void CollectionRows::clear() const {
 }
 
 uint64_t CollectionRows::rank(std::string_view name) const {
-  if (const Decoded small = decoded()) {
-    return small->rank(name);
+  if (const Decoded decoded_rows = decoded()) {
+    return decoded_rows->rank(name);
   }
   call_->maybe_yield(2 * steps_to_seek(tag_.size() + name.size()));
   return table().rank(key_of(name)) - table().rank(key_of({}));
 }
 
 uint64_t CollectionRows::size() const {
-  if (const Decoded small = decoded()) {
-    return small->rows().size();
+  if (const Decoded decoded_rows = decoded()) {
+    return decoded_rows->rows().size();
   }
   call_->maybe_yield(2 * steps_to_seek(tag_.size()));
-  return table().rank(behind(key_of({}))) - table().rank(key_of({}));
+  return table().rank(prefix_end(key_of({}))) - table().rank(key_of({}));
 }
 
 CollectionRows::Cursor CollectionRows::first() const {
-  if (const Decoded small = decoded()) {
-    return {*call_, small, 0};
+  if (const Decoded decoded_rows = decoded()) {
+    return {*call_, decoded_rows, 0};
   }
   std::string prefix = key_of({});
   const state::Table::Cursor at = table().at_or_after(prefix);
@@ -321,29 +322,29 @@ CollectionRows::Cursor CollectionRows::first() const {
 }
 
 CollectionRows::Cursor CollectionRows::last() const {
-  if (const Decoded small = decoded()) {
-    return {*call_, small, small->rows().size() - 1};
+  if (const Decoded decoded_rows = decoded()) {
+    return {*call_, decoded_rows, decoded_rows->rows().size() - 1};
   }
-  return {*call_, key_of({}), table().before(behind(key_of({})))};
+  return {*call_, key_of({}), table().before(prefix_end(key_of({})))};
 }
 
 CollectionRows::Cursor CollectionRows::at_or_after(std::string_view name) const {
-  if (const Decoded small = decoded()) {
-    return {*call_, small, small->rank(name)};
+  if (const Decoded decoded_rows = decoded()) {
+    return {*call_, decoded_rows, decoded_rows->rank(name)};
   }
   return {*call_, key_of({}), table().at_or_after(key_of(name))};
 }
 
 CollectionRows::Cursor CollectionRows::before(std::string_view name) const {
-  if (const Decoded small = decoded()) {
-    return {*call_, small, small->rank(name) - 1};
+  if (const Decoded decoded_rows = decoded()) {
+    return {*call_, decoded_rows, decoded_rows->rank(name) - 1};
   }
   return {*call_, key_of({}), table().before(key_of(name))};
 }
 
 CollectionRows::Cursor CollectionRows::at_rank(uint64_t rank) const {
-  if (const Decoded small = decoded()) {
-    return {*call_, small, rank};
+  if (const Decoded decoded_rows = decoded()) {
+    return {*call_, decoded_rows, rank};
   }
   const uint64_t place = table().rank(key_of({})) + std::min<uint64_t>(rank, table().size());
   return {*call_, key_of({}), table().at_rank(place)};
@@ -375,7 +376,7 @@ void CollectionRows::Cursor::load_row() {
     if (key_.size() > charged_bytes_) {
       call_->allocate(key_.size() - std::exchange(charged_bytes_, key_.size()));
     }
-    revision_ = call_->session.view.revision();
+    revision_ = call_->context.view.revision();
     call_->maybe_yield(kLookupSteps + (key_.size() + at_.record().size()) / 256);
   }
 }
@@ -384,7 +385,7 @@ std::string_view CollectionRows::Cursor::value() const {
   if (decoded_ != nullptr) {
     return decoded_->rows()[rank_].value;
   }
-  const StoreView& view = call_->session.view;
+  const StoreView& view = call_->context.view;
   if (revision_ == view.revision()) {
     return at_.record();
   }
@@ -396,7 +397,7 @@ void CollectionRows::Cursor::next() {
   if (decoded_ != nullptr) {
     return move_to(rank_ + 1);
   }
-  const StoreView& view = call_->session.view;
+  const StoreView& view = call_->context.view;
   if (revision_ == view.revision()) {
     if (++steps_ >= kLongScanRows && steps_ % kPrefetchedRows == 0) {
       prefetch_rows_after(at_);
@@ -416,7 +417,7 @@ void CollectionRows::Cursor::previous() {
   if (decoded_ != nullptr) {
     return move_to(rank_ - 1);
   }
-  const StoreView& view = call_->session.view;
+  const StoreView& view = call_->context.view;
   if (revision_ == view.revision()) {
     at_.previous();
   } else {

@@ -122,7 +122,7 @@ class CollectionRows {
       : call_(&call), owner_(&owner), tag_(tag) {}
   void prepare_write(size_t name_bytes, size_t value_bytes) const;
   [[nodiscard]] std::string key_of(std::string_view name) const;
-  [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
+  [[nodiscard]] const state::Table& table() const { return call_->context.view.table(); }
 
   Call* call_;
   Collection* owner_ = nullptr;
@@ -176,15 +176,15 @@ class Collection {
     kReplace,  // starts empty and without TTL; save() replaces the key of any type
   };
   // The key's name must outlive the object.
-  Collection(Call& call, DbKey at, Type type, OpenMode open = kAsItIs);
+  Collection(Call& call, DbKey key, Type type, OpenMode open = kAsItIs);
   Collection(Call& call, std::string_view key, Type type, OpenMode open = kAsItIs)
-      : Collection(call, call.address(key), type, open) {}
+      : Collection(call, call.db_key(key), type, open) {}
   Collection(const Collection&) = delete;
   Collection& operator=(const Collection&) = delete;
   virtual ~Collection() { call_.deallocate(allocated_bytes_); }
 
   [[nodiscard]] bool found() const { return found_; }
-  [[nodiscard]] std::string_view key() const { return at_.key; }
+  [[nodiscard]] std::string_view key() const { return key_.key; }
   // The size of the whole collection, as quotas count it: the header under its key, plus the table
   // records (rows) with its elements.
   [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
@@ -197,7 +197,7 @@ class Collection {
   uint64_t count = 0;  // the number of elements, maintained by the subclass
   std::string fields;  // the type-specific part of the head
   Stamp expires = Stamp::never();
-  Stamp fields_expire = Stamp::never();  // see KeyEntry::fields_expire
+  Stamp field_expiry = Stamp::never();  // see KeyEntry::field_expiry
 
  protected:
   [[nodiscard]] Call& call() const { return call_; }
@@ -205,12 +205,12 @@ class Collection {
   // true if the rows are erased again.
   [[nodiscard]] bool has_rows() const { return id_ != 0; }
   // Makes has_rows() false again. REQUIRES: all rows of the collection have been erased.
-  void forget_rows();
+  void mark_no_rows();
   // The size of a member's score: 0 unless this is a sorted set.
   [[nodiscard]] size_t score_bytes() const;
   // A small set is packed into `fields`, and CollectionRows reads it from a cached, decoded copy.
   // This drops the copy. Call it after each change of `fields`.
-  void forget_decoded_rows() { decoded_ = {}; }
+  void invalidate_decoded_rows() { decoded_ = {}; }
 
  private:
   friend class CollectionRows;
@@ -221,7 +221,7 @@ class Collection {
   void allocate(uint64_t bytes);
 
   Call& call_;
-  const DbKey at_;
+  const DbKey key_;
   const Type type_;
   bool found_ = false;
   uint64_t id_ = 0;
@@ -237,7 +237,7 @@ inline constexpr std::string_view kFieldTtlTag = "t";
 inline constexpr std::string_view kExpiryOrderTag = "e";
 // Visits the fields of a stored hash that have a TTL, in the order of their names. That includes
 // the fields that have expired and are not removed yet.
-void for_each_field_ttl(const state::Table& table, const CollectionHeader& head,
+void for_each_field_ttl(const state::Table& table, const CollectionHeader& header,
                         const std::function<void(std::string_view field, Stamp expires)>& visit);
 
 // These encode and decode big-endian numbers, which sort in numeric order when compared as bytes.

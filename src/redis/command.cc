@@ -55,7 +55,8 @@ class CommandIndex {
     for (const char letter : name) {
       slot = slot * 31 + (static_cast<uint8_t>(letter) | kLowerCaseBit);
     }
-    for (slot %= kSlotCount; slots_[slot] != nullptr && !is_word(name, slots_[slot]->name);) {
+    for (slot %= kSlotCount;
+         slots_[slot] != nullptr && !equals_ignore_case(name, slots_[slot]->name);) {
       slot = (slot + 1) % kSlotCount;
     }
     return slot;
@@ -65,22 +66,22 @@ class CommandIndex {
   std::vector<const Command*> all_;
 };
 
-inline const CommandIndex& directory() {
+inline const CommandIndex& command_index() {
   static const CommandIndex kDirectory;
   return kDirectory;
 }
 
 // Quotes a word for an error message. Redis formats the word as a C string, so we also cut it at
 // the first zero byte.
-std::string quoted_part(std::string_view word, size_t bytes_max) {
+std::string quote_truncated(std::string_view word, size_t bytes_max) {
   return "'" + std::string(word.substr(0, std::min(word.find('\0'), bytes_max))) + "'";
 }
 
 }  // namespace
 
-std::span<const Command* const> commands() { return directory().all(); }
+std::span<const Command* const> commands() { return command_index().all(); }
 
-const Command* find_command(std::string_view name) { return directory().find(name); }
+const Command* find_command(std::string_view name) { return command_index().find(name); }
 
 const Command* find_command(Arguments arguments, std::string& error) {
   const Command* const command = find_command(arguments.front());
@@ -96,7 +97,7 @@ const Command* find_command(Arguments arguments, std::string& error) {
     return command;
   }
   for (const Command& each : command->subcommands) {
-    if (is_word(arguments[1], each.name)) {
+    if (equals_ignore_case(arguments[1], each.name)) {
       if (has_arity(each.arity, arguments)) {
         return &each;
       }
@@ -114,15 +115,15 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
     return {};
   }
   const std::string_view part = command.level.number() > active_level ? "'" : "an option of '";
-  return "ERR " + state::not_finalized(std::string(part).append(command.name) + "'", needed);
+  return "ERR " + state::not_finalized_error(std::string(part).append(command.name) + "'", needed);
 }
 
 // Returns the name of the first command or subcommand that does not exist at format level `level`.
 // Options are not checked. This must be fast: every replica calls it for each command it applies.
-[[gnu::flatten]] std::optional<std::string> first_unknown(std::string_view commands,
-                                                          uint8_t level) {
+[[gnu::flatten]] std::optional<std::string> first_unknown_command(std::string_view commands,
+                                                                  uint8_t level) {
   CommandFinder finder;
-  for (Reader reader(commands); reader.left() > 0;) {
+  for (Reader reader(commands); reader.remaining() > 0;) {
     const uint64_t count = reader.count(1);
     const std::string_view name = reader.bytes();
     std::string_view subcommand;
@@ -137,15 +138,15 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
     }
     const Command* const command = finder.find(name);
     if (command == nullptr || command->level.number() > level) {
-      return quoted_part(name, kQuotedBytesMax);
+      return quote_truncated(name, kQuotedBytesMax);
     }
     if (!command->subcommands.empty() && count > 1) {
       const auto is_named = [&](const Command& each) {
-        return is_word(subcommand, each.name) && each.level.number() <= level;
+        return equals_ignore_case(subcommand, each.name) && each.level.number() <= level;
       };
       if (std::ranges::none_of(command->subcommands, is_named)) {
-        return quoted_part(std::string(command->name).append(" ").append(subcommand),
-                           kQuotedBytesMax);
+        return quote_truncated(std::string(command->name).append(" ").append(subcommand),
+                               kQuotedBytesMax);
       }
     }
   }
@@ -157,16 +158,16 @@ std::string wrong_arity(std::string_view name) {
 }
 
 std::string unknown_command(Arguments arguments) {
-  std::string shown;
-  for (size_t at = 1; at < arguments.size() && shown.size() < kQuotedBytesMax; ++at) {
-    shown += quoted_part(arguments[at], kQuotedBytesMax - shown.size()) + " ";
+  std::string arguments_text;
+  for (size_t at = 1; at < arguments.size() && arguments_text.size() < kQuotedBytesMax; ++at) {
+    arguments_text += quote_truncated(arguments[at], kQuotedBytesMax - arguments_text.size()) + " ";
   }
-  return "ERR unknown command " + quoted_part(arguments[0], kQuotedBytesMax) +
-         ", with args beginning with: " + shown;
+  return "ERR unknown command " + quote_truncated(arguments[0], kQuotedBytesMax) +
+         ", with args beginning with: " + arguments_text;
 }
 
 std::string unknown_subcommand(Arguments arguments) {
-  return "ERR unknown subcommand " + quoted_part(arguments[1], kQuotedBytesMax) + ". Try " +
+  return "ERR unknown subcommand " + quote_truncated(arguments[1], kQuotedBytesMax) + ". Try " +
          upper_case(arguments[0]) + " HELP.";
 }
 
@@ -174,16 +175,16 @@ bool has_option(Arguments arguments, size_t first, std::string_view lower_word) 
   // Most calls have no options at all.
   return arguments.size() > first &&
          std::ranges::any_of(arguments.subspan(first), [lower_word](std::string_view word) {
-           return is_word(word, lower_word);
+           return equals_ignore_case(word, lower_word);
          });
 }
 
 namespace {
 
 // Parses an offset. Returns UINT64_MAX if it is invalid or negative.
-uint64_t offset_in(std::string_view word) {
+uint64_t parse_offset(std::string_view word) {
   int64_t number = 0;
-  const bool is_offset = state::parse_whole(word, number) && number >= 0;
+  const bool is_offset = state::parse_int64(word, number) && number >= 0;
   if (is_offset) {
     return static_cast<uint64_t>(number);
   }
@@ -202,18 +203,18 @@ uint64_t padding_bytes(uint64_t size, uint64_t offset) {
 }  // namespace
 
 uint64_t copied_up_to_byte(Arguments arguments, uint64_t size) {
-  return padding_bytes(size, offset_in(arguments[2]));
+  return padding_bytes(size, parse_offset(arguments[2]));
 }
 
 uint64_t copied_up_to_bit(Arguments arguments, uint64_t size) {
-  return padding_bytes(size, offset_in(arguments[2]) / 8);
+  return padding_bytes(size, parse_offset(arguments[2]) / 8);
 }
 
-CopyEstimator Command::copied() const {
+CopyEstimator Command::copied_bytes() const {
   static constexpr std::string_view kWithoutStrings[] = {"list",   "hash", "set",   "sorted-set",
                                                          "stream", "geo",  "pubsub"};
-  if (keys.copied != nullptr) {
-    return keys.copied;
+  if (keys.copy_estimator != nullptr) {
+    return keys.copy_estimator;
   }
   const bool copies =
       may_change() && std::ranges::find(kWithoutStrings, group) == std::end(kWithoutStrings);
@@ -242,7 +243,7 @@ void Command::add_keys(Arguments arguments, KeyUses& uses) const {
 
 void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses) {
   int64_t count = 0;
-  if (at < arguments.size() && state::parse_whole(arguments[at], count) && count > 0 &&
+  if (at < arguments.size() && state::parse_int64(arguments[at], count) && count > 0 &&
       static_cast<uint64_t>(count) < arguments.size() - at) {
     if (uses.size() <= 1) {
       uses.reserve(arguments.size());  // as in Command::add_keys()
@@ -265,7 +266,7 @@ void append_command(Arguments arguments, std::string& out) {
 // its limit on inlining before it gets here, and then calls even string_view::substr().
 [[gnu::flatten]] bool read_command(Reader& reader, std::vector<std::string_view>& words,
                                    size_t kept) {
-  if (reader.left() == 0) {
+  if (reader.remaining() == 0) {
     return false;
   }
   words.resize(kept + reader.count(1));

@@ -136,17 +136,17 @@ struct KeyPositions {
   // different rights. The function must tolerate any arguments of the right arity; the command
   // itself rejects malformed arguments.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
-  CopyEstimator copied = nullptr;  // null: see Command::copied()
+  CopyEstimator copy_estimator = nullptr;  // null: see Command::copied()
   // True for a command like LMOVE, which mostly moves or delivers existing data, but may need a
   // little more memory, for example for the name of a new key. A node at its memory limit still
   // accepts such a command, until it has also used up its memory reserve.
   bool uses_reserve = false;
 
-  [[nodiscard]] constexpr KeyPositions with(CopyEstimator estimate) const {
+  [[nodiscard]] constexpr KeyPositions with_copy_estimator(CopyEstimator estimate) const {
     return {first, last, step, find, estimate, uses_reserve};
   }
   [[nodiscard]] constexpr KeyPositions using_reserve() const {
-    return {first, last, step, find, copied, true};
+    return {first, last, step, find, copy_estimator, true};
   }
 };
 inline constexpr KeyPositions kNoKey = {};
@@ -220,7 +220,7 @@ struct Command {
   // Returns the function that estimates how many bytes the command copies, by which a node
   // throttles expensive commands. This is `keys.copied` if it is set. By default, a write that can
   // apply to a string is assumed to copy the whole string, and any other command to copy nothing.
-  [[nodiscard]] CopyEstimator copied() const;
+  [[nodiscard]] CopyEstimator copied_bytes() const;
 };
 
 // True if the command may make the state larger: it has kDenyOom, or it is a script that may write.
@@ -263,7 +263,8 @@ class CommandFinder {
                                       uint8_t active_level);
 // Searches the encoded commands (see append_command()) for one that does not exist at this format
 // level, and returns its name.
-[[nodiscard]] std::optional<std::string> first_unknown(std::string_view commands, uint8_t level);
+[[nodiscard]] std::optional<std::string> first_unknown_command(std::string_view commands,
+                                                               uint8_t level);
 [[nodiscard]] constexpr bool has_arity(int arity, Arguments arguments) {
   const auto count = static_cast<int64_t>(arguments.size());
   if (arity < 0) {

@@ -16,7 +16,7 @@ uint64_t header_of(std::string_view member) {
   constexpr int64_t kIntegerLimit = int64_t{1} << 62;
   int64_t number = 0;
   // The test of the first byte only saves time: most texts begin with a letter.
-  if (member.empty() || member.front() > '9' || !state::parse_whole(member, number) ||
+  if (member.empty() || member.front() > '9' || !state::parse_int64(member, number) ||
       number < -kIntegerLimit || number >= kIntegerLimit) {
     return member.size() * 2;
   }
@@ -27,7 +27,7 @@ uint64_t header_of(std::string_view member) {
 }  // namespace
 
 bool MemberIterator::next() {
-  offset_ = fields_.size() - reader_.left();
+  offset_ = fields_.size() - reader_.remaining();
   header_ = reader_.varint();
   text_ = reader_.raw(is_integer() ? 0 : header_ / 2);
   score_ = reader_.raw(score_bytes_);
@@ -48,8 +48,8 @@ std::string_view MemberIterator::member() {
   if (!is_integer()) {
     return text_;
   }
-  const auto half = static_cast<int64_t>(header_ / 4);
-  const int64_t number = (header_ / 2) % 2 == 0 ? half : -half - 1;
+  const auto magnitude = static_cast<int64_t>(header_ / 4);
+  const int64_t number = (header_ / 2) % 2 == 0 ? magnitude : -magnitude - 1;
   return {digits_, std::to_chars(digits_, std::end(digits_), number).ptr};
 }
 

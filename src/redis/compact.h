@@ -44,7 +44,7 @@ class MemberIterator {
   [[nodiscard]] std::string_view score() const { return score_; }
   // The byte range of `fields` that the current member and its score occupy.
   [[nodiscard]] size_t offset() const { return offset_; }
-  [[nodiscard]] size_t size() const { return fields_.size() - reader_.left() - offset_; }
+  [[nodiscard]] size_t size() const { return fields_.size() - reader_.remaining() - offset_; }
 
  private:
   const std::string_view fields_;

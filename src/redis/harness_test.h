@@ -22,12 +22,12 @@ class Harness {
   std::string run(const std::vector<std::string>& given) {
     const std::vector<std::string_view> words(given.begin(), given.end());
     std::string error;
-    const Command* const row = find_command(words, error);
+    const Command* const command = find_command(words, error);
     std::string commands;
     append_command(words, commands);
     std::string body;
     kv::encode(kv::Command(kv::RedisBatch{
-                   .is_speculative = row != nullptr && (row->flags & kSpeculative) != 0,
+                   .is_speculative = command != nullptr && (command->flags & kSpeculative) != 0,
                    .kind = kv::RedisBatch::Kind::kBlocking,
                    .db = db,
                    .is_resp3 = is_resp3,
@@ -50,7 +50,7 @@ class Harness {
     }
     last = std::get<kv::RedisBatchResult>(kv::decode_answer(apply(body)));
     db = last.db;
-    const bool is_script = row != nullptr && (row->flags & kSpeculative) != 0;
+    const bool is_script = command != nullptr && (command->flags & kSpeculative) != 0;
     EXPECT_TRUE(!last.replies.starts_with('-') || is_script || leader.digest() == digest);
     return std::string(last.replies);
   }
@@ -82,7 +82,7 @@ class Harness {
   }
   static std::string shown(std::string_view reply) {
     std::string text;
-    for (ReplyElement element; take_part(reply, element);) {
+    for (ReplyElement element; consume_element(reply, element);) {
       text.append(text.empty() ? "" : " ").append(element.kind == '$' ? 0 : 1, element.kind);
       text.append(element.text);
     }

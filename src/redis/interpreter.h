@@ -4,7 +4,7 @@
 // scripts exist.
 //
 // Each function that takes a Call may yield, and may abort that command with Call::fail() or
-// Call::end_like().
+// Call::abort_with().
 #pragma once
 
 #include <array>

@@ -76,7 +76,7 @@ bool MemberCollection::try_add_compact(std::string_view member, std::string_view
     return false;
   }
   ++count;
-  forget_decoded_rows();
+  invalidate_decoded_rows();
   call().maybe_yield(2 + count / 8);
   compact::insert(fields, member, score);
   return true;
@@ -97,7 +97,7 @@ void MemberCollection::erase(std::string_view member, std::string_view score) {
     }
   } else if (compact::MemberIterator at = scan(); at.find(member)) {
     fields.erase(at.offset(), at.size());
-    forget_decoded_rows();
+    invalidate_decoded_rows();
   }
   --count;
 }
@@ -107,7 +107,7 @@ void MemberLoader::add(std::string_view member, std::string_view score) {
     return;
   }
   if (!set_.has_rows()) {
-    set_.forget_decoded_rows();
+    set_.invalidate_decoded_rows();
     const std::string encoded = std::exchange(set_.fields, {});
     for (compact::MemberIterator at(encoded, set_.score_bytes()); at.next();) {
       add_rows(at.member(), at.score());
@@ -150,23 +150,23 @@ uint64_t scan_cursor(const Call& call, size_t at) {
   const bool is_negative = text.size() > 1 && text.front() == '-';
   text.remove_prefix(is_negative || (text.size() > 1 && text.front() == '+') ? 1 : 0);
   uint64_t cursor = 0;
-  Call::require(text.empty() || read_whole(text, cursor), "ERR invalid cursor");
+  Call::require(text.empty() || parse_whole_number(text, cursor), "ERR invalid cursor");
   return is_negative ? -cursor : cursor;
 }
 
 ScanOptions scan_options(Call& call, size_t at, bool has_type) {
   ScanOptions options{GlobPattern(call, "*")};
   for (; at < call.size(); at += 2) {
-    if (call.is(at, "count")) {
+    if (call.is_keyword(at, "count")) {
       const int64_t count = call.integer(at + 1);
       Call::require(count > 0, kSyntaxError);
       options.count = static_cast<uint64_t>(count);
-    } else if (call.is(at, "match")) {
+    } else if (call.is_keyword(at, "match")) {
       options.pattern = GlobPattern(call, call[at + 1]);
-    } else if (call.command.name == "hscan" && call.is(at, "novalues")) {
+    } else if (call.command.name == "hscan" && call.is_keyword(at, "novalues")) {
       --at;  // this option has no value
     } else {
-      Call::require(has_type && call.is(at, "type"), kSyntaxError);
+      Call::require(has_type && call.is_keyword(at, "type"), kSyntaxError);
       options.type = call[at + 1];
     }
   }
@@ -198,7 +198,7 @@ void scan_members(Call& call, Collection& collection, const ScanReplyCallback& w
   const uint64_t end = has_more ? read_big_endian(last.name(), sizeof(uint32_t)) + 1 : 1ull << 32;
   call.reply.array(2);
   call.reply.bulk(std::to_string(static_cast<uint32_t>(end)));
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   size_t count = 0;
   for (CollectionRows::Cursor at = rows.at_rank(first);
        at.valid() && read_big_endian(at.name(), sizeof(uint32_t)) < end; at.next()) {
@@ -206,7 +206,7 @@ void scan_members(Call& call, Collection& collection, const ScanReplyCallback& w
       count += write(member_of(at.name()), at.value());
     }
   }
-  call.reply.array_since(mark, count);
+  call.reply.insert_array_header(savepoint, count);
 }
 
 std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
@@ -220,7 +220,7 @@ std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
     return ranks;
   }
   // A partial Fisher-Yates shuffle. The map only stores the positions that were swapped.
-  std::map<uint64_t, uint64_t> moved;
+  std::map<uint64_t, uint64_t> swapped;
   for (uint64_t at = 0; at < ranks.size(); ++at) {
     call.maybe_yield(count < 0 ? 1 : 8);
     if (count < 0) {
@@ -228,9 +228,9 @@ std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
       continue;
     }
     const uint64_t other = at + call.random() % (size - at);
-    const uint64_t here = moved.try_emplace(at, at).first->second;
-    ranks[at] = std::exchange(moved.try_emplace(other, other).first->second, here);
-    moved.erase(at);
+    const uint64_t current = swapped.try_emplace(at, at).first->second;
+    ranks[at] = std::exchange(swapped.try_emplace(other, other).first->second, current);
+    swapped.erase(at);
   }
   return ranks;
 }

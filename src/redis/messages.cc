@@ -60,7 +60,7 @@ bool may_have_receivers(const StoreView& view, std::string_view channel) {
 
 // Counts channel and pattern subscribers.
 uint64_t count_receivers(Call& call, std::string_view channel) {
-  const StoreView& view = call.session.view;
+  const StoreView& view = call.context.view;
   call.maybe_yield(2 * kSeekSteps + channel.size() / 32);
   uint64_t sum = count_subscribers(view, SubscriptionKind::kChannel, channel);
   each_subscription(
@@ -85,7 +85,7 @@ void check_channel(std::string_view channel) {
 
 template <bool kIsSharded>
 void publish(Call& call) {
-  const StoreView& view = call.session.view;
+  const StoreView& view = call.context.view;
   check_channel(call[1]);
   Call::require(call[2].size() <= limits::kValueBytesMax, "TOOLARGE a message has at most 8 MiB");
   const uint64_t receivers = kIsSharded ? count_subscribers(view, SubscriptionKind::kShard, call[1])
@@ -101,17 +101,17 @@ void list_channels(Call& call) {
   Call::require(call.size() <= 3, "ERR unknown subcommand or wrong number of arguments for '" +
                                       std::string(call[1]) + "'. Try PUBSUB HELP.");
   const GlobPattern pattern(call, call.size() == 3 ? call[2] : "*");
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   std::optional<std::string_view> last;
   size_t count = 0;
-  each_subscription(call.session.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
+  each_subscription(call.context.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
     call.maybe_yield();
     if (std::exchange(last, channel) != channel && pattern.matches(channel)) {
       call.reply.bulk(channel);
       ++count;
     }
   });
-  call.reply.array_since(mark, count);
+  call.reply.insert_array_header(savepoint, count);
 }
 
 template <SubscriptionKind kKind>
@@ -119,14 +119,14 @@ void count_channels(Call& call) {
   call.reply.array(2 * (call.size() - 2));
   for (const std::string_view channel : call.arguments.subspan(2)) {
     call.maybe_yield(kSeekSteps + channel.size() / 32);
-    call.reply.field(channel, count_subscribers(call.session.view, kKind, channel));
+    call.reply.field(channel, count_subscribers(call.context.view, kKind, channel));
   }
 }
 
 void count_patterns(Call& call) {
   std::optional<std::string_view> last;
   int64_t count = 0;
-  each_subscription(call.session.view, SubscriptionKind::kPattern, nullptr,
+  each_subscription(call.context.view, SubscriptionKind::kPattern, nullptr,
                     [&](std::string_view pattern, uint64_t) {
                       call.maybe_yield();
                       if (std::exchange(last, pattern) != pattern) {
@@ -143,7 +143,8 @@ void pubsub_help(Call& call) { help(call, "PUBSUB", find_command("pubsub")->subc
 void set_subscribers(Call& call) {
   uint64_t listener = 0;
   uint64_t count = 0;
-  Call::require(read_whole(call[1], listener) && read_whole(call[4], count), kNotAnInteger);
+  Call::require(parse_whole_number(call[1], listener) && parse_whole_number(call[4], count),
+                kNotAnInteger);
   Call::require(call[2] == "c" || call[2] == "p" || call[2] == "s", kSyntaxError);
   check_channel(call[3]);
   const CollectionRows rows(call, MetaRowKind::kSubscriptions, call[2]);
@@ -157,7 +158,7 @@ void set_subscribers(Call& call) {
   } else {
     rows.put(name, value);
   }
-  call.reply.integer(static_cast<int64_t>(call.session.view.revision()));
+  call.reply.integer(static_cast<int64_t>(call.context.view.revision()));
 }
 
 void channel_key(Arguments arguments, KeyUses& uses) {
@@ -172,10 +173,10 @@ void channel_keys(Arguments arguments, KeyUses& uses) {
 
 // PUBSUB CHANNELS reveals the names of all channels, so it needs read permission for all names. The
 // empty key means "all names".
-void every_channel(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
+void all_channel_keys(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
 
 constexpr uint32_t kAnyState = kLoading | kStale;
-constexpr KeyPositions kListed = {.find = every_channel};
+constexpr KeyPositions kListed = {.find = all_channel_keys};
 constexpr KeyPositions kCounted = {.find = channel_keys};
 
 constexpr Command kPubsub[] = {
@@ -233,26 +234,27 @@ std::string_view setting_of(const StoreView& view, std::string_view name) {
   return view.table().find(key.append(name)).value_or("");
 }
 
-void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey at,
+void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey db_key,
             const std::function<void(uint64_t)>& charge) {
   const std::string flags(setting_of(store, kNotifySetting));
-  const auto has = [&](char flag) { return flags.find(flag) != std::string::npos; };
+  const auto has_flag = [&](char flag) { return flags.find(flag) != std::string::npos; };
   charge(1);
-  if (!has(static_cast<char>(event)) && (event == KeyspaceEventClass::kNew || !has('A'))) {
+  if (!has_flag(static_cast<char>(event)) &&
+      (event == KeyspaceEventClass::kNew || !has_flag('A'))) {
     return;
   }
-  const std::string key(at.key);
+  const std::string key(db_key.key);
   const auto send = [&](std::string channel, std::string_view subject, std::string_view message) {
-    channel.append(std::to_string(at.db)).append("__:").append(subject);
+    channel.append(std::to_string(db_key.db)).append("__:").append(subject);
     charge(4 * kSeekSteps + channel.size() / 32);
     if (may_have_receivers(store, channel)) {
       store.emit(channel, message, false);
     }
   };
-  if (has('K')) {
+  if (has_flag('K')) {
     send("__keyspace@", key, name);
   }
-  if (has('E')) {
+  if (has_flag('E')) {
     send("__keyevent@", name, key);
   }
 }

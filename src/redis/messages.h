@@ -34,7 +34,7 @@ inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 
 // Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. Calls
 // `charge` with the work done, so that it counts towards the command's work limit (WorkBudget).
-void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey at,
+void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey key,
             const std::function<void(uint64_t steps)>& charge);
 // Each subscription is stored as a row whose key ends with the id of the subscribed node process
 // (the listener). Returns that id.

@@ -58,7 +58,7 @@ struct Entry {
 state::Registry registry_with_kv() {
   state::Registry registry;
   registry.add(state::ServiceId::kKv, [] {
-    return state::host<kv::State>(kv::State::Options{.make_interpreter = make_lua});
+    return state::make_machine_adapter<kv::State>(kv::State::Options{.make_interpreter = make_lua});
   });
   return registry;
 }
@@ -67,10 +67,10 @@ state::Registry registry_with_kv() {
 std::string full_name(Arguments words) {
   std::string error;
   const Command* const parent = find_command(words.front());
-  const Command* const row = find_command(words, error);
-  return row == nullptr  ? error
-         : row == parent ? std::string(row->name)
-                         : std::string(parent->name) + "|" + std::string(row->name);
+  const Command* const command = find_command(words, error);
+  return command == nullptr  ? error
+         : command == parent ? std::string(command->name)
+                             : std::string(parent->name) + "|" + std::string(command->name);
 }
 
 // Turns the lines of a script into log entries, as a leader would.
@@ -142,8 +142,8 @@ class Recorder final : private state::AnswerSink {
       const std::vector<std::string_view> words(command.begin(), command.end());
       append_command(words, bytes);
       std::string error;
-      const Command* const row = find_command(words, error);
-      flags |= row == nullptr ? 0 : row->flags;
+      const Command* const spec = find_command(words, error);
+      flags |= spec == nullptr ? 0 : spec->flags;
       name = commands.size() == 1 ? "," + full_name(words) : "";
     }
     using Kind = kv::RedisBatch::Kind;
@@ -170,9 +170,10 @@ class Recorder final : private state::AnswerSink {
       machine_.speculate(command, {Stamp::from_millis(millis_), index_.next()}, result);
       machine_.end_speculation(nullptr);
       command.body = result.command;
-      const Result<kv::Command> effects = kv::decode_command(state::without_stand_in(command.body));
+      const Result<kv::Command> effects =
+          kv::decode_command(state::without_substitute_prefix(command.body));
       std::vector<std::string_view> words;
-      for (Reader reader(kv::run_of(*effects)->commands); read_command(reader, words);) {
+      for (Reader reader(kv::redis_batch_of(*effects)->commands); read_command(reader, words);) {
         writes += "," + full_name(words);
       }
     }
@@ -202,8 +203,8 @@ class Recorder final : private state::AnswerSink {
 
   void on_answer(size_t, const Status&, std::string_view bytes) override {
     const kv::Answer answer = kv::decode_answer(bytes);
-    const auto* const ran = std::get_if<kv::RedisBatchResult>(&answer);
-    replies_ = ran == nullptr ? "-" : ran->replies;
+    const auto* const result = std::get_if<kv::RedisBatchResult>(&answer);
+    replies_ = result == nullptr ? "-" : result->replies;
     if (replies_.starts_with('$')) {
       last_string_ = Harness::shown(replies_);
     }
@@ -243,8 +244,8 @@ void expect_coverage(const std::vector<Entry>& log, int level) {
   for (const Entry& entry : log) {
     covered += entry.writes + ",";
   }
-  const auto check = [&](const Command& row, const std::string& name) {
-    EXPECT_TRUE(!row.may_change() || row.level.number() != level ||
+  const auto check = [&](const Command& spec, const std::string& name) {
+    EXPECT_TRUE(!spec.may_change() || spec.level.number() != level ||
                 covered.find("," + name + ",") != covered.npos)
         << "no entry in the log of level " << level << " changes the state with " << name;
   };
@@ -322,25 +323,27 @@ TEST(levels, a_replica_halts_at_an_unknown_redis_command_or_format_version) {
 
 TEST(levels, the_error_for_an_inactive_command_or_option_names_the_finalize_command) {
   const auto of_options = [](Arguments words) -> uint8_t { return words.size() > 1 ? 8 : 0; };
-  const Command row{"new", -1, kWrite, kNoKey, "", "", FormatLevel(7).with(of_options), ""};
+  const Command command{"new", -1, kWrite, kNoKey, "", "", FormatLevel(7).with(of_options), ""};
   const std::string_view words[] = {"new", "option"};
   const std::string advice =
       ", which is not active yet; upgrade all nodes, then run 'quorate cluster upgrade finalize'";
-  EXPECT_EQ(level_error(row, Arguments(words, 1), 6), "ERR 'new' needs format level 7" + advice);
-  EXPECT_EQ(level_error(row, Arguments(words, 1), 7), "");
-  EXPECT_EQ(level_error(row, words, 7), "ERR an option of 'new' needs format level 8" + advice);
-  EXPECT_EQ(level_error(row, words, 8), "");
+  EXPECT_EQ(level_error(command, Arguments(words, 1), 6),
+            "ERR 'new' needs format level 7" + advice);
+  EXPECT_EQ(level_error(command, Arguments(words, 1), 7), "");
+  EXPECT_EQ(level_error(command, words, 7), "ERR an option of 'new' needs format level 8" + advice);
+  EXPECT_EQ(level_error(command, words, 8), "");
 }
 
 TEST(levels, a_script_cannot_use_commands_of_an_inactive_format_level) {
   for (const std::string words : {"'delex','k'", "'digest','k'", "'msetex',1,'k','v'",
                                   "'set','k','v','ifne','v'", "'bitop','one','k','k'"}) {
     const Words eval = {"eval", "return redis.call(" + words + ")", "0"};
-    Harness rig;
-    rig.level = 1;
-    EXPECT_NE(rig.run(eval).find("quorate cluster upgrade finalize"), std::string::npos) << words;
-    rig.level = 2;
-    EXPECT_FALSE(rig.run(eval).starts_with('-')) << words;
+    Harness harness;
+    harness.level = 1;
+    EXPECT_NE(harness.run(eval).find("quorate cluster upgrade finalize"), std::string::npos)
+        << words;
+    harness.level = 2;
+    EXPECT_FALSE(harness.run(eval).starts_with('-')) << words;
   }
 }
 
@@ -349,11 +352,11 @@ TEST(levels, a_replica_treats_an_option_of_an_inactive_format_level_as_a_syntax_
   for (const char* const line : {"set k v ifne w", "set k v ifdeq 1", "set k v ifdne 1",
                                  "set k v ifeq w xx", "set k v ifeq w ifeq w", "bitop diff k a b",
                                  "bitop diff1 k a b", "bitop andor k a b", "bitop one k a"}) {
-    Harness rig;
-    rig.level = 1;
-    EXPECT_EQ(rig(line), "-ERR syntax error") << line;
-    rig.level = 2;
-    EXPECT_FALSE(rig(line).starts_with('-')) << line;
+    Harness harness;
+    harness.level = 1;
+    EXPECT_EQ(harness(line), "-ERR syntax error") << line;
+    harness.level = 2;
+    EXPECT_FALSE(harness(line).starts_with('-')) << line;
   }
 }
 

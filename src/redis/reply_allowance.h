@@ -35,22 +35,22 @@ class ReplyAllowance {
   static constexpr size_t kWriteBytes =
       limits::kRedisReplyBytesMax - kPipelineReplyBytes - kFramingBytes;
 
-  explicit ReplyAllowance(size_t bytes = kWriteBytes) : left_(bytes) {}
+  explicit ReplyAllowance(size_t bytes = kWriteBytes) : bytes_left_(bytes) {}
 
   // Counts an element of this size, unless it does not fit. The first element always fits.
   [[nodiscard]] bool try_add(size_t bytes) {
-    if (has_element_ && bytes > left_) {
+    if (has_element_ && bytes > bytes_left_) {
       return false;
     }
     has_element_ = true;
     deduct(bytes);
     return true;
   }
-  void deduct(size_t bytes) { left_ -= std::min(left_, bytes); }
-  [[nodiscard]] size_t left() const { return left_; }
+  void deduct(size_t bytes) { bytes_left_ -= std::min(bytes_left_, bytes); }
+  [[nodiscard]] size_t bytes_left() const { return bytes_left_; }
 
  private:
-  size_t left_;
+  size_t bytes_left_;
   bool has_element_ = false;
 };
 

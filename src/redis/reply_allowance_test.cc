@@ -14,20 +14,20 @@ class Backlog : public ::testing::Test {
 
   // Runs the command `count` times, each with another large element as its last argument.
   void fill(std::vector<std::string> words, int count = 17) {
-    rig_.checks_invariants = false;
+    harness_.checks_invariants = false;
     words.emplace_back();
     for (int number = 0; number < count; ++number) {
       words.back().assign(kElementBytes, static_cast<char>('a' + number));
-      ASSERT_FALSE(rig_.run(words).starts_with('-'));
+      ASSERT_FALSE(harness_.run(words).starts_with('-'));
     }
   }
   // Returns the first letter of each large element in the reply, which must be well-formed.
   std::string letters_of(std::string_view line) {
-    (void)rig_(line);
+    (void)harness_(line);
     std::string letters;
-    std::string_view reply = rig_.last.replies;
+    std::string_view reply = harness_.last.replies;
     int missing = 1;
-    for (ReplyElement element; take_part(reply, element); --missing) {
+    for (ReplyElement element; consume_element(reply, element); --missing) {
       if (element.kind == '*') {
         missing += std::stoi(std::string(element.text));
       } else if (element.text.size() == kElementBytes) {
@@ -38,7 +38,7 @@ class Backlog : public ::testing::Test {
     return letters;
   }
 
-  Harness rig_;
+  Harness harness_;
 };
 
 TEST_F(Backlog, list_pops_return_the_elements_that_fit) {
@@ -50,7 +50,7 @@ TEST_F(Backlog, list_pops_return_the_elements_that_fit) {
 
 TEST_F(Backlog, replicas_remove_the_same_members_as_the_script_on_the_leader) {
   fill({"zadd", "z", "0"});
-  EXPECT_EQ(rig_.run({"eval", "return #redis.call('zpopmin', 'z', 100)", "0"}), ":28\r\n");
+  EXPECT_EQ(harness_.run({"eval", "return #redis.call('zpopmin', 'z', 100)", "0"}), ":28\r\n");
   EXPECT_EQ(letters_of("zmpop 1 z min count 100"), "opq");
 }
 
@@ -63,21 +63,21 @@ TEST_F(Backlog, spop_of_a_whole_set_keeps_the_members_that_do_not_fit) {
 TEST_F(Backlog, stream_consumers_get_the_entries_that_fit) {
   fill({"xadd", "x", "1-*", "f"});
   fill({"xadd", "y", "1-*", "f"}, 1);
-  EXPECT_EQ(rig_("xgroup create x g 0") + rig_("xgroup create y g 0"), "+OK+OK");
-  EXPECT_TRUE(rig_("xrange x - + count 100").starts_with("-TOOLARGE"));
+  EXPECT_EQ(harness_("xgroup create x g 0") + harness_("xgroup create y g 0"), "+OK+OK");
+  EXPECT_TRUE(harness_("xrange x - + count 100").starts_with("-TOOLARGE"));
   EXPECT_EQ(letters_of("xread count 100 streams x 0"), "abcdefghijklmno");
   EXPECT_EQ(letters_of("xreadgroup group g c count 100 streams x y > >"), "abcdefghijklmn");
   EXPECT_EQ(letters_of("xreadgroup group g c count 100 streams x y > >"), "opqa");
   EXPECT_EQ(letters_of("xreadgroup group g c streams x y 0 0"), "abcdefghijklmn");
-  EXPECT_TRUE(rig_.last.replies.starts_with("*1\r\n")) << "y must not appear to be empty";
-  EXPECT_TRUE(rig_("xautoclaim x g d 0 0").starts_with("*3 1-14 *14 "));
-  EXPECT_EQ(rig_("xpending x g"), "*4 :17 1-0 1-16 *2 *2 c 3 *2 d 14");
+  EXPECT_TRUE(harness_.last.replies.starts_with("*1\r\n")) << "y must not appear to be empty";
+  EXPECT_TRUE(harness_("xautoclaim x g d 0 0").starts_with("*3 1-14 *14 "));
+  EXPECT_EQ(harness_("xpending x g"), "*4 :17 1-0 1-16 *2 *2 c 3 *2 d 14");
   std::string claim = "xclaim x g e 0";
   for (int number = 16; number >= 0; --number) {
     claim += " 1-" + std::to_string(number);
   }
   EXPECT_EQ(letters_of(claim), "qponmlkjihgfed");
-  EXPECT_EQ(rig_("xpending x g"), "*4 :17 1-0 1-16 *2 *2 d 3 *2 e 14");
+  EXPECT_EQ(harness_("xpending x g"), "*4 :17 1-0 1-16 *2 *2 d 3 *2 e 14");
   EXPECT_EQ(letters_of("xreadgroup group g f claim 0 streams x >"), "abcdefghijklmn");
   EXPECT_EQ(letters_of("xreadgroup group g f claim 0 streams x >"), "opqabcdefghijk");
 }

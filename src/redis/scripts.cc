@@ -42,20 +42,20 @@ constexpr char kMetaRowsAreFull[] =
 using Texts = std::vector<std::string_view>;
 
 Interpreter& interpreter_of(const Call& call) {
-  if (call.session.interpreter == nullptr) {
-    Call::end_like(Outcome::kTooLong);
+  if (call.context.interpreter == nullptr) {
+    Call::abort_with(Outcome::kTooLong);
   }
-  return *call.session.interpreter;
+  return *call.context.interpreter;
 }
 
 // Only the leader runs Lua; followers receive the resulting write commands. So a command such as
 // EVAL must store its script through an internal write command such as `_script`. This runs such a
 // command, and returns its error text, or "" on success.
-std::string change(Call& call, const Texts& words) {
+std::string run_nested_write(Call& call, const Texts& words) {
   std::string text;
   ReplyWriter reply(text, 2);
   if (const Outcome outcome = call.run(words, reply); outcome != Outcome::kDone) {
-    Call::end_like(outcome);
+    Call::abort_with(outcome);
   }
   if (!text.starts_with('-')) {
     return "";
@@ -63,12 +63,12 @@ std::string change(Call& call, const Texts& words) {
   return text.substr(1, text.size() - 3);
 }
 
-void must_change(Call& call, const Texts& words) {
-  const std::string error = change(call, words);
+void run_nested_write_or_fail(Call& call, const Texts& words) {
+  const std::string error = run_nested_write(call, words);
   Call::require(error.empty(), error);
 }
 
-std::string eight_bytes(uint64_t number) {
+std::string encode_u64(uint64_t number) {
   std::string bytes;
   append_big_endian(number, bytes);
   return bytes;
@@ -76,10 +76,10 @@ std::string eight_bytes(uint64_t number) {
 
 // Updates the total size of the stored scripts or functions, which is kept in the row named "b".
 // Returns the new total.
-uint64_t account(Call& call, MetaRowKind meta_rows, uint64_t added, uint64_t removed) {
+uint64_t update_total_bytes(Call& call, MetaRowKind meta_rows, uint64_t added, uint64_t removed) {
   const CollectionRows rows(call, meta_rows);
   const uint64_t sum = read_big_endian(rows.find("b").value_or("")) + added - removed;
-  rows.put("b", eight_bytes(sum));
+  rows.put("b", encode_u64(sum));
   return sum;
 }
 
@@ -101,7 +101,8 @@ void flush_sources(Call& call) {
     require_at_most(call, 3);
   }
   Call::require(
-      call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
+      call.size() == 2 ||
+          (call.size() == 3 && (call.is_keyword(2, "sync") || call.is_keyword(2, "async"))),
       kMetaRows == MetaRowKind::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
                                          : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
   clear_meta_rows(call, kMetaRows);
@@ -118,7 +119,7 @@ Texts split_at(std::string_view text, std::string_view separators) {
 }
 
 // Strips the "#!" line and returns its words. The newline stays, to preserve line numbers.
-Texts take_shebang(std::string_view& source, std::string_view error) {
+Texts consume_shebang(std::string_view& source, std::string_view error) {
   const size_t end = source.substr(0, kShebangBytesMax).find('\n');
   Call::require(end != source.npos, error);
   const Texts words = split_at(source.substr(0, end), " \t\r");
@@ -127,11 +128,11 @@ Texts take_shebang(std::string_view& source, std::string_view error) {
 }
 
 // Strips the shebang and returns its flags, or nullopt if the script has no shebang.
-std::optional<uint8_t> take_flags(std::string_view& source) {
+std::optional<uint8_t> parse_flags(std::string_view& source) {
   if (!source.starts_with("#!")) {
     return std::nullopt;
   }
-  const Texts words = take_shebang(source, "ERR Invalid script shebang");
+  const Texts words = consume_shebang(source, "ERR Invalid script shebang");
   if (words[0] != "#!lua") {
     Call::fail("ERR Unexpected engine in script shebang: " + std::string(words[0]));
   }
@@ -166,26 +167,26 @@ Interpreter::Invocation invocation_of(const Call& call, std::string_view error =
 
 void run_invocation(Call& call, Interpreter::Invocation invocation, std::optional<uint8_t> flags) {
   if (flags.has_value()) {
-    Call::require((*flags & kNoCluster) == 0 || call.session.access.has_all_slots(),
+    Call::require((*flags & kNoCluster) == 0 || call.context.access.has_all_slots(),
                   "ERR Can not run script on cluster, 'no-cluster' flag is set.");
     Call::require((*flags & kNoWrites) != 0 || invocation.may_write,
                   "ERR Can not execute a script with write flag using *_ro command.");
     invocation.may_write = (*flags & kNoWrites) == 0;
-    if (invocation.may_write && call.session.store != nullptr) {
-      call.session.store->note_write((*flags & kAllowOom) != 0);
+    if (invocation.may_write && call.context.store != nullptr) {
+      call.context.store->note_write((*flags & kAllowOom) != 0);
     }
   }
   // A SELECT inside the script must not affect the caller.
-  const DbIndex db = call.session.db;
+  const DbIndex db = call.context.db;
   interpreter_of(call).run(call, invocation);
-  call.session.db = db;
+  call.context.db = db;
 }
 
 // True if EVAL may add this script to the script cache. Cached scripts take memory, so only a user
 // who may write all keys can grow the cache beyond kUserBytesMax. A script that is not cached still
 // runs, and clients send it again when EVALSHA fails.
 bool may_cache(Call& call, std::string_view source) {
-  return call.session.access.may(rights::kWrite, {}) ||
+  return call.context.access.has_rights(rights::kWrite, {}) ||
          read_big_endian(CollectionRows(call, MetaRowKind::kScripts).find("b").value_or("")) +
                  source.size() <=
              kUserBytesMax;
@@ -195,12 +196,12 @@ void eval(Call& call) {
   Interpreter::Invocation invocation = invocation_of(call);
   const std::string hash = interpreter_of(call).hash_of(call[1]);
   invocation.source = {hash, call[1]};
-  const std::optional<uint8_t> flags = take_flags(invocation.source.code);
+  const std::optional<uint8_t> flags = parse_flags(invocation.source.code);
   if (!CollectionRows(call, MetaRowKind::kScripts, "s").find(hash).has_value() &&
       may_cache(call, call[1])) {
     interpreter_of(call).compile(call, invocation.source);
-    change(call, {"_script", hash, call[1], "eval"});
-    call.session.limit = {};  // the script runs even if there is no room to cache it
+    run_nested_write(call, {"_script", hash, call[1], "eval"});
+    call.context.limit = {};  // the script runs even if there is no room to cache it
   }
   run_invocation(call, invocation, flags);
 }
@@ -215,7 +216,7 @@ void evalsha(Call& call) {
       CollectionRows(call, MetaRowKind::kScripts, "s").find(hash);
   Call::require(row.has_value(), kNoSuchScript);
   invocation.source = {hash, row->substr(kAgeBytes)};
-  const std::optional<uint8_t> flags = take_flags(invocation.source.code);
+  const std::optional<uint8_t> flags = parse_flags(invocation.source.code);
   run_invocation(call, invocation, flags);
 }
 
@@ -229,7 +230,7 @@ void erase_script(Call& call, const std::string& hash) {
   const CollectionRows sources(call, MetaRowKind::kScripts, "s");
   if (const std::optional<std::string_view> row = sources.find(hash)) {
     const std::string age(row->substr(0, kAgeBytes));
-    account(call, MetaRowKind::kScripts, 0, row->size() + kMetaRowBytes);
+    update_total_bytes(call, MetaRowKind::kScripts, 0, row->size() + kMetaRowBytes);
     CollectionRows(call, MetaRowKind::kScripts, "a").erase(age);
     sources.erase(hash);
   }
@@ -247,20 +248,20 @@ void put_script(Call& call) {
     const uint64_t sum = read_big_endian(users.find(call[4]).value_or("")) + bytes;
     Call::require(sum <= kUserBytesMax,
                   "OOM a user who may not write all keys can load at most 8 MiB of scripts");
-    users.put(call[4], eight_bytes(sum));
+    users.put(call[4], encode_u64(sum));
   }
   // Make room for the new script by evicting scripts that EVAL has cached, oldest first.
   for (uint64_t added = bytes;
-       account(call, MetaRowKind::kScripts, added, 0) > kMetaRowsBytesMax;) {
+       update_total_bytes(call, MetaRowKind::kScripts, added, 0) > kMetaRowsBytesMax;) {
     const CollectionRows::Cursor oldest = ages.first();
     Call::require(oldest.valid(), kMetaRowsAreFull);
     erase_script(call, std::string(oldest.value()));
     added = 0;
   }
-  std::string row = eight_bytes(0);
-  if (call.is(3, "eval")) {
+  std::string row = encode_u64(0);
+  if (call.is_keyword(3, "eval")) {
     const CollectionRows::Cursor newest = ages.last();
-    row = eight_bytes(newest.valid() ? read_big_endian(newest.name()) + 1 : 1);
+    row = encode_u64(newest.valid() ? read_big_endian(newest.name()) + 1 : 1);
     ages.put(row, call[1]);
   }
   CollectionRows(call, MetaRowKind::kScripts, "s").put(call[1], row.append(call[2]));
@@ -273,30 +274,30 @@ void load_script(Call& call) {
       CollectionRows(call, MetaRowKind::kScripts, "s").find(hash);
   if (!row.has_value() || read_big_endian(*row) != 0) {
     std::string_view code = call[2];
-    take_flags(code);
+    parse_flags(code);
     interpreter_of(call).compile(call, {hash, code});
     Texts words = {"_script", hash, call[2], "load"};
-    if (const ClientAccess& access = call.session.access; !access.may(rights::kWrite, {})) {
+    if (const ClientAccess& access = call.context.access; !access.has_rights(rights::kWrite, {})) {
       words.push_back(access.user);
     }
-    must_change(call, words);
+    run_nested_write_or_fail(call, words);
   }
   call.reply.bulk(hash);
 }
 
 // SCRIPT EXISTS. If the keyspace has several partitions, only scripts from SCRIPT LOAD are
 // reported. EVAL stores a script in just one partition, so EVALSHA could fail in the others.
-void have_scripts(Call& call) {
+void script_exists(Call& call) {
   const CollectionRows sources(call, MetaRowKind::kScripts, "s");
   call.reply.array(call.size() - 2);
   for (const std::string_view hash : call.arguments.subspan(2)) {
     const auto row = sources.find(lower_case(hash.substr(0, kHashDigits + 1)));
     call.reply.integer(row.has_value() &&
-                       (call.session.access.has_all_slots() || read_big_endian(*row) == 0));
+                       (call.context.access.has_all_slots() || read_big_endian(*row) == 0));
   }
 }
 
-void kill_nothing(Call&) { Call::fail("NOTBUSY No scripts in execution right now."); }
+void reply_not_busy(Call&) { Call::fail("NOTBUSY No scripts in execution right now."); }
 
 // ---- functions ----------------------------------------------------------------------------------
 
@@ -314,8 +315,8 @@ constexpr size_t kWordsPerFunction = 3;
 Texts words_of_library(std::string_view row) {
   Reader reader(row);
   Texts words;
-  const bool is_whole = read_command(reader, words);
-  ASSERT(is_whole, "cannot decode a stored function library");
+  const bool is_valid = read_command(reader, words);
+  ASSERT(is_valid, "cannot decode a stored function library");
   return words;
 }
 
@@ -329,7 +330,7 @@ bool erase_library(Call& call, std::string_view name) {
   for (size_t at = kFirstFunction; at < words.size(); at += kWordsPerFunction) {
     CollectionRows(call, MetaRowKind::kFunctions, "f").erase(lower_case(words[at]));
   }
-  account(call, MetaRowKind::kFunctions, 0, row.size() + words.size() * kMetaRowBytes);
+  update_total_bytes(call, MetaRowKind::kFunctions, 0, row.size() + words.size() * kMetaRowBytes);
   return libraries.erase(name);
 }
 
@@ -348,9 +349,10 @@ void put_library(Call& call) {
   std::string row;
   append_command(call.arguments, row);
   CollectionRows(call, MetaRowKind::kFunctions, "l").put(call[kLibraryName], row);
-  Call::require(account(call, MetaRowKind::kFunctions, row.size() + call.size() * kMetaRowBytes,
-                        0) <= kMetaRowsBytesMax,
-                kMetaRowsAreFull);
+  Call::require(
+      update_total_bytes(call, MetaRowKind::kFunctions, row.size() + call.size() * kMetaRowBytes,
+                         0) <= kMetaRowsBytesMax,
+      kMetaRowsAreFull);
   for (size_t at = kFirstFunction; at < call.size(); at += kWordsPerFunction) {
     for (const std::string_view name : {call[at], call[kLibraryName]}) {
       Call::require(function_name_error(name).empty(), function_name_error(name));
@@ -366,12 +368,12 @@ void put_library(Call& call) {
   call.reply.ok();
 }
 
-std::string_view take_library_name(std::string_view& source) {
+std::string_view parse_library_name(std::string_view& source) {
   Call::require(source.starts_with("#!"), "ERR Missing library metadata");
-  const Texts words = take_shebang(source, "ERR Invalid library metadata");
+  const Texts words = consume_shebang(source, "ERR Invalid library metadata");
   std::optional<std::string_view> name;
   for (const std::string_view word : std::span(words).subspan(1)) {
-    if (!is_word(word.substr(0, 5), "name=")) {
+    if (!equals_ignore_case(word.substr(0, 5), "name=")) {
       Call::fail("ERR Invalid metadata value given: " + std::string(word));
     }
     Call::require(!name, "ERR Invalid metadata value, name argument was given multiple times");
@@ -383,7 +385,7 @@ std::string_view take_library_name(std::string_view& source) {
   }
   Call::require(name.has_value(), "ERR Library name was not given");
   Call::require(function_name_error(*name).empty(), function_name_error(*name));
-  if (!is_word(words[0], "#!lua")) {
+  if (!equals_ignore_case(words[0], "#!lua")) {
     Call::fail("ERR Engine '" + std::string(words[0].substr(2)) + "' not found");
   }
   return *name;
@@ -394,7 +396,7 @@ std::string_view take_library_name(std::string_view& source) {
 std::string_view add_library(Call& call, std::string_view source, bool replaces,
                              const std::string& quote) {
   std::string_view code = source;
-  const std::string_view name = take_library_name(code);
+  const std::string_view name = parse_library_name(code);
   if (!replaces && CollectionRows(call, MetaRowKind::kFunctions, "l").find(name).has_value()) {
     Call::fail("ERR Library " + quote + std::string(name) + quote + " already exists");
   }
@@ -408,13 +410,13 @@ std::string_view add_library(Call& call, std::string_view source, bool replaces,
   Call::require(!described.empty(), "ERR No functions registered");
   Texts words = {"_library", name, hash, source};
   words.insert(words.end(), described.begin(), described.end());
-  must_change(call, words);
+  run_nested_write_or_fail(call, words);
   return name;
 }
 
 void load_library(Call& call) {
   for (size_t at = 2; at + 1 < call.size(); ++at) {
-    if (!call.is(at, "replace")) {
+    if (!call.is_keyword(at, "replace")) {
       Call::fail("ERR Unknown option given: " + std::string(call[at].substr(0, kShebangBytesMax)));
     }
   }
@@ -436,7 +438,7 @@ void fcall(Call& call) {
       CollectionRows(call, MetaRowKind::kFunctions, "l").find(reader.rest()).value());
   invocation.function = function;
   invocation.source = {words[kLibraryHash], words[kLibrarySource]};
-  take_shebang(invocation.source.code, kSyntaxError);
+  consume_shebang(invocation.source.code, kSyntaxError);
   run_invocation(call, invocation, static_cast<uint8_t>(row->front()));
 }
 
@@ -456,12 +458,13 @@ void describe_library(const Texts& words, bool with_code, ReplyWriter& reply) {
       reply.bulk(words[at + 2].substr(1));
     }
     reply.bulk("flags");
-    const auto has = [&](std::string_view flag) {
+    const auto has_flag = [&](std::string_view flag) {
       return (words[at + 1][0] & script_flag(flag)) != 0;
     };
-    reply.set(static_cast<size_t>(std::count_if(kScriptFlags.begin(), kScriptFlags.end(), has)));
+    reply.set(
+        static_cast<size_t>(std::count_if(kScriptFlags.begin(), kScriptFlags.end(), has_flag)));
     for (const std::string_view flag : kScriptFlags) {
-      if (has(flag)) {
+      if (has_flag(flag)) {
         reply.simple(flag);
       }
     }
@@ -475,16 +478,16 @@ void list_libraries(Call& call) {
   bool with_code = false;
   std::optional<GlobPattern> pattern;
   for (size_t at = 2; at < call.size(); ++at) {
-    if (!with_code && call.is(at, "withcode")) {
+    if (!with_code && call.is_keyword(at, "withcode")) {
       with_code = true;
-    } else if (!pattern.has_value() && call.is(at, "libraryname")) {
+    } else if (!pattern.has_value() && call.is_keyword(at, "libraryname")) {
       Call::require(++at < call.size(), "ERR library name argument was not given");
       pattern.emplace(call, lower_case(call[at]));
     } else {
       Call::fail("ERR Unknown argument " + std::string(call[at].substr(0, kShebangBytesMax)));
     }
   }
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   size_t count = 0;
   for (CollectionRows::Cursor at = CollectionRows(call, MetaRowKind::kFunctions, "l").first();
        at.valid(); at.next()) {
@@ -493,7 +496,7 @@ void list_libraries(Call& call) {
       ++count;
     }
   }
-  call.reply.array_since(mark, count);
+  call.reply.insert_array_header(savepoint, count);
 }
 
 void count_functions(Call& call) {
@@ -516,25 +519,25 @@ void dump_libraries(Call& call) {
        at.valid(); at.next()) {
     Writer(sources).bytes(words_of_library(at.value())[kLibrarySource]);
   }
-  call.reply.bulk(eight_bytes(crc32c(sources)) + sources);
+  call.reply.bulk(encode_u64(crc32c(sources)) + sources);
 }
 
 void restore_libraries(Call& call) {
   constexpr char kDamaged[] = "ERR DUMP payload version or checksum are wrong";
   require_at_most(call, 4);
-  Call::require(
-      call.size() == 3 || call.is(3, "append") || call.is(3, "replace") || call.is(3, "flush"),
-      "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
+  Call::require(call.size() == 3 || call.is_keyword(3, "append") || call.is_keyword(3, "replace") ||
+                    call.is_keyword(3, "flush"),
+                "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
   const std::string_view sources = call[2].substr(std::min(call[2].size(), sizeof(uint64_t)));
-  Call::require(call[2].starts_with(eight_bytes(crc32c(sources))), kDamaged);
+  Call::require(call[2].starts_with(encode_u64(crc32c(sources))), kDamaged);
   interpreter_of(call);
-  if (call.is(3, "flush")) {
-    must_change(call, {"_no_libraries"});
+  if (call.is_keyword(3, "flush")) {
+    run_nested_write_or_fail(call, {"_no_libraries"});
   }
-  for (Reader reader(sources); reader.left() > 0;) {
+  for (Reader reader(sources); reader.remaining() > 0;) {
     const std::string_view source = reader.bytes();
     Call::require(reader.ok(), kDamaged);
-    add_library(call, source, call.is(3, "replace"), "");
+    add_library(call, source, call.is_keyword(3, "replace"), "");
   }
   call.reply.ok();
 }
@@ -549,12 +552,12 @@ constexpr KeyPositions kScriptKeys = {.find = find_script_keys};
 
 constexpr Command kScriptSubcommands[] = {
     {"exists", -3, kNoScript, kNoKey, "scripting", "2.6.0", kLevel1,
-     "Tells which hashes are known.", have_scripts},
+     "Tells which hashes are known.", script_exists},
     {"flush", -2, kManages | kAllKeys | kDangerous, kNoKey, "scripting", "2.6.0", kLevel1,
      "Removes all scripts.", flush_sources<MetaRowKind::kScripts>},
     {"help", 2, kStale, kNoKey, "scripting", "5.0.0", kLevel1, "Shows this text.", help_script},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "2.6.0", kLevel1,
-     "Stops the running script, and undoes it.", kill_nothing},
+     "Stops the running script, and undoes it.", reply_not_busy},
     {"load", 3, kManages | kSpeculative, kNoKey, "scripting", "2.6.0", kLevel1,
      "Stores a script, and returns its hash.", load_script},
 };
@@ -568,7 +571,7 @@ constexpr Command kFunctionSubcommands[] = {
      "Removes all libraries.", flush_sources<MetaRowKind::kFunctions>},
     {"help", 2, kStale, kNoKey, "scripting", "7.0.0", kLevel1, "Shows this text.", help_function},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "7.0.0", kLevel1,
-     "Stops the running function, and undoes it.", kill_nothing},
+     "Stops the running function, and undoes it.", reply_not_busy},
     {"list", -2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", kLevel1,
      "Describes the libraries.", list_libraries},
     {"load", -3, kManages | kAllKeys | kSpeculative, kNoKey, "scripting", "7.0.0", kLevel1,

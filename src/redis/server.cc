@@ -21,7 +21,7 @@ void ping(Call& call) {
 
 void echo(Call& call) { call.reply.bulk(call[1]); }
 
-void tell_time(Call& call) {
+void server_time(Call& call) {
   call.reply.array(2);
   call.reply.bulk(std::to_string(call.now().micros() / 1'000'000));
   call.reply.bulk(std::to_string(call.now().micros() % 1'000'000));
@@ -30,29 +30,29 @@ void tell_time(Call& call) {
 void select_db(Call& call) {
   const int64_t db = call.integer(1);
   Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
-  call.session.db = static_cast<DbIndex>(db);
+  call.context.db = static_cast<DbIndex>(db);
   call.reply.ok();
 }
 
 // Validates the flags of notify-keyspace-events, and returns them in Redis's canonical order.
-std::string normal_events(std::string_view given) {
+std::string normalize_event_flags(std::string_view given) {
   constexpr std::string_view kAll = "g$lshzxetd";
-  const auto has = [&](char flag) { return given.find(flag) != std::string_view::npos; };
+  const auto has_flag = [&](char flag) { return given.find(flag) != std::string_view::npos; };
   Call::require(given.find_first_not_of("Ag$lshzxetdnKE") == std::string_view::npos,
                 "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - "
                 "Invalid event class character. Use 'Ag$lshzxeKEtdn'.");
-  const bool has_all = has('A') || std::all_of(kAll.begin(), kAll.end(), has);
+  const bool has_all = has_flag('A') || std::all_of(kAll.begin(), kAll.end(), has_flag);
   std::string flags = has_all ? "A" : "";
   for (const char flag : std::string_view(has_all ? "nKE" : "g$lshzxetdnKE")) {
-    flags.append(has(flag) ? 1 : 0, flag);
+    flags.append(has_flag(flag) ? 1 : 0, flag);
   }
   return flags;
 }
 
-std::string one_of(Call& call, std::initializer_list<std::string_view> values) {
+std::string require_one_of(Call& call, std::initializer_list<std::string_view> values) {
   std::string listed;
   for (const std::string_view value : values) {
-    if (call.is(2, value)) {
+    if (call.is_keyword(2, value)) {
       return std::string(value);
     }
     listed.append(listed.empty() ? "" : ", ").append(value);
@@ -65,13 +65,13 @@ std::string one_of(Call& call, std::initializer_list<std::string_view> values) {
 void put_setting(Call& call) {
   std::string value;
   if (call[1] == kNotifySetting) {
-    value = normal_events(call[2]);
+    value = normalize_event_flags(call[2]);
   } else if (call[1] == kPopsSetting) {
-    value = one_of(call, {"held", "once"});
+    value = require_one_of(call, {"held", "once"});
   } else {
     Call::require(call[1] == kPolicySetting, kSyntaxError);
-    value = one_of(call, {"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
-                          "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"});
+    value = require_one_of(call, {"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
+                                  "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"});
   }
   CollectionRows(call, MetaRowKind::kSettings).put(call[1], value);
   call.reply.ok();
@@ -91,7 +91,7 @@ constexpr Command kServerCommands[] = {
     {"select", 2, kAlways | kSelectsDb, kNoKey, "connection", "1.0.0", kLevel1,
      "Selects a database, from 0 to 15.", select_db},
     {"time", 1, kAlways, kNoKey, "server", "2.6.0", kLevel1, "Returns the time of the cluster.",
-     tell_time},
+     server_time},
     {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", kLevel1, "", put_setting},
     {"_get", 2, kInternal, kNoKey, "server", "", kLevel1, "", get_setting},
 };

@@ -50,8 +50,8 @@ struct CollectionHeader {
   std::string_view fields = {};
 };
 // Parses the value that is stored under a collection's key. Returns false if it is malformed.
-[[nodiscard]] bool parse_head(std::string_view value, CollectionHeader& head);
-void append_head(const CollectionHeader& head, std::string& out);
+[[nodiscard]] bool parse_header(std::string_view value, CollectionHeader& header);
+void append_header(const CollectionHeader& header, std::string& out);
 
 enum class MetaRowKind : char {
   kSettings = 'c',
@@ -78,7 +78,7 @@ struct KeyEntry {
   uint64_t count = 0;     // the elements of a collection
   bool was_decompressed = false;
   // For a hash, the earliest expiry time of any hash field. Store::put() saves it with the key.
-  Stamp fields_expire = Stamp::never();
+  Stamp field_expiry = Stamp::never();
 };
 
 // The name of the internal command that removes the expired fields of one hash.
@@ -128,7 +128,7 @@ class StoreView {
  public:
   virtual ~StoreView() = default;
   // Looks up a key. Unless `with_value` is true, the value of a string may be left out.
-  [[nodiscard]] virtual KeyEntry find(DbKey at, bool with_value) const = 0;
+  [[nodiscard]] virtual KeyEntry find(DbKey key, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
   // Returns the prefix of the database's keys in table(). Each key is stored under this prefix
   // followed by its name. A scan of the table also finds keys that have expired but are not yet
@@ -153,22 +153,22 @@ class Store : public StoreView {
   // Creates or replaces a key. If this overwrites a collection with anything but an update of that
   // same collection, its elements are removed. Fails if the value violates a unique index.
   // REQUIRES: the value does not point into table().
-  [[nodiscard]] virtual Status put(DbKey at, const KeyEntry& key) = 0;
+  [[nodiscard]] virtual Status put(DbKey db_key, const KeyEntry& key) = 0;
   // Applies the patches in order, as one change that keeps the TTL. A missing key counts as an
   // empty string. Fails like put(). REQUIRES: the key is no collection, and the bytes of the
   // patches do not point into table().
-  [[nodiscard]] virtual Status patch(DbKey at, StringPatches patches) = 0;
+  [[nodiscard]] virtual Status patch(DbKey key, StringPatches patches) = 0;
   // Deletes a key. REQUIRES: the key exists. A collection's elements are separate records (rows),
   // and `keeps_rows` leaves them in place. The caller, RENAME, must then store the key's value
   // under another key.
-  virtual void remove(DbKey at, bool keeps_rows) = 0;
+  virtual void remove(DbKey key, bool keeps_rows) = 0;
   // Sets the expiry time of a key. REQUIRES: the key exists, and `expires` is in the future.
-  virtual void expire(DbKey at, Stamp expires) = 0;
-  // Writes a row: a collection element or a metadata record. `place` is its position in table().
-  // REQUIRES: the table has not changed since `place` was obtained.
-  virtual void put_row(const state::Table::LookupHint& place, std::string_view value) = 0;
+  virtual void expire(DbKey key, Stamp expires) = 0;
+  // Writes a row: a collection element or a metadata record. `hint` is its position in table().
+  // REQUIRES: the table has not changed since `hint` was obtained.
+  virtual void put_row(const state::Table::LookupHint& hint, std::string_view value) = 0;
   // REQUIRES: the row exists.
-  virtual void erase_row(const state::Table::LookupHint& place) = 0;
+  virtual void erase_row(const state::Table::LookupHint& hint) = 0;
   // These change many rows at once; see Table::insert_all().
   virtual void insert_rows(std::span<const state::Table::Entry> rows) = 0;
   virtual void erase_rows(std::span<const state::Table::Cursor> rows) = 0;

@@ -52,15 +52,16 @@ class KvOptionParser {
   }
 
   bool parse_flag(std::string_view word) {
-    if (is_word(word, "nx") && accepts_condition(KvCommandOptions::kIfAbsent)) {
+    if (equals_ignore_case(word, "nx") && accepts_condition(KvCommandOptions::kIfAbsent)) {
       options_.condition = {WriteCondition::Kind::kAbsent};
-    } else if (is_word(word, "xx") && accepts_condition(KvCommandOptions::kIfMatches)) {
+    } else if (equals_ignore_case(word, "xx") && accepts_condition(KvCommandOptions::kIfMatches)) {
       options_.condition = {WriteCondition::Kind::kPresent};
-    } else if (is_word(word, "keepttl") && accepts_ttl()) {
+    } else if (equals_ignore_case(word, "keepttl") && accepts_ttl()) {
       options_.ttl = {RequestedTtl::Kind::kKeep};
-    } else if (is_word(word, "get") && (accepted_ & KvCommandOptions::kPrevious) != 0) {
+    } else if (equals_ignore_case(word, "get") && (accepted_ & KvCommandOptions::kPrevious) != 0) {
       options_.with_previous = true;
-    } else if (is_word(word, "novalue") && (accepted_ & KvCommandOptions::kNoValue) != 0) {
+    } else if (equals_ignore_case(word, "novalue") &&
+               (accepted_ & KvCommandOptions::kNoValue) != 0) {
       options_.with_value = false;
     } else {
       return false;
@@ -70,7 +71,7 @@ class KvOptionParser {
 
   bool parse_pair(std::string_view word, std::string_view operand) {
     for (const TtlOption& option : kTtlOptions) {
-      if (is_word(word, option.word) && accepts_ttl()) {
+      if (equals_ignore_case(word, option.word) && accepts_ttl()) {
         parse_ttl(option, operand);
         return true;
       }
@@ -78,18 +79,18 @@ class KvOptionParser {
     if (!accepts_condition(KvCommandOptions::kIfMatches)) {
       return false;
     }
-    if (is_word(word, "ifvalue")) {
+    if (equals_ignore_case(word, "ifvalue")) {
       options_.condition = {.kind = WriteCondition::Kind::kValue, .value = operand};
       return true;
     }
-    if (is_word(word, "ifversion")) {
+    if (equals_ignore_case(word, "ifversion")) {
       options_.condition = {WriteCondition::Kind::kVersion};
-    } else if (is_word(word, "ifrevision")) {
+    } else if (equals_ignore_case(word, "ifrevision")) {
       options_.condition = {WriteCondition::Kind::kModified};
     } else {
       return false;
     }
-    if (!read_whole(operand, options_.condition.number)) {
+    if (!parse_whole_number(operand, options_.condition.number)) {
       number_error_ = kNotAnInteger;
     }
     return true;
@@ -100,7 +101,7 @@ class KvOptionParser {
         option.kind == RequestedTtl::Kind::kRelative ? limits::kTtlMillisMax : kExpiryMillisMax;
     options_.ttl.kind = option.kind;
     int64_t number = 0;
-    if (!state::parse_whole(operand, number)) {
+    if (!state::parse_int64(operand, number)) {
       number_error_ = kNotAnInteger;
     } else if (number <= 0 || number > millis_max / option.unit_millis) {
       number_error_ = "ERR invalid expire time in '" + lower_case(arguments_[0]) + "' command";
@@ -118,8 +119,8 @@ class KvOptionParser {
 }  // namespace
 
 Status WriteCondition::check(const KeyEntry& key) const {
-  const auto require = [&key](bool holds, const char* mismatch) {
-    if (holds) {
+  const auto require = [&key](bool condition, const char* mismatch) {
+    if (condition) {
       return Status::success();
     }
     return Status(Code::kPreconditionFailed, key.found ? mismatch : "the key does not exist");
@@ -156,7 +157,7 @@ std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,
 
 std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvCommandOptions& options) {
   uint64_t count = 0;
-  if (!read_whole(arguments[1], count) || count == 0) {
+  if (!parse_whole_number(arguments[1], count) || count == 0) {
     return kNotAnInteger;
   }
   if (count > (arguments.size() - 2) / 2) {
@@ -168,12 +169,12 @@ std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvCommandOption
 }
 
 std::string parse_kv_mtouch(Arguments arguments, RequestedTtl& ttl) {
-  if (is_word(arguments[1], "persist")) {
+  if (equals_ignore_case(arguments[1], "persist")) {
     ttl = {};
     return {};
   }
   ttl.kind = RequestedTtl::Kind::kRelative;
-  if (!read_whole(arguments[1], ttl.millis) || ttl.millis <= 0 ||
+  if (!parse_whole_number(arguments[1], ttl.millis) || ttl.millis <= 0 ||
       ttl.millis > limits::kTtlMillisMax) {
     return kNotAnInteger;
   }

@@ -31,8 +31,8 @@ void run_acl_cat(Client& client, Arguments arguments, ReplyWriter& reply) {
   } else if (arguments.size() == 2) {
     reply.array(std::size(kCategories));
     std::ranges::for_each(kCategories, [&reply](std::string_view name) { reply.bulk(name); });
-  } else if (std::ranges::any_of(kCategories,
-                                 [&](auto name) { return is_word(arguments[2], name); })) {
+  } else if (std::ranges::any_of(
+                 kCategories, [&](auto name) { return equals_ignore_case(arguments[2], name); })) {
     const std::string_view words[] = {"command", "list", "filterby", "aclcat", arguments[2]};
     run_command_list(client, words, reply);
   } else {
@@ -64,7 +64,7 @@ void run_acl_genpass(Client&, Arguments arguments, ReplyWriter& reply) {
 // "default", which has all rights.
 void read_users(const ReplyTarget& target, OnUsers done, Users users = {}) {
   Context& context = target.client().context();
-  if (context.gate == nullptr) {
+  if (context.authenticator == nullptr) {
     users.emplace_back().name = listener::Credentials::kDefaultUser;
     users.back().grants.emplace_back().rights = rights::kAll;
     return done(users);
@@ -102,7 +102,7 @@ struct AclRules {
   std::string commands;
 };
 
-AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
+AclRules acl_rules_of(const meta::Principal& user, const std::string& keyspace) {
   AclRules rules;
   uint8_t all_rights = 0;
   uint8_t denied = 0;
@@ -112,15 +112,15 @@ AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
         (grant.service != state::ServiceId::kKv || (scope != "*" && scope != keyspace))) {
       continue;
     }
-    const std::string space = rules.keys.empty() ? "" : " ";
+    const std::string separator = rules.keys.empty() ? "" : " ";
     std::string_view access = "~";
     if ((grant.rights & rights::kWrite) == 0) {
       access = "%R~";
     } else if ((grant.rights & rights::kRead) == 0) {
       access = "%W~";
     }
-    rules.keys += space + std::string(access) + grant.prefix + "*";
-    rules.channels += space + "&" + grant.prefix + "*";
+    rules.keys += separator + std::string(access) + grant.prefix + "*";
+    rules.channels += separator + "&" + grant.prefix + "*";
     all_rights |= grant.rights;
     denied |= grant.denied;
   }
@@ -143,12 +143,12 @@ AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
 
 template <bool kWithRules>
 void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   read_users(target, [target](const Users& users) {
     target.finish([&](ReplyWriter& reply) {
       reply.array(users.size());
       for (const meta::Principal& user : users) {
-        const AclRules rules = rules_in(user, target.client().scope().keyspace_name());
+        const AclRules rules = acl_rules_of(user, target.client().login().keyspace_name());
         std::string patterns;
         if (!rules.keys.empty()) {
           patterns = rules.keys + " " + rules.channels + " ";
@@ -165,14 +165,14 @@ void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
 }
 
 void start_acl_getuser(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   read_users(target, [target, name = std::string(arguments[2])](const Users& users) {
     target.finish([&](ReplyWriter& reply) {
       const meta::Principal* const user = find_user(users, name);
       if (user == nullptr) {
         return reply.null();
       }
-      const AclRules rules = rules_in(*user, target.client().scope().keyspace_name());
+      const AclRules rules = acl_rules_of(*user, target.client().login().keyspace_name());
       reply.map(6);
       reply.bulk("flags");
       reply.set(1);
@@ -194,10 +194,10 @@ void start_acl_getuser(Client& client, Arguments arguments, ReplyTicket ticket) 
 bool admit_user_change(const ReplyTarget& target) {
   const Context& context = target.client().context();
   Status status;
-  if (context.gate == nullptr || !context.put_user) {
+  if (context.authenticator == nullptr || !context.put_user) {
     status = Status(Code::kInvalidArgument, "users can only be changed if access.control is on");
   } else {
-    status = context.gate->may_change();
+    status = context.authenticator->check_config_change_allowed();
   }
   if (!status.ok()) {
     target.fail(status);
@@ -259,20 +259,20 @@ struct AclChange {
   // one.
   [[nodiscard]] Result<std::vector<meta::Grant>> grants(const meta::Principal* before,
                                                         const std::string& keyspace) const {
-    const auto wrong = [](const char* text) { return Status(Code::kInvalidArgument, text); };
+    const auto invalid = [](const char* text) { return Status(Code::kInvalidArgument, text); };
     if (before != nullptr && !resets) {
       if (!resets_password || password.empty() || !prefixes.empty() || !channel_prefixes.empty() ||
           granted != 0 || denied != 0) {
-        return wrong(
+        return invalid(
             "the rules for an existing user must begin with 'reset', or be 'resetpass >PASSWORD'");
       }
       return before->grants;
     }
     if (!is_on || password.empty()) {
-      return wrong("a user must be enabled with the rule 'on', and must have a password");
+      return invalid("a user must be enabled with the rule 'on', and must have a password");
     }
     if (!channel_prefixes.empty() && channel_prefixes != prefixes) {
-      return wrong("the channel patterns must be the same as the key patterns");
+      return invalid("the channel patterns must be the same as the key patterns");
     }
     std::vector<meta::Grant> all;
     for (const std::string& prefix : granted == 0 ? std::set<std::string>() : prefixes) {
@@ -283,7 +283,7 @@ struct AclChange {
 };
 
 void start_acl_setuser(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   AclChange change;
   for (const std::string_view rule : arguments.subspan(3)) {
     if (!change.add(rule)) {
@@ -298,7 +298,7 @@ void start_acl_setuser(Client& client, Arguments arguments, ReplyTicket ticket) 
   }
   read_users(target, [target, change, name = std::string(arguments[2])](const Users& users) {
     const auto grants =
-        change.grants(find_user(users, name), target.client().scope().keyspace_name());
+        change.grants(find_user(users, name), target.client().login().keyspace_name());
     if (!grants.ok()) {
       return target.fail(grants.status());
     }
@@ -332,9 +332,9 @@ void delete_users(const ReplyTarget& target, std::vector<std::string> names, int
 }
 
 void start_acl_deluser(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   // Without access control, there is no user but "default".
-  if (client.context().gate == nullptr &&
+  if (client.context().authenticator == nullptr &&
       std::ranges::count(arguments, std::string_view("default")) == 0) {
     target.finish([](ReplyWriter& reply) { reply.integer(0); });
   } else if (admit_user_change(target)) {
@@ -369,6 +369,6 @@ constexpr CommandSpec kAclCommands[] = {
 
 }  // namespace
 
-std::span<const CommandSpec> acl_rows() { return kAclCommands; }
+std::span<const CommandSpec> acl_specs() { return kAclCommands; }
 
 }  // namespace quorate::resp

@@ -36,7 +36,7 @@ void run_role(Client& client, Arguments, ReplyWriter& reply) {
 // Only REPLICAOF NO ONE is supported, and it changes nothing. It succeeds if this node can reach a
 // majority, because such a node already presents itself as a Redis master.
 void run_replicaof(Client& client, Arguments arguments, ReplyWriter& reply) {
-  if (!is_word(arguments[1], "no") || !is_word(arguments[2], "one")) {
+  if (!equals_ignore_case(arguments[1], "no") || !equals_ignore_case(arguments[2], "one")) {
     reply.error("ERR a node cannot be a replica of Redis; use quorate kv import --follow");
   } else if (!client.context().has_majority(client.keyspace())) {
     reply.error("ERR this node cannot be a master, because it cannot reach a majority");
@@ -52,14 +52,14 @@ void run_debug(Client&, Arguments, ReplyWriter& reply) {
 // Returns how many followers are guaranteed to have each acknowledged write: a majority minus the
 // leader. If the Raft groups differ in size, the smallest group counts.
 int64_t followers_with_writes(Client& client) {
-  size_t least = SIZE_MAX;
+  size_t minimum = SIZE_MAX;
   for (const SlotRangeView& slots : client.context().topology.view().slots) {
-    least = std::min(least, (slots.others.size() + 1) / 2);
+    minimum = std::min(minimum, (slots.followers.size() + 1) / 2);
   }
-  if (least == SIZE_MAX) {
+  if (minimum == SIZE_MAX) {
     return 0;
   }
-  return static_cast<int64_t>(least);
+  return static_cast<int64_t>(minimum);
 }
 
 std::string_view wait_timeout_error(std::string_view word) {
@@ -127,12 +127,12 @@ struct ConfigParameter {
   int64_t max = INT64_MAX;
 };
 
-constexpr ConfigParameter ignored(std::string_view name, std::string_view first,
-                                  std::string_view old_name = {}) {
+constexpr ConfigParameter ignored_parameter(std::string_view name, std::string_view first,
+                                            std::string_view old_name = {}) {
   return {name, SettingKind::kIgnored, first, nullptr, old_name};
 }
 
-constexpr ConfigParameter fixed(std::string_view name, std::string (*value)(Client& it)) {
+constexpr ConfigParameter fixed_parameter(std::string_view name, std::string (*value)(Client& it)) {
   return {name, SettingKind::kFixed, {}, value};
 }
 
@@ -141,19 +141,20 @@ constexpr Duration kNeverSlow = Duration::nanos(INT64_MAX);
 constexpr ConfigParameter kSettings[] = {
     {"appendfsync", SettingKind::kFixed, "always"},
     {"appendonly", SettingKind::kFixed, "yes"},
-    fixed("cluster-enabled",
-          [](Client& it) {
-            return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
-          }),
+    fixed_parameter("cluster-enabled",
+                    [](Client& it) {
+                      return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
+                    }),
     {"databases", SettingKind::kFixed, "16"},
-    ignored("hash-max-listpack-entries", "128", "hash-max-ziplist-entries"),
-    ignored("hash-max-listpack-value", "64", "hash-max-ziplist-value"),
-    ignored("hll-sparse-max-bytes", "3000"),
+    ignored_parameter("hash-max-listpack-entries", "128", "hash-max-ziplist-entries"),
+    ignored_parameter("hash-max-listpack-value", "64", "hash-max-ziplist-value"),
+    ignored_parameter("hll-sparse-max-bytes", "3000"),
     {"latency-monitor-threshold", SettingKind::kFixed, "0"},
-    ignored("list-compress-depth", "0"),
-    ignored("list-max-listpack-size", "-2", "list-max-ziplist-size"),
-    fixed("maxclients",
-          [](Client& it) { return std::to_string(it.context().server.connections_max()); }),
+    ignored_parameter("list-compress-depth", "0"),
+    ignored_parameter("list-max-listpack-size", "-2", "list-max-ziplist-size"),
+    fixed_parameter(
+        "maxclients",
+        [](Client& it) { return std::to_string(it.context().server.connections_max()); }),
     {"maxmemory",
      SettingKind::kMemory,
      {},
@@ -161,21 +162,22 @@ constexpr ConfigParameter kSettings[] = {
     {redis::kPolicySetting, SettingKind::kKeyspace, "noeviction"},
     {redis::kNotifySetting, SettingKind::kKeyspace},
     {redis::kPopsSetting, SettingKind::kKeyspace, "held"},
-    fixed("proto-max-bulk-len", [](Client&) { return std::to_string(limits::kValueBytesMax); }),
+    fixed_parameter("proto-max-bulk-len",
+                    [](Client&) { return std::to_string(limits::kValueBytesMax); }),
     {"save", SettingKind::kFixed},
-    ignored("set-max-intset-entries", "512"),
-    ignored("set-max-listpack-entries", "128"),
-    ignored("set-max-listpack-value", "64"),
+    ignored_parameter("set-max-intset-entries", "512"),
+    ignored_parameter("set-max-listpack-entries", "128"),
+    ignored_parameter("set-max-listpack-value", "64"),
     {.name = "slowlog-log-slower-than",
      .kind = SettingKind::kNode,
      .value =
          [](Client& it) {
-           const Duration after = it.context().slow_after;
+           const Duration after = it.context().slow_threshold;
            return std::to_string(after == kNeverSlow ? -1 : after.micros());
          },
      .set =
          [](Context& context, int64_t micros) {
-           context.slow_after = micros < 0 ? kNeverSlow : Duration::micros(micros);
+           context.slow_threshold = micros < 0 ? kNeverSlow : Duration::micros(micros);
          },
      .min = -1,
      .max = INT64_MAX / 1'000},
@@ -185,27 +187,29 @@ constexpr ConfigParameter kSettings[] = {
      .set = [](Context& context,
                int64_t size) { context.slow_log.set_size_max(static_cast<size_t>(size)); },
      .max = SlowLog::kEntriesMax},
-    ignored("stream-node-max-bytes", "4096"),
-    ignored("stream-node-max-entries", "100"),
-    fixed("timeout",
-          [](Client& it) { return std::to_string(it.context().idle_timeout.millis() / 1'000); }),
+    ignored_parameter("stream-node-max-bytes", "4096"),
+    ignored_parameter("stream-node-max-entries", "100"),
+    fixed_parameter(
+        "timeout",
+        [](Client& it) { return std::to_string(it.context().idle_timeout.millis() / 1'000); }),
     {.name = "tracking-table-max-keys",
      .kind = SettingKind::kNode,
      .value = [](Client& it) { return std::to_string(it.context().tracking.keys_max()); },
      .set = [](Context& context,
                int64_t count) { context.tracking.set_keys_max(static_cast<size_t>(count)); }},
-    ignored("zset-max-listpack-entries", "128", "zset-max-ziplist-entries"),
-    ignored("zset-max-listpack-value", "64", "zset-max-ziplist-value"),
+    ignored_parameter("zset-max-listpack-entries", "128", "zset-max-ziplist-entries"),
+    ignored_parameter("zset-max-listpack-value", "64", "zset-max-ziplist-value"),
 };
 
 const ConfigParameter* find_setting(std::string_view name) {
   const auto* const found = std::ranges::find_if(kSettings, [name](const ConfigParameter& each) {
-    return is_word(name, each.name) || (!name.empty() && is_word(name, each.old_name));
+    return equals_ignore_case(name, each.name) ||
+           (!name.empty() && equals_ignore_case(name, each.old_name));
   });
   return found == std::end(kSettings) ? nullptr : found;
 }
 
-std::string value_here(Client& client, const ConfigParameter& setting) {
+std::string local_value(Client& client, const ConfigParameter& setting) {
   const auto& changed = client.context().ignored_settings;
   if (setting.value != nullptr) {
     return setting.value(client);
@@ -224,17 +228,17 @@ std::optional<uint64_t> parse_memory(std::string_view text) {
   const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
   uint64_t number = 0;
   for (const auto& [unit, bytes] : kMemoryUnits) {
-    if (is_word(text.substr(digits), unit) && read_whole(text.substr(0, digits), number) &&
-        number <= UINT64_MAX / bytes) {
+    if (equals_ignore_case(text.substr(digits), unit) &&
+        parse_whole_number(text.substr(0, digits), number) && number <= UINT64_MAX / bytes) {
       return number * bytes;
     }
   }
   return std::nullopt;
 }
 
-std::string set_failure(std::string_view name, std::string_view why) {
+std::string config_set_error(std::string_view name, std::string_view reason) {
   return "ERR CONFIG SET failed (possibly related to argument '" + std::string(name) + "') - " +
-         std::string(why);
+         std::string(reason);
 }
 
 // One setting in a CONFIG GET or CONFIG SET, with its value. Settings that are stored in Raft
@@ -246,50 +250,50 @@ struct SettingValue {
 };
 using Listing = std::vector<SettingValue>;
 
-size_t next_of_keyspace(const Listing& all, size_t at) {
-  while (at < all.size() && all[at].setting->kind != SettingKind::kKeyspace) {
+size_t next_keyspace_setting(const Listing& listing, size_t at) {
+  while (at < listing.size() && listing[at].setting->kind != SettingKind::kKeyspace) {
     ++at;
   }
   return at;
 }
 
-void get_settings(const ReplyTarget& target, Listing all, size_t from) {
-  const size_t at = next_of_keyspace(all, from);
-  if (at == all.size()) {
-    return target.finish([&all](ReplyWriter& reply) {
-      reply.map(all.size());
-      std::ranges::for_each(all,
+void get_settings(const ReplyTarget& target, Listing listing, size_t from) {
+  const size_t at = next_keyspace_setting(listing, from);
+  if (at == listing.size()) {
+    return target.finish([&listing](ReplyWriter& reply) {
+      reply.map(listing.size());
+      std::ranges::for_each(listing,
                             [&](const SettingValue& each) { reply.field(each.name, each.value); });
     });
   }
-  read_setting(target.client(), all[at].name,
-               [target, all, at](const Status& status, std::string_view value) mutable {
+  read_setting(target.client(), listing[at].name,
+               [target, listing, at](const Status& status, std::string_view value) mutable {
                  if (!status.ok()) {
                    return target.fail(status);
                  }
-                 all[at].value = value;
-                 get_settings(target, std::move(all), at + 1);
+                 listing[at].value = value;
+                 get_settings(target, std::move(listing), at + 1);
                });
 }
 
-void set_settings(const ReplyTarget& target, const Listing& all, size_t from) {
-  if (const size_t at = next_of_keyspace(all, from); at < all.size()) {
-    const std::string_view words[] = {"_set", all[at].name, all[at].value};
+void set_settings(const ReplyTarget& target, const Listing& listing, size_t from) {
+  if (const size_t at = next_keyspace_setting(listing, from); at < listing.size()) {
+    const std::string_view words[] = {"_set", listing[at].name, listing[at].value};
     Client& client = target.client();
-    return client.run_in(
+    return client.run_in_groups(
         client.context().kv.groups_of(client.keyspace(), {}), words,
-        [target, all, at](const Status& status, std::string_view bytes) {
+        [target, listing, at](const Status& status, std::string_view bytes) {
           if (!status.ok()) {
             target.fail(status);
           } else if (bytes.starts_with('-')) {
             target.finish([bytes](ReplyWriter& reply) { reply.out().append(bytes); });
           } else {
-            set_settings(target, all, at + 1);
+            set_settings(target, listing, at + 1);
           }
         });
   }
   Context& context = target.client().context();
-  for (const SettingValue& each : all) {
+  for (const SettingValue& each : listing) {
     int64_t number = 0;
     if (each.setting->kind == SettingKind::kIgnored && parse_integer(each.value, number)) {
       context.ignored_settings[each.name] = number;
@@ -302,18 +306,18 @@ void set_settings(const ReplyTarget& target, const Listing& all, size_t from) {
 
 // Changes the memory limit before the other settings. If the node refuses the limit, the CONFIG SET
 // then fails without having changed anything.
-void set_memory_and_settings(const ReplyTarget& target, const Listing& all) {
+void set_memory_and_settings(const ReplyTarget& target, const Listing& listing) {
   const auto memory = std::ranges::find_if(
-      all, [](const SettingValue& each) { return each.setting->kind == SettingKind::kMemory; });
+      listing, [](const SettingValue& each) { return each.setting->kind == SettingKind::kMemory; });
   const SetMemoryLimitCallback& set_limit = target.client().context().set_memory_limit;
-  if (memory == all.end() || !set_limit) {
-    return set_settings(target, all, 0);
+  if (memory == listing.end() || !set_limit) {
+    return set_settings(target, listing, 0);
   }
-  set_limit(*parse_memory(memory->value), [target, all](const Status& status) {
+  set_limit(*parse_memory(memory->value), [target, listing](const Status& status) {
     if (status.ok()) {
-      set_settings(target, all, 0);
+      set_settings(target, listing, 0);
     } else if (status.code() == Code::kInvalidArgument) {
-      target.fail(set_failure("maxmemory", status.message()));
+      target.fail(config_set_error("maxmemory", status.message()));
     } else {
       target.fail(status);
     }
@@ -326,7 +330,7 @@ std::string_view value_error(Client& client, const ConfigParameter& setting,
   int64_t number = 0;
   const bool is_memory = setting.kind == SettingKind::kMemory;
   if (setting.kind == SettingKind::kFixed || (is_memory && !client.context().set_memory_limit)) {
-    if (value_here(client, setting) == value) {
+    if (local_value(client, setting) == value) {
       return "";
     }
     return "can't set immutable config";
@@ -337,7 +341,7 @@ std::string_view value_error(Client& client, const ConfigParameter& setting,
   if (!is_memory && setting.kind != SettingKind::kKeyspace && !parse_integer(value, number)) {
     return "argument couldn't be parsed into an integer";
   }
-  if ((is_memory || setting.kind == SettingKind::kNode) && !client.scope().administers()) {
+  if ((is_memory || setting.kind == SettingKind::kNode) && !client.login().is_admin()) {
     return "only administrators of the cluster may change this setting";
   }
   if (setting.kind == SettingKind::kNode && (number < setting.min || number > setting.max)) {
@@ -353,8 +357,8 @@ std::string_view value_error(Client& client, const ConfigParameter& setting,
 // and client libraries read some settings when they connect.
 void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
   constexpr size_t kPatternsMax = 256;
-  const ReplyTarget target = place_of(client, ticket);
-  if (!client.scope().has_grant()) {
+  const ReplyTarget target = reply_target_of(client, ticket);
+  if (!client.login().has_grant()) {
     return target.fail("NOPERM this user has no rights in the keyspace");
   }
   std::vector<Glob> patterns;
@@ -370,7 +374,7 @@ void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
     for (const std::string_view name : {setting.name, setting.old_name}) {
       const auto matches = [name](const Glob& pattern) { return pattern.matches(name); };
       if (!name.empty() && std::ranges::any_of(patterns, matches)) {
-        found.push_back({&setting, name, value_here(client, setting)});
+        found.push_back({&setting, name, local_value(client, setting)});
       }
     }
   }
@@ -378,14 +382,14 @@ void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
 }
 
 void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
-  if (!client.scope().may(rights::kAdmin, "")) {
+  const ReplyTarget target = reply_target_of(client, ticket);
+  if (!client.login().has_rights(rights::kAdmin, "")) {
     return target.fail("NOPERM only administrators of the keyspace may use this command");
   }
   if (arguments.size() % 2 != 0) {
     return target.fail("ERR wrong number of arguments for 'config|set' command");
   }
-  Listing all;
+  Listing listing;
   for (size_t at = 2; at < arguments.size(); at += 2) {
     const ConfigParameter* const setting = find_setting(arguments[at]);
     const std::string name(arguments[at].substr(0, 128));
@@ -393,26 +397,27 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
       return target.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
                          "'");
     }
-    const bool is_twice = std::ranges::find(all, setting, &SettingValue::setting) != all.end();
-    const std::string why(is_twice ? "duplicate parameter"
-                                   : value_error(client, *setting, arguments[at + 1]));
-    if (!why.empty()) {
-      return target.fail(set_failure(name, why));
+    const bool is_duplicate =
+        std::ranges::find(listing, setting, &SettingValue::setting) != listing.end();
+    const std::string reason(is_duplicate ? "duplicate parameter"
+                                          : value_error(client, *setting, arguments[at + 1]));
+    if (!reason.empty()) {
+      return target.fail(config_set_error(name, reason));
     }
-    if (const std::string error = client.scope().trust_error(); !error.empty()) {
+    if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
       return target.fail(error);
     }
-    all.push_back({setting, setting->name, std::string(arguments[at + 1])});
+    listing.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }
-  for (const SettingValue& listed : all) {
+  for (const SettingValue& listed : listing) {
     client.audit("config|set " + std::string(listed.name), "asked");
   }
-  set_memory_and_settings(target, all);
+  set_memory_and_settings(target, listing);
 }
 
 void run_config_resetstat(Client& client, Arguments, ReplyWriter& reply) {
   Context& context = client.context();
-  context.commands = context.errors = context.reads_here = 0;
+  context.commands = context.errors = context.local_reads = 0;
   context.lookups = {};
   context.errors_by_code.clear();
   if (context.process_stats) {
@@ -420,7 +425,7 @@ void run_config_resetstat(Client& client, Arguments, ReplyWriter& reply) {
   } else {
     context.stats_at_reset = ProcessStats();
   }
-  context.table.forget_counts();
+  context.table.reset_counts();
   reply.ok();
 }
 
@@ -430,8 +435,8 @@ void run_config_rewrite(Client&, Arguments, ReplyWriter& reply) {
 
 // ---- features that we do not have, but that monitoring tools query ------------------------------
 
-void run_nothing(Client&, Arguments, ReplyWriter& reply) { reply.array(0); }
-void run_zero(Client&, Arguments, ReplyWriter& reply) { reply.integer(0); }
+void run_empty_array(Client&, Arguments, ReplyWriter& reply) { reply.array(0); }
+void run_reply_zero(Client&, Arguments, ReplyWriter& reply) { reply.integer(0); }
 
 // Every acknowledged write is on disk, so the time of the last save is now.
 void run_lastsave(Client& client, Arguments, ReplyWriter& reply) {
@@ -439,7 +444,8 @@ void run_lastsave(Client& client, Arguments, ReplyWriter& reply) {
 }
 
 constexpr CommandSpec kModuleRows[] = {
-    {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.", run_nothing},
+    {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.",
+     run_empty_array},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
@@ -451,12 +457,13 @@ constexpr CommandSpec kMemoryRows[] = {
 
 constexpr CommandSpec kLatencyRows[] = {
     {"latest", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13",
-     "Always returns an empty list. Use the metrics instead.", run_nothing},
+     "Always returns an empty list. Use the metrics instead.", run_empty_array},
     {"history", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns an empty list.",
-     run_nothing},
+     run_empty_array},
     {"histogram", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "7.0.0",
      "Returns the latency histogram of each command.", run_latency_histogram},
-    {"reset", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.", run_zero},
+    {"reset", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.",
+     run_reply_zero},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.", run_help},
 };
 
@@ -528,15 +535,15 @@ constexpr CommandSpec kAdministrationCommands[] = {
 void read_setting(Client& client, std::string_view name,
                   UniqueFunction<void(const Status&, std::string_view value)> done) {
   const std::string_view words[] = {"_get", name};
-  client.run_in({client.context().kv.group_of_slot(client.keyspace(), 0)}, words,
-                [first = find_setting(name)->first, done = std::move(done)](
-                    const Status& status, std::string_view bulk) mutable {
-                  const std::string_view rest = bulk.substr(bulk.find('\n') + 1);
-                  const std::string_view value = rest.substr(0, rest.find('\r'));
-                  done(status, value.empty() ? first : value);
-                });
+  client.run_in_groups({client.context().kv.group_of_slot(client.keyspace(), 0)}, words,
+                       [first = find_setting(name)->first, done = std::move(done)](
+                           const Status& status, std::string_view bulk) mutable {
+                         const std::string_view rest = bulk.substr(bulk.find('\n') + 1);
+                         const std::string_view value = rest.substr(0, rest.find('\r'));
+                         done(status, value.empty() ? first : value);
+                       });
 }
 
-std::span<const CommandSpec> server_rows() { return kAdministrationCommands; }
+std::span<const CommandSpec> server_specs() { return kAdministrationCommands; }
 
 }  // namespace quorate::resp

@@ -51,22 +51,22 @@ struct Backend {
   kv::Keyspaces& keyspaces;
   const env::Clock& clock;
   env::Timer& timer;
-  listener::Authenticator* gate = nullptr;  // null if access control is off
-  LargeReplies* large_replies = nullptr;    // if null, reads have the reply limit of writes
-  Duration idle_timeout = {};               // for connections; zero means no timeout
+  listener::Authenticator* authenticator = nullptr;  // null if access control is off
+  LargeReplies* large_replies = nullptr;  // if null, reads have the reply limit of writes
+  Duration idle_timeout = {};             // for connections; zero means no timeout
   // Called when subscribers were disconnected because they would have missed messages. May be
   // empty.
-  std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
+  std::function<void(size_t count, std::string_view reason)> on_subscribers_dropped = {};
   // True on the Sentinel port, which has no data commands, and whose channels are local to the
   // node.
   bool is_sentinel = false;
-  // For SLOWLOG: on_slow is called for each request that took at least `slow_after`. It gets the
-  // encoded commands (redis::append_command), of which the group has run the first `count`.
-  Duration slow_after = Duration::millis(10);
+  // For SLOWLOG: on_slow is called for each request that took at least `slow_threshold`. It gets
+  // the encoded commands (redis::append_command), of which the group has run the first `count`.
+  Duration slow_threshold = Duration::millis(10);
   std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
   // Called when a request has failed for a temporary cause; see
-  // node::RequestDispatcher::note_timeout(). May be empty.
-  using OnTimeout = std::function<void(GroupId group, Instant begun, const Caller* caller,
+  // node::RequestDispatcher::report_timeout(). May be empty.
+  using OnTimeout = std::function<void(GroupId group, Instant started_at, const Caller* caller,
                                        bool may_be_self_inflicted)>;
   OnTimeout on_timeout = {};
   // Called before the reply to a write is sent, so that CLIENT TRACKING with NOLOOP can recognize

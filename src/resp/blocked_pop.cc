@@ -53,18 +53,18 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   redis::append_command(arguments, words_);
   slot_ = slot;
   started_at_ = deps_.backend.clock.now();
-  positions_ = deps_.queues.join(*this, deps_.scope.database(), uses);
+  positions_ = deps_.queues.join(*this, deps_.login.database(), uses);
   // The Raft group keeps a popped element until the pop is acknowledged. A connection's pop ids
   // form a series, in which each pop acknowledges the previous one. But a pipelining client may not
   // have received the previous reply yet. In that case, start a new series.
-  if (!deps_.connection.has_delivered(deps_.history.last_reply_end) &&
+  if (!deps_.connection.has_delivered(deps_.pop_state.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
-    ++deps_.history.series;
+    ++deps_.pop_state.series;
   }
   if (is_behind_waiting_command()) {
     return send(AttemptKind::kProbe);
   }
-  send(deps_.history.last_was_immediate ? AttemptKind::kWrite : AttemptKind::kQuery);
+  send(deps_.pop_state.last_was_immediate ? AttemptKind::kWrite : AttemptKind::kQuery);
 }
 
 bool BlockedPop::is_behind_waiting_command() const {
@@ -86,8 +86,8 @@ void BlockedPop::pop_after_earlier_commands(Revision revision) {
   };
   const auto pop = [pending = std::make_shared<DeferredAttempt>(
                         DeferredAttempt{deps_.connection.shared_from_this(), shared_from_this()})] {
-    if (const DeferredAttempt taken = std::exchange(*pending, {}); taken.self != nullptr) {
-      taken.self->send(AttemptKind::kWrite);
+    if (const DeferredAttempt deferred = std::exchange(*pending, {}); deferred.self != nullptr) {
+      deferred.self->send(AttemptKind::kWrite);
     }
   };
   deps_.queues.catch_up(group(), revision, pop);
@@ -98,26 +98,26 @@ void BlockedPop::retry(bool expects_element) {
   if (state_ != State::kWaiting) {
     return;
   }
-  if (deps_.connection.has_left_unnoticed()) {
+  if (deps_.connection.has_silently_disconnected()) {
     // The client has disconnected, so the next blocked command must get this wakeup. Closing the
     // connection calls end(), which wakes that command only after a key change, so fake one here.
     // Close from a timer, so that a long queue of disconnected clients causes no deep recursion.
-    note_change(Revision(UINT64_MAX));
+    record_change(Revision(UINT64_MAX));
     deps_.backend.run_after({}, [owner = deps_.connection.shared_from_this()] { owner->close(); });
     return;
   }
   state_ = State::kRetrying;
   const AttemptKind attempt = expects_element ? AttemptKind::kWrite : AttemptKind::kQuery;
-  if (deps_.scope.caller() == nullptr) {
+  if (deps_.login.caller() == nullptr) {
     return send(attempt);
   }
   // Check the user's rights again, because they may have been revoked during the wait.
-  deps_.scope.when_current([this, self = shared_from_this(), attempt] {
+  deps_.login.when_rights_current([this, self = shared_from_this(), attempt] {
     Reader reader(words_);
     std::vector<std::string_view> words;
     Status status;
     if (redis::read_command(reader, words)) {
-      status = kv::Api::permit(deps_.scope.caller(), deps_.scope.keyspace(), command_, words);
+      status = kv::Api::permit(deps_.login.caller(), deps_.login.keyspace(), command_, words);
     } else {
       status = Status(Code::kInternal, "cannot decode the blocked command");
     }
@@ -131,35 +131,35 @@ void BlockedPop::retry(bool expects_element) {
 
 void BlockedPop::send(AttemptKind attempt) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying);
-  pop_id_ = deps_.history.next_id();
+  pop_id_ = deps_.pop_state.next_id();
   deps_.pipeline.start(
       {.commands = words_,
        .slot = slot_,
        .writes = attempt == AttemptKind::kWrite && (command_.flags & redis::kWrite) != 0,
        .done = [self = shared_from_this()](
                    const Status& status,
-                   const kv::RedisBatchResult& ran) { self->on_answer(status, ran); },
-       .run = {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = pop_id_},
+                   const kv::RedisBatchResult& result) { self->on_answer(status, result); },
+       .batch = {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = pop_id_},
        .is_probe = attempt == AttemptKind::kProbe});
 }
 
-void BlockedPop::on_answer(const Status& status, const kv::RedisBatchResult& ran) {
+void BlockedPop::on_answer(const Status& status, const kv::RedisBatchResult& result) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying,
          "a command must not end or wait while its attempt is in flight");
-  if (status.ok() && ran.end == kv::RedisBatchResult::Outcome::kWrites) {
-    return pop_after_earlier_commands(ran.revision);
+  if (status.ok() && result.end == kv::RedisBatchResult::Outcome::kWrites) {
+    return pop_after_earlier_commands(result.revision);
   }
-  const bool found_nothing = status.ok() && ran.end == kv::RedisBatchResult::Outcome::kBlocked;
-  deps_.history.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
+  const bool found_nothing = status.ok() && result.end == kv::RedisBatchResult::Outcome::kBlocked;
+  deps_.pop_state.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
   if (found_nothing) {
-    return wait(ran);
+    return wait(result);
   }
   const bool key_was_replaced =
       status.ok() && state_ == State::kRetrying &&
-      (ran.replies.starts_with("-WRONGTYPE") || ran.replies.starts_with("-NOGROUP"));
+      (result.replies.starts_with("-WRONGTYPE") || result.replies.starts_with("-NOGROUP"));
   if (key_was_replaced && awaited_type_ == redis::Type::kStream && command_.may_change()) {
     state_ = State::kWaiting;
-    return unblock(ran.replies.starts_with("-WRONGTYPE")
+    return unblock(result.replies.starts_with("-WRONGTYPE")
                        ? redis::kWrongType
                        : "NOGROUP the consumer group this client was blocked on no longer exists");
   }
@@ -168,37 +168,39 @@ void BlockedPop::on_answer(const Status& status, const kv::RedisBatchResult& ran
   // would fail on the replaced key. BLMOVE and similar commands (kDenyOom) do, because the key with
   // the wrong type may be their destination.
   if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
-    return wait(ran);
+    return wait(result);
   }
-  if (ran.has_unacked_pop && (stop_ == StopRequest::kAbandoned || deps_.connection.is_closed())) {
-    deps_.unacked.put_back(group(), pop_id_);
+  if (result.has_unacked_pop &&
+      (stop_ == StopRequest::kAbandoned || deps_.connection.is_closed())) {
+    deps_.unacked.requeue(group(), pop_id_);
     return end(Status(Code::kUnavailable, "the client has disconnected"), {});
   }
   // end() may close the connection, which drops the server's reference to it.
   const std::shared_ptr<Connection> owner = deps_.connection.shared_from_this();
-  end(status, ran.replies);
-  if (ran.has_unacked_pop) {
-    deps_.unacked.add(deps_.connection, deps_.history, group(), pop_id_);
+  end(status, result.replies);
+  if (result.has_unacked_pop) {
+    deps_.unacked.add(deps_.connection, deps_.pop_state, group(), pop_id_);
   }
 }
 
-void BlockedPop::wait(const kv::RedisBatchResult& ran) {
+void BlockedPop::wait(const kv::RedisBatchResult& result) {
   if (std::exchange(state_, State::kWaiting) == State::kFirstAttempt) {
-    timeout_reply_ = ran.replies;
-    begin_timeout(ran.timeout_millis);
+    timeout_reply_ = result.replies;
+    begin_timeout(result.timeout_millis);
     on_blocked_();
   }
-  if (!ran.again.empty()) {
-    words_ = ran.again;  // XREAD replaces "$" by the id that it stood for
+  if (!result.again.empty()) {
+    words_ = result.again;  // XREAD replaces "$" by the id that it stood for
   }
   if (stop_ != StopRequest::kNone) {
     return end_if_waiting();
   }
-  set_retry_timer(ran.retry_millis);
-  // The attempt found no element at `ran.revision`. Retry at once if a key has changed since then.
-  // Also retry if our subscription to changes starts after that revision and may have missed some.
-  const Revision followed_after = deps_.queues.follow(group(), ran.revision);
-  if (std::max(std::exchange(changed_at_, {}), followed_after) > ran.revision) {
+  set_retry_timer(result.retry_millis);
+  // The attempt found no element at `result.revision`. Retry at once if a key has changed since
+  // then. Also retry if our subscription to changes starts after that revision and may have missed
+  // some.
+  const Revision followed_after = deps_.queues.follow(group(), result.revision);
+  if (std::max(std::exchange(changed_at_, {}), followed_after) > result.revision) {
     retry(false);
   }
 }
@@ -356,7 +358,7 @@ void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& c
                          pop->awaited_type() == change.type &&
                          (elements > 0 || pop->state() != BlockedPop::State::kWaiting);
     if (reads_stream || can_pop) {
-      pop->note_change(change.revision);
+      pop->record_change(change.revision);
       woken.push_back(pop->shared_from_this());
       if (elements > 0) {
         --elements;
@@ -381,7 +383,7 @@ void WaitQueues::on_gap(GroupId group) {
       if (pop->state() == BlockedPop::State::kWaiting) {
         woken.push_back(pop->shared_from_this());
       } else {
-        pop->note_change(Revision(UINT64_MAX));
+        pop->record_change(Revision(UINT64_MAX));
       }
     }
   }
@@ -401,37 +403,37 @@ std::string ConnectionPopState::next_id() {
   return id;
 }
 
-bool UnackedPops::Pop::has_arrived() const {
-  const std::shared_ptr<Connection> open = connection.lock();
-  return open != nullptr &&
-         (open->has_delivered(reply_end) || MUTANT(sent_pops_count_as_delivered));
+bool UnackedPops::Pop::is_delivered() const {
+  const std::shared_ptr<Connection> live_connection = connection.lock();
+  return live_connection != nullptr &&
+         (live_connection->has_delivered(reply_end) || MUTANT(sent_pops_count_as_delivered));
 }
 
-bool UnackedPops::Pop::must_go_back(Instant now) const {
-  return now > due + kPauseThreshold || !has_arrived();
+bool UnackedPops::Pop::must_requeue(Instant now) const {
+  return now > due + kPauseThreshold || !is_delivered();
 }
 
 // Records a pop that this node must acknowledge later, or the Raft group will put its element back.
 // The record replaces that of the connection's previous pop in the same group and series of pop ids
 // (see BlockedPop::start()), because the new pop has implicitly acknowledged that one.
-void UnackedPops::add(Connection& connection, ConnectionPopState& history, GroupId group,
+void UnackedPops::add(Connection& connection, ConnectionPopState& pop_state, GroupId group,
                       std::string pop_id) {
   ASSERT(has_timer_ || pops_.empty(), "invariant 3: each pop must be acknowledged or put back");
-  history.last_reply_end = connection.output_end();
-  pops_[{history.client, history.series, group}] = {std::move(pop_id), connection.weak_from_this(),
-                                                    history.last_reply_end,
-                                                    backend_.clock.now() + kAckDelay};
+  pop_state.last_reply_end = connection.total_output_bytes();
+  pops_[{pop_state.client, pop_state.series, group}] = {
+      std::move(pop_id), connection.weak_from_this(), pop_state.last_reply_end,
+      backend_.clock.now() + kAckDelay};
   if (!std::exchange(has_timer_, true)) {
     backend_.run_after(kAckDelay, [this] { release_due(); });
   }
 }
 
-void UnackedPops::on_closed(const ConnectionPopState& history) {
-  for (auto at = pops_.lower_bound({history.client, 0, GroupId()});
-       at != pops_.end() && std::get<0>(at->first) == history.client;) {
+void UnackedPops::on_closed(const ConnectionPopState& pop_state) {
+  for (auto at = pops_.lower_bound({pop_state.client, 0, GroupId()});
+       at != pops_.end() && std::get<0>(at->first) == pop_state.client;) {
     const auto pop = pops_.extract(at++);
     send_release(std::get<GroupId>(pop.key()), {pop.mapped().id},
-                 pop.mapped().must_go_back(backend_.clock.now()));
+                 pop.mapped().must_requeue(backend_.clock.now()));
   }
 }
 
@@ -441,14 +443,14 @@ void UnackedPops::release_due() {
   std::map<std::pair<GroupId, bool>, std::vector<std::string>> due;
   for (auto at = pops_.begin(); at != pops_.end();) {
     Pop& pop = at->second;
-    if (pop.due <= now && !pop.connection.expired() && !pop.has_arrived()) {
+    if (pop.due <= now && !pop.connection.expired() && !pop.is_delivered()) {
       pop.due = now + kAckDelay;  // the reply is still on its way
     }
     if (pop.due > now) {
       ++at;
       continue;
     }
-    due[{std::get<GroupId>(at->first), pop.must_go_back(now)}].push_back(std::move(pop.id));
+    due[{std::get<GroupId>(at->first), pop.must_requeue(now)}].push_back(std::move(pop.id));
     at = pops_.erase(at);
   }
   has_timer_ = !pops_.empty();
@@ -460,15 +462,15 @@ void UnackedPops::release_due() {
   }
 }
 
-// Sends an AcknowledgePops command, which makes the pops final or, if `puts_back` is true, puts
+// Sends an AcknowledgePops command, which makes the pops final or, if `requeues` is true, puts
 // their elements back. If the command does not arrive in time, the group puts the elements back
 // after a timeout. An element may then be delivered twice, but is never lost.
 void UnackedPops::send_release(GroupId group, const std::vector<std::string>& pop_ids,
-                               bool puts_back) {
+                               bool requeues) {
   for (auto at = pop_ids.begin(); at != pop_ids.end();) {
     const auto begin = at;
     at += std::min<ptrdiff_t>(pop_ids.end() - at, limits::kExpireItemsMax);
-    backend_.kv.send_control(group, kv::AcknowledgePops{{begin, at}, puts_back},
+    backend_.kv.send_control(group, kv::AcknowledgePops{{begin, at}, requeues},
                              {.session = state::kOwnSession, .is_internal = true},
                              [](const Result<kv::AdminResult>&, const state::AnswerOrigin&) {});
   }

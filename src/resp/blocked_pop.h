@@ -75,12 +75,13 @@ class UnackedPops {
   // Starts to track a pop whose reply has just been written. Later the pop is acknowledged if the
   // reply has reached the client, and otherwise its elements are put back. REQUIRES: that reply is
   // the last one in the connection's output.
-  void add(Connection& connection, ConnectionPopState& history, GroupId group, std::string pop_id);
+  void add(Connection& connection, ConnectionPopState& pop_state, GroupId group,
+           std::string pop_id);
   // Tells the group to put the elements of this pop back, because the client has disconnected.
-  void put_back(GroupId group, const std::string& pop_id) { send_release(group, {pop_id}, true); }
+  void requeue(GroupId group, const std::string& pop_id) { send_release(group, {pop_id}, true); }
   // Handles the unacknowledged pops of a closed connection. A pop is acknowledged if its reply is
   // known to have arrived. Otherwise its elements are put back.
-  void on_closed(const ConnectionPopState& history);
+  void on_closed(const ConnectionPopState& pop_state);
 
  private:
   struct Pop {
@@ -89,12 +90,12 @@ class UnackedPops {
     uint64_t reply_end = 0;  // the offset in the connection's output at which the reply ends
     Instant due;
 
-    [[nodiscard]] bool has_arrived() const;
-    [[nodiscard]] bool must_go_back(Instant now) const;
+    [[nodiscard]] bool is_delivered() const;
+    [[nodiscard]] bool must_requeue(Instant now) const;
   };
 
   void release_due();
-  void send_release(GroupId group, const std::vector<std::string>& pop_ids, bool puts_back);
+  void send_release(GroupId group, const std::vector<std::string>& pop_ids, bool requeues);
 
   Backend& backend_;
   std::map<std::tuple<uint64_t, uint64_t, GroupId>, Pop> pops_;  // by client, series and group
@@ -133,7 +134,7 @@ class WaitQueues final : private ChangeFeed::Listener {
   // waiting for them have been woken.
   // REQUIRES: follow() was called for this group.
   void catch_up(GroupId group, Revision revision, UniqueFunction<void()> done) {
-    feed_.reach(group, revision, *this, std::move(done));
+    feed_.wait_for_revision(group, revision, *this, std::move(done));
   }
 
  private:
@@ -154,17 +155,18 @@ class WaitQueues final : private ChangeFeed::Listener {
 class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
  public:
   enum class State : uint8_t { kFirstAttempt, kWaiting, kRetrying, kDone };
-  // The objects that the command uses. `connection` must own `scope`, `pipeline`, `history` and the
-  // command itself. The command does not own the connection, which would be a reference cycle. Only
-  // the callbacks that wait in the node, the ChangeFeed or a timer keep a closed connection alive.
+  // The objects that the command uses. `connection` must own `login`, `pipeline`, `pop_state` and
+  // the command itself. The command does not own the connection, which would be a reference cycle.
+  // Only the callbacks that wait in the node, the ChangeFeed or a timer keep a closed connection
+  // alive.
   struct Dependencies {
     Backend& backend;
     WaitQueues& queues;
     UnackedPops& unacked;
     Connection& connection;
-    LoginState& scope;
+    LoginState& login;
     Pipeline& pipeline;
-    ConnectionPopState& history;
+    ConnectionPopState& pop_state;
   };
   // Called when the command ends. It must write the reply, or report the failure, before it
   // returns, because the reply's position in the output is recorded right afterwards. That position
@@ -189,7 +191,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   }
 
   // ---- for WaitQueues ---------------------------------------------------------------------------
-  void note_change(Revision revision) { changed_at_ = std::max(changed_at_, revision); }
+  void record_change(Revision revision) { changed_at_ = std::max(changed_at_, revision); }
   // Runs the command again if the state is kWaiting. Normally a read-only query first checks for
   // data, to avoid a useless log entry. If `expects_element` is true, that query is skipped.
   void retry(bool expects_element);
@@ -210,10 +212,10 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   [[nodiscard]] bool is_behind_waiting_command() const;
   void send(AttemptKind attempt);
   void pop_after_earlier_commands(Revision revision);
-  void on_answer(const Status& status, const kv::RedisBatchResult& ran);
+  void on_answer(const Status& status, const kv::RedisBatchResult& result);
   void begin_timeout(uint64_t millis);
   void set_retry_timer(uint64_t millis);
-  void wait(const kv::RedisBatchResult& ran);
+  void wait(const kv::RedisBatchResult& result);
   void end_if_waiting();
   void end(const Status& status, std::string_view reply);
 

@@ -15,10 +15,10 @@ class BlockedPopTest : public ::testing::Test {
   // Starts BLPOP on the connection "a". Its reply is also kept in reply_.
   std::shared_ptr<BlockedPop> blpop(std::string_view timeout = "0") {
     const std::vector<std::string_view> words = {"blpop", "q", timeout};
-    Context& context = rig_.context();
+    Context& context = harness_.context();
     const auto pop = std::make_shared<BlockedPop>(
         BlockedPop::Dependencies{context, context.wait_queues, context.unacked_pops, connection_,
-                                 client_.scope(), pipeline_, history_},
+                                 client_.login(), pipeline_, history_},
         *redis::find_command("blpop"), [this] { ++times_blocked_; },
         [this, ticket = connection_.begin(nullptr)](const Status& status, std::string_view reply) {
           reply_ = status.ok() ? reply : status.message();
@@ -27,16 +27,16 @@ class BlockedPopTest : public ::testing::Test {
     pop->start(words, {{"q", redis::kReadWrite}}, slot_of("q"));
     return pop;
   }
-  void push() { rig_.ask("RPUSH q job", "b"); }
-  std::string length() { return rig_.ask("LLEN q", "b"); }
+  void push() { harness_.ask("RPUSH q job", "b"); }
+  std::string length() { return harness_.ask("LLEN q", "b"); }
 
   static constexpr char kJob[] = "*2\r\n$1\r\nq\r\n$3\r\njob\r\n";
 
-  Harness rig_;
-  TwoGroups& groups_ = rig_.groups;
-  Client& client_ = rig_.client("a");
+  Harness harness_;
+  TwoGroups& groups_ = harness_.groups;
+  Client& client_ = harness_.client("a");
   Connection& connection_ = client_.connection();
-  Pipeline pipeline_{rig_.context(), connection_, client_.scope(),
+  Pipeline pipeline_{harness_.context(), connection_, client_.login(),
                      groups_.group_of_slot(slot_of("q"))};
   ConnectionPopState history_;
   std::string reply_;
@@ -48,12 +48,12 @@ TEST_F(BlockedPopTest, a_pop_waits_without_writing_to_the_log_and_retries_after_
   const auto pop = blpop();
   EXPECT_EQ(pop->state(), PopState::kFirstAttempt);
   groups_.release(1);
-  rig_.run();
+  harness_.run();
   EXPECT_EQ(pop->state(), PopState::kWaiting);
   EXPECT_EQ(groups_.proposals, 0u);
   push();
   groups_.release(1);
-  rig_.run();
+  harness_.run();
   EXPECT_EQ(pop->state(), PopState::kRetrying);
   groups_.release(1);
   EXPECT_EQ(pop->state(), PopState::kDone);
@@ -63,9 +63,9 @@ TEST_F(BlockedPopTest, a_pop_waits_without_writing_to_the_log_and_retries_after_
 
 TEST_F(BlockedPopTest, a_blocked_pop_times_out) {
   const auto pop = blpop("2");
-  rig_.run(Duration::millis(1'999));
+  harness_.run(Duration::millis(1'999));
   EXPECT_TRUE(pop->is_blocked());
-  rig_.run(Duration::millis(1));
+  harness_.run(Duration::millis(1));
   EXPECT_EQ(reply_, "*-1\r\n");
 }
 
@@ -73,7 +73,7 @@ TEST_F(BlockedPopTest, a_pop_in_flight_takes_precedence_over_an_unblock) {
   const auto pop = blpop();
   push();
   groups_.holds = true;
-  rig_.run();
+  harness_.run();
   pop->unblock("UNBLOCKED");
   EXPECT_EQ(pop->state(), PopState::kRetrying);
   groups_.release(1);
@@ -92,7 +92,7 @@ TEST_F(BlockedPopTest, an_element_for_a_client_that_has_left_is_put_back) {
   const auto pop = blpop();
   push();
   groups_.holds = true;
-  rig_.run();
+  harness_.run();
   pop->abandon();
   groups_.holds = false;
   groups_.release(1);
@@ -102,13 +102,13 @@ TEST_F(BlockedPopTest, an_element_for_a_client_that_has_left_is_put_back) {
 
 TEST_F(BlockedPopTest, a_pop_is_acknowledged_a_second_after_its_reply_has_arrived) {
   push();
-  rig_.peer("a").set_delaying(true);
+  harness_.peer("a").set_delaying(true);
   blpop();
   const size_t proposals = groups_.proposals;
-  rig_.run(Duration::seconds(1));
+  harness_.run(Duration::seconds(1));
   EXPECT_EQ(groups_.proposals, proposals);
-  rig_.peer("a").set_delaying(false);
-  rig_.run(Duration::seconds(1));
+  harness_.peer("a").set_delaying(false);
+  harness_.run(Duration::seconds(1));
   EXPECT_EQ(groups_.proposals, proposals + 1);
   EXPECT_EQ(length(), ":0\r\n");
 }
@@ -118,41 +118,41 @@ TEST_F(BlockedPopTest, an_acknowledgement_refused_by_a_full_log_entry_is_sent_ag
   blpop();
   const size_t proposals = groups_.proposals;
   groups_.full_entries = 1;
-  rig_.run(Duration::seconds(2));
+  harness_.run(Duration::seconds(2));
   EXPECT_EQ(groups_.proposals, proposals + 2);
 }
 
 TEST_F(BlockedPopTest, a_popped_element_is_put_back_if_the_node_pauses_before_acknowledging_it) {
   push();
   blpop();
-  rig_.run(Duration::seconds(3));
+  harness_.run(Duration::seconds(3));
   EXPECT_EQ(length(), ":1\r\n");
 }
 
 TEST_F(BlockedPopTest, a_follower_learns_of_a_push_from_the_leader) {
   groups_.led = false;
   const auto pop = blpop();
-  rig_.run();
+  harness_.run();
   push();
-  rig_.run(Duration::millis(1));
+  harness_.run(Duration::millis(1));
   EXPECT_EQ(reply_, kJob);
 }
 
 TEST_F(BlockedPopTest, blocked_pops_on_a_follower_are_served_in_arrival_order) {
   groups_.led = false;
   const auto pop = blpop();
-  rig_.run();
-  rig_.ask("RPUSH q job\r\nBLPOP q 0", "b");
-  rig_.run(Duration::millis(1));
+  harness_.run();
+  harness_.ask("RPUSH q job\r\nBLPOP q 0", "b");
+  harness_.run(Duration::millis(1));
   EXPECT_EQ(reply_, kJob);
 }
 
 TEST_F(BlockedPopTest, a_disconnected_client_with_pipelined_commands_pops_no_element) {
-  rig_.ask("BLMOVE q {q}taken LEFT LEFT 0\r\nGET q", "c");
+  harness_.ask("BLMOVE q {q}taken LEFT LEFT 0\r\nGET q", "c");
   const auto pop = blpop();
-  rig_.peer("c").hang_up();
+  harness_.peer("c").hang_up();
   push();
-  rig_.run();
+  harness_.run();
   EXPECT_EQ(reply_, kJob);
 }
 

@@ -31,14 +31,14 @@ constexpr char kCannotBlock[] =
 
 // Runs a handler that replies at once, and times it for SLOWLOG, because some handlers are slow,
 // such as COMMAND DOCS. Fast commands, logins and administrative commands are not timed.
-void run_timed(Client& client, const CommandSpec& row, Arguments arguments, ReplyWriter& reply) {
-  if ((row.flags & (kFast | kNoAuth | kAdmin)) != 0) {
-    return row.action.run(client, arguments, reply);
+void run_timed(Client& client, const CommandSpec& spec, Arguments arguments, ReplyWriter& reply) {
+  if ((spec.flags & (kFast | kNoAuth | kAdmin)) != 0) {
+    return spec.action.run(client, arguments, reply);
   }
   Context& context = client.context();
-  const Instant begun = context.clock.now();
-  row.action.run(client, arguments, reply);
-  if (const Duration time = context.clock.now() - begun; time >= context.slow_after) {
+  const Instant started_at = context.clock.now();
+  spec.action.run(client, arguments, reply);
+  if (const Duration time = context.clock.now() - started_at; time >= context.slow_threshold) {
     context.slow_log.add(client, time, arguments);
   }
 }
@@ -62,17 +62,18 @@ struct KeyUsesTrimmer {
 Client::Client(Context& context, Connection& connection)
     : context_(context),
       connection_(connection),
-      scope_(context, connection),
-      transaction_(context.server.input_share()),
-      subscriber_(connection, scope_),
+      login_(context, connection),
+      transaction_(context.server.reserve_input()),
+      subscriber_(connection, login_),
       pops_{.client = context.random(),
-            .process = mix64(context.process) ^ static_cast<uint64_t>(context.begun.nanos())} {}
+            .process = mix64(context.process) ^ static_cast<uint64_t>(context.started_at.nanos())} {
+}
 
 // ---- from the arguments to the dispatch ---------------------------------------------------------
 
-Session::AcceptResult Client::take_command(Arguments arguments) {
+Session::AcceptResult Client::accept_command(Arguments arguments) {
   const KeyUsesTrimmer trimmer{uses_};
-  if (context_.gate != nullptr && must_wait_for_rights()) {
+  if (context_.authenticator != nullptr && must_wait_for_rights()) {
     return AcceptResult::kLater;
   }
   std::string error;
@@ -80,9 +81,9 @@ Session::AcceptResult Client::take_command(Arguments arguments) {
   if (entry == nullptr) {
     return refuse_unknown(arguments, error);
   }
-  const CommandSpec& row = *entry->row;
+  const CommandSpec& spec = *entry->spec;
   // In the common case, none of the checks in admission_error() can fail, so skip the call.
-  if (context_.gate != nullptr || is_in_push_mode() || (row.flags & kNoInline) != 0 ||
+  if (context_.authenticator != nullptr || is_in_push_mode() || (spec.flags & kNoInline) != 0 ||
       arguments.size() > kHandlerArgumentsMax) {
     // A RESP2 subscriber may only send a few commands. An UNSUBSCRIBE in flight may be about to
     // lift that restriction, so wait for it before checking this command.
@@ -95,29 +96,29 @@ Session::AcceptResult Client::take_command(Arguments arguments) {
       return refuse(error);
     }
   }
-  if (context_.pause.is_active() && must_wait_for_pause(row)) {
+  if (context_.pause.is_active() && must_wait_for_pause(spec)) {
     return AcceptResult::kLater;
   }
-  scope_.refresh_keyspace();
-  if (transaction_.is_open() && (row.flags & kNotQueued) == 0) {
+  login_.refresh_keyspace();
+  if (transaction_.is_open() && (spec.flags & kNotQueued) == 0) {
     queue(*entry, arguments);
     return AcceptResult::kYes;
   }
   // Do not count a prefix such as ONCE in the statistics. Only the command after it is counted.
-  if (row.action.routing == ExecutionKind::kPrefix) {
+  if (spec.action.routing == ExecutionKind::kPrefix) {
     return dispatch(*entry, arguments);
   }
-  context_.table.measure(*entry);
+  context_.table.ensure_metrics(*entry);
   if (dispatch(*entry, arguments) == AcceptResult::kLater) {
     return AcceptResult::kLater;
   }
-  if (context_.gate != nullptr) {
+  if (context_.authenticator != nullptr) {
     audit_call(*entry);
   }
   if (!context_.monitors.empty()) {
     context_.monitors.feed(*this, *entry, arguments);
   }
-  context_.count_calls(*entry, connection_.used_at());
+  context_.count_calls(*entry, connection_.last_active_at());
   ++commands_;
   return AcceptResult::kYes;
 }
@@ -125,9 +126,9 @@ Session::AcceptResult Client::take_command(Arguments arguments) {
 // Writes destructive and administrative commands to the audit log. The line is written before the
 // command runs, with the outcome "asked", because the real outcome may never become known.
 void Client::audit_call(const CommandTable::Entry& entry) const {
-  if (redis::is_destructive(entry.row->flags)) {
-    audit(entry.name + " " + scope_.database_name(), "asked");
-  } else if ((entry.row->flags & kAdmin) != 0) {
+  if (redis::is_destructive(entry.spec->flags)) {
+    audit(entry.name + " " + login_.database_name(), "asked");
+  } else if ((entry.spec->flags & kAdmin) != 0) {
     audit(entry.name, "asked");
   }
 }
@@ -150,7 +151,7 @@ void Client::on_error(std::string_view command, std::string_view text) {
 }
 
 Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arguments) {
-  const DispatchSpec& action = entry.row->action;
+  const DispatchSpec& action = entry.spec->action;
   ExecutionKind routing = action.routing;
   // Without the option BLOCK, XREAD and XREADGROUP can share a batch with other commands.
   if (routing == ExecutionKind::kBlocking && entry.command->group == "stream" &&
@@ -167,7 +168,7 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
     return AcceptResult::kLater;
   }
   Route route;
-  if (action.is_in_machine() && !prepare(*entry.command, arguments, route)) {
+  if (action.runs_in_state_machine() && !prepare(*entry.command, arguments, route)) {
     return AcceptResult::kYes;
   }
   switch (routing) {
@@ -179,7 +180,7 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
     case ExecutionKind::kPipeline: return send(entry, arguments, route);
     case ExecutionKind::kImmediate:
       connection_.reply_in_order(&entry.stats, [&](ReplyWriter& reply) {
-        run_timed(*this, *entry.row, arguments, reply);
+        run_timed(*this, *entry.spec, arguments, reply);
       });
       break;
     case ExecutionKind::kExclusive:
@@ -191,12 +192,12 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
       } else if (options_.are_default()) {
         block(*entry.command, arguments, route);
       } else {
-        send_alone(entry, arguments, route);
+        send_unbatched(entry, arguments, route);
       }
       break;
     case ExecutionKind::kEveryGroup:
-      run_in(context_.kv.groups_of(keyspace(), {}), arguments,
-             reply_to(begin(Ordering::kExclusive)));
+      run_in_groups(context_.kv.groups_of(keyspace(), {}), arguments,
+                    reply_to(begin(Ordering::kExclusive)));
       break;
     case ExecutionKind::kStopScript: stop_scripts(begin(Ordering::kExclusive)); break;
     case ExecutionKind::kContainer:
@@ -207,19 +208,19 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
   return AcceptResult::kYes;
 }
 
-Session::AcceptResult Client::take_command_with(const CommandOptions& options,
-                                                Arguments arguments) {
+Session::AcceptResult Client::accept_command_with(const CommandOptions& options,
+                                                  Arguments arguments) {
   options_ = options;
-  const AcceptResult taken = take_command(arguments);
+  const AcceptResult accept_result = accept_command(arguments);
   options_ = {};
-  return taken;
+  return accept_result;
 }
 
 // Clients usually repeat the same command with the same spelling, so the last lookup is cached.
 // Commands with subcommands are not cached, because their first word does not identify them.
 CommandTable::Entry* Client::find(Arguments arguments, std::string& error) {
   if (cached_ != nullptr && arguments[0] == cached_name_ &&
-      redis::has_arity(cached_->row->arity, arguments)) {
+      redis::has_arity(cached_->spec->arity, arguments)) {
     return cached_;
   }
   CommandTable::Entry* const entry = context_.table.find(arguments, error);
@@ -234,27 +235,27 @@ CommandTable::Entry* Client::find(Arguments arguments, std::string& error) {
 // connection retries a waiting command only when a pending reply completes. If no reply is pending,
 // this function adds an empty dummy reply that completes after the check, to trigger the retry.
 bool Client::must_wait_for_rights() {
-  scope_.recheck();
-  if (scope_.is_checking() && connection_.in_flight() == 0) {
-    scope_.when_current([this, ticket = connection_.begin(nullptr)] {
+  login_.recheck();
+  if (login_.is_checking() && connection_.in_flight() == 0) {
+    login_.when_rights_current([this, ticket = connection_.begin(nullptr)] {
       connection_.finish(ticket, [](ReplyWriter&) {});
     });
   }
-  return scope_.is_checking();
+  return login_.is_checking();
 }
 
 // Returns true if the command must wait for the end of a CLIENT PAUSE. The connection retries a
 // waiting command only when a pending reply completes. To trigger the retry, this function adds an
 // empty dummy reply that completes after the pause. Logins and administrative commands never wait,
 // so that an operator can end the pause.
-bool Client::must_wait_for_pause(const CommandSpec& row) {
+bool Client::must_wait_for_pause(const CommandSpec& spec) {
   constexpr uint32_t kMayWrite = kWrite | kMayReplicate | kRunsLua | kCommitsMulti;
-  if ((row.flags & (kNoAuth | kAdmin)) != 0 ||
-      ((row.flags & kMayWrite) == 0 && !context_.pause.holds_reads())) {
+  if ((spec.flags & (kNoAuth | kAdmin)) != 0 ||
+      ((spec.flags & kMayWrite) == 0 && !context_.pause.blocks_reads())) {
     return false;
   }
   if (connection_.in_flight() == 0) {
-    context_.pause.finish_at_end(connection_, connection_.begin(nullptr));
+    context_.pause.retry_after_pause(connection_, connection_.begin(nullptr));
     // As in Redis, a paused command never runs if its client disconnects meanwhile.
     begin_wait([this] {
       if (!connection_.is_closed()) {
@@ -266,32 +267,32 @@ bool Client::must_wait_for_pause(const CommandSpec& row) {
 }
 
 std::string Client::rights_error(const CommandTable::Entry& entry) const {
-  const uint32_t flags = entry.row->flags;
-  if (context_.gate == nullptr || (flags & kNoAuth) != 0) {
+  const uint32_t flags = entry.spec->flags;
+  if (context_.authenticator == nullptr || (flags & kNoAuth) != 0) {
     return {};
   }
-  if (scope_.is_anonymous()) {
+  if (login_.is_anonymous()) {
     return "NOAUTH Authentication required.";
   }
-  if ((flags & kAdmin) != 0 && !caller()->administers()) {
+  if ((flags & kAdmin) != 0 && !caller()->is_cluster_admin()) {
     return "NOPERM only administrators of the cluster may use this command";
   }
-  if ((flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
+  if ((flags & kDangerous) != 0 && !login_.has_rights(rights::kDangerous, "")) {
     return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
   }
   if ((flags & kAdmin) == 0) {
     return {};
   }
-  return scope_.trust_error();
+  return login_.stale_rights_error();
 }
 
 // Returns the error text if this client may not send the command, otherwise an empty string.
 std::string Client::admission_error(const CommandTable::Entry& entry, Arguments arguments) {
-  const CommandSpec& row = *entry.row;
+  const CommandSpec& spec = *entry.spec;
   if (std::string error = rights_error(entry); !error.empty()) {
     return error;
   }
-  if (is_in_push_mode() && (row.flags & kInPushMode) == 0) {
+  if (is_in_push_mode() && (spec.flags & kInPushMode) == 0) {
     return "ERR Can't execute '" + entry.name + "': only " +
            (key_watch != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
            " / PING / QUIT / RESET are allowed in this context";
@@ -299,17 +300,18 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
   // Commands with kNoInline can start programs on other machines, so they must arrive as a RESP
   // array. An attacker who can make another service connect to this port can smuggle in a line of
   // text much more easily than an array.
-  if ((row.flags & kNoInline) != 0 && connection_.is_inline()) {
+  if ((spec.flags & kNoInline) != 0 && connection_.is_inline()) {
     return "ERR '" + entry.name + "' must be sent as a RESP array, not as an inline command";
   }
   // Limit the number of arguments, so that a handler cannot block the event loop for long. Commands
   // that run in the state machine are exempt, because the state machine limits their work. A prefix
   // such as ONCE is exempt, because the command after it is checked separately.
-  const ExecutionKind routing = row.action.routing;
-  const bool runs_on_loop = routing == ExecutionKind::kBlocking ||
-                            (!row.action.is_in_machine() && routing != ExecutionKind::kPrefix);
+  const ExecutionKind routing = spec.action.routing;
+  const bool runs_on_loop =
+      routing == ExecutionKind::kBlocking ||
+      (!spec.action.runs_in_state_machine() && routing != ExecutionKind::kPrefix);
   if (arguments.size() > kHandlerArgumentsMax && runs_on_loop &&
-      (row.flags & kManyArguments) == 0) {
+      (spec.flags & kManyArguments) == 0) {
     return "TOOLARGE '" + entry.name + "' accepts at most " + std::to_string(kHandlerArgumentsMax) +
            " arguments";
   }
@@ -324,8 +326,8 @@ Session::AcceptResult Client::refuse(std::string_view error) {
 
 // As in Redis, an EXEC with the wrong number of arguments ends the transaction.
 Session::AcceptResult Client::refuse_unknown(Arguments arguments, const std::string& error) {
-  const CommandTable::Entry* const named = context_.table.named_by(arguments);
-  if (named == nullptr || (named->row->flags & kCommitsMulti) == 0) {
+  const CommandTable::Entry* const entry = context_.table.find_by_arguments(arguments);
+  if (entry == nullptr || (entry->spec->flags & kCommitsMulti) == 0) {
     return refuse(error);
   }
   transaction_.extract();
@@ -337,15 +339,15 @@ void Client::queue(CommandTable::Entry& entry, Arguments arguments) {
   // group has only some of the keys, so it cannot run a command such as KEYS. transaction_.queue()
   // either refuses such a command or queues it to run outside the state machine.
   const bool has_partitions = context_.kv.only_group_of(keyspace()).none();
-  const bool is_in_machine =
+  const bool runs_in_state_machine =
       entry.command != nullptr &&
       !(has_partitions && (entry.command->flags & (kAllKeys | kEveryGroup)) != 0);
   std::string error;
-  if (is_in_machine) {
+  if (runs_in_state_machine) {
     error = command_error(*entry.command, arguments);
   }
   if (error.empty()) {
-    error = transaction_.queue(entry, arguments, is_in_machine);
+    error = transaction_.queue(entry, arguments, runs_in_state_machine);
   }
   if (!error.empty()) {
     refuse(error);
@@ -366,8 +368,8 @@ std::optional<ReplyTicket> Client::begin_read(size_t expected_bytes) {
 std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                size_t bytes) {
   // A large write runs alone, because later writes could overtake it while the node throttles it.
-  const Ordering order = bytes > kPacedBytes ? Ordering::kExclusive : Ordering::kWrites;
-  if (!may_begin(order)) {
+  const Ordering ordering = bytes > kPacedBytes ? Ordering::kExclusive : Ordering::kWrites;
+  if (!may_begin(ordering)) {
     return std::nullopt;
   }
   if (connection_.in_flight() == 0) {
@@ -386,7 +388,7 @@ std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Argument
       forwarded_slots_.insert(slot_of(key));
     }
   }
-  return begin(order);
+  return begin(ordering);
 }
 
 std::optional<ReplyTicket> Client::begin_exclusive() {
@@ -415,7 +417,7 @@ bool Client::prepare(const redis::Command& command, Arguments arguments, Route& 
 }
 
 std::string Client::command_error(const redis::Command& command, Arguments arguments) {
-  if (scope_.is_keyspace_dropped()) {
+  if (login_.is_keyspace_dropped()) {
     return error_text(Status(Reason::kKeyspaceDropped));
   }
   if (caller() != nullptr) {
@@ -424,8 +426,8 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
       return "NOPERM " + status.message();
     }
   }
-  if (const uint8_t active = context_.active_level(); active < state::kFormatLevel) {
-    if (std::string error = redis::level_error(command, arguments, active); !error.empty()) {
+  if (const uint8_t active_level = context_.active_level(); active_level < state::kFormatLevel) {
+    if (std::string error = redis::level_error(command, arguments, active_level); !error.empty()) {
       return error;
     }
   }
@@ -441,8 +443,8 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
 bool Client::add_route(const redis::Command& command, Arguments arguments, Route& route) {
   uses_.clear();
   command.add_keys(arguments, uses_);
-  if (const GroupId only = context_.kv.only_group_of(keyspace()); !only.none()) {
-    route = {.group = only, .slot = 0, .has_keys = true};
+  if (const GroupId only_group = context_.kv.only_group_of(keyspace()); !only_group.none()) {
+    route = {.group = only_group, .slot = 0, .has_keys = true};
     return true;
   }
   // PUBLISH goes to the Raft group that owns its channel, so that the channel's messages stay in
@@ -479,7 +481,7 @@ Pipeline& Client::pipeline_of(GroupId group) {
       return *pipeline;
     }
   }
-  return *pipelines_.emplace_back(std::make_unique<Pipeline>(context_, connection_, scope_, group));
+  return *pipelines_.emplace_back(std::make_unique<Pipeline>(context_, connection_, login_, group));
 }
 
 // ---- data commands: one function for each ExecutionKind -----------------------------------------
@@ -496,27 +498,27 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
     return false;
   }
-  const state::LocalReadView here =
+  const state::LocalReadView view =
       context_.kv.proposer().read_here(group, state::ServiceId::kKv, options_.mode);
-  const kv::State* const state = state::typed<kv::State>(here.machine);
+  const kv::State* const state = state::machine_cast<kv::State>(view.machine);
   if (state == nullptr) {
     return false;
   }
   prefetch_pipelined_keys(*state);
-  kv::RedisBatch run{
-      .keyspace = keyspace(), .db = scope_.db(), .seed = context_.random_state += 1 << 20};
-  run.level = context_.active_level();
-  run.accepts_large_reply = context_.large_replies != nullptr;
+  kv::RedisBatch batch{
+      .keyspace = keyspace(), .db = login_.db(), .seed = context_.random_state += 1 << 20};
+  batch.level = context_.active_level();
+  batch.accepts_large_reply = context_.large_replies != nullptr;
   if ((entry.command->flags & kReadsOtherKeys) != 0) {
-    run.access = context_.kv.access_of(caller(), keyspace(), 0, false);
+    batch.access = context_.kv.access_of(caller(), keyspace(), 0, false);
   }
   // Replies must keep the order of their commands, so buffer this one if others are pending.
-  const bool is_next = connection_.in_flight() == 0;
+  const bool is_first_in_order = connection_.in_flight() == 0;
   std::string buffer;
-  std::string& out = is_next ? connection_.reply().out() : buffer;
+  std::string& out = is_first_in_order ? connection_.reply().out() : buffer;
   const size_t begin = out.size();
   ReplyWriter reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
-  const redis::Outcome outcome = state->read(run, arguments, here.now, reply, context_.lookups);
+  const redis::Outcome outcome = state->read(batch, arguments, view.now, reply, context_.lookups);
   if (std::exchange(context_.last_read_at, context_.clock.now()) == Instant()) {
     context_.first_read_at = context_.last_read_at;
     context_.timer.defer(context_.lifetime.guard(
@@ -526,25 +528,25 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
     return false;
   }
   if (const size_t bytes = out.size() - begin;
-      bytes > kSmallReplyBytes && !connection_.has_room_for(is_next ? 0 : bytes)) {
+      bytes > kSmallReplyBytes && !connection_.has_room_for(is_first_in_order ? 0 : bytes)) {
     out.resize(begin);
     reply.error(kNoRoom);
   }
-  ++context_.reads_here;
-  if (!is_next) {
+  ++context_.local_reads;
+  if (!is_first_in_order) {
     connection_.finish(connection_.begin(&entry.stats),
-                       [&](ReplyWriter& place) { place.out().append(buffer); });
+                       [&](ReplyWriter& writer) { writer.out().append(buffer); });
     return true;
   }
   connection_.report_if_error(&entry.stats, out, begin);
   if (entry.stats.seconds != nullptr) {
     // Pipelined commands arrive together. Measure each read from the end of the previous one, so
     // that its latency does not include the earlier reads.
-    const Instant begun = std::max(connection_.used_at(), read_ended_at_);
+    const Instant started_at = std::max(connection_.last_active_at(), read_ended_at_);
     read_ended_at_ = context_.last_read_at;
-    entry.stats.seconds->record(read_ended_at_ - begun);
-    if (read_ended_at_ - begun >= context_.slow_after) {
-      context_.slow_log.add(*this, read_ended_at_ - begun, arguments);
+    entry.stats.seconds->record(read_ended_at_ - started_at);
+    if (read_ended_at_ - started_at >= context_.slow_threshold) {
+      context_.slow_log.add(*this, read_ended_at_ - started_at, arguments);
     }
   }
   return true;
@@ -570,7 +572,7 @@ Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments a
     if (!may_begin(Ordering::kExclusive)) {
       return AcceptResult::kLater;
     }
-    send_alone(entry, arguments, route);
+    send_unbatched(entry, arguments, route);
     return AcceptResult::kYes;
   }
   Pipeline& pipeline = pipeline_of(route.group);
@@ -581,7 +583,7 @@ Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments a
   return AcceptResult::kYes;
 }
 
-bool Client::send_gathered() {
+bool Client::flush_batches() {
   bool has_sent = false;
   for (size_t at = 0; at < pipelines_.size(); ++at) {
     has_sent = pipelines_[at]->flush() || has_sent;
@@ -589,26 +591,26 @@ bool Client::send_gathered() {
   return has_sent;
 }
 
-void Client::send_alone(const CommandTable::Entry& entry, Arguments arguments, Route route) {
+void Client::send_unbatched(const CommandTable::Entry& entry, Arguments arguments, Route route) {
   // Send the canonical command name, because a client may write "set" first and "SET" in a retry.
   // The group recognizes the retry of a ONCE command only if both requests have identical bytes.
   std::vector<std::string_view> words(arguments.begin(), arguments.end());
-  words.front() = entry.parent == nullptr ? entry.row->name : entry.parent->name;
+  words.front() = entry.parent == nullptr ? entry.spec->name : entry.parent->name;
   CommandBatch batch{.slot = route.slot};
   batch.add(*entry.command, words);
   // A blocking command waits by retrying, but after a prefix such as ONCE it gets only one attempt.
   // If that attempt finds no data, the client gets an error. The usual timeout reply would be
   // misleading, since the command has not waited.
-  if (entry.row->action.routing == ExecutionKind::kBlocking) {
-    batch.run.kind = kv::RedisBatch::Kind::kBlocking;
+  if (entry.spec->action.routing == ExecutionKind::kBlocking) {
+    batch.batch.kind = kv::RedisBatch::Kind::kBlocking;
   }
   start(route.group, std::move(batch),
         [done = reply_to(begin(Ordering::kExclusive))](const Status& status,
-                                                       const kv::RedisBatchResult& ran) mutable {
-          if (ran.end == kv::RedisBatchResult::Outcome::kBlocked) {
+                                                       const kv::RedisBatchResult& result) mutable {
+          if (result.end == kv::RedisBatchResult::Outcome::kBlocked) {
             done(status, "-" + std::string(kCannotBlock) + "\r\n");
           } else {
-            done(status, ran.replies);
+            done(status, result.replies);
           }
         });
 }
@@ -619,7 +621,7 @@ void Client::block(const redis::Command& command, Arguments arguments, Route rou
                                       context_.wait_queues,
                                       context_.unacked_pops,
                                       connection_,
-                                      scope_,
+                                      login_,
                                       pipeline_of(route.group),
                                       pops_};
   const auto on_blocked = [this] { context_.tracking.resume(connection_.id()); };
@@ -632,12 +634,12 @@ void Client::block(const redis::Command& command, Arguments arguments, Route rou
   const auto pop = std::make_shared<BlockedPop>(deps, command, on_blocked, done);
   blocked_ = pop;
   pop->start(arguments, uses_, route.slot);
-  if (is_gone_) {
+  if (is_disconnected_) {
     pop->abandon();
   }
 }
 
-void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answered done) {
+void Client::run_in_groups(const std::vector<GroupId>& groups, Arguments words, Answered done) {
   std::string error;
   const redis::Command* const command = redis::find_command(words, error);
   ASSERT(command != nullptr);
@@ -652,15 +654,15 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
     CommandBatch batch;
     batch.add(*command, words);
     start(group, std::move(batch),
-          [fan_out](const Status& status, const kv::RedisBatchResult& ran) {
+          [fan_out](const Status& status, const kv::RedisBatchResult& result) {
             // The client gets one error for all groups. Once a group's outcome is unknown, keep
             // that error: a definite failure would suggest that the command had no effect.
-            if (!status.ok() && !is_unanswered(fan_out->failure) &&
+            if (!status.ok() && !is_outcome_unknown(fan_out->failure) &&
                 fan_out->failure.code() != Code::kUnknownOutcome) {
               fan_out->failure = status;
             }
             if (!fan_out->reply.starts_with('-')) {
-              fan_out->reply = ran.replies;
+              fan_out->reply = result.replies;
             }
             ASSERT(fan_out->groups_left > 0);
             if (--fan_out->groups_left == 0) {
@@ -676,7 +678,7 @@ void Client::stop_scripts(ReplyTicket ticket) {
   // No keyspace has this id, so only a grant for all keyspaces covers it.
   constexpr Caller::AccessScope kAnyKeyspace{static_cast<uint8_t>(state::ServiceId::kKv),
                                              UINT64_MAX};
-  if (caller() != nullptr && !caller()->may(rights::kWrite, kAnyKeyspace, "")) {
+  if (caller() != nullptr && !caller()->is_allowed(rights::kWrite, kAnyKeyspace, "")) {
     return connection_.finish(ticket, [](ReplyWriter& reply) {
       reply.error("NOPERM stopping a script requires the right to write all keys of all keyspaces");
     });
@@ -716,35 +718,35 @@ void Client::stop_scripts(ReplyTicket ticket) {
 void Client::start(GroupId group, CommandBatch batch, CommandBatch::Done done) {
   // Copy the fence's lock name, because it points into the command's arguments. Those no longer
   // exist when the Pipeline retries the request.
-  auto lock = std::make_unique<const std::string>(options_.fence.lock);
-  batch.options = {.key = options_.once, .fence = options_.fence};
-  batch.options.fence.lock = *lock;
+  auto lock_name = std::make_unique<const std::string>(options_.fence.lock);
+  batch.options = {.key = options_.idempotency_key, .fence = options_.fence};
+  batch.options.fence.lock = *lock_name;
   batch.mode = options_.mode;
   // The conditions of KV.TXN must never be checked against the stale data of a minority.
-  batch.mode.allows_minority = batch.mode.allows_minority && batch.run.compares.empty();
-  batch.done = [done = std::move(done), lock = std::move(lock)](
-                   const Status& status, const kv::RedisBatchResult& ran) mutable {
-    done(status, ran);
+  batch.mode.allows_minority = batch.mode.allows_minority && batch.batch.compares.empty();
+  batch.done = [done = std::move(done), lock_name = std::move(lock_name)](
+                   const Status& status, const kv::RedisBatchResult& result) mutable {
+    done(status, result);
   };
   pipeline_of(group).start(std::move(batch));
 }
 
 // Returns the callback that ends the current command with an encoded reply.
 Client::Answered Client::reply_to(ReplyTicket ticket) {
-  const NoResponsePolicy reaction =
+  const NoResponsePolicy policy =
       options_.need_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
-  return [this, ticket, reaction](const Status& status, std::string_view bytes) {
-    finish(ticket, status, reaction,
+  return [this, ticket, policy](const Status& status, std::string_view bytes) {
+    finish(ticket, status, policy,
            [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   };
 }
 
-void Client::finish(ReplyTicket ticket, const Status& status, NoResponsePolicy reaction,
+void Client::finish(ReplyTicket ticket, const Status& status, NoResponsePolicy policy,
                     UniqueFunction<void(ReplyWriter&)> write) {
   if (status.ok()) {
     return connection_.finish(ticket, write);
   }
-  if (reaction == NoResponsePolicy::kClose && is_unanswered(status)) {
+  if (policy == NoResponsePolicy::kClose && is_outcome_unknown(status)) {
     return connection_.close();
   }
   connection_.finish(ticket, [&](ReplyWriter& reply) { write_refusal(status, reply); });
@@ -776,7 +778,7 @@ void Client::reset() {
   transaction_.extract();
   end_key_watch();
   stop_pushes();
-  scope_.reset();
+  login_.reset();
   attributes.name.clear();
   attributes.read_only = attributes.no_evict = attributes.no_touch = false;
   connection_.set_protocol(2);
@@ -785,16 +787,16 @@ void Client::reset() {
 
 // The services check a caller's rights only when its wait begins, and a wait can last for days.
 void Client::on_sweep() {
-  if (give_up_) {
-    scope_.recheck();
+  if (cancel_wait_) {
+    login_.recheck();
   }
-  if (give_up_ && scope_.revocations() != revocations_before_wait_) {
-    std::exchange(give_up_, nullptr)();
+  if (cancel_wait_ && login_.revocations() != revocations_before_wait_) {
+    std::exchange(cancel_wait_, nullptr)();
   }
 }
 
-void Client::on_gone() {
-  is_gone_ = true;
+void Client::on_disconnect() {
+  is_disconnected_ = true;
   if (blocked_ != nullptr) {
     blocked_->abandon();
   }
@@ -802,16 +804,16 @@ void Client::on_gone() {
     context_.unacked_pops.on_closed(pops_);
     stop_pushes();
     // Still run the batched commands: a client may disconnect without waiting for its replies.
-    (void)send_gathered();
+    (void)flush_batches();
   }
-  if (give_up_) {
-    std::exchange(give_up_, nullptr)();
+  if (cancel_wait_) {
+    std::exchange(cancel_wait_, nullptr)();
   }
 }
 
-bool Client::awaits(GroupId group, std::string_view commands) const {
+bool Client::is_waiting_for(GroupId group, std::string_view commands) const {
   return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
-    return pipeline->group() == group && pipeline->awaits(commands);
+    return pipeline->group() == group && pipeline->is_waiting_for(commands);
   });
 }
 

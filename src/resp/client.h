@@ -30,11 +30,11 @@ namespace quorate::resp {
 // The options of the current command. A client sets them with the command prefixes ONCE
 // (idempotency key), FENCE (fencing token) and READ (read consistency).
 struct CommandOptions {
-  state::IdempotencyKey once = {};
+  state::IdempotencyKey idempotency_key = {};
   verb::Fence fence = {};  // the lock's name points into the command's arguments
   state::ReadMode mode = state::kUnspecifiedRead;
 
-  [[nodiscard]] bool need_log() const { return !once.none() || !fence.none(); }
+  [[nodiscard]] bool need_log() const { return !idempotency_key.none() || !fence.none(); }
   [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
 };
 
@@ -61,28 +61,28 @@ class Client final : public Session {
   Client(Context& context, Connection& connection);
 
   // ---- Session ----------------------------------------------------------------------------------
-  [[nodiscard]] AcceptResult take_command(Arguments arguments) override;
-  [[nodiscard]] bool send_gathered() override;
+  [[nodiscard]] AcceptResult accept_command(Arguments arguments) override;
+  [[nodiscard]] bool flush_batches() override;
   void on_oversized_command() override { transaction_.abort(); }
-  void on_gone() override;
+  void on_disconnect() override;
   void on_sweep() override;
   void on_error(std::string_view command, std::string_view text) override;
-  [[nodiscard]] bool is_waiting() const override { return give_up_ || is_blocked(); }
+  [[nodiscard]] bool is_waiting() const override { return cancel_wait_ || is_blocked(); }
 
   // ---- parts and state --------------------------------------------------------------------------
   [[nodiscard]] Context& context() { return context_; }
   [[nodiscard]] Connection& connection() { return connection_; }
-  [[nodiscard]] LoginState& scope() { return scope_; }
+  [[nodiscard]] LoginState& login() { return login_; }
   [[nodiscard]] Transaction& transaction() { return transaction_; }
   [[nodiscard]] Subscriber& subscriber() { return subscriber_; }
-  [[nodiscard]] const Caller* caller() const { return scope_.caller(); }
-  [[nodiscard]] kv::KeyspaceId keyspace() const { return scope_.keyspace(); }
-  [[nodiscard]] kv::KeyspaceId database() const { return scope_.database(); }
+  [[nodiscard]] const Caller* caller() const { return login_.caller(); }
+  [[nodiscard]] kv::KeyspaceId keyspace() const { return login_.keyspace(); }
+  [[nodiscard]] kv::KeyspaceId database() const { return login_.database(); }
   [[nodiscard]] uint64_t commands() const { return commands_; }
   [[nodiscard]] std::string_view last_command() const;
   // True if this client is waiting for the group to run exactly these encoded commands. It is used
   // to find out which client has sent a running command.
-  [[nodiscard]] bool awaits(GroupId group, std::string_view commands) const;
+  [[nodiscard]] bool is_waiting_for(GroupId group, std::string_view commands) const;
   // Implements RESET: returns the connection to the state of a new one.
   void reset();
   // Ends the client's Pub/Sub subscriptions, its CLIENT TRACKING and its MONITOR.
@@ -97,12 +97,13 @@ class Client final : public Session {
   [[nodiscard]] CommandTable::Entry* find(Arguments arguments, std::string& error);
   // Runs the command that follows a prefix such as ONCE or FENCE, with the options that the prefix
   // has set.
-  [[nodiscard]] AcceptResult take_command_with(const CommandOptions& options, Arguments arguments);
+  [[nodiscard]] AcceptResult accept_command_with(const CommandOptions& options,
+                                                 Arguments arguments);
   // These three return the options that a prefix (ONCE, FENCE or READ) has set for the current
   // command. The results are only valid until the command's handler returns.
   [[nodiscard]] const CommandOptions& options() const { return options_; }
   [[nodiscard]] kv::WriteOptions write_options() const {
-    return {.key = options_.once, .fence = options_.fence, .caller = caller()};
+    return {.key = options_.idempotency_key, .fence = options_.fence, .caller = caller()};
   }
   [[nodiscard]] kv::ReadOptions read_options() const {
     return {.mode = options_.mode, .caller = caller()};
@@ -110,7 +111,7 @@ class Client final : public Session {
   // Replies with an error instead of starting the command. This aborts an open transaction.
   AcceptResult refuse(std::string_view error);
   void audit(std::string_view action, std::string_view outcome) const {
-    scope_.audit(action, outcome);
+    login_.audit(action, outcome);
   }
 
   // ---- tickets for kConcurrent handlers ---------------------------------------------------------
@@ -124,13 +125,13 @@ class Client final : public Session {
   [[nodiscard]] std::optional<ReplyTicket> begin_exclusive();
 
   // ---- commands that wait, possibly for long ----------------------------------------------------
-  // Marks the current command as waiting, such as for a lock. `give_up` is called if the client
+  // Marks the current command as waiting, such as for a lock. `cancel_wait` is called if the client
   // disconnects or loses a grant, and must finish the command's ticket.
-  void begin_wait(UniqueFunction<void()> give_up) {
-    give_up_ = std::move(give_up);
-    revocations_before_wait_ = scope_.revocations();
+  void begin_wait(UniqueFunction<void()> cancel_wait) {
+    cancel_wait_ = std::move(cancel_wait);
+    revocations_before_wait_ = login_.revocations();
   }
-  void end_wait() { give_up_ = nullptr; }
+  void end_wait() { cancel_wait_ = nullptr; }
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
   // Ends the wait of a blocking command such as BLPOP. The client gets `error`, or the reply for a
   // timeout if `error` is empty. REQUIRES: is_blocked().
@@ -151,7 +152,7 @@ class Client final : public Session {
   [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] bool add_route(std::string_view key, Route& route) const;
   // The keys of the command that was last passed to add_route().
-  [[nodiscard]] const redis::KeyUses& uses() const { return uses_; }
+  [[nodiscard]] const redis::KeyUses& key_uses() const { return uses_; }
   // Registers the keys for CLIENT TRACKING if the command may read them. The caller must reserve
   // the slot for the command's reply in the same iteration of the event loop, so that an
   // invalidation cannot overtake that reply.
@@ -165,11 +166,11 @@ class Client final : public Session {
   void start(GroupId group, CommandBatch batch, CommandBatch::Done done);
   // Runs one data command in each of the groups, without checking rights. The reply is the first
   // error, or else the last reply. REQUIRES: no other command of this client is in flight.
-  void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
+  void run_in_groups(const std::vector<GroupId>& groups, Arguments words, Answered done);
   // Completes a command. If the status is ok, `write` writes the reply. Otherwise the client gets
-  // an error. Exception: if the cluster did not respond and `reaction` is kClose, the connection is
+  // an error. Exception: if the cluster did not respond and `policy` is kClose, the connection is
   // closed.
-  void finish(ReplyTicket ticket, const Status& status, NoResponsePolicy reaction,
+  void finish(ReplyTicket ticket, const Status& status, NoResponsePolicy policy,
               UniqueFunction<void(ReplyWriter&)> write);
 
  private:
@@ -182,7 +183,7 @@ class Client final : public Session {
 
   void audit_call(const CommandTable::Entry& entry) const;
   [[nodiscard]] bool must_wait_for_rights();
-  [[nodiscard]] bool must_wait_for_pause(const CommandSpec& row);
+  [[nodiscard]] bool must_wait_for_pause(const CommandSpec& spec);
   [[nodiscard]] AcceptResult refuse_unknown(Arguments arguments, const std::string& error);
   [[nodiscard]] std::string admission_error(const CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] bool is_in_push_mode() const {
@@ -191,12 +192,13 @@ class Client final : public Session {
   void queue(CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] AcceptResult dispatch(CommandTable::Entry& entry, Arguments arguments);
 
-  [[nodiscard]] bool may_begin(Ordering order) const {
-    return connection_.in_flight() == 0 || (order == order_ && order != Ordering::kExclusive);
+  [[nodiscard]] bool may_begin(Ordering ordering) const {
+    return connection_.in_flight() == 0 ||
+           (ordering == ordering_ && ordering != Ordering::kExclusive);
   }
-  [[nodiscard]] ReplyTicket begin(Ordering order, size_t expected_bytes = 0) {
-    ASSERT(may_begin(order), "only commands of the same kind may overlap");
-    order_ = order;
+  [[nodiscard]] ReplyTicket begin(Ordering ordering, size_t expected_bytes = 0) {
+    ASSERT(may_begin(ordering), "only commands of the same kind may overlap");
+    ordering_ = ordering;
     return connection_.begin(&current_->stats, expected_bytes);
   }
 
@@ -205,7 +207,7 @@ class Client final : public Session {
   void prefetch_pipelined_keys(const kv::State& state);
   [[nodiscard]] AcceptResult send(const CommandTable::Entry& entry, Arguments arguments,
                                   Route route);
-  void send_alone(const CommandTable::Entry& entry, Arguments arguments, Route route);
+  void send_unbatched(const CommandTable::Entry& entry, Arguments arguments, Route route);
   void block(const redis::Command& command, Arguments arguments, Route route);
   void stop_scripts(ReplyTicket ticket);
   [[nodiscard]] Answered reply_to(ReplyTicket ticket);
@@ -213,17 +215,17 @@ class Client final : public Session {
 
   Context& context_;
   Connection& connection_;
-  LoginState scope_;
+  LoginState login_;
   Transaction transaction_;
   Subscriber subscriber_;
   std::vector<std::unique_ptr<Pipeline>> pipelines_;
   std::shared_ptr<BlockedPop> blocked_;  // null unless a blocking command is in flight
   ConnectionPopState pops_;
-  UniqueFunction<void()> give_up_;  // ends the waiting command if the client disconnects
+  UniqueFunction<void()> cancel_wait_;  // ends the waiting command if the client disconnects
   uint64_t revocations_before_wait_ = 0;
-  bool is_gone_ = false;  // the client has disconnected, so no command may wait
+  bool is_disconnected_ = false;  // the client has disconnected, so no command may wait
 
-  Ordering order_ = Ordering::kExclusive;  // the kind of the commands in flight
+  Ordering ordering_ = Ordering::kExclusive;  // the kind of the commands in flight
   // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later
   // writes to these slots wait, so that they cannot overtake a retry of that write.
   std::set<uint16_t> forwarded_slots_;

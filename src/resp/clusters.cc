@@ -32,9 +32,10 @@ ClusterView view_of(Client& client) {
     const auto number = static_cast<uint16_t>(slot);
     const GroupId group = api.group_of_slot(client.keyspace(), number);
     if (view.slots.empty() || group != last) {
-      const auto its = std::find_if(groups.begin(), groups.end(),
-                                    [&](const SlotRangeView& each) { return each.group == group; });
-      view.slots.push_back(its == groups.end() ? SlotRangeView() : *its);
+      const auto group_range =
+          std::find_if(groups.begin(), groups.end(),
+                       [&](const SlotRangeView& each) { return each.group == group; });
+      view.slots.push_back(group_range == groups.end() ? SlotRangeView() : *group_range);
       view.slots.back().first = number;
       last = group;
     }
@@ -51,22 +52,22 @@ bool is_served(const ClusterView& view, NodeId id) {
 // Returns the node to report as the master of these slots. Normally that is the group's leader, and
 // during an election it is another replica. If the chosen node has no Redis port, this node reports
 // itself, so that the slot map has no gaps. That is safe because any node can serve any key.
-NodeId first_of(const ClusterView& view, const SlotRangeView& slots) {
+NodeId master_of(const ClusterView& view, const SlotRangeView& slots) {
   if (is_served(view, slots.leader)) {
     return slots.leader;
   }
-  const auto other = std::find_if(slots.others.begin(), slots.others.end(),
+  const auto other = std::find_if(slots.followers.begin(), slots.followers.end(),
                                   [&](NodeId id) { return is_served(view, id); });
-  if (slots.leader.none() && other != slots.others.end()) {
+  if (slots.leader.none() && other != slots.followers.end()) {
     return *other;
   }
   return view.self;
 }
 
-std::vector<NodeId> rest_of(const ClusterView& view, const SlotRangeView& slots) {
-  std::vector<NodeId> rest = slots.others;
+std::vector<NodeId> replicas_of(const ClusterView& view, const SlotRangeView& slots) {
+  std::vector<NodeId> rest = slots.followers;
   std::erase_if(rest,
-                [&](NodeId id) { return !is_served(view, id) || id == first_of(view, slots); });
+                [&](NodeId id) { return !is_served(view, id) || id == master_of(view, slots); });
   return rest;
 }
 
@@ -84,11 +85,11 @@ void write_node(const ClusterView& view, NodeId id, ReplyWriter& reply) {
 void write_slots(const ClusterView& view, ReplyWriter& reply) {
   reply.array(view.slots.size());
   for (const SlotRangeView& slots : view.slots) {
-    const std::vector<NodeId> rest = rest_of(view, slots);
+    const std::vector<NodeId> rest = replicas_of(view, slots);
     reply.array(3 + rest.size());
     reply.integer(slots.first);
     reply.integer(slots.last);
-    write_node(view, first_of(view, slots), reply);
+    write_node(view, master_of(view, slots), reply);
     for (const NodeId id : rest) {
       write_node(view, id, reply);
     }
@@ -103,7 +104,7 @@ void run_kv_slots(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (arguments.size() == 1) {
     return write_slots(view_of(client), reply);
   }
-  if (arguments.size() != 2 || !is_word(arguments[1], "queues")) {
+  if (arguments.size() != 2 || !equals_ignore_case(arguments[1], "queues")) {
     return reply.error("ERR syntax error");
   }
   write_slots(client.context().topology.view(), reply);
@@ -129,24 +130,26 @@ void run_shards(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
   std::vector<NodeId> leaders;
   for (const NodeView& node : view.nodes) {
-    const auto leads = [&](const SlotRangeView& slots) { return first_of(view, slots) == node.id; };
+    const auto leads = [&](const SlotRangeView& slots) {
+      return master_of(view, slots) == node.id;
+    };
     if (!node.host.empty() && std::any_of(view.slots.begin(), view.slots.end(), leads)) {
       leaders.push_back(node.id);
     }
   }
   reply.array(leaders.size());
   for (const NodeId leader : leaders) {
-    std::vector<int64_t> ends;
+    std::vector<int64_t> slot_bounds;
     for (const SlotRangeView& slots : view.slots) {
-      if (first_of(view, slots) == leader) {
-        ends.push_back(slots.first);
-        ends.push_back(slots.last);
+      if (master_of(view, slots) == leader) {
+        slot_bounds.push_back(slots.first);
+        slot_bounds.push_back(slots.last);
       }
     }
     reply.map(2);
     reply.bulk("slots");
-    reply.array(ends.size());
-    for (const int64_t end : ends) {
+    reply.array(slot_bounds.size());
+    for (const int64_t end : slot_bounds) {
       reply.integer(end);
     }
     reply.bulk("nodes");
@@ -172,7 +175,7 @@ void run_nodes(Client& client, Arguments, ReplyWriter& reply) {
     }
     text += " - 0 0 " + std::to_string(view.epoch) + (node.alive ? " connected" : " disconnected");
     for (const SlotRangeView& slots : view.slots) {
-      if (first_of(view, slots) == node.id) {
+      if (master_of(view, slots) == node.id) {
         text += " " + std::to_string(slots.first) + "-" + std::to_string(slots.last);
       }
     }
@@ -190,11 +193,11 @@ void run_myid(Client& client, Arguments, ReplyWriter& reply) {
 
 void run_cluster_info(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
-  size_t led = 0;
+  size_t groups_led = 0;
   std::vector<NodeId> leaders;
   for (const SlotRangeView& slots : view.slots) {
     if (!slots.leader.none()) {
-      led += size_t{slots.last} - slots.first + 1;
+      groups_led += size_t{slots.last} - slots.first + 1;
       leaders.push_back(slots.leader);
     }
   }
@@ -204,9 +207,9 @@ void run_cluster_info(Client& client, Arguments, ReplyWriter& reply) {
     return std::string(name) + ":" + std::to_string(value) + "\r\n";
   };
   reply.verbatim(
-      std::string("cluster_enabled:1\r\ncluster_state:") + (led == kSlots ? "ok" : "fail") +
-      "\r\n" + line("cluster_slots_assigned", kSlots) + line("cluster_slots_ok", led) +
-      line("cluster_slots_pfail", 0) + line("cluster_slots_fail", kSlots - led) +
+      std::string("cluster_enabled:1\r\ncluster_state:") + (groups_led == kSlots ? "ok" : "fail") +
+      "\r\n" + line("cluster_slots_assigned", kSlots) + line("cluster_slots_ok", groups_led) +
+      line("cluster_slots_pfail", 0) + line("cluster_slots_fail", kSlots - groups_led) +
       line("cluster_known_nodes", view.nodes.size()) + line("cluster_size", leaders.size()) +
       line("cluster_current_epoch", view.epoch) + line("cluster_my_epoch", view.epoch));
 }
@@ -237,7 +240,7 @@ void run_asking(Client&, Arguments, ReplyWriter& reply) { reply.ok(); }
 constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
 
 template <ImmediateHandler kRun>
-void in_cluster(Client& client, Arguments arguments, ReplyWriter& reply) {
+void run_in_cluster(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!client.context().is_cluster(client.keyspace())) {
     return reply.error(kNoCluster);
   }
@@ -247,7 +250,7 @@ void in_cluster(Client& client, Arguments arguments, ReplyWriter& reply) {
 template <ExclusiveHandler kStart>
 void start_in_cluster(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!client.context().is_cluster(client.keyspace())) {
-    return place_of(client, ticket).fail(kNoCluster);
+    return reply_target_of(client, ticket).fail(kNoCluster);
   }
   kStart(client, arguments, ticket);
 }
@@ -256,26 +259,27 @@ constexpr uint32_t kEvenStale = kLoading | kStale;
 
 constexpr CommandSpec kClusterRows[] = {
     {"slots", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Lists the ranges of slots with their nodes.", in_cluster<run_slots>},
+     "Lists the ranges of slots with their nodes.", run_in_cluster<run_slots>},
     {"shards", 2, kEvenStale, 0, 0, 0, "cluster", "7.0.0",
      "Lists one shard for each node that is a Raft leader, with its hash slots.",
-     in_cluster<run_shards>},
+     run_in_cluster<run_shards>},
     {"nodes", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Lists the nodes, and the hash slots for which each is the leader.", in_cluster<run_nodes>},
+     "Lists the nodes, and the hash slots for which each is the leader.",
+     run_in_cluster<run_nodes>},
     {"info", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
-     in_cluster<run_cluster_info>},
+     run_in_cluster<run_cluster_info>},
     {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.",
-     in_cluster<run_myid>},
+     run_in_cluster<run_myid>},
     {"myshardid", 2, kEvenStale, 0, 0, 0, "cluster", "7.2.0",
-     "Returns the shard id of this node, which equals its node id.", in_cluster<run_myid>},
+     "Returns the shard id of this node, which equals its node id.", run_in_cluster<run_myid>},
     {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
-     in_cluster<run_keyslot>},
+     run_in_cluster<run_keyslot>},
     {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "Counts the keys in a hash slot.", start_in_cluster<start_countkeysinslot>},
     {"getkeysinslot", 4, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Lists the keys in a hash slot.",
      start_in_cluster<start_getkeysinslot>},
     {"help", 2, kEvenStale, 0, 0, 0, "cluster", "5.0.0", "Lists the subcommands.",
-     in_cluster<run_help>},
+     run_in_cluster<run_help>},
 };
 
 constexpr CommandSpec kClusterCommands[] = {
@@ -285,15 +289,15 @@ constexpr CommandSpec kClusterCommands[] = {
      "Like CLUSTER SLOTS, even with one partition. With QUEUES, maps the names of queues.",
      run_kv_slots},
     {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Accepted for compatibility. Reads are always linearizable.", in_cluster<run_readonly>},
+     "Accepted for compatibility. Reads are always linearizable.", run_in_cluster<run_readonly>},
     {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Accepted for compatibility. Reads are always linearizable.", in_cluster<run_readwrite>},
+     "Accepted for compatibility. Reads are always linearizable.", run_in_cluster<run_readwrite>},
     {"asking", 1, kFast, 0, 0, 0, "cluster", "3.0.0",
-     "Does nothing, because slots are never migrated.", in_cluster<run_asking>},
+     "Does nothing, because slots are never migrated.", run_in_cluster<run_asking>},
 };
 
 }  // namespace
 
-std::span<const CommandSpec> cluster_rows() { return kClusterCommands; }
+std::span<const CommandSpec> cluster_specs() { return kClusterCommands; }
 
 }  // namespace quorate::resp

@@ -2,7 +2,7 @@
 // CommandSpec: one command of the command table. It says how the command is parsed, routed and
 // ordered, and provides the data for COMMAND and COMMAND DOCS.
 //
-// Redis's data commands run in the state machine, and row_from() derives their rows from
+// Redis's data commands run in the state machine, and spec_from() derives their rows from
 // redis/command.h. Every other row names a handler function, and the handler's signature determines
 // the row's ExecutionKind.
 #pragma once
@@ -88,8 +88,8 @@ struct CommandSpec;
 // constructors are implicit, so that a table row only needs to name the handler.
 struct DispatchSpec {
   constexpr DispatchSpec() = default;
-  constexpr explicit DispatchSpec(ExecutionKind how, ConcurrentHandler handler = nullptr)
-      : routing(how), pipelined(handler) {}
+  constexpr explicit DispatchSpec(ExecutionKind kind, ConcurrentHandler handler = nullptr)
+      : routing(kind), pipelined(handler) {}
   constexpr DispatchSpec(ImmediateHandler handler)
       : routing(ExecutionKind::kImmediate), run(handler) {}  // NOLINT
   constexpr DispatchSpec(ExclusiveHandler handler)
@@ -103,7 +103,7 @@ struct DispatchSpec {
   constexpr DispatchSpec(ImmediateHandler handler, const CommandSpec (&rows)[kCount])
       : routing(ExecutionKind::kImmediate), run(handler), subcommands(rows) {}
 
-  [[nodiscard]] bool is_in_machine() const { return routing >= ExecutionKind::kLocalRead; }
+  [[nodiscard]] bool runs_in_state_machine() const { return routing >= ExecutionKind::kLocalRead; }
 
   ExecutionKind routing = ExecutionKind::kContainer;
   ImmediateHandler run = nullptr;
@@ -125,11 +125,11 @@ struct CommandSpec {
   std::string_view since;  // the version of Redis that introduced the command
   std::string_view summary;
   DispatchSpec action = {};
-  const VerbCommand* verb = nullptr;  // set if verb_rows() has generated this row
+  const VerbCommand* verb = nullptr;  // set if verb_specs() has generated this row
 };
 
 // Builds the command table entry for a data command, which the state machine executes.
-[[nodiscard]] CommandSpec row_from(const redis::Command& command);
+[[nodiscard]] CommandSpec spec_from(const redis::Command& command);
 
 // ---- errors -------------------------------------------------------------------------------------
 using redis::error_text;

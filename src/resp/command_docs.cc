@@ -26,8 +26,8 @@ constexpr FlagName kFlagNames[] = {
 
 // Returns the flags of a key specification: the kind of access (RO, RW, OW for overwrite, RM for
 // remove), and the operation on the value.
-std::vector<std::string_view> uses_of(const CommandSpec& row, bool is_first_key) {
-  if (row.name.ends_with("lmove") || row.name.ends_with("rpoplpush") || row.name == "smove") {
+std::vector<std::string_view> key_spec_flags(const CommandSpec& spec, bool is_first_key) {
+  if (spec.name.ends_with("lmove") || spec.name.ends_with("rpoplpush") || spec.name == "smove") {
     if (is_first_key) {
       return std::vector<std::string_view>{"RW", "access", "delete"};
     }
@@ -48,21 +48,21 @@ std::vector<std::string_view> uses_of(const CommandSpec& row, bool is_first_key)
       {"msetex", "OW", "update"}, {"delex", "RW", "delete"},
   };
   for (const KeyUseName& use : kUses) {
-    if (use.name == row.name) {
+    if (use.name == spec.name) {
       if (use.content.empty()) {
         return std::vector{use.access};
       }
       return std::vector{use.access, use.content};
     }
   }
-  if ((row.flags & kWrite) != 0) {
+  if ((spec.flags & kWrite) != 0) {
     return std::vector<std::string_view>{"RW", "update"};
   }
   return std::vector<std::string_view>{"RO", "access"};
 }
 
-void write_uses(const CommandSpec& row, bool is_first_key, ReplyWriter& reply) {
-  const std::vector<std::string_view> uses = uses_of(row, is_first_key);
+void write_key_flags(const CommandSpec& spec, bool is_first_key, ReplyWriter& reply) {
+  const std::vector<std::string_view> uses = key_spec_flags(spec, is_first_key);
   reply.set(uses.size());
   for (const std::string_view use : uses) {
     reply.simple(use);
@@ -78,13 +78,13 @@ bool has_movable_keys(const CommandTable::Entry& entry) {
                                                    "zunionstore"};
   return std::ranges::count(kWithFurtherKeys, entry.name) > 0 ||
          (entry.command != nullptr && entry.command->keys.find != nullptr &&
-          entry.row->first_key == 0 && entry.row->group != "pubsub");
+          entry.spec->first_key == 0 && entry.spec->group != "pubsub");
 }
 
 // Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis.
 uint32_t reported_flags(const CommandTable::Entry& entry) {
-  const CommandSpec& row = *entry.row;
-  uint32_t flags = row.action.routing == ExecutionKind::kContainer ? 0 : row.flags;
+  const CommandSpec& spec = *entry.spec;
+  uint32_t flags = spec.action.routing == ExecutionKind::kContainer ? 0 : spec.flags;
   // Do not report "noscript" if scripts can call the command. A command may be implemented both by
   // the connection and by the state machine (entry.command), and scripts call the latter.
   if (entry.command != nullptr && (entry.command->flags & kNoScript) == 0) {
@@ -104,7 +104,7 @@ std::vector<std::string_view> flags_of(const CommandTable::Entry& entry) {
   if (has_movable_keys(entry)) {
     names.emplace_back("movablekeys");
   }
-  if (entry.row->group == "pubsub" && entry.subcommands.empty() && entry.row->name != "help") {
+  if (entry.spec->group == "pubsub" && entry.subcommands.empty() && entry.spec->name != "help") {
     names.emplace_back("pubsub");
   }
   for (const FlagName& each : kFlagNames) {
@@ -116,35 +116,35 @@ std::vector<std::string_view> flags_of(const CommandTable::Entry& entry) {
 }
 
 // Returns the ACL categories of the command.
-std::vector<std::string> categories_of(const CommandSpec& row) {
+std::vector<std::string> categories_of(const CommandSpec& spec) {
   std::vector<std::string> names;
-  if (row.group == "generic") {
+  if (spec.group == "generic") {
     names.emplace_back("@keyspace");
   }
-  if ((row.flags & kWrite) != 0) {
+  if ((spec.flags & kWrite) != 0) {
     names.emplace_back("@write");
   }
-  if ((row.flags & kReadOnly) != 0) {
+  if ((spec.flags & kReadOnly) != 0) {
     names.emplace_back("@read");
   }
-  if ((row.flags & kAdmin) != 0) {
+  if ((spec.flags & kAdmin) != 0) {
     names.emplace_back("@admin");
   }
-  if ((row.flags & (kAdmin | kDangerous)) != 0) {
+  if ((spec.flags & (kAdmin | kDangerous)) != 0) {
     names.emplace_back("@dangerous");
   }
   for (const std::string_view group :
        {"string", "hash", "list", "set", "sorted-set", "stream", "geo", "bitmap", "hyperloglog",
         "pubsub", "scripting", "connection"}) {
-    if (row.group == group) {
+    if (spec.group == group) {
       names.push_back(group == "sorted-set" ? "@sortedset" : "@" + std::string(group));
     }
   }
-  names.emplace_back((row.flags & kFast) != 0 ? "@fast" : "@slow");
-  if ((row.flags & kBlocking) != 0) {
+  names.emplace_back((spec.flags & kFast) != 0 ? "@fast" : "@slow");
+  if ((spec.flags & kBlocking) != 0) {
     names.emplace_back("@blocking");
   }
-  if (row.group == "transactions") {
+  if (spec.group == "transactions") {
     names.emplace_back("@transaction");
   }
   return names;
@@ -167,45 +167,45 @@ void write_spec(std::string_view type, std::initializer_list<SpecField> fields,
   }
 }
 
-void write_key_specs(const CommandSpec& row, ReplyWriter& reply) {
-  if (row.first_key == 0) {
+void write_key_specs(const CommandSpec& spec, ReplyWriter& reply) {
+  if (spec.first_key == 0) {
     reply.array(0);
     return;
   }
   reply.array(1);
   reply.map(3);
   reply.bulk("flags");
-  write_uses(row, true, reply);
+  write_key_flags(spec, true, reply);
   reply.bulk("begin_search");
-  write_spec("index", {{"index", row.first_key}}, reply);
+  write_spec("index", {{"index", spec.first_key}}, reply);
   reply.bulk("find_keys");
-  const int last = row.last_key < 0 ? row.last_key : row.last_key - row.first_key;
-  write_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
+  const int last = spec.last_key < 0 ? spec.last_key : spec.last_key - spec.first_key;
+  write_spec("range", {{"lastkey", last}, {"keystep", spec.key_step}, {"limit", 0}}, reply);
 }
 
 void write_info(const CommandTable::Entry& entry, ReplyWriter& reply) {
   if (reply.is_full()) {
     return;  // the connection will discard the reply
   }
-  const CommandSpec& row = *entry.row;
+  const CommandSpec& spec = *entry.spec;
   reply.array(10);
   reply.bulk(entry.name);
-  reply.integer(row.arity);
+  reply.integer(spec.arity);
   const std::vector<std::string_view> flags = flags_of(entry);
   reply.set(flags.size());
   for (const std::string_view flag : flags) {
     reply.simple(flag);
   }
-  reply.integer(row.first_key);
-  reply.integer(row.last_key);
-  reply.integer(row.key_step);
-  const std::vector<std::string> categories = categories_of(row);
+  reply.integer(spec.first_key);
+  reply.integer(spec.last_key);
+  reply.integer(spec.key_step);
+  const std::vector<std::string> categories = categories_of(spec);
   reply.set(categories.size());
   for (const std::string& category : categories) {
     reply.simple(category);
   }
   reply.array(0);  // command tips, of which we have none
-  write_key_specs(row, reply);
+  write_key_specs(spec, reply);
   reply.array(entry.subcommands.size());
   for (const CommandTable::Entry* subcommand : entry.subcommands) {
     write_info(*subcommand, reply);
@@ -217,12 +217,12 @@ void write_docs(const CommandTable::Entry& entry, ReplyWriter& reply) {
     return;
   }
   reply.bulk(entry.name);
-  const bool has_parts = !entry.subcommands.empty();
-  reply.map(has_parts ? 4 : 3);
-  reply.field("summary", entry.row->summary);
-  reply.field("since", entry.row->since);
-  reply.field("group", entry.row->group);
-  if (has_parts) {
+  const bool has_subcommands = !entry.subcommands.empty();
+  reply.map(has_subcommands ? 4 : 3);
+  reply.field("summary", entry.spec->summary);
+  reply.field("since", entry.spec->since);
+  reply.field("group", entry.spec->group);
+  if (has_subcommands) {
     reply.bulk("subcommands");
     reply.map(entry.subcommands.size());
     for (const CommandTable::Entry* subcommand : entry.subcommands) {
@@ -232,14 +232,14 @@ void write_docs(const CommandTable::Entry& entry, ReplyWriter& reply) {
 }
 
 // Finds "name" or "name|subcommand".
-const CommandTable::Entry* named(CommandTable& table, std::string_view name) {
-  const size_t bar = name.find('|');
-  const CommandTable::Entry* const entry = table.find(name.substr(0, bar));
-  if (entry == nullptr || bar == std::string_view::npos) {
+const CommandTable::Entry* find_by_full_name(CommandTable& table, std::string_view name) {
+  const size_t separator_at = name.find('|');
+  const CommandTable::Entry* const entry = table.find(name.substr(0, separator_at));
+  if (entry == nullptr || separator_at == std::string_view::npos) {
     return entry;
   }
   for (const CommandTable::Entry* subcommand : entry->subcommands) {
-    if (is_word(name.substr(bar + 1), subcommand->row->name)) {
+    if (equals_ignore_case(name.substr(separator_at + 1), subcommand->spec->name)) {
       return subcommand;
     }
   }
@@ -267,7 +267,7 @@ void run_command_info(Client& client, Arguments arguments, ReplyWriter& reply) {
   }
   reply.array(arguments.size() - 2);
   for (const std::string_view name : arguments.subspan(2)) {
-    const CommandTable::Entry* const entry = named(client.context().table, name);
+    const CommandTable::Entry* const entry = find_by_full_name(client.context().table, name);
     if (entry == nullptr) {
       reply.null();
     } else {
@@ -283,7 +283,7 @@ void run_command_docs(Client& client, Arguments arguments, ReplyWriter& reply) {
     wanted.assign(commands.begin(), commands.end());
   }
   for (const std::string_view name : arguments.subspan(2)) {
-    if (const CommandTable::Entry* const entry = named(client.context().table, name)) {
+    if (const CommandTable::Entry* const entry = find_by_full_name(client.context().table, name)) {
       wanted.push_back(entry);
     }
   }
@@ -294,10 +294,11 @@ void run_command_docs(Client& client, Arguments arguments, ReplyWriter& reply) {
 }
 
 void run_command_list(Client& client, Arguments arguments, ReplyWriter& reply) {
-  const bool is_filtered = arguments.size() == 5 && is_word(arguments[2], "filterby");
-  const bool by_pattern = is_filtered && is_word(arguments[3], "pattern");
-  const bool by_category = is_filtered && is_word(arguments[3], "aclcat");
-  const bool by_module = is_filtered && is_word(arguments[3], "module");  // there are no modules
+  const bool is_filtered = arguments.size() == 5 && equals_ignore_case(arguments[2], "filterby");
+  const bool by_pattern = is_filtered && equals_ignore_case(arguments[3], "pattern");
+  const bool by_category = is_filtered && equals_ignore_case(arguments[3], "aclcat");
+  const bool by_module =
+      is_filtered && equals_ignore_case(arguments[3], "module");  // there are no modules
   if (arguments.size() > 2 && !by_pattern && !by_category && !by_module) {
     reply.error(kSyntaxError);
     return;
@@ -314,7 +315,7 @@ void run_command_list(Client& client, Arguments arguments, ReplyWriter& reply) {
   std::vector<std::string_view> names;
   const auto add = [&](const CommandTable::Entry& entry) {
     if (!by_module && pattern->matches(entry.name) &&
-        (!by_category || std::ranges::count(categories_of(*entry.row), category) > 0)) {
+        (!by_category || std::ranges::count(categories_of(*entry.spec), category) > 0)) {
       names.push_back(entry.name);
     }
   };
@@ -340,25 +341,25 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Com
   std::string error;
   const CommandTable::Entry* const entry = client.context().table.find(whole, error);
   if (entry == nullptr) {
-    if (client.context().table.named_by(whole) != nullptr) {
+    if (client.context().table.find_by_arguments(whole) != nullptr) {
       reply.error("ERR Invalid number of arguments specified for command");
     } else {
       reply.error("ERR Invalid command specified");
     }
     return {};
   }
-  const CommandSpec& row = *entry->row;
-  found = &row;
+  const CommandSpec& spec = *entry->spec;
+  found = &spec;
   redis::Command plain{.name = {},
                        .arity = 0,
                        .flags = 0,
-                       .keys = {row.first_key, row.last_key, row.key_step},
+                       .keys = {spec.first_key, spec.last_key, spec.key_step},
                        .group = {},
                        .since = {},
                        .level = redis::kLevel1,
                        .summary = {}};
   redis::KeyUses uses;
-  if (row.group != "pubsub" || row.first_key != 0) {
+  if (spec.group != "pubsub" || spec.first_key != 0) {
     (entry->command != nullptr ? *entry->command : plain).add_keys(whole, uses);
   }
   if (uses.empty()) {
@@ -378,8 +379,8 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Com
 }  // namespace
 
 void run_command_getkeys(Client& client, Arguments arguments, ReplyWriter& reply) {
-  const CommandSpec* row = nullptr;
-  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
+  const CommandSpec* spec = nullptr;
+  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), spec, reply);
   if (!keys.empty()) {
     reply.array(keys.size());
   }
@@ -389,15 +390,15 @@ void run_command_getkeys(Client& client, Arguments arguments, ReplyWriter& reply
 }
 
 void run_command_getkeysandflags(Client& client, Arguments arguments, ReplyWriter& reply) {
-  const CommandSpec* row = nullptr;
-  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
+  const CommandSpec* spec = nullptr;
+  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), spec, reply);
   if (!keys.empty()) {
     reply.array(keys.size());
   }
   for (const std::string_view& key : keys) {
     reply.array(2);
     reply.bulk(key);
-    write_uses(*row, &key == &keys.front(), reply);
+    write_key_flags(*spec, &key == &keys.front(), reply);
   }
 }
 
@@ -407,8 +408,8 @@ void run_help(Client& client, Arguments arguments, ReplyWriter& reply) {
   lines.push_back(upper_case(entry->name) +
                   " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
   for (const CommandTable::Entry* subcommand : entry->subcommands) {
-    lines.push_back(upper_case(subcommand->row->name));
-    lines.push_back("    " + std::string(subcommand->row->summary));
+    lines.push_back(upper_case(subcommand->spec->name));
+    lines.push_back("    " + std::string(subcommand->spec->summary));
   }
   reply.array(lines.size());
   for (const std::string& line : lines) {

@@ -50,7 +50,7 @@ void run_select(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (db < 0 || db >= redis::kDatabases) {
     return reply.error("ERR DB index is out of range");
   }
-  client.scope().select(static_cast<redis::DbIndex>(db));
+  client.login().select(static_cast<redis::DbIndex>(db));
   reply.ok();
 }
 
@@ -81,16 +81,16 @@ void log_in_unless_watching(Client& client, const listener::Credentials& credent
     return done(
         Status(Code::kInvalidArgument, "cannot log in while keys are watched; send UNWATCH first"));
   }
-  client.scope().log_in(credentials, std::move(done));
+  client.login().log_in(credentials, std::move(done));
 }
 
 void start_auth(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   const bool has_user = arguments.size() == 3;
   const std::string_view user = has_user ? arguments[1] : "default";
   if (arguments.size() > 3) {
     target.fail(kSyntaxError);
-  } else if (client.context().gate != nullptr) {
+  } else if (client.context().authenticator != nullptr) {
     log_in_unless_watching(
         client, credentials_of(user, arguments.back()), [target](const Status& status) {
           target.finish([&](ReplyWriter& reply) { write_auth_result(status, reply); });
@@ -105,18 +105,18 @@ void start_auth(Client& client, Arguments arguments, ReplyTicket ticket) {
 }
 
 // Returns the error text if a name is invalid, otherwise an empty string. The text begins with
-// `what`, such as "Client names".
-std::string check_name(const std::string& what, std::string_view name) {
+// `subject`, such as "Client names".
+std::string check_name(const std::string& subject, std::string_view name) {
   if (name.size() > limits::kRespNameBytesMax) {
-    return "ERR " + what + " cannot be longer than " + std::to_string(limits::kRespNameBytesMax) +
-           " bytes.";
+    return "ERR " + subject + " cannot be longer than " +
+           std::to_string(limits::kRespNameBytesMax) + " bytes.";
   }
   const bool is_printable =
       std::all_of(name.begin(), name.end(), [](char c) { return c >= '!' && c <= '~'; });
   if (is_printable) {
     return "";
   }
-  return "ERR " + what + " cannot contain spaces, newlines or special characters.";
+  return "ERR " + subject + " cannot contain spaces, newlines or special characters.";
 }
 
 constexpr char kClientNames[] = "Client names";
@@ -142,12 +142,12 @@ std::string parse_hello(Arguments arguments, HelloArguments& hello) {
   }
   for (size_t at = 2; at < arguments.size(); ++at) {
     const size_t left = arguments.size() - at - 1;
-    if (is_word(arguments[at], "auth") && left >= 2) {
+    if (equals_ignore_case(arguments[at], "auth") && left >= 2) {
       hello.has_credentials = true;
       hello.user = arguments[at + 1];
       hello.secret = arguments[at + 2];
       at += 2;
-    } else if (is_word(arguments[at], "setname") && left >= 1) {
+    } else if (equals_ignore_case(arguments[at], "setname") && left >= 1) {
       if (std::string error = check_name(kClientNames, arguments[++at]); !error.empty()) {
         return error;
       }
@@ -178,7 +178,7 @@ void write_hello(Client& client, ReplyWriter& reply) {
 
 // Applies the options of a HELLO, and writes its reply. REQUIRES: the client has logged in, or
 // access control is off.
-void greet(Client& client, const HelloArguments& hello, ReplyTicket ticket) {
+void finish_hello(Client& client, const HelloArguments& hello, ReplyTicket ticket) {
   Connection& connection = client.connection();
   if (hello.name) {
     client.attributes.name = *hello.name;
@@ -196,27 +196,28 @@ void start_hello(Client& client, Arguments arguments, ReplyTicket ticket) {
   HelloArguments hello;
   hello.protocol = client.connection().protocol();
   std::string error = parse_hello(arguments, hello);
-  const bool is_controlled = client.context().gate != nullptr;
-  if (error.empty() && is_controlled && !hello.has_credentials && client.scope().is_anonymous()) {
+  const bool has_access_control = client.context().authenticator != nullptr;
+  if (error.empty() && has_access_control && !hello.has_credentials &&
+      client.login().is_anonymous()) {
     error = kHelloNoAuth;
   }
-  if (error.empty() && !is_controlled && hello.has_credentials && hello.user != "default") {
+  if (error.empty() && !has_access_control && hello.has_credentials && hello.user != "default") {
     error = kWrongPass;
   }
   if (!error.empty()) {
-    return place_of(client, ticket).fail(error);
+    return reply_target_of(client, ticket).fail(error);
   }
-  if (!is_controlled || !hello.has_credentials) {
-    greet(client, hello, ticket);
+  if (!has_access_control || !hello.has_credentials) {
+    finish_hello(client, hello, ticket);
     return;
   }
   log_in_unless_watching(
       client, credentials_of(hello.user, hello.secret),
-      [hello, place = place_of(client, ticket)](const Status& status) {
+      [hello, target = reply_target_of(client, ticket)](const Status& status) {
         if (status.ok()) {
-          greet(place.client(), hello, place.ticket);
+          finish_hello(target.client(), hello, target.ticket);
         } else {
-          place.finish([&](ReplyWriter& reply) { write_auth_result(status, reply); });
+          target.finish([&](ReplyWriter& reply) { write_auth_result(status, reply); });
         }
       });
 }
@@ -245,8 +246,8 @@ void run_client_setname(Client& client, Arguments arguments, ReplyWriter& reply)
 }
 
 void run_client_setinfo(Client& client, Arguments arguments, ReplyWriter& reply) {
-  const bool is_name = is_word(arguments[2], "lib-name");
-  if (!is_name && !is_word(arguments[2], "lib-ver")) {
+  const bool is_name = equals_ignore_case(arguments[2], "lib-name");
+  if (!is_name && !equals_ignore_case(arguments[2], "lib-ver")) {
     reply.error("ERR Unrecognized option '" + std::string(arguments[2]) + "'");
   } else if (const std::string error = check_name(lower_case(arguments[2]), arguments[3]);
              !error.empty()) {
@@ -257,9 +258,9 @@ void run_client_setinfo(Client& client, Arguments arguments, ReplyWriter& reply)
   }
 }
 
-void run_switch(bool& flag, Arguments arguments, ReplyWriter& reply) {
-  if (is_word(arguments[2], "on") || is_word(arguments[2], "off")) {
-    flag = is_word(arguments[2], "on");
+void run_on_off(bool& flag, Arguments arguments, ReplyWriter& reply) {
+  if (equals_ignore_case(arguments[2], "on") || equals_ignore_case(arguments[2], "off")) {
+    flag = equals_ignore_case(arguments[2], "on");
     reply.ok();
   } else {
     reply.error(kSyntaxError);
@@ -267,24 +268,24 @@ void run_switch(bool& flag, Arguments arguments, ReplyWriter& reply) {
 }
 
 void run_client_no_evict(Client& client, Arguments arguments, ReplyWriter& reply) {
-  run_switch(client.attributes.no_evict, arguments, reply);
+  run_on_off(client.attributes.no_evict, arguments, reply);
 }
 
 void run_client_no_touch(Client& client, Arguments arguments, ReplyWriter& reply) {
-  run_switch(client.attributes.no_touch, arguments, reply);
+  run_on_off(client.attributes.no_touch, arguments, reply);
 }
 
 // CLIENT REPLY ON sends a reply; OFF and SKIP do not. The parameter `reply` discards its output
 // if the connection was muted, so the OK is written to a new ReplyWriter after unmuting.
 void run_client_reply(Client& client, Arguments arguments, ReplyWriter& reply) {
   Connection& connection = client.connection();
-  if (is_word(arguments[2], "on")) {
+  if (equals_ignore_case(arguments[2], "on")) {
     connection.mute(false);
     ReplyWriter answer = connection.reply();
     answer.ok();
-  } else if (is_word(arguments[2], "off")) {
+  } else if (equals_ignore_case(arguments[2], "off")) {
     connection.mute(true);
-  } else if (is_word(arguments[2], "skip")) {
+  } else if (equals_ignore_case(arguments[2], "skip")) {
     connection.skip_next();
   } else {
     reply.error(kSyntaxError);
@@ -299,7 +300,7 @@ std::string local_address(Connection& connection) {
 
 std::string_view user_of(Connection& connection) {
   Client& client = client_of(connection);
-  if (client.caller() == nullptr || client.scope().is_anonymous()) {
+  if (client.caller() == nullptr || client.login().is_anonymous()) {
     return std::string_view("default");
   }
   return client.caller()->name();
@@ -334,7 +335,7 @@ std::string client_flags(Client& client) {
   return flags.empty() ? "N" : flags;
 }
 
-std::string described(Connection& connection, Instant now, uint64_t id_offset = 0) {
+std::string client_info_line(Connection& connection, Instant now, uint64_t id_offset = 0) {
   Client& client = client_of(connection);
   const auto field = [](std::string_view name, std::string_view value) {
     return " " + std::string(name) + "=" + std::string(value);
@@ -352,15 +353,15 @@ std::string described(Connection& connection, Instant now, uint64_t id_offset = 
   const Transaction& transaction = client.transaction();
   return "id=" + std::to_string(id_offset + connection.id()) + field("addr", connection.peer()) +
          field("laddr", local_address(connection)) + field("name", client.attributes.name) +
-         number("age", seconds(connection.since())) +
-         number("idle", seconds(connection.used_at())) + field("flags", client_flags(client)) +
-         number("db", client.scope().db()) +
+         number("age", seconds(connection.connected_at())) +
+         number("idle", seconds(connection.last_active_at())) +
+         field("flags", client_flags(client)) + number("db", client.login().db()) +
          subscriptions("sub", redis::SubscriptionKind::kChannel) +
          subscriptions("psub", redis::SubscriptionKind::kPattern) +
          subscriptions("ssub", redis::SubscriptionKind::kShard) +
          (transaction.is_open() ? number("multi", transaction.queued()) : " multi=-1") +
          number("watch", transaction.watched()) + number("qbuf", connection.input_bytes()) +
-         number("qbuf-free", connection.input_room()) + " argv-mem=0 multi-mem=0" +
+         number("qbuf-free", connection.input_free_bytes()) + " argv-mem=0 multi-mem=0" +
          number("obl", connection.output_bytes()) + " oll=0" +
          number("omem", connection.output_memory_bytes()) +
          number("tot-mem", connection.input_bytes() + connection.output_memory_bytes()) +
@@ -373,13 +374,15 @@ std::string described(Connection& connection, Instant now, uint64_t id_offset = 
 }
 
 bool is_known_type(std::string_view type) {
-  return is_word(type, "normal") || is_word(type, "master") || is_word(type, "replica") ||
-         is_word(type, "slave") || is_word(type, "pubsub");
+  return equals_ignore_case(type, "normal") || equals_ignore_case(type, "master") ||
+         equals_ignore_case(type, "replica") || equals_ignore_case(type, "slave") ||
+         equals_ignore_case(type, "pubsub");
 }
 
 bool has_type(Connection& connection, std::optional<std::string_view> type) {
   return !type ||
-         is_word(*type, !client_of(connection).subscriber().topics().empty() ? "pubsub" : "normal");
+         equals_ignore_case(
+             *type, !client_of(connection).subscriber().topics().empty() ? "pubsub" : "normal");
 }
 
 // ---- CLIENT KILL and UNBLOCK --------------------------------------------------------------------
@@ -390,24 +393,24 @@ struct KillFilter {
   std::optional<std::string_view> local;
   std::optional<std::string_view> user;
   std::optional<std::string_view> type;
-  std::optional<Instant> connected_by;  // from MAXAGE
+  std::optional<Instant> connected_before;  // from MAXAGE
   bool skip_me = true;
   NodeId other_node;  // set if `id` names a client of another node
   // For CLIENT UNBLOCK: the error to send to the blocked client, or "" to send its command's
   // timeout reply. For CLIENT KILL: nullopt.
-  std::optional<const char*> unblock_with;
+  std::optional<const char*> unblock_error;
 
   void set_id(Context& context, int64_t given) {
     other_node = localize_client_id(context, given);
     id = static_cast<uint64_t>(given);
   }
 
-  [[nodiscard]] bool takes(Connection& connection) const {
+  [[nodiscard]] bool matches(Connection& connection) const {
     return has_type(connection, type) && (!id || *id == connection.id()) &&
            (!address || *address == connection.peer()) &&
            (!local || *local == local_address(connection)) &&
            (!user || *user == user_of(connection)) &&
-           (!connected_by || connection.since() <= *connected_by);
+           (!connected_before || connection.connected_at() <= *connected_before);
   }
 };
 
@@ -418,22 +421,22 @@ std::string parse_filter(Context& context, Arguments words, KillFilter& filter) 
       return kSyntaxError;
     }
     const std::string_view value = words[at + 1];
-    if (is_word(words[at], "id")) {
+    if (equals_ignore_case(words[at], "id")) {
       if (!parse_integer(value, id) || id < 1) {
         return "ERR client-id should be greater than 0";
       }
-    } else if (is_word(words[at], "addr")) {
+    } else if (equals_ignore_case(words[at], "addr")) {
       filter.address = value;
-    } else if (is_word(words[at], "laddr")) {
+    } else if (equals_ignore_case(words[at], "laddr")) {
       filter.local = value;
-    } else if (is_word(words[at], "type")) {
+    } else if (equals_ignore_case(words[at], "type")) {
       if (!is_known_type(value)) {
         return "ERR Unknown client type '" + std::string(value) + "'";
       }
       filter.type = value;
-    } else if (is_word(words[at], "user")) {
+    } else if (equals_ignore_case(words[at], "user")) {
       filter.user = value;
-    } else if (is_word(words[at], "maxage")) {
+    } else if (equals_ignore_case(words[at], "maxage")) {
       int64_t seconds = 0;
       if (!parse_integer(value, seconds)) {
         return "ERR maxage is not an integer or out of range";
@@ -441,10 +444,11 @@ std::string parse_filter(Context& context, Arguments words, KillFilter& filter) 
       if (seconds < 1) {
         return "ERR maxage should be greater than 0";
       }
-      filter.connected_by =
+      filter.connected_before =
           context.clock.now() - Duration::seconds(std::min<int64_t>(seconds, INT32_MAX));
-    } else if (is_word(words[at], "skipme") && (is_word(value, "yes") || is_word(value, "no"))) {
-      filter.skip_me = is_word(value, "yes");
+    } else if (equals_ignore_case(words[at], "skipme") &&
+               (equals_ignore_case(value, "yes") || equals_ignore_case(value, "no"))) {
+      filter.skip_me = equals_ignore_case(value, "yes");
     } else {
       return kSyntaxError;
     }
@@ -461,21 +465,21 @@ std::string parse_unblock(Context& context, Arguments arguments, KillFilter& fil
   if (arguments.size() > 4) {
     return kSyntaxError;
   }
-  if (!is_word(reason, "timeout") && !is_word(reason, "error")) {
+  if (!equals_ignore_case(reason, "timeout") && !equals_ignore_case(reason, "error")) {
     return "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
   }
   if (!parse_integer(arguments[2], id)) {
     return kNotAnInteger;
   }
   filter.set_id(context, id);
-  filter.unblock_with =
-      is_word(reason, "error") ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "";
+  filter.unblock_error =
+      equals_ignore_case(reason, "error") ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "";
   return {};
 }
 
 // Parses a whole CLIENT KILL or CLIENT UNBLOCK. Returns an error text, or an empty string.
 std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& filter) {
-  if (is_word(arguments[1], "unblock")) {
+  if (equals_ignore_case(arguments[1], "unblock")) {
     return parse_unblock(context, arguments, filter);
   }
   if (arguments.size() == 3) {  // the old syntax: CLIENT KILL address
@@ -486,7 +490,8 @@ std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& f
   std::string error = parse_filter(context, arguments.subspan(2), filter);
   // Without access control, "default" is the only user. With access control, the name is not looked
   // up, so an unknown user just matches no connection.
-  if (error.empty() && context.gate == nullptr && filter.user.value_or("default") != "default") {
+  if (error.empty() && context.authenticator == nullptr &&
+      filter.user.value_or("default") != "default") {
     return "ERR No such user '" + std::string(*filter.user) + "'";
   }
   return error;
@@ -496,16 +501,16 @@ std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& f
 // the `caller` is closed after the reply, and the others at once.
 uint64_t interrupt_locally(Context& context, const KillFilter& filter, const Connection* caller) {
   uint64_t count = 0;
-  for (const std::shared_ptr<Connection>& each : context.server.all()) {
-    const bool is_me = each.get() == caller;
-    if (!filter.takes(*each) || (is_me && filter.skip_me) ||
-        (filter.unblock_with && !client_of(*each).is_blocked())) {
+  for (const std::shared_ptr<Connection>& each : context.server.all_connections()) {
+    const bool is_self = each.get() == caller;
+    if (!filter.matches(*each) || (is_self && filter.skip_me) ||
+        (filter.unblock_error && !client_of(*each).is_blocked())) {
       continue;
     }
     ++count;
-    if (filter.unblock_with) {
-      client_of(*each).unblock(*filter.unblock_with);
-    } else if (is_me) {
+    if (filter.unblock_error) {
+      client_of(*each).unblock(*filter.unblock_error);
+    } else if (is_self) {
       each->end();
     } else {
       each->close();
@@ -522,10 +527,12 @@ std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter)
   if (!filter.other_node.none()) {
     nodes.push_back(filter.other_node);
   } else if (!filter.id && client.connection().id() >= kIdsPerNode) {
-    const auto machine = [](NodeId node) { return node.value() % limits::kProcessNumberStep; };
+    const auto machine_number = [](NodeId node) {
+      return node.value() % limits::kProcessNumberStep;
+    };
     const ClusterView view = client.context().topology.view();
     for (const NodeView& node : view.nodes) {
-      if (node.id != view.self && machine(node.id) == machine(view.self)) {
+      if (node.id != view.self && machine_number(node.id) == machine_number(view.self)) {
         nodes.push_back(node.id);
       }
     }
@@ -536,26 +543,26 @@ std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter)
 // A CLIENT KILL or UNBLOCK may be forwarded to other nodes. KillOrUnblockReply adds up how many
 // clients each node has killed or unblocked, and replies with the total.
 struct KillOrUnblockReply {
-  ReplyTarget place;
+  ReplyTarget target;
   bool has_old_syntax;
-  size_t awaited;
+  size_t pending_nodes;
   uint64_t total = 0;
   bool is_confirmed = true;
 
   void add(std::optional<uint64_t> count) {
     total += count.value_or(0);
     is_confirmed = is_confirmed && count.has_value();
-    if (--awaited > 0) {
+    if (--pending_nodes > 0) {
       return;
     }
     if (!is_confirmed) {
-      place.fail("UNKNOWN another node has not confirmed the command; repeat it");
+      target.fail("UNKNOWN another node has not confirmed the command; repeat it");
     } else if (!has_old_syntax) {
-      place.finish([this](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(total)); });
+      target.finish([this](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(total)); });
     } else if (total == 0) {
-      place.fail("ERR No such client");
+      target.fail("ERR No such client");
     } else {
-      place.finish([](ReplyWriter& reply) { reply.ok(); });
+      target.finish([](ReplyWriter& reply) { reply.ok(); });
     }
   }
 };
@@ -565,7 +572,7 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
   // filters are far shorter.
   constexpr size_t kForwardedBytesMax = 64 * 1024;
   Context& context = client.context();
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   KillFilter filter;
   if (const std::string error = parse_interrupt(context, arguments, filter); !error.empty()) {
     return target.fail(error);
@@ -579,7 +586,7 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
     return target.fail("ERR the filters must not be longer than 64 KiB");
   }
   const auto reply = std::make_shared<KillOrUnblockReply>(
-      KillOrUnblockReply{target, arguments.size() == 3 && !filter.unblock_with, nodes.size() + 1});
+      KillOrUnblockReply{target, arguments.size() == 3 && !filter.unblock_error, nodes.size() + 1});
   for (const NodeId node : nodes) {
     context.topology.interrupt_clients(
         node, command, [reply](std::optional<uint64_t> count) { reply->add(count); });
@@ -594,19 +601,19 @@ struct ClientListRequest {
   std::vector<uint64_t> ids;
   std::string user;  // a text that each line must contain; empty for an administrator
   std::string text;
-  size_t awaited = 1;
+  size_t pending_nodes = 1;
 
   std::string parse(Arguments arguments) {
-    if (arguments.size() == 4 && is_word(arguments[2], "type")) {
+    if (arguments.size() == 4 && equals_ignore_case(arguments[2], "type")) {
       type = arguments[3];
       if (is_known_type(*type)) {
         return "";
       }
       return "ERR Unknown client type '" + *type + "'";
     }
-    if (arguments.size() > 3 && is_word(arguments[2], "id")) {
+    if (arguments.size() > 3 && equals_ignore_case(arguments[2], "id")) {
       for (const std::string_view word : arguments.subspan(3)) {
-        if (!read_whole(word, ids.emplace_back())) {
+        if (!parse_whole_number(word, ids.emplace_back())) {
           return "ERR Invalid client ID";
         }
       }
@@ -622,7 +629,7 @@ struct ClientListRequest {
           lines.substr(0, std::min(lines.find('\n'), lines.size() - 1) + 1);
       lines.remove_prefix(line.size());
       const bool is_subscriber = line.find(" flags=P") != std::string_view::npos;
-      if ((!type || is_word(*type, is_subscriber ? "pubsub" : "normal")) &&
+      if ((!type || equals_ignore_case(*type, is_subscriber ? "pubsub" : "normal")) &&
           line.find(user) != std::string_view::npos) {
         text += line;
       }
@@ -634,41 +641,42 @@ void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) 
   Context& context = client.context();
   const auto list = std::make_shared<ClientListRequest>();
   if (const std::string error = list->parse(arguments); !error.empty()) {
-    return place_of(client, ticket).fail(error);
+    return reply_target_of(client, ticket).fail(error);
   }
-  if (const std::string error = client.scope().trust_error(); !error.empty()) {
-    return place_of(client, ticket).fail(error);
+  if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
+    return reply_target_of(client, ticket).fail(error);
   }
   // A user who is not an administrator only sees the lines that contain " user=NAME ". A client
   // cannot forge that text, because the fields that it sets cannot contain spaces.
-  if (client.scope().administers()) {
+  if (client.login().is_admin()) {
     client.audit("client|list", "asked");
   } else {
     list->user = " user=" + client.caller()->name() + " ";
   }
-  for (const std::shared_ptr<Connection>& each : context.server.all()) {
+  for (const std::shared_ptr<Connection>& each : context.server.all_connections()) {
     if (list->ids.empty() || std::ranges::binary_search(list->ids, each->id())) {
-      list->add(described(*each, context.clock.now()));
+      list->add(client_info_line(*each, context.clock.now()));
     }
   }
-  const auto arrive = [list, place = place_of(client, ticket)](std::string_view lines) {
+  const auto on_node_reply = [list,
+                              target = reply_target_of(client, ticket)](std::string_view lines) {
     list->add(lines);
-    if (--list->awaited == 0) {
-      place.finish([&](ReplyWriter& reply) { reply.verbatim(list->text); });
+    if (--list->pending_nodes == 0) {
+      target.finish([&](ReplyWriter& reply) { reply.verbatim(list->text); });
     }
   };
   const ClusterView view = context.topology.view();
   for (const NodeView& node : view.nodes) {
     if (list->ids.empty() && node.id != view.self && node.alive && !node.host.empty()) {
-      ++list->awaited;
-      context.topology.ask_for_clients(node.id, arrive);
+      ++list->pending_nodes;
+      context.topology.request_client_list(node.id, on_node_reply);
     }
   }
-  arrive("");
+  on_node_reply("");
 }
 
 void run_client_info(Client& client, Arguments, ReplyWriter& reply) {
-  reply.verbatim(described(client.connection(), client.context().clock.now()));
+  reply.verbatim(client_info_line(client.connection(), client.context().clock.now()));
 }
 
 // ---- rows ---------------------------------------------------------------------------------------
@@ -746,7 +754,8 @@ NodeId localize_client_id(Context& context, int64_t& id) {
   }
   // A cluster-wide client id is node * kIdsPerNode + a local number. This node's connections have
   // such ids only if several processes share the port. Otherwise reduce `id` to the local number.
-  if (const auto& all = context.server.all(); !all.empty() && all.front()->id() < kIdsPerNode) {
+  if (const auto& all = context.server.all_connections();
+      !all.empty() && all.front()->id() < kIdsPerNode) {
     id %= static_cast<int64_t>(kIdsPerNode);
   }
   return {};
@@ -768,14 +777,14 @@ std::optional<uint64_t> interrupt_for_peer(Context& context, std::string_view co
 std::string clients_for_peer(Context& context) {
   const uint64_t offset = kIdsPerNode * context.topology.view().self.value();
   std::string text;
-  for (const std::shared_ptr<Connection>& each : context.server.all()) {
+  for (const std::shared_ptr<Connection>& each : context.server.all_connections()) {
     if (text.size() < limits::kValueBytesMax) {  // the list must fit into one network message
-      text += described(*each, context.clock.now(), each->id() < kIdsPerNode ? offset : 0);
+      text += client_info_line(*each, context.clock.now(), each->id() < kIdsPerNode ? offset : 0);
     }
   }
   return text;
 }
 
-std::span<const CommandSpec> connection_rows() { return kConnectionCommands; }
+std::span<const CommandSpec> connection_specs() { return kConnectionCommands; }
 
 }  // namespace quorate::resp

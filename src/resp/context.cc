@@ -12,7 +12,7 @@ Context::Context(const Dependencies& deps)
       server(deps.server),
       table(deps.table) {
   on_written = [this](uint64_t connection, const WrittenRevisions& write) {
-    tracking.note_write(connection, write);
+    tracking.record_write(connection, write);
   };
 }
 

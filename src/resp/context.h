@@ -96,8 +96,8 @@ struct Context : Backend {
     commands += count;
     rate.add(now, count);
     entry.calls += count;
-    if (!entry.is_measured) {
-      table.measure(entry);
+    if (!entry.has_metrics) {
+      table.ensure_metrics(entry);
     }
     if (entry.calls_total != nullptr) {
       entry.calls_total->add(count);
@@ -112,7 +112,7 @@ struct Context : Backend {
   // Returns the typed Api of the service whose state machine is M. The service's hand-written Redis
   // commands use it.
   template <class M>
-  [[nodiscard]] verb::ApiOf<M>& of() const {
+  [[nodiscard]] verb::ApiOf<M>& api_of() const {
     return verb::api_of<M>(services);
   }
   [[nodiscard]] uint64_t memory_limit() const {
@@ -161,13 +161,13 @@ struct Context : Backend {
   std::string host = "127.0.0.1";  // the listen address
   uint64_t process = 0;
   std::function<ProcessStats()> process_stats;  // may be empty
-  Instant begun = {};
+  Instant started_at = {};
   uint64_t commands = 0;
   RateCounter rate;     // commands per second
   uint64_t errors = 0;  // error replies
   std::map<std::string, uint64_t, std::less<>> errors_by_code;
   ProcessStats stats_at_reset;  // at the last CONFIG RESETSTAT
-  uint64_t reads_here = 0;      // reads that the local replica has served
+  uint64_t local_reads = 0;     // reads that the local replica has served
 };
 
 }  // namespace quorate::resp

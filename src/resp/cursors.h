@@ -29,7 +29,7 @@ class ScanCursors {
 
   // Sets the number of the next cursor. A node uses a different number after each restart, so that
   // a client's old cursor is not mistaken for a new one.
-  void begin_at(uint64_t cursor) { next_ = cursor; }
+  void set_next_cursor(uint64_t cursor) { next_ = cursor; }
   // Stores a scan position, and returns a new cursor for it. The cursor is never 0, which ends a
   // SCAN.
   [[nodiscard]] uint64_t remember(uint64_t connection, std::string position);

@@ -27,7 +27,9 @@ constexpr char kNotKeyspaceAdmin[] =
     "NOPERM only administrators of the keyspace may use this command";
 
 // SLOWLOG and MONITOR reveal keys and values, so they need the admin and read rights for all keys.
-bool may_inspect(const LoginState& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
+bool may_inspect(const LoginState& login) {
+  return login.has_rights(rights::kAdmin | rights::kRead, "");
+}
 
 void append_shortened(std::string_view word, std::string& out) {
   out.append(word.substr(0, kSlowWordBytesMax));
@@ -60,20 +62,20 @@ constexpr std::array<EscapedByte, 256> kEscapes = [] {
   return escapes;
 }();
 
-std::string monitor_line(Client& sender, const CommandSpec& row, Arguments arguments) {
+std::string monitor_line(Client& sender, const CommandSpec& spec, Arguments arguments) {
   const int64_t micros = sender.context().clock.wall().micros();
   std::string line = std::to_string(micros / 1'000'000) + "." +
                      std::to_string(1'000'000 + micros % 1'000'000).substr(1) + " [" +
-                     std::to_string(sender.scope().db()) + " " +
+                     std::to_string(sender.login().db()) + " " +
                      std::string(sender.connection().peer()) + "]";
   for (size_t at = 0; at < arguments.size(); ++at) {
     // Hide the arguments of commands such as AUTH and HELLO, which may contain passwords.
     const std::string_view word =
-        at > 0 && (row.flags & kNoAuth) != 0 ? std::string_view("(redacted)") : arguments[at];
-    const size_t room = kMonitorLineBytesMax - std::min(line.size(), kMonitorLineBytesMax);
+        at > 0 && (spec.flags & kNoAuth) != 0 ? std::string_view("(redacted)") : arguments[at];
+    const size_t bytes_left = kMonitorLineBytesMax - std::min(line.size(), kMonitorLineBytesMax);
     line += " \"";
-    append_escaped(word.substr(0, room), line);
-    if (word.size() >= room) {
+    append_escaped(word.substr(0, bytes_left), line);
+    if (word.size() >= bytes_left) {
       return line + "... (truncated)\"";
     }
     line += '"';
@@ -84,7 +86,7 @@ std::string monitor_line(Client& sender, const CommandSpec& row, Arguments argum
 // True if the command concerns only the connection's keyspace, so that MONITOR may show it to that
 // keyspace's administrators. Locks, queues and the other services have separate rights.
 bool is_within_keyspace(const CommandTable::Entry& entry) {
-  const std::string_view group = entry.row->group;
+  const std::string_view group = entry.spec->group;
   return entry.command != nullptr || group == "transactions" || group == "pubsub" || group == "kv";
 }
 
@@ -140,8 +142,8 @@ void SlowLog::add_batch(Client& client, Duration time, std::string_view commands
   words.reserve(std::min(commands.size(), kSlowWordsMax * 16));
   Writer(words).bytes("(batch)");
   std::string text;
-  for (size_t room = kSlowWordsMax - 2;
-       count > 0 && room > 0 && redis::read_command(reader, command); --count, --room) {
+  for (size_t bytes_left = kSlowWordsMax - 2;
+       count > 0 && bytes_left > 0 && redis::read_command(reader, command); --count, --bytes_left) {
     text = command[0];
     if (command.size() > 1) {
       append_shortened(command[1], text += ' ');
@@ -169,7 +171,7 @@ bool MonitorClients::contains(Client& client) const {
 
 // As in Redis, administrative commands are not shown.
 void MonitorClients::feed(Client& sender, const CommandTable::Entry& entry, Arguments arguments) {
-  if ((entry.row->flags & kAdmin) != 0 || entry.name == "monitor") {
+  if ((entry.spec->flags & kAdmin) != 0 || entry.name == "monitor") {
     return;
   }
   std::string line;
@@ -181,18 +183,18 @@ void MonitorClients::feed(Client& sender, const CommandTable::Entry& entry, Argu
       unread_bytes > kMonitorOutputBytesMax ? unread_bytes / clients_.size() : SIZE_MAX;
   for (auto at = clients_.begin(); at != clients_.end();) {
     Client& monitor = *(at++)->second;
-    LoginState& scope = monitor.scope();
+    LoginState& login = monitor.login();
     Connection& connection = monitor.connection();
-    scope.recheck();
-    if (!may_inspect(scope) || !scope.trust_error().empty() ||
+    login.recheck();
+    if (!may_inspect(login) || !login.stale_rights_error().empty() ||
         connection.output_bytes() >= share_bytes) {
       remove(monitor);
       // Close the connection later, because it may be the sender's.
       sender.context().timer.defer([owner = connection.shared_from_this()] { owner->close(); });
-    } else if (!scope.is_checking() && scope.keyspace() == sender.keyspace() &&
-               (scope.administers() || is_within_keyspace(entry))) {
+    } else if (!login.is_checking() && login.keyspace() == sender.keyspace() &&
+               (login.is_admin() || is_within_keyspace(entry))) {
       if (line.empty()) {
-        line = monitor_line(sender, *entry.row, arguments);
+        line = monitor_line(sender, *entry.spec, arguments);
       }
       connection.push([&line](ReplyWriter& reply) { reply.simple(line); });
     }
@@ -201,12 +203,12 @@ void MonitorClients::feed(Client& sender, const CommandTable::Entry& entry, Argu
 
 // ---- ClientPause --------------------------------------------------------------------------------
 
-void ClientPause::set(Duration time, bool holds_reads) {
+void ClientPause::set(Duration time, bool blocks_reads) {
   if (is_active_) {
     backend_.timer.cancel(timer_);
   }
   is_active_ = time > Duration();
-  holds_reads_ = is_active_ && (holds_reads_ || holds_reads);
+  blocks_reads_ = is_active_ && (blocks_reads_ || blocks_reads);
   if (is_active_) {
     const Instant now = backend_.clock.now();
     end_ = std::max(end_, now + time);
@@ -227,7 +229,7 @@ void ClientPause::set(Duration time, bool holds_reads) {
   }
 }
 
-void ClientPause::finish_at_end(Connection& connection, ReplyTicket ticket) {
+void ClientPause::retry_after_pause(Connection& connection, ReplyTicket ticket) {
   // Before the vector reallocates, try to make room by removing closed connections.
   if (waiting_.size() == waiting_.capacity()) {
     std::erase_if(waiting_, [](const auto& each) { return each.first.expired(); });
@@ -239,10 +241,10 @@ void ClientPause::finish_at_end(Connection& connection, ReplyTicket ticket) {
 
 namespace {
 
-void pause_all_nodes(const ReplyTarget& target, Duration time, bool holds_reads) {
+void pause_all_nodes(const ReplyTarget& target, Duration time, bool blocks_reads) {
   Context& context = target.client().context();
-  context.pause.set(time, holds_reads);
-  context.topology.pause_others(time, holds_reads, [target](bool is_confirmed) {
+  context.pause.set(time, blocks_reads);
+  context.topology.pause_others(time, blocks_reads, [target](bool is_confirmed) {
     if (!is_confirmed) {
       return target.fail("UNKNOWN another node has not confirmed the command; repeat it");
     }
@@ -251,8 +253,8 @@ void pause_all_nodes(const ReplyTarget& target, Duration time, bool holds_reads)
 }
 
 // A client sees the slow log entries of its keyspace. A cluster administrator sees all entries.
-bool is_shown_to(const LoginState& scope, const SlowLog::Entry& entry) {
-  return scope.administers() || entry.keyspace == scope.keyspace();
+bool is_visible_to(const LoginState& login, const SlowLog::Entry& entry) {
+  return login.is_admin() || entry.keyspace == login.keyspace();
 }
 
 void write_slow_entry(const SlowLog::Entry& entry, ReplyWriter& reply) {
@@ -260,12 +262,12 @@ void write_slow_entry(const SlowLog::Entry& entry, ReplyWriter& reply) {
   reply.integer(static_cast<int64_t>(entry.id));
   reply.integer(entry.at.millis() / 1'000);
   reply.integer(entry.time.micros());
-  const ReplyWriter::Savepoint mark = reply.mark();
+  const ReplyWriter::Savepoint savepoint = reply.savepoint();
   size_t count = 0;
-  for (Reader reader(entry.words); reader.left() > 0; ++count) {
+  for (Reader reader(entry.words); reader.remaining() > 0; ++count) {
     reply.bulk(reader.bytes());
   }
-  reply.array_since(mark, count);
+  reply.insert_array_header(savepoint, count);
   reply.field(entry.peer, entry.client_name);
 }
 
@@ -277,26 +279,26 @@ void run_slowlog_get(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (arguments.size() == 3 && (!parse_integer(arguments[2], wanted) || wanted < -1)) {
     return reply.error("ERR count should be greater than or equal to -1");
   }
-  const ReplyWriter::Savepoint start = reply.mark();
+  const ReplyWriter::Savepoint start = reply.savepoint();
   int64_t count = 0;
   for (const SlowLog::Entry& entry : client.context().slow_log.entries()) {
-    if (count != wanted && !reply.is_full() && is_shown_to(client.scope(), entry)) {
+    if (count != wanted && !reply.is_full() && is_visible_to(client.login(), entry)) {
       write_slow_entry(entry, reply);
       ++count;
     }
   }
-  reply.array_since(start, static_cast<size_t>(count));
+  reply.insert_array_header(start, static_cast<size_t>(count));
 }
 
 void run_slowlog_len(Client& client, Arguments, ReplyWriter& reply) {
   reply.integer(std::ranges::count_if(
       client.context().slow_log.entries(),
-      [&client](const SlowLog::Entry& entry) { return is_shown_to(client.scope(), entry); }));
+      [&client](const SlowLog::Entry& entry) { return is_visible_to(client.login(), entry); }));
 }
 
 void run_slowlog_reset(Client& client, Arguments, ReplyWriter& reply) {
   std::erase_if(client.context().slow_log.entries(), [&client](const SlowLog::Entry& entry) {
-    return is_shown_to(client.scope(), entry);
+    return is_visible_to(client.login(), entry);
   });
   reply.ok();
 }
@@ -312,24 +314,25 @@ void run_monitor(Client& client, Arguments, ReplyWriter& reply) {
 }
 
 template <ImmediateHandler kRun>
-void inspecting(Client& client, Arguments arguments, ReplyWriter& reply) {
-  if (!may_inspect(client.scope())) {
+void run_if_may_inspect(Client& client, Arguments arguments, ReplyWriter& reply) {
+  if (!may_inspect(client.login())) {
     return reply.error(kNotKeyspaceAdmin);
   }
-  if (const std::string error = client.scope().trust_error(); !error.empty()) {
+  if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
     return reply.error(error);
   }
-  client.audit(lower_case(arguments[0]) + " " + client.scope().keyspace_name(), "asked");
+  client.audit(lower_case(arguments[0]) + " " + client.login().keyspace_name(), "asked");
   kRun(client, arguments, reply);
 }
 
 constexpr CommandSpec kSlowlogRows[] = {
     {"get", -2, kAnyTime, 0, 0, 0, "server", "2.2.12",
-     "Returns the latest slow commands of this node's clients.", inspecting<run_slowlog_get>},
+     "Returns the latest slow commands of this node's clients.",
+     run_if_may_inspect<run_slowlog_get>},
     {"len", 2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Counts the entries of the slow log.",
-     inspecting<run_slowlog_len>},
+     run_if_may_inspect<run_slowlog_len>},
     {"reset", 2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Clears the slow log.",
-     inspecting<run_slowlog_reset>},
+     run_if_may_inspect<run_slowlog_reset>},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
 };
 
@@ -338,18 +341,18 @@ constexpr CommandSpec kDiagnosticCommands[] = {
      kSlowlogRows},
     {"monitor", 1, kAnyTime | kNoMulti, 0, 0, 0, "server", "1.0.0",
      "Streams the commands that this node receives for the current keyspace.",
-     inspecting<run_monitor>},
+     run_if_may_inspect<run_monitor>},
 };
 
 }  // namespace
 
 void start_client_pause(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   const std::string_view mode = arguments.size() == 4 ? arguments[3] : "all";
   int64_t millis = 0;
   if (arguments.size() > 4) {
     target.fail(kSyntaxError);
-  } else if (!is_word(mode, "all") && !is_word(mode, "write")) {
+  } else if (!equals_ignore_case(mode, "all") && !equals_ignore_case(mode, "write")) {
     target.fail("ERR CLIENT PAUSE mode must be WRITE or ALL");
   } else if (!parse_integer(arguments[2], millis) || millis > kPauseMillisMax) {
     target.fail("ERR timeout is not an integer or out of range");
@@ -358,14 +361,14 @@ void start_client_pause(Client& client, Arguments arguments, ReplyTicket ticket)
   } else if (millis == 0) {
     target.finish([](ReplyWriter& reply) { reply.ok(); });
   } else {
-    pause_all_nodes(target, Duration::millis(millis), is_word(mode, "all"));
+    pause_all_nodes(target, Duration::millis(millis), equals_ignore_case(mode, "all"));
   }
 }
 
 void start_client_unpause(Client& client, Arguments, ReplyTicket ticket) {
-  pause_all_nodes(place_of(client, ticket), {}, false);
+  pause_all_nodes(reply_target_of(client, ticket), {}, false);
 }
 
-std::span<const CommandSpec> diagnostic_rows() { return kDiagnosticCommands; }
+std::span<const CommandSpec> diagnostic_specs() { return kDiagnosticCommands; }
 
 }  // namespace quorate::resp

@@ -15,7 +15,7 @@
 
 namespace quorate::resp {
 
-// The latest slow commands of this node's clients. Backend::slow_after is the threshold.
+// The latest slow commands of this node's clients. Backend::slow_threshold is the threshold.
 class SlowLog {
  public:
   // Each word has a length prefix (Writer::bytes()). An overloaded node logs every batch, so an
@@ -78,19 +78,19 @@ class ClientPause {
 
   // Starts or extends a pause. As in Redis, overlapping pauses use the later end time and the
   // stricter mode. If `time` is zero, the current pause ends at once.
-  void set(Duration time, bool holds_reads);
+  void set(Duration time, bool blocks_reads);
   // Makes a connection that CLIENT PAUSE has blocked retry its command when the pause ends. A
   // connection retries whenever a pending reply completes, so this completes the placeholder reply
   // `ticket` at that time, without any bytes. REQUIRES: is_active().
-  void finish_at_end(Connection& connection, ReplyTicket ticket);
+  void retry_after_pause(Connection& connection, ReplyTicket ticket);
 
   [[nodiscard]] bool is_active() const { return is_active_; }
-  [[nodiscard]] bool holds_reads() const { return holds_reads_; }
+  [[nodiscard]] bool blocks_reads() const { return blocks_reads_; }
 
  private:
   Backend& backend_;
   bool is_active_ = false;
-  bool holds_reads_ = false;
+  bool blocks_reads_ = false;
   Instant end_;
   env::TimerId timer_ = {};
   std::vector<std::pair<std::weak_ptr<Connection>, ReplyTicket>> waiting_;

@@ -22,16 +22,16 @@ struct Context;
 // The commands of the Sentinel port.
 [[nodiscard]] std::span<const std::span<const CommandSpec>> sentinel_families();
 
-[[nodiscard]] std::span<const CommandSpec> acl_rows();
-[[nodiscard]] std::span<const CommandSpec> cluster_rows();
-[[nodiscard]] std::span<const CommandSpec> connection_rows();
-[[nodiscard]] std::span<const CommandSpec> diagnostic_rows();
-[[nodiscard]] std::span<const CommandSpec> kv_rows();
-[[nodiscard]] std::span<const CommandSpec> prefix_rows();
-[[nodiscard]] std::span<const CommandSpec> scan_rows();
-[[nodiscard]] std::span<const CommandSpec> server_rows();
-[[nodiscard]] std::span<const CommandSpec> subscriber_rows();
-[[nodiscard]] std::span<const CommandSpec> transaction_rows();
+[[nodiscard]] std::span<const CommandSpec> acl_specs();
+[[nodiscard]] std::span<const CommandSpec> cluster_specs();
+[[nodiscard]] std::span<const CommandSpec> connection_specs();
+[[nodiscard]] std::span<const CommandSpec> diagnostic_specs();
+[[nodiscard]] std::span<const CommandSpec> kv_specs();
+[[nodiscard]] std::span<const CommandSpec> prefix_specs();
+[[nodiscard]] std::span<const CommandSpec> scan_specs();
+[[nodiscard]] std::span<const CommandSpec> server_specs();
+[[nodiscard]] std::span<const CommandSpec> subscriber_specs();
+[[nodiscard]] std::span<const CommandSpec> transaction_specs();
 
 // ---- administration.cc --------------------------------------------------------------------------
 // Reads a setting that is stored in the keyspace's Raft groups (redis/messages.h).

@@ -22,7 +22,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
   context_.on_timeout = std::move(options.on_timeout);
   context_.idle_timeout = options.server.idle_timeout;
-  context_.gate = options.gate;
+  context_.authenticator = options.authenticator;
   context_.put_user = std::move(options.put_user);
   context_.is_always_cluster = options.is_always_cluster;
   context_.is_sentinel = !options.sentinel_names.empty();
@@ -33,7 +33,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
   };
   context_.on_script_calls = [this](const redis::ScriptCallCount& calls) {
     const std::array words = {calls.name, calls.subcommand};
-    if (CommandTable::Entry* const entry = context_.table.named_by(words)) {
+    if (CommandTable::Entry* const entry = context_.table.find_by_arguments(words)) {
       context_.count_calls(*entry, context_.clock.now(), calls.executed);
       entry->stats.failed += calls.failed;
       entry->rejected += calls.denied;
@@ -45,14 +45,14 @@ Frontend::Frontend(const Dependencies& deps, Options options)
       server_.close_stuck_clients();
     }));
   }
-  context_.begun = deps.clock.now();
+  context_.started_at = deps.clock.now();
   const auto wall = static_cast<uint64_t>(deps.clock.wall().micros());
   context_.random_state = wall;
   // A SCAN cursor is the number of a position that this process stores. Start at a pseudo-random
   // number, so that a cursor of another process is unlikely to be mistaken for one of ours. Cursors
   // stay below 2^53, because some clients store them in a double.
-  context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
-  server_.set_sessions(
+  context_.cursors.set_next_cursor((mix64(wall ^ options.process) >> 12) + 1);
+  server_.set_session_factory(
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
 
@@ -60,7 +60,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
 Frontend::~Frontend() { close_connections(); }
 
 void Frontend::close_connections() {
-  for (const std::shared_ptr<Connection>& connection : server_.all()) {
+  for (const std::shared_ptr<Connection>& connection : server_.all_connections()) {
     connection->close();
   }
 }

@@ -30,14 +30,14 @@ class Frontend {
   };
   struct Options {
     ServerOptions server;
-    listener::Authenticator* gate = nullptr;  // null if access control is off
+    listener::Authenticator* authenticator = nullptr;  // null if access control is off
     std::string version;
     uint64_t process = 0;
     bool syncs_writes = true;                          // for WAITAOF
     std::function<ProcessStats()> process_stats = {};  // for INFO; may be empty
     SetMemoryLimitCallback set_memory_limit = {};      // for CONFIG SET; may be empty
     // Reports subscribers that were disconnected because they would have missed messages.
-    std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
+    std::function<void(size_t count, std::string_view reason)> on_subscribers_dropped = {};
     Backend::OnTimeout on_timeout = {};
     PutUserCallback put_user = {};   // for ACL SETUSER; may be empty
     bool is_always_cluster = false;  // be a Redis Cluster even with one partition

@@ -50,7 +50,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
                                  state::ReadMode mode) override {
     const bool is_copy_enough =
         mode.consistency == state::Consistency::kEventual ||
-        (mode.consistency == state::Consistency::kBounded && mode.bound >= kStaleness);
+        (mode.consistency == state::Consistency::kBounded && mode.staleness_bound >= kStaleness);
     if (!led && !is_copy_enough) {
       return {};
     }
@@ -173,14 +173,15 @@ class TestTimer final : public env::Timer {
 // Accepts the token "root", and the user "ann" with the password "secret" and the prefix "ann:".
 class TestGate final : public listener::Authenticator {
  public:
-  void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
+  void authenticate(const listener::Credentials& credentials, std::string_view,
+                    Admitted done) override {
     if (waits_) {
       waiting_.emplace_back(credentials, std::move(done));
     } else {
       answer(credentials, done);
     }
   }
-  void note(std::string_view, std::string_view, std::string_view, std::string_view) override {}
+  void audit(std::string_view, std::string_view, std::string_view, std::string_view) override {}
   void wait(bool waits) { waits_ = waits; }
   void answer_all() {
     for (auto& [credentials, done] : std::exchange(waiting_, {})) {
@@ -223,9 +224,11 @@ struct KvOnlyServices {
 
   static state::Registry registry() {
     state::Registry registry;
-    registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    registry.add(state::ServiceId::kMeta,
+                 [] { return state::make_machine_adapter<meta::State>(); });
     registry.add(state::ServiceId::kKv, [] {
-      return state::host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua});
+      return state::make_machine_adapter<kv::State>(
+          kv::State::Options{.make_interpreter = redis::make_lua});
     });
     return registry;
   }
@@ -245,7 +248,7 @@ struct HarnessOf {
     std::unique_ptr<TestPeer>& made = peers[name];
     if (made == nullptr) {
       made = std::make_unique<TestPeer>(loop, frontend.server());
-      connections[name] = frontend.server().all().back();
+      connections[name] = frontend.server().all_connections().back();
     }
     return *made;
   }

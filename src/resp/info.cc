@@ -36,59 +36,60 @@ struct InfoSources {
   std::array<kv::KeyspaceUsage, redis::kDatabases> usage = {};  // indexed by database
 };
 
-void add_server(const InfoSources& facts, InfoWriter& page) {
-  const Context& context = facts.context;
-  const ClusterView view = facts.context.topology.view();
-  const auto uptime = static_cast<uint64_t>((context.clock.now() - context.begun).millis() / 1'000);
-  page.line("redis_version", redis::kRedisVersion);
+void add_server(const InfoSources& sources, InfoWriter& writer) {
+  const Context& context = sources.context;
+  const ClusterView view = sources.context.topology.view();
+  const auto uptime =
+      static_cast<uint64_t>((context.clock.now() - context.started_at).millis() / 1'000);
+  writer.line("redis_version", redis::kRedisVersion);
   const char* mode = "standalone";
   if (context.is_sentinel) {
     mode = "sentinel";
-  } else if (facts.is_cluster) {
+  } else if (sources.is_cluster) {
     mode = "cluster";
   }
-  page.line("redis_mode", mode);
-  page.line("quorate_version", context.version);
-  page.line("os", "Linux");
-  page.line("arch_bits", 64);
-  page.line("multiplexing_api", "epoll");
-  page.line("process_id", context.process);
-  page.line("run_id", node_name(view.cluster_id, view.self));
+  writer.line("redis_mode", mode);
+  writer.line("quorate_version", context.version);
+  writer.line("os", "Linux");
+  writer.line("arch_bits", 64);
+  writer.line("multiplexing_api", "epoll");
+  writer.line("process_id", context.process);
+  writer.line("run_id", node_name(view.cluster_id, view.self));
   const NodeView* const self = view.node(view.self);
   uint64_t port = 0;
   if (context.is_sentinel) {
-    port = facts.port;
+    port = sources.port;
   } else if (self != nullptr) {
     port = self->port;
   }
-  page.line("tcp_port", port);
-  page.line("server_time_usec", static_cast<uint64_t>(context.clock.wall().micros()));
-  page.line("uptime_in_seconds", uptime);
-  page.line("uptime_in_days", uptime / 86'400);
+  writer.line("tcp_port", port);
+  writer.line("server_time_usec", static_cast<uint64_t>(context.clock.wall().micros()));
+  writer.line("uptime_in_seconds", uptime);
+  writer.line("uptime_in_days", uptime / 86'400);
 }
 
-void add_clients(const InfoSources& facts, InfoWriter& page) {
-  page.line("connected_clients", facts.context.server.connections());
-  page.line("maxclients", facts.context.server.connections_max());
+void add_clients(const InfoSources& sources, InfoWriter& writer) {
+  writer.line("connected_clients", sources.context.server.connections());
+  writer.line("maxclients", sources.context.server.connections_max());
   uint64_t blocked = 0;
-  for (const std::shared_ptr<Connection>& each : facts.context.server.all()) {
+  for (const std::shared_ptr<Connection>& each : sources.context.server.all_connections()) {
     if (client_of(*each).is_blocked()) {
       ++blocked;
     }
   }
-  page.line("blocked_clients", blocked);
-  page.line("pubsub_clients", facts.context.subscribers.clients());
-  page.line("tracking_clients", facts.context.tracking.stats().clients);
+  writer.line("blocked_clients", blocked);
+  writer.line("pubsub_clients", sources.context.subscribers.clients());
+  writer.line("tracking_clients", sources.context.tracking.stats().clients);
 }
 
 // Formats a quotient with two decimals. REQUIRES: divisor > 0.
-std::string quotient(uint64_t dividend, uint64_t divisor) {
+std::string format_quotient(uint64_t dividend, uint64_t divisor) {
   const std::string hundredths = std::to_string(100 + dividend % divisor * 100 / divisor).substr(1);
   return std::to_string(dividend / divisor) + "." + hundredths;
 }
 
 // Formats a size like Redis: "1.50M".
-std::string human(uint64_t bytes) {
+std::string format_bytes(uint64_t bytes) {
   constexpr std::string_view kUnits = "BKMGT";
   size_t unit = 0;
   uint64_t scale = 1;
@@ -99,113 +100,114 @@ std::string human(uint64_t bytes) {
   if (unit == 0) {
     return std::to_string(bytes) + "B";
   }
-  return quotient(bytes, scale) + kUnits[unit];
+  return format_quotient(bytes, scale) + kUnits[unit];
 }
 
-void add_memory(const InfoSources& facts, InfoWriter& page) {
-  const auto add_size = [&page](const std::string& name, uint64_t bytes) {
-    page.line(name, bytes);
-    page.line(name + "_human", human(bytes));
+void add_memory(const InfoSources& sources, InfoWriter& writer) {
+  const auto add_size = [&writer](const std::string& name, uint64_t bytes) {
+    writer.line(name, bytes);
+    writer.line(name + "_human", format_bytes(bytes));
   };
-  if (facts.context.process_stats) {
-    const ProcessStats stats = facts.context.process_stats();
+  if (sources.context.process_stats) {
+    const ProcessStats stats = sources.context.process_stats();
     add_size("used_memory", stats.state_bytes);
     add_size("used_memory_rss", stats.resident_bytes);
     add_size("used_memory_peak", std::max(stats.state_bytes_peak, stats.state_bytes));
     add_size("total_system_memory", stats.system_bytes);
-    page.line("mem_fragmentation_ratio",
-              quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
+    writer.line("mem_fragmentation_ratio",
+                format_quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   }
   uint64_t bytes = 0;
-  std::ranges::for_each(facts.usage,
+  std::ranges::for_each(sources.usage,
                         [&bytes](const kv::KeyspaceUsage& each) { bytes += each.bytes; });
-  page.line("used_memory_dataset", bytes);
-  add_size("maxmemory", facts.context.memory_limit());
-  if (!facts.policy.empty()) {
-    page.line("maxmemory_policy", facts.policy);
+  writer.line("used_memory_dataset", bytes);
+  add_size("maxmemory", sources.context.memory_limit());
+  if (!sources.policy.empty()) {
+    writer.line("maxmemory_policy", sources.policy);
   }
 }
 
 // Every acknowledged write is on disk, so the time of the last save is now.
-void add_persistence(const InfoSources& facts, InfoWriter& page) {
-  page.line("loading", uint64_t{0});
-  page.line("rdb_bgsave_in_progress", uint64_t{0});
-  page.line("rdb_changes_since_last_save", uint64_t{0});
-  page.line("rdb_last_save_time",
-            static_cast<uint64_t>(facts.context.clock.wall().millis() / 1'000));
-  page.line("rdb_last_bgsave_status", "ok");
-  page.line("aof_enabled", 1);
-  page.line("aof_last_write_status", "ok");
+void add_persistence(const InfoSources& sources, InfoWriter& writer) {
+  writer.line("loading", uint64_t{0});
+  writer.line("rdb_bgsave_in_progress", uint64_t{0});
+  writer.line("rdb_changes_since_last_save", uint64_t{0});
+  writer.line("rdb_last_save_time",
+              static_cast<uint64_t>(sources.context.clock.wall().millis() / 1'000));
+  writer.line("rdb_last_bgsave_status", "ok");
+  writer.line("aof_enabled", 1);
+  writer.line("aof_last_write_status", "ok");
 }
 
-void add_stats(const InfoSources& facts, InfoWriter& page) {
-  page.line("total_connections_received", facts.context.server.accepted());
-  page.line("rejected_connections", facts.context.server.refused());
-  page.line("total_commands_processed", facts.context.commands);
-  page.line("instantaneous_ops_per_sec", facts.context.rate.last(facts.context.clock.now()));
-  page.line("total_error_replies", facts.context.errors);
-  if (facts.context.process_stats) {
-    const ProcessStats now = facts.context.process_stats();
+void add_stats(const InfoSources& sources, InfoWriter& writer) {
+  writer.line("total_connections_received", sources.context.server.accepted());
+  writer.line("rejected_connections", sources.context.server.refused());
+  writer.line("total_commands_processed", sources.context.commands);
+  writer.line("instantaneous_ops_per_sec", sources.context.rate.last(sources.context.clock.now()));
+  writer.line("total_error_replies", sources.context.errors);
+  if (sources.context.process_stats) {
+    const ProcessStats now = sources.context.process_stats();
     for (const auto& [name, count] : {std::pair("expired_keys", &ProcessStats::expired_keys),
                                       std::pair("evicted_keys", &ProcessStats::evicted_keys)}) {
-      page.line(name, now.*count - std::min(now.*count, facts.context.stats_at_reset.*count));
+      writer.line(name, now.*count - std::min(now.*count, sources.context.stats_at_reset.*count));
     }
   }
-  page.line("total_net_input_bytes", facts.context.server.received_bytes());
-  page.line("total_net_output_bytes", facts.context.server.sent_bytes());
-  page.line("keyspace_hits", facts.context.lookups.hits);
-  page.line("keyspace_misses", facts.context.lookups.misses);
-  const Subscribers& subscribers = facts.context.subscribers;
-  page.line("pubsub_channels", subscribers.topics(redis::SubscriptionKind::kChannel));
-  page.line("pubsub_patterns", subscribers.topics(redis::SubscriptionKind::kPattern));
-  page.line("pubsubshard_channels", subscribers.topics(redis::SubscriptionKind::kShard));
-  const TrackingTable::Stats tracked = facts.context.tracking.stats();
-  page.line("tracking_total_keys", tracked.keys);
-  page.line("tracking_total_items", tracked.items);
-  page.line("tracking_total_prefixes", tracked.prefixes);
-  page.line("quorate_reads_here", facts.context.reads_here);
+  writer.line("total_net_input_bytes", sources.context.server.received_bytes());
+  writer.line("total_net_output_bytes", sources.context.server.sent_bytes());
+  writer.line("keyspace_hits", sources.context.lookups.hits);
+  writer.line("keyspace_misses", sources.context.lookups.misses);
+  const Subscribers& subscribers = sources.context.subscribers;
+  writer.line("pubsub_channels", subscribers.topics(redis::SubscriptionKind::kChannel));
+  writer.line("pubsub_patterns", subscribers.topics(redis::SubscriptionKind::kPattern));
+  writer.line("pubsubshard_channels", subscribers.topics(redis::SubscriptionKind::kShard));
+  const TrackingTable::Stats tracked = sources.context.tracking.stats();
+  writer.line("tracking_total_keys", tracked.keys);
+  writer.line("tracking_total_items", tracked.items);
+  writer.line("tracking_total_prefixes", tracked.prefixes);
+  writer.line("quorate_reads_here", sources.context.local_reads);
 }
 
-void add_replication(const InfoSources& facts, InfoWriter& page) {
-  page.line("role", facts.has_majority ? "master" : "slave");
-  if (!facts.has_majority) {
-    page.line("master_host", "?");
-    page.line("master_port", uint64_t{0});
-    page.line("master_link_status", "down");
+void add_replication(const InfoSources& sources, InfoWriter& writer) {
+  writer.line("role", sources.has_majority ? "master" : "slave");
+  if (!sources.has_majority) {
+    writer.line("master_host", "?");
+    writer.line("master_port", uint64_t{0});
+    writer.line("master_link_status", "down");
   }
-  page.line("connected_slaves", uint64_t{0});
-  page.line("master_repl_offset", uint64_t{0});
+  writer.line("connected_slaves", uint64_t{0});
+  writer.line("master_repl_offset", uint64_t{0});
 }
 
 // The server has no child processes, so their CPU time is zero.
-void add_cpu(const InfoSources& facts, InfoWriter& page) {
-  if (facts.context.process_stats) {
-    const ProcessStats stats = facts.context.process_stats();
+void add_cpu(const InfoSources& sources, InfoWriter& writer) {
+  if (sources.context.process_stats) {
+    const ProcessStats stats = sources.context.process_stats();
     const auto seconds = [](Duration time) {
       const std::string micros = std::to_string(1'000'000 + time.micros() % 1'000'000).substr(1);
       return std::to_string(time.micros() / 1'000'000) + "." + micros;
     };
-    page.line("used_cpu_sys", seconds(stats.system));
-    page.line("used_cpu_user", seconds(stats.user));
-    page.line("used_cpu_sys_children", seconds({}));
-    page.line("used_cpu_user_children", seconds({}));
+    writer.line("used_cpu_sys", seconds(stats.system));
+    writer.line("used_cpu_user", seconds(stats.user));
+    writer.line("used_cpu_sys_children", seconds({}));
+    writer.line("used_cpu_user_children", seconds({}));
   }
 }
 
-void add_command_stats(const InfoSources& facts, InfoWriter& page) {
-  const auto add = [&page](const CommandTable::Entry& entry) {
+void add_command_stats(const InfoSources& sources, InfoWriter& writer) {
+  const auto add = [&writer](const CommandTable::Entry& entry) {
     if (entry.calls == 0 && entry.rejected == 0) {
       return;
     }
     const Histogram* const seconds = entry.stats.seconds;
     const uint64_t micros = seconds == nullptr ? 0 : seconds->sum() / 1'000;
-    page.line("cmdstat_" + entry.name,
-              "calls=" + std::to_string(entry.calls) + ",usec=" + std::to_string(micros) +
-                  ",usec_per_call=" + std::to_string(entry.calls == 0 ? 0 : micros / entry.calls) +
-                  ".00,rejected_calls=" + std::to_string(entry.rejected) +
-                  ",failed_calls=" + std::to_string(entry.stats.failed));
+    writer.line(
+        "cmdstat_" + entry.name,
+        "calls=" + std::to_string(entry.calls) + ",usec=" + std::to_string(micros) +
+            ",usec_per_call=" + std::to_string(entry.calls == 0 ? 0 : micros / entry.calls) +
+            ".00,rejected_calls=" + std::to_string(entry.rejected) +
+            ",failed_calls=" + std::to_string(entry.stats.failed));
   };
-  for (const CommandTable::Entry* entry : facts.context.table.commands()) {
+  for (const CommandTable::Entry* entry : sources.context.table.commands()) {
     add(*entry);
     for (const CommandTable::Entry* subcommand : entry->subcommands) {
       add(*subcommand);
@@ -213,30 +215,30 @@ void add_command_stats(const InfoSources& facts, InfoWriter& page) {
   }
 }
 
-void add_error_stats(const InfoSources& facts, InfoWriter& page) {
-  for (const auto& [code, count] : facts.context.errors_by_code) {
-    page.line("errorstat_" + code, "count=" + std::to_string(count));
+void add_error_stats(const InfoSources& sources, InfoWriter& writer) {
+  for (const auto& [code, count] : sources.context.errors_by_code) {
+    writer.line("errorstat_" + code, "count=" + std::to_string(count));
   }
 }
 
-void add_sentinel(const InfoSources& facts, InfoWriter& page) {
-  const std::vector<std::string> masters = facts.context.sentinel.describe_masters();
-  page.line("sentinel_masters", masters.size());
-  page.line("sentinel_tilt", uint64_t{0});
+void add_sentinel(const InfoSources& sources, InfoWriter& writer) {
+  const std::vector<std::string> masters = sources.context.sentinel.describe_masters();
+  writer.line("sentinel_masters", masters.size());
+  writer.line("sentinel_tilt", uint64_t{0});
   for (size_t at = 0; at < masters.size(); ++at) {
-    page.line("master" + std::to_string(at), masters[at]);
+    writer.line("master" + std::to_string(at), masters[at]);
   }
 }
 
-void add_cluster(const InfoSources& facts, InfoWriter& page) {
-  page.line("cluster_enabled", uint64_t{facts.is_cluster});
+void add_cluster(const InfoSources& sources, InfoWriter& writer) {
+  writer.line("cluster_enabled", uint64_t{sources.is_cluster});
 }
 
-void add_keyspace(const InfoSources& facts, InfoWriter& page) {
-  for (size_t db = 0; db < facts.usage.size(); ++db) {
-    if (const kv::KeyspaceUsage& usage = facts.usage[db]; usage.keys > 0) {
-      page.line("db" + std::to_string(db), "keys=" + std::to_string(usage.keys) + ",expires=" +
-                                               std::to_string(usage.expiring) + ",avg_ttl=0");
+void add_keyspace(const InfoSources& sources, InfoWriter& writer) {
+  for (size_t db = 0; db < sources.usage.size(); ++db) {
+    if (const kv::KeyspaceUsage& usage = sources.usage[db]; usage.keys > 0) {
+      writer.line("db" + std::to_string(db), "keys=" + std::to_string(usage.keys) + ",expires=" +
+                                                 std::to_string(usage.expiring) + ",avg_ttl=0");
     }
   }
 }
@@ -283,54 +285,54 @@ bool is_wanted(const InfoSection& section, const std::vector<std::string>& words
 // An INFO or MEMORY STATS command in progress. It queries the Raft groups for the key counts and
 // the eviction policy, and replies when all responses have arrived.
 struct PendingInfoCommand {
-  ReplyTarget place;
-  InfoSources facts;
+  ReplyTarget target;
+  InfoSources sources;
   std::function<void(const InfoSources&, ReplyWriter&)> write;
-  size_t awaited = 1;
+  size_t pending_count = 1;
 
-  void arrive() {
-    if (--awaited == 0) {
-      place.finish([this](ReplyWriter& reply) { write(facts, reply); });
+  void on_part_done() {
+    if (--pending_count == 0) {
+      target.finish([this](ReplyWriter& reply) { write(sources, reply); });
     }
   }
 };
 
 // Collects the data for INFO or MEMORY STATS, and then replies by calling `write`. The key counts
 // are left out if there is no leader, or if the user may not read all keys.
-void reply_with_facts(const ReplyTarget& target, bool counts_keys,
-                      std::function<void(const InfoSources&, ReplyWriter&)> write) {
+void collect_and_reply(const ReplyTarget& target, bool counts_keys,
+                       std::function<void(const InfoSources&, ReplyWriter&)> write) {
   Client& client = target.client();
   Context& context = client.context();
-  const InfoSources facts{context, context.is_cluster(client.keyspace()),
-                          context.has_majority(client.keyspace()), client.connection().port()};
-  const auto info = std::make_shared<PendingInfoCommand>(target, facts, std::move(write));
-  counts_keys = counts_keys && facts.has_majority && client.scope().has_grant();
+  const InfoSources sources{context, context.is_cluster(client.keyspace()),
+                            context.has_majority(client.keyspace()), client.connection().port()};
+  const auto info = std::make_shared<PendingInfoCommand>(target, sources, std::move(write));
+  counts_keys = counts_keys && sources.has_majority && client.login().has_grant();
   if (counts_keys) {
-    ++info->awaited;
+    ++info->pending_count;
     read_setting(client, redis::kPolicySetting,
                  [info](const Status& status, std::string_view value) {
-                   info->facts.policy = status.ok() ? value : "";
-                   info->arrive();
+                   info->sources.policy = status.ok() ? value : "";
+                   info->on_part_done();
                  });
   }
-  counts_keys = counts_keys && client.scope().may(rights::kRead, "");
+  counts_keys = counts_keys && client.login().has_rights(rights::kRead, "");
   for (redis::DbIndex db = 0; counts_keys && db < redis::kDatabases; ++db) {
-    ++info->awaited;
+    ++info->pending_count;
     context.kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
                      [info, db](const Result<kv::KeyspaceUsage>& usage, const auto&) {
-                       info->facts.usage[db] = usage.ok() ? *usage : kv::KeyspaceUsage();
-                       info->arrive();
+                       info->sources.usage[db] = usage.ok() ? *usage : kv::KeyspaceUsage();
+                       info->on_part_done();
                      });
   }
-  info->arrive();
+  info->on_part_done();
 }
 
-void write_memory_stats(const InfoSources& facts, ReplyWriter& reply) {
-  const Context& context = facts.context;
+void write_memory_stats(const InfoSources& sources, ReplyWriter& reply) {
+  const Context& context = sources.context;
   const ProcessStats stats = context.process_stats ? context.process_stats() : ProcessStats();
   uint64_t keys = 0;
   uint64_t bytes = 0;
-  for (const kv::KeyspaceUsage& usage : facts.usage) {
+  for (const kv::KeyspaceUsage& usage : sources.usage) {
     keys += usage.keys;
     bytes += usage.bytes;
   }
@@ -342,11 +344,11 @@ void write_memory_stats(const InfoSources& facts, ReplyWriter& reply) {
   reply.field("keys.bytes-per-key", bytes / std::max<uint64_t>(keys, 1));
   reply.field("dataset.bytes", bytes);
   reply.bulk("dataset.percentage");
-  reply.number(quotient(100 * bytes, std::max<uint64_t>(stats.state_bytes, 1)));
+  reply.number(format_quotient(100 * bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   reply.bulk("peak.percentage");
-  reply.number(quotient(100 * stats.state_bytes, std::max<uint64_t>(peak, 1)));
+  reply.number(format_quotient(100 * stats.state_bytes, std::max<uint64_t>(peak, 1)));
   reply.bulk("fragmentation");
-  reply.number(quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
+  reply.number(format_quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   reply.field("fragmentation.bytes",
               stats.resident_bytes - std::min(stats.resident_bytes, stats.state_bytes));
 }
@@ -366,21 +368,21 @@ void collect_latencies(const CommandTable::Entry& entry,
 // that long. Empty buckets are left out.
 void write_latencies(const Histogram& seconds, ReplyWriter& reply) {
   constexpr int kFirstBits = 10;  // about a microsecond, in nanoseconds
-  std::vector<std::pair<uint64_t, uint64_t>> steps;
+  std::vector<std::pair<uint64_t, uint64_t>> buckets;
   for (int bits = kFirstBits; bits <= Histogram::kValueBits; ++bits) {
     const bool is_last = bits == Histogram::kValueBits;
-    const uint64_t below = is_last ? seconds.count() : seconds.count_below_power(bits);
-    if (below > (steps.empty() ? 0 : steps.back().second)) {
-      steps.emplace_back((uint64_t{1} << bits) / 1'000, below);
+    const uint64_t cumulative_count = is_last ? seconds.count() : seconds.count_below_power(bits);
+    if (cumulative_count > (buckets.empty() ? 0 : buckets.back().second)) {
+      buckets.emplace_back((uint64_t{1} << bits) / 1'000, cumulative_count);
     }
   }
   reply.map(2);
   reply.field("calls", seconds.count());
   reply.bulk("histogram_usec");
-  reply.map(steps.size());
-  for (const auto& [micros, below] : steps) {
+  reply.map(buckets.size());
+  for (const auto& [micros, cumulative_count] : buckets) {
     reply.integer(static_cast<int64_t>(micros));
-    reply.integer(static_cast<int64_t>(below));
+    reply.integer(static_cast<int64_t>(cumulative_count));
   }
 }
 
@@ -413,7 +415,7 @@ void run_latency_histogram(Client& client, Arguments arguments, ReplyWriter& rep
 }
 
 void start_memory_stats(Client& client, Arguments, ReplyTicket ticket) {
-  reply_with_facts(place_of(client, ticket), true, write_memory_stats);
+  collect_and_reply(reply_target_of(client, ticket), true, write_memory_stats);
 }
 
 void start_info(Client& client, Arguments arguments, ReplyTicket ticket) {
@@ -433,15 +435,15 @@ void start_info(Client& client, Arguments arguments, ReplyTicket ticket) {
       counts_keys = counts_keys || section.add == add_memory || section.add == add_keyspace;
     }
   }
-  reply_with_facts(place_of(client, ticket), counts_keys,
-                   [sections](const InfoSources& facts, ReplyWriter& reply) {
-                     InfoWriter page;
-                     for (const InfoSection* const section : sections) {
-                       page.section(section->title);
-                       section->add(facts, page);
-                     }
-                     reply.verbatim(page.text());
-                   });
+  collect_and_reply(reply_target_of(client, ticket), counts_keys,
+                    [sections](const InfoSources& sources, ReplyWriter& reply) {
+                      InfoWriter writer;
+                      for (const InfoSection* const section : sections) {
+                        writer.section(section->title);
+                        section->add(sources, writer);
+                      }
+                      reply.verbatim(writer.text());
+                    });
 }
 
 }  // namespace quorate::resp

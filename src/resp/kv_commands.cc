@@ -42,42 +42,46 @@ struct KvArguments {
   std::optional<std::string_view> prefix = {};
   kv::IndexValueRange range = {};
 
-  // Parses the options from position `at` on. `known` has the OptionFlag bits of the allowed
-  // options. Returns an error text, or an empty string.
-  [[nodiscard]] std::string read(Arguments arguments, size_t at, uint32_t known);
+  // Parses the options from position `at` on. `allowed_options` has the OptionFlag bits of the
+  // allowed options. Returns an error text, or an empty string.
+  [[nodiscard]] std::string read(Arguments arguments, size_t at, uint32_t allowed_options);
 
  private:
-  [[nodiscard]] bool read_flag(std::string_view word, uint32_t known);
-  [[nodiscard]] bool read_text(std::string_view word, std::string_view text, uint32_t known);
-  [[nodiscard]] bool read_number(std::string_view word, std::string_view text, uint32_t known,
-                                 std::string& error);
+  [[nodiscard]] bool read_flag(std::string_view word, uint32_t allowed_options);
+  [[nodiscard]] bool read_text(std::string_view word, std::string_view text,
+                               uint32_t allowed_options);
+  [[nodiscard]] bool read_number(std::string_view word, std::string_view text,
+                                 uint32_t allowed_options, std::string& error);
 };
 
 using Text = std::optional<std::string_view>;
 
 struct TextOption {
   std::string_view word;
-  uint32_t known;
-  Text& (*place)(KvArguments& words);
+  uint32_t flag;
+  Text& (*field)(KvArguments& words);
 };
 constexpr TextOption kTexts[] = {
     {"after", KvArguments::kPage | KvArguments::kAfter,
-     [](KvArguments& it) -> Text& { return it.after; }},
+     [](KvArguments& arguments) -> Text& { return arguments.after; }},
     {"prefix", KvArguments::kKeys | KvArguments::kAfter,
-     [](KvArguments& it) -> Text& { return it.prefix; }},
-    {"equals", KvArguments::kValues, [](KvArguments& it) -> Text& { return it.range.equals; }},
+     [](KvArguments& arguments) -> Text& { return arguments.prefix; }},
+    {"equals", KvArguments::kValues,
+     [](KvArguments& arguments) -> Text& { return arguments.range.equals; }},
     {"from", KvArguments::kKeys | KvArguments::kValues,
-     [](KvArguments& it) -> Text& { return it.range.from; }},
-    {"above", KvArguments::kValues, [](KvArguments& it) -> Text& { return it.range.above; }},
-    {"to", KvArguments::kValues, [](KvArguments& it) -> Text& { return it.range.to; }},
+     [](KvArguments& arguments) -> Text& { return arguments.range.from; }},
+    {"above", KvArguments::kValues,
+     [](KvArguments& arguments) -> Text& { return arguments.range.above; }},
+    {"to", KvArguments::kValues,
+     [](KvArguments& arguments) -> Text& { return arguments.range.to; }},
     {"below", KvArguments::kKeys | KvArguments::kValues,
-     [](KvArguments& it) -> Text& { return it.range.below; }},
+     [](KvArguments& arguments) -> Text& { return arguments.range.below; }},
 };
 
-bool KvArguments::read_flag(std::string_view word, uint32_t known) {
-  if (is_word(word, "novalue") && (known & kBare) != 0) {
+bool KvArguments::read_flag(std::string_view word, uint32_t allowed_options) {
+  if (equals_ignore_case(word, "novalue") && (allowed_options & kBare) != 0) {
     is_bare = true;
-  } else if (is_word(word, "rev") && (known & kPage) != 0) {
+  } else if (equals_ignore_case(word, "rev") && (allowed_options & kPage) != 0) {
     backwards = true;
   } else {
     return false;
@@ -85,23 +89,25 @@ bool KvArguments::read_flag(std::string_view word, uint32_t known) {
   return true;
 }
 
-bool KvArguments::read_text(std::string_view word, std::string_view text, uint32_t known) {
+bool KvArguments::read_text(std::string_view word, std::string_view text,
+                            uint32_t allowed_options) {
   for (const TextOption& each : kTexts) {
-    if (is_word(word, each.word) && (known & each.known) != 0 && !each.place(*this).has_value()) {
-      each.place(*this) = text;
+    if (equals_ignore_case(word, each.word) && (allowed_options & each.flag) != 0 &&
+        !each.field(*this).has_value()) {
+      each.field(*this) = text;
       return true;
     }
   }
   return false;
 }
 
-bool KvArguments::read_number(std::string_view word, std::string_view text, uint32_t known,
-                              std::string& error) {
+bool KvArguments::read_number(std::string_view word, std::string_view text,
+                              uint32_t allowed_options, std::string& error) {
   uint64_t number = 0;
-  const bool is_number = read_whole(text, number);
-  if (is_word(word, "count") && (known & kPage) != 0) {
+  const bool is_number = parse_whole_number(text, number);
+  if (equals_ignore_case(word, "count") && (allowed_options & kPage) != 0) {
     count = number;
-  } else if (is_word(word, "cost") && (known & kCost) != 0) {
+  } else if (equals_ignore_case(word, "cost") && (allowed_options & kCost) != 0) {
     cost = number;
   } else {
     return false;
@@ -113,15 +119,16 @@ bool KvArguments::read_number(std::string_view word, std::string_view text, uint
 }
 
 // As in SET, a syntax error takes precedence over an invalid number.
-std::string KvArguments::read(Arguments arguments, size_t at, uint32_t known) {
+std::string KvArguments::read(Arguments arguments, size_t at, uint32_t allowed_options) {
   std::string error;
   for (; at < arguments.size(); ++at) {
     const std::string_view word = arguments[at];
-    if (read_flag(word, known)) {
+    if (read_flag(word, allowed_options)) {
       continue;
     }
-    if (at + 1 == arguments.size() || !(read_text(word, arguments[at + 1], known) ||
-                                        read_number(word, arguments[at + 1], known, error))) {
+    if (at + 1 == arguments.size() ||
+        !(read_text(word, arguments[at + 1], allowed_options) ||
+          read_number(word, arguments[at + 1], allowed_options, error))) {
       return kSyntaxError;
     }
     ++at;
@@ -154,11 +161,11 @@ void write_item_page(std::string_view resume, const Items& items, bool with_valu
 // Returns a completion callback for an Api call. It writes the reply, or the error, to the reply
 // slot `ticket`.
 template <class Write>
-auto finish_with(Client& client, ReplyTicket ticket, Write write_reply) {
-  return [place = place_of(client, ticket), write_reply](const auto& answer,
-                                                         const state::AnswerOrigin& origin) {
-    place.report_if_timed_out(answer, origin);
-    place.finish([&](ReplyWriter& reply) {
+auto reply_callback(Client& client, ReplyTicket ticket, Write write_reply) {
+  return [target = reply_target_of(client, ticket), write_reply](
+             const auto& answer, const state::AnswerOrigin& origin) {
+    target.report_if_timed_out(answer, origin);
+    target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
         write_refusal(answer.status(), reply);
       } else if constexpr (requires { write_reply(*answer, origin, reply); }) {
@@ -172,7 +179,7 @@ auto finish_with(Client& client, ReplyTicket ticket, Write write_reply) {
 
 // A command, and the keys that it names.
 struct CommandWithKeys {
-  const redis::Command& row;
+  const redis::Command& command;
   Arguments arguments;
   redis::KeyUses uses = {};
   std::vector<std::string_view> keys = {};
@@ -191,9 +198,9 @@ std::optional<ReplyTicket> begin_keyed_write(Client& client, const CommandWithKe
 kv::Expiration lifetime_from(const redis::RequestedTtl& ttl) {
   switch (ttl.kind) {
     case redis::RequestedTtl::Kind::kNone: break;
-    case redis::RequestedTtl::Kind::kKeep: return kv::Expiration::keep();
+    case redis::RequestedTtl::Kind::kKeep: return kv::Expiration::keep_ttl();
     case redis::RequestedTtl::Kind::kRelative:
-      return kv::Expiration::lasting(Duration::millis(ttl.millis));
+      return kv::Expiration::with_ttl(Duration::millis(ttl.millis));
     case redis::RequestedTtl::Kind::kAbsolute:
       return kv::Expiration::until(Stamp::from_millis(ttl.millis));
   }
@@ -207,71 +214,73 @@ kv::Expiration lifetime_from(const redis::RequestedTtl& ttl) {
 // has the RESP version of the first attempt, so a rejected retry is resent with the other version
 // (see may_have_other_protocol()).
 struct PendingKvCommand {
-  ReplyTarget place;
+  ReplyTarget field;
   GroupId group;
-  kv::RedisBatch run;
+  kv::RedisBatch batch;
   kv::WriteOptions options;
   std::string commands = {};
-  std::string lock = {};  // the lock name that options.fence points to
+  std::string lock_name = {};  // the lock name that options.fence points to
   bool uses_other_protocol = false;
 };
 
-void propose_keyed(std::unique_ptr<PendingKvCommand> keyed) {
-  PendingKvCommand& sent = *keyed;
-  sent.place.client().context().kv.run(
-      sent.group, sent.run, sent.options,
-      [keyed = std::move(keyed)](const Result<kv::RedisBatchResult>& ran,
-                                 const state::AnswerOrigin& origin) mutable {
-        keyed->place.report_if_timed_out(ran, origin);
-        if (may_have_other_protocol(keyed->options, ran.status()) &&
-            !std::exchange(keyed->uses_other_protocol, true)) {
-          keyed->run.is_resp3 = !keyed->run.is_resp3;
-          keyed->options.caller = keyed->place.client().caller();
-          return propose_keyed(std::move(keyed));
+void propose_keyed(std::unique_ptr<PendingKvCommand> pending) {
+  PendingKvCommand& sent = *pending;
+  sent.field.client().context().kv.run(
+      sent.group, sent.batch, sent.options,
+      [pending = std::move(pending)](const Result<kv::RedisBatchResult>& result,
+                                     const state::AnswerOrigin& origin) mutable {
+        pending->field.report_if_timed_out(result, origin);
+        if (may_have_other_protocol(pending->options, result.status()) &&
+            !std::exchange(pending->uses_other_protocol, true)) {
+          pending->batch.is_resp3 = !pending->batch.is_resp3;
+          pending->options.caller = pending->field.client().caller();
+          return propose_keyed(std::move(pending));
         }
-        if (ran.ok() && !ran->first_revision.none() && ran->first_revision <= ran->revision) {
-          keyed->place.client().context().tracking.note_write(
-              keyed->place.connection->id(), {keyed->group, ran->first_revision, ran->revision});
+        if (result.ok() && !result->first_revision.none() &&
+            result->first_revision <= result->revision) {
+          pending->field.client().context().tracking.record_write(
+              pending->field.connection->id(),
+              {pending->group, result->first_revision, result->revision});
         }
-        keyed->place.finish([&](ReplyWriter& reply) {
-          if (!ran.ok()) {
-            write_refusal(ran.status(), reply);
-          } else if (keyed->uses_other_protocol) {
-            reply.out().append(convert_replies(ran->replies, reply.protocol()));
+        pending->field.finish([&](ReplyWriter& reply) {
+          if (!result.ok()) {
+            write_refusal(result.status(), reply);
+          } else if (pending->uses_other_protocol) {
+            reply.out().append(convert_replies(result->replies, reply.protocol()));
           } else {
-            reply.out().append(ran->replies);
+            reply.out().append(result->replies);
           }
         });
       });
 }
 
 // Sends the command to its group in a request of its own, without batching it with others.
-AcceptResult send_as_run(Client& client, const CommandWithKeys& command) {
+AcceptResult send_unbatched(Client& client, const CommandWithKeys& command) {
   Route route;
-  if (!client.add_route(command.row, command.arguments, route)) {
+  if (!client.add_route(command.command, command.arguments, route)) {
     return client.refuse("ERR the keys are in several groups: give them the same {tag}");
   }
   const std::optional<ReplyTicket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  client.track_reads(command.row, command.uses);
-  auto keyed = std::make_unique<PendingKvCommand>(
-      place_of(client, *ticket), route.group,
+  client.track_reads(command.command, command.uses);
+  auto pending = std::make_unique<PendingKvCommand>(
+      reply_target_of(client, *ticket), route.group,
       kv::RedisBatch{.keyspace = client.keyspace(),
-                     .db = client.scope().db(),
+                     .db = client.login().db(),
                      .is_resp3 = client.connection().protocol() == 3},
       client.write_options());
-  keyed->run.level = client.context().active_level();
+  pending->batch.level = client.context().active_level();
   // Use the canonical command name. The group only recognizes a retry under ONCE if its bytes are
   // the same, and the client may spell the name in another case.
   std::vector<std::string_view> words(command.arguments.begin(), command.arguments.end());
-  words.front() = command.row.name;
-  redis::append_command(words, keyed->commands);
-  keyed->run.commands = keyed->commands;
-  keyed->lock = keyed->options.fence.lock;
-  keyed->options.fence.lock = keyed->lock;
-  propose_keyed(std::move(keyed));
+  words.front() = command.command.name;
+  redis::append_command(words, pending->commands);
+  pending->batch.commands = pending->commands;
+  pending->lock_name = pending->options.fence.lock;
+  pending->options.fence.lock = pending->lock_name;
+  propose_keyed(std::move(pending));
   return AcceptResult::kYes;
 }
 
@@ -289,13 +298,13 @@ AcceptResult send_get(Client& client, const CommandWithKeys& command) {
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  client.track_reads(command.row, command.uses);
+  client.track_reads(command.command, command.uses);
   client.context().kv.get(
       {client.database(), command.keys.front(), options.with_value}, client.read_options(),
-      [place = place_of(client, *ticket), with_value = options.with_value](
+      [target = reply_target_of(client, *ticket), with_value = options.with_value](
           const Result<kv::GetResult>& found, const state::AnswerOrigin& origin) {
-        place.report_if_timed_out(found, origin);
-        place.finish([&](ReplyWriter& reply) {
+        target.report_if_timed_out(found, origin);
+        target.finish([&](ReplyWriter& reply) {
           if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
             return write_refusal(found.status(), reply);
           }
@@ -312,7 +321,7 @@ AcceptResult send_get_many(Client& client, const CommandWithKeys& command) {
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  client.track_reads(command.row, command.uses);
+  client.track_reads(command.command, command.uses);
   const auto write = [](const kv::GetManyResult& found, const state::AnswerOrigin& origin,
                         ReplyWriter& reply) {
     reply.array(found.items.size());
@@ -321,7 +330,7 @@ AcceptResult send_get_many(Client& client, const CommandWithKeys& command) {
     }
   };
   client.context().kv.get_many({client.database(), command.keys}, client.read_options(),
-                               finish_with(client, *ticket, write));
+                               reply_callback(client, *ticket, write));
   return AcceptResult::kYes;
 }
 
@@ -342,12 +351,12 @@ AcceptResult send_batch(Client& client, const CommandWithKeys& command, const Ve
       client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||
-                     !client.add_route(command.row, command.arguments, route)) {
+                     !client.add_route(command.command, command.arguments, route)) {
       return client.refuse(
           "ERR with NOLOOP tracking, a multi-key write must not use ONCE or span several "
           "partitions");
     }
-    return send_as_run(client, command);
+    return send_unbatched(client, command);
   }
   const std::optional<ReplyTicket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {
@@ -356,7 +365,8 @@ AcceptResult send_batch(Client& client, const CommandWithKeys& command, const Ve
   const auto write = [](const typename Verb::Answer& answer, ReplyWriter& reply) {
     reply.integer(static_cast<int64_t>(answer.count));
   };
-  (client.context().kv.*send)(batch, client.write_options(), finish_with(client, *ticket, write));
+  (client.context().kv.*send)(batch, client.write_options(),
+                              reply_callback(client, *ticket, write));
   return AcceptResult::kYes;
 }
 
@@ -397,10 +407,10 @@ AcceptResult send_touch_many(Client& client, const CommandWithKeys& command) {
 template <SendKeyed kSend>
 AcceptResult check_and_send(Client& client, Arguments arguments) {
   CommandWithKeys command{*redis::find_command(arguments[0]), arguments};
-  command.row.add_keys(arguments, command.uses);
+  command.command.add_keys(arguments, command.uses);
   std::string error = redis::check_kv_keys(command.uses);
   if (error.empty()) {
-    error = client.command_error(command.row, arguments);
+    error = client.command_error(command.command, arguments);
   }
   if (!error.empty()) {
     return client.refuse(error);
@@ -410,24 +420,24 @@ AcceptResult check_and_send(Client& client, Arguments arguments) {
   }
   // A read with a fencing token (FENCE) must go through the Raft log, because the group records the
   // token in order to reject earlier holders of the lock.
-  if (!command.row.may_change() && !client.write_options().fence.none()) {
-    return send_as_run(client, command);
+  if (!command.command.may_change() && !client.write_options().fence.none()) {
+    return send_unbatched(client, command);
   }
   return kSend(client, command);
 }
 
 template <SendKeyed kSend>
-CommandSpec keyed_row(std::string_view name) {
-  CommandSpec row = row_from(*redis::find_command(name));
-  row.flags |= kFencedToo;
-  row.action = check_and_send<kSend>;
-  return row;
+CommandSpec keyed_spec(std::string_view name) {
+  CommandSpec spec = spec_from(*redis::find_command(name));
+  spec.flags |= kFencedToo;
+  spec.action = check_and_send<kSend>;
+  return spec;
 }
 
 // KV.USE keyspace
 void start_use(Client& client, Arguments arguments, ReplyTicket ticket) {
-  auto done = [place = place_of(client, ticket)](const Status& status) {
-    place.finish([&](ReplyWriter& reply) {
+  auto done = [target = reply_target_of(client, ticket)](const Status& status) {
+    target.finish([&](ReplyWriter& reply) {
       if (status.ok()) {
         reply.ok();
       } else {
@@ -438,7 +448,7 @@ void start_use(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (client.transaction().watched() != 0) {
     return done(Status(Code::kInvalidArgument, "this connection watches keys of another keyspace"));
   }
-  client.scope().use(std::string(arguments[1]), std::move(done));
+  client.login().use_keyspace(std::string(arguments[1]), std::move(done));
 }
 
 // ---- KV.SCAN and KV.FIND ------------------------------------------------------------------------
@@ -471,7 +481,7 @@ AcceptResult scan(Client& client, Arguments arguments) {
     return AcceptResult::kLater;
   }
   const std::string prefix_end = kv::prefix_end(words.prefix.value_or(""));
-  std::string behind;
+  std::string range_storage;
   kv::Scan query{.keyspace = client.database(),
                  .range = {words.range.from.value_or(""), words.range.below.value_or("")},
                  .backwards = words.backwards,
@@ -482,18 +492,18 @@ AcceptResult scan(Client& client, Arguments arguments) {
     query.range = {*words.prefix, prefix_end};
   }
   if (words.after.has_value() && !words.after->empty()) {
-    query.range = kv::range_behind(query.range, *words.after, query.backwards, behind);
+    query.range = kv::remaining_range(query.range, *words.after, query.backwards, range_storage);
   }
   client.context().kv.scan(
       query, client.read_options(),
-      finish_with(client, *ticket,
-                  [bare = words.is_bare](const kv::ScanPage& page,
-                                         const state::AnswerOrigin& origin, ReplyWriter& reply) {
-                    write_item_page(
-                        page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
-                        reply);
-                    reply.integer(staleness_millis(origin));
-                  }));
+      reply_callback(client, *ticket,
+                     [bare = words.is_bare](const kv::ScanPage& page,
+                                            const state::AnswerOrigin& origin, ReplyWriter& reply) {
+                       write_item_page(
+                           page.resume, page.items, !bare,
+                           [](const kv::Item& item) { return item; }, reply);
+                       reply.integer(staleness_millis(origin));
+                     }));
   return AcceptResult::kYes;
 }
 
@@ -524,29 +534,29 @@ AcceptResult find(Client& client, Arguments arguments) {
        .limit = words.count == 0 ? kCountDefault : words.count,
        .bytes_max = kKvPageBytesMax},
       client.read_options(),
-      finish_with(client, *ticket,
-                  [bare = words.is_bare](const kv::FindResult& hits,
-                                         const state::AnswerOrigin& origin, ReplyWriter& reply) {
-                    const auto item_of = [](const kv::IndexHit& hit) {
-                      kv::Item item = hit.item;
-                      item.key = hit.key();
-                      return item;
-                    };
-                    write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
-                    reply.integer(staleness_millis(origin));
-                  }));
+      reply_callback(client, *ticket,
+                     [bare = words.is_bare](const kv::FindResult& hits,
+                                            const state::AnswerOrigin& origin, ReplyWriter& reply) {
+                       const auto item_of = [](const kv::IndexHit& hit) {
+                         kv::Item item = hit.item;
+                         item.key = hit.key();
+                         return item;
+                       };
+                       write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
+                       reply.integer(staleness_millis(origin));
+                     }));
   return AcceptResult::kYes;
 }
 
 // ---- indexes ------------------------------------------------------------------------------------
 
-constexpr auto write_changed = [](const kv::AdminResult& settled, ReplyWriter& reply) {
-  reply.integer(settled.steps > 0 ? 1 : 0);
+constexpr auto write_changed = [](const kv::AdminResult& result, ReplyWriter& reply) {
+  reply.integer(result.steps > 0 ? 1 : 0);
 };
 
 // KV.CREATEINDEX index field [UNIQUE]
 AcceptResult create_index(Client& client, Arguments arguments) {
-  const bool is_unique = arguments.size() == 4 && is_word(arguments[3], "unique");
+  const bool is_unique = arguments.size() == 4 && equals_ignore_case(arguments[3], "unique");
   if (arguments.size() > 3 && !is_unique) {
     return client.refuse(kSyntaxError);
   }
@@ -560,7 +570,7 @@ AcceptResult create_index(Client& client, Arguments arguments) {
                                     .path = arguments[2],
                                     .unique = is_unique},
                                    client.write_options(),
-                                   finish_with(client, *ticket, write_changed));
+                                   reply_callback(client, *ticket, write_changed));
   return AcceptResult::kYes;
 }
 
@@ -573,7 +583,7 @@ AcceptResult drop_index(Client& client, Arguments arguments) {
   client.audit("kv.dropindex " + std::string(arguments[1]), "asked");
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(),
-                                 finish_with(client, *ticket, write_changed));
+                                 reply_callback(client, *ticket, write_changed));
   return AcceptResult::kYes;
 }
 
@@ -585,7 +595,7 @@ AcceptResult indexes(Client& client, Arguments) {
   }
   client.context().kv.indexes(
       {.keyspace = client.database()}, client.read_options(),
-      finish_with(client, *ticket, [](const kv::IndexList& list, ReplyWriter& reply) {
+      reply_callback(client, *ticket, [](const kv::IndexList& list, ReplyWriter& reply) {
         reply.array(list.indexes.size());
         for (const kv::IndexList::Index& index : list.indexes) {
           reply.map(5);
@@ -618,40 +628,41 @@ AcceptResult txn(Client& client, Arguments arguments) {
       }
     }
     if (error.empty()) {
-      client.track_reads(*step.command, client.uses());
+      client.track_reads(*step.command, client.key_uses());
     }
   }
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const kv::RedisBatch run = words->run();
+  const kv::RedisBatch batch = words->run();
   // A transaction that only reads stays out of the log, or a reader could occupy every replica.
   const bool writes =
       std::ranges::any_of(words->steps(), [](const TxnArgumentParser::TxnCommand& step) {
         return (step.command->flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
       });
   client.start(route.group,
-               {.commands = std::string(run.commands),
+               {.commands = std::string(batch.commands),
                 .slot = route.slot,
                 .writes = writes,
-                .has_speculative = run.is_speculative,
-                .run = run},
+                .has_speculative = batch.is_speculative,
+                .batch = batch},
                [&client, ticket = *client.begin_exclusive(), words](
-                   const Status& status, const kv::RedisBatchResult& ran) {
-                 client.finish(ticket, status, NoResponsePolicy::kReplyWithError,
-                               [&](ReplyWriter& reply) { TxnArgumentParser::write(ran, reply); });
+                   const Status& status, const kv::RedisBatchResult& result) {
+                 client.finish(
+                     ticket, status, NoResponsePolicy::kReplyWithError,
+                     [&](ReplyWriter& reply) { TxnArgumentParser::write(result, reply); });
                });
   return AcceptResult::kYes;
 }
 
 // ---- KV.LIMIT -----------------------------------------------------------------------------------
 
-void write_limit_result(const kv::RateLimitResult& rated, ReplyWriter& reply) {
+void write_limit_result(const kv::RateLimitResult& result, ReplyWriter& reply) {
   reply.map(4);
-  reply.field("allowed", rated.allowed ? 1 : 0);
-  reply.field("tokens_left", rated.tokens_left);
-  reply.field("retry_after_ms", rated.retry_after.millis());
-  reply.field("full_after_ms", rated.full_after.millis());
+  reply.field("allowed", result.allowed ? 1 : 0);
+  reply.field("tokens_left", result.tokens_left);
+  reply.field("retry_after_ms", result.retry_after.millis());
+  reply.field("full_after_ms", result.full_after.millis());
 }
 
 // KV.LIMIT name burst tokens milliseconds [COST n]
@@ -660,8 +671,9 @@ AcceptResult limit(Client& client, Arguments arguments) {
   KvArguments words;
   std::string error = words.read(arguments, 5, KvArguments::kCost);
   uint64_t millis = 0;
-  if (!read_whole(arguments[2], command.burst) || !read_whole(arguments[3], command.tokens) ||
-      !read_whole(arguments[4], millis) || millis > limits::kTtlMillisMax) {
+  if (!parse_whole_number(arguments[2], command.burst) ||
+      !parse_whole_number(arguments[3], command.tokens) ||
+      !parse_whole_number(arguments[4], millis) || millis > limits::kTtlMillisMax) {
     return client.refuse(kNotAnInteger);
   }
   command.period = Duration::millis(static_cast<int64_t>(millis));
@@ -678,7 +690,7 @@ AcceptResult limit(Client& client, Arguments arguments) {
     return AcceptResult::kLater;
   }
   client.context().kv.write(command, client.write_options(),
-                            finish_with(client, *ticket, write_limit_result));
+                            reply_callback(client, *ticket, write_limit_result));
   return AcceptResult::kYes;
 }
 
@@ -698,8 +710,8 @@ class WatchSink final : public kv::Watches::Sink {
   WatchSink(Connection& connection, ReplyTicket ticket)
       : connection_(connection.weak_from_this()), ticket_(ticket) {}
 
-  [[nodiscard]] bool is_over() const { return is_over_; }
-  [[nodiscard]] bool has_left() const override { return open_connection() == nullptr; }
+  [[nodiscard]] bool is_over() const { return is_finished_; }
+  [[nodiscard]] bool is_disconnected() const override { return open_connection() == nullptr; }
   [[nodiscard]] bool has_room() const override {
     const std::shared_ptr<Connection> connection = open_connection();
     return connection != nullptr && connection->output_bytes() < kRoomBytes &&
@@ -716,16 +728,16 @@ class WatchSink final : public kv::Watches::Sink {
   [[nodiscard]] Result<const Caller*> caller() override {
     const std::shared_ptr<Connection> connection = open_connection();
     if (connection != nullptr) {
-      client_of(*connection).scope().recheck();
+      client_of(*connection).login().recheck();
     }
-    if (connection == nullptr || client_of(*connection).scope().is_anonymous()) {
+    if (connection == nullptr || client_of(*connection).login().is_anonymous()) {
       return Status(Code::kUnauthenticated, "Authentication required.");
     }
     return client_of(*connection).caller();
   }
 
   void on_start() override {
-    is_begun_ = true;
+    is_started_ = true;
     if (const std::shared_ptr<Connection> connection = connection_.lock()) {
       connection->finish(ticket_, [this](ReplyWriter& reply) {
         reply.array(2);
@@ -763,12 +775,12 @@ class WatchSink final : public kv::Watches::Sink {
     }
   }
   void on_end(const Status& status) override {
-    is_over_ = true;
+    is_finished_ = true;
     const std::shared_ptr<Connection> connection = connection_.lock();
     if (connection == nullptr) {
       return;
     }
-    if (!is_begun_) {
+    if (!is_started_) {
       connection->finish(ticket_, [&](ReplyWriter& reply) { write_refusal(status, reply); });
     } else {
       connection->push([&](ReplyWriter& reply) { write_end(status, reply); });
@@ -791,7 +803,7 @@ class WatchSink final : public kv::Watches::Sink {
     }
   }
 
-  static void write_if(bool exists, std::string_view value, ReplyWriter& reply) {
+  static void write_bulk_or_null(bool exists, std::string_view value, ReplyWriter& reply) {
     if (exists) {
       reply.bulk(value);
     } else {
@@ -802,29 +814,31 @@ class WatchSink final : public kv::Watches::Sink {
   static std::shared_ptr<const std::string> shared_change(GroupId group, const kv::Change& change,
                                                           Connection& connection) {
     constexpr size_t kFramingBytes = 256;
-    auto& all = client_of(connection).context().large_changes;
-    std::erase_if(all, [](const auto& each) { return each.second.expired(); });
-    std::weak_ptr<const std::string>& known = all[{group, change.revision, connection.protocol()}];
-    if (!known.expired()) {
-      return known.lock();
+    auto& cache = client_of(connection).context().large_changes;
+    std::erase_if(cache, [](const auto& each) { return each.second.expired(); });
+    std::weak_ptr<const std::string>& cached =
+        cache[{group, change.revision, connection.protocol()}];
+    if (!cached.expired()) {
+      return cached.lock();
     }
     const auto bytes = std::make_shared<std::string>();
     bytes->reserve(change.key.size() + change.value.size() + change.previous.size() +
                    kFramingBytes);
     ReplyWriter reply(*bytes, connection.protocol());
     write_change(change, reply);
-    known = bytes;
+    cached = bytes;
     return bytes;
   }
   // Writes the fields that follow the cursor in an event. They are the same for all watchers.
   static void write_change(const kv::Change& change, ReplyWriter& reply) {
     const bool is_collection = change.type != redis::Type::kString;
     reply.bulk(change.key);
-    write_if(change.kind == kv::Change::Kind::kPut && !is_collection && !change.value_omitted,
-             change.value, reply);
+    write_bulk_or_null(
+        change.kind == kv::Change::Kind::kPut && !is_collection && !change.value_omitted,
+        change.value, reply);
     reply.integer(static_cast<int64_t>(change.version));
     reply.integer(static_cast<int64_t>(change.revision.value()));
-    write_if(change.had_previous, change.previous, reply);
+    write_bulk_or_null(change.had_previous, change.previous, reply);
     if (is_collection) {
       reply.bulk(redis::name_of(change.type));
       reply.integer(static_cast<int64_t>(change.count));
@@ -840,8 +854,8 @@ class WatchSink final : public kv::Watches::Sink {
 
   const std::weak_ptr<Connection> connection_;
   const ReplyTicket ticket_;
-  bool is_begun_ = false;
-  bool is_over_ = false;
+  bool is_started_ = false;
+  bool is_finished_ = false;
   bool has_sent_change_ = false;  // since the last heartbeat
 };
 
@@ -873,16 +887,16 @@ void run_kv_unwatch(Client& client, Arguments, ReplyWriter& reply) {
 
 }  // namespace
 
-std::span<const CommandSpec> kv_rows() {
+std::span<const CommandSpec> kv_specs() {
   static const std::array kRows = {
-      keyed_row<send_as_run>("kv.put"),
-      keyed_row<send_get>("kv.get"),
-      keyed_row<send_as_run>("kv.del"),
-      keyed_row<send_as_run>("kv.incr"),
-      keyed_row<send_put_many>("kv.mput"),
-      keyed_row<send_get_many>("kv.mget"),
-      keyed_row<send_delete_many>("kv.mdel"),
-      keyed_row<send_touch_many>("kv.mtouch"),
+      keyed_spec<send_unbatched>("kv.put"),
+      keyed_spec<send_get>("kv.get"),
+      keyed_spec<send_unbatched>("kv.del"),
+      keyed_spec<send_unbatched>("kv.incr"),
+      keyed_spec<send_put_many>("kv.mput"),
+      keyed_spec<send_get_many>("kv.mget"),
+      keyed_spec<send_delete_many>("kv.mdel"),
+      keyed_spec<send_touch_many>("kv.mtouch"),
       CommandSpec{"kv.use", 2, kAnyTime, 0, 0, 0, "kv", "0.1.0",
                   "Selects the keyspace of this connection.", start_use},
       CommandSpec{

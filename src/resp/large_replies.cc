@@ -37,7 +37,7 @@ void LargeReplies::share_budget(std::shared_ptr<listener::ByteBudget> budget,
   on_shortage_ = std::move(on_shortage);
 }
 
-Status LargeReplies::no_memory() {
+Status LargeReplies::out_of_memory_error() {
   return Status(Code::kResourceExhausted,
                 "other clients' unread responses leave no memory for this one; try again",
                 Reason::kOverloaded);
@@ -45,7 +45,8 @@ Status LargeReplies::no_memory() {
 
 bool LargeReplies::reserve(uint64_t id, size_t bytes) {
   Reply& reply = replies_.try_emplace(id, Reply{listener::ByteReservation(budget_)}).first->second;
-  if (bytes + kHeadroomBytes <= budget_->room() + reply.reserved_bytes && reply.share.hold(bytes)) {
+  if (bytes + kHeadroomBytes <= budget_->available() + reply.reserved_bytes &&
+      reply.reservation.try_reserve(bytes)) {
     reply.reserved_bytes = bytes;
     return true;
   }
@@ -88,7 +89,7 @@ void LargeReplies::fetch(const Location& location, Fetched done) {
   if (!reserve(own_id, location.bytes)) {
     // A request for the end of the reply frees it on the other node.
     ask_peer_(location.node, piece_request(location.id, location.bytes), [](std::string_view) {});
-    return done(no_memory());
+    return done(out_of_memory_error());
   }
   replies_.at(own_id).bytes.reserve(location.bytes);
   fetch_next_piece(location, own_id, std::move(done));

@@ -63,17 +63,18 @@ class LargeReplies final : public kv::LargeReplyStore {
   void erase(uint64_t id) override { replies_.erase(id); }
 
   // Removes a reply from the node that has it, and passes it to `done`, which must account for its
-  // memory from then on. Fails with kUnavailable if the reply is lost, or with no_memory().
+  // memory from then on. Fails with kUnavailable if the reply is lost, or with
+  // out_of_memory_error().
   void fetch(const Location& location, Fetched done);
   // Serves another node's fetch(). The request is an id (u64) and an offset (u64). Returns an empty
   // string if the reply is unknown. A request that reaches the end of the reply removes it.
   [[nodiscard]] std::string read_piece(std::string_view request);
 
-  [[nodiscard]] static Status no_memory();
+  [[nodiscard]] static Status out_of_memory_error();
 
  private:
   struct Reply {
-    listener::ByteReservation share;
+    listener::ByteReservation reservation;
     size_t reserved_bytes = 0;
     std::string bytes = {};
     Instant used_at = {};

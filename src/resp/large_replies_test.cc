@@ -16,7 +16,9 @@ class LargeRepliesTest : public ::testing::Test {
     EXPECT_TRUE(leader_.reserve(id_, reply_.size()));
     leader_.put(id_, reply_);
   }
-  ~LargeRepliesTest() override { EXPECT_EQ(leader_budget_->held() + follower_budget_->held(), 0u); }
+  ~LargeRepliesTest() override {
+    EXPECT_EQ(leader_budget_->reserved() + follower_budget_->reserved(), 0u);
+  }
 
   Code fetch() {
     Code code = Code::kInternal;
@@ -60,7 +62,7 @@ TEST_F(LargeRepliesTest, a_reply_that_expires_during_the_fetch_is_not_delivered_
 
 TEST_F(LargeRepliesTest, a_node_without_room_refuses_the_reply_and_frees_it_on_the_leader) {
   listener::ByteReservation others(follower_budget_);
-  ASSERT_TRUE(others.hold(1'000'000));
+  ASSERT_TRUE(others.try_reserve(1'000'000));
   EXPECT_EQ(fetch(), Code::kResourceExhausted);
   timer_.fire(clock_.now());
   EXPECT_EQ(shortages_, 1);

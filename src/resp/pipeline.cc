@@ -31,13 +31,13 @@ constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
 
 // True if the client may not write any key of its keyspace.
-bool is_reader(const LoginState& scope) {
-  if (scope.caller() == nullptr || scope.may(rights::kWrite, "")) {
+bool is_read_only_user(const LoginState& login) {
+  if (login.caller() == nullptr || login.has_rights(rights::kWrite, "")) {
     return false;
   }
-  const Caller::AccessScope place{static_cast<uint8_t>(state::ServiceId::kKv),
-                                  scope.keyspace().value()};
-  return std::ranges::none_of(scope.caller()->grants_in(place), [](const Caller::Grant* grant) {
+  const Caller::AccessScope scope{static_cast<uint8_t>(state::ServiceId::kKv),
+                                  login.keyspace().value()};
+  return std::ranges::none_of(login.caller()->grants_in(scope), [](const Caller::Grant* grant) {
     return (grant->rights & rights::kWrite) != 0;
   });
 }
@@ -93,7 +93,7 @@ void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t 
   ASSERT(next_.tickets.size() < kRunCommandsMax);
   ASSERT(next_.tickets.empty() || next_.tickets.back() < ticket, "commands must keep their order");
   if (next_.tickets.empty()) {
-    next_.permitted_at = scope_.checked_at();
+    next_.permitted_at = login_.checked_at();
   }
   const bool had_write = next_.writes;
   next_.add(command, arguments);
@@ -126,7 +126,7 @@ bool Pipeline::flush() {
 void Pipeline::start(CommandBatch batch) {
   ASSERT(batch.done && batch.tickets.empty());
   if (state_ != State::kIdle) {
-    started_.push_back(std::move(batch));
+    queued_.push_back(std::move(batch));
     return;
   }
   ASSERT(sent_.tickets.empty() && !sent_.done, "at most one batch may be in flight");
@@ -150,30 +150,30 @@ bool Pipeline::confirm_rights() {
   // The caller of start() has just checked the rights, so only a retry needs a check.
   const bool is_started = sent_.tickets.empty();
   if (is_started && deadline_ == Instant::never()) {
-    revocations_ = scope_.revocations();
+    revocations_ = login_.revocations();
     return true;
   }
-  scope_.recheck();
-  if (scope_.is_checking()) {
+  login_.recheck();
+  if (login_.is_checking()) {
     state_ = State::kPaused;
-    scope_.when_current([this] { send_later({}); });
+    login_.when_rights_current([this] { send_later({}); });
     return false;
   }
-  if (is_started && revocations_ != scope_.revocations()) {
+  if (is_started && revocations_ != login_.revocations()) {
     connection_.close();
     on_failure(Status(Code::kPermissionDenied, "the user's rights have changed"));
     return false;
   }
-  if (is_started || std::exchange(sent_.permitted_at, scope_.checked_at()) == scope_.checked_at()) {
+  if (is_started || std::exchange(sent_.permitted_at, login_.checked_at()) == login_.checked_at()) {
     return true;
   }
   std::vector<std::string_view> words;
   std::string error;
   for (Reader reader(sent_.commands); redis::read_command(reader, words);) {
     const redis::Command& command = *redis::find_command(words, error);
-    const Status status = kv::Api::permit(scope_.caller(), scope_.keyspace(), command, words);
+    const Status status = kv::Api::permit(login_.caller(), login_.keyspace(), command, words);
     if (!status.ok()) {
-      scope_.audit(command.name, "403");
+      login_.audit(command.name, "403");
       next_ = {};  // these commands must not run without their predecessors
       connection_.close();
       on_failure(status);
@@ -193,7 +193,7 @@ void Pipeline::send() {
     return connection_.notify_on_progress([this] { send_later({}); });
   }
   state_ = State::kSent;
-  if (backend_.gate != nullptr && !confirm_rights()) {
+  if (backend_.authenticator != nullptr && !confirm_rights()) {
     return;
   }
   if (deadline_ == Instant::never()) {
@@ -203,8 +203,8 @@ void Pipeline::send() {
   // The node retries a write internally, for example after a change of leader. The group recognizes
   // those retries by the client's ONCE id if there is one, and otherwise by this node's Raft client
   // session.
-  const bool is_once = !sent_.options.key.none();
-  const SessionId session = is_once ? SessionId() : state::kOwnSession;
+  const bool has_idempotency_key = !sent_.options.key.none();
+  const SessionId session = has_idempotency_key ? SessionId() : state::kOwnSession;
   if (sent_.is_put && send_as_put(session)) {
     return;
   }
@@ -214,42 +214,44 @@ void Pipeline::send() {
   }
   kv::WriteOptions options = sent_.options;
   options.session = session;
-  options.caller = scope_.caller();
-  const bool writes = sent_.writes || is_once || !options.fence.none();
-  kv::RedisBatch& run = sent_.run;
+  options.caller = login_.caller();
+  const bool writes = sent_.writes || has_idempotency_key || !options.fence.none();
+  kv::RedisBatch& batch = sent_.batch;
   // A reader's commands can need the log too, after ONCE, or because SORT counts as a write. Only
   // the leader runs them, so that a reader cannot occupy every replica.
-  run.is_speculative = writes && (sent_.has_speculative || is_reader(scope_));
-  run.keyspace = scope_.keyspace();
-  run.db = scope_.db();
-  run.level = backend_.active_level();
-  run.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
+  batch.is_speculative = writes && (sent_.has_speculative || is_read_only_user(login_));
+  batch.keyspace = login_.keyspace();
+  batch.db = login_.db();
+  batch.level = backend_.active_level();
+  batch.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
   // The seed is for commands such as SPOP. With an idempotency key (ONCE), it must be constant,
   // because the group only recognizes a client's retry if the request has the same bytes.
-  run.seed = is_once ? 0 : backend_.random() >> 40;
+  batch.seed = has_idempotency_key ? 0 : backend_.random() >> 40;
   // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
   // also stop those that release a lock or drain a queue.
-  run.growth = kv::RedisBatch::GrowthPolicy::kAny;
-  if (run.is_speculative && !is_once && backend_.is_short_of_memory()) {
-    run.growth = backend_.kv.proposer().has_memory_reserve()
-                     ? kv::RedisBatch::GrowthPolicy::kToDrain
-                     : kv::RedisBatch::GrowthPolicy::kNone;
+  batch.growth = kv::RedisBatch::GrowthPolicy::kAny;
+  if (batch.is_speculative && !has_idempotency_key && backend_.is_short_of_memory()) {
+    batch.growth = backend_.kv.proposer().has_memory_reserve()
+                       ? kv::RedisBatch::GrowthPolicy::kToDrain
+                       : kv::RedisBatch::GrowthPolicy::kNone;
   }
   // The group stores the answer to a ONCE command for retries, but a large reply is not kept.
-  run.accepts_large_reply = backend_.large_replies != nullptr && !is_once;
-  run.commands = sent_.commands;
+  batch.accepts_large_reply = backend_.large_replies != nullptr && !has_idempotency_key;
+  batch.commands = sent_.commands;
   // A retry with ONCE has the same user, but may come from another address.
-  run.client = run.is_speculative && !is_once ? connection_.peer() : std::string_view();
-  run.user = run.is_speculative && options.caller ? options.caller->name() : std::string_view();
-  run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
+  batch.client =
+      batch.is_speculative && !has_idempotency_key ? connection_.peer() : std::string_view();
+  batch.user = batch.is_speculative && options.caller ? options.caller->name() : std::string_view();
+  batch.access =
+      backend_.kv.access_of(options.caller, batch.keyspace, sent_.slot, batch.is_speculative);
   auto done = [this, owner = connection_.shared_from_this()](
-                  const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin& origin) {
-    on_result(ran, origin.node);
+                  const Result<kv::RedisBatchResult>& result, const state::AnswerOrigin& origin) {
+    on_result(result, origin.node);
   };
   if (writes) {
-    backend_.kv.run(group_, run, options, std::move(done));
+    backend_.kv.run(group_, batch, options, std::move(done));
   } else {
-    backend_.kv.run_query(group_, run, {.mode = sent_.mode, .caller = options.caller},
+    backend_.kv.run_query(group_, batch, {.mode = sent_.mode, .caller = options.caller},
                           std::move(done));
   }
 }
@@ -263,29 +265,29 @@ bool Pipeline::send_as_put(SessionId session) {
   Reader reader(sent_.commands);
   (void)reader.varint();  // the number of words
   (void)reader.bytes();   // the name
-  const kv::Put put{.keyspace = scope_.database(), .key = reader.bytes(), .value = reader.bytes()};
+  const kv::Put put{.keyspace = login_.database(), .key = reader.bytes(), .value = reader.bytes()};
   if (!redis::key_error(put.key).empty()) {
     return false;
   }
-  backend_.kv.write_to(group_, put, {.session = session},
-                       [this, owner = connection_.shared_from_this()](
-                           const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
-                         if (!written.ok()) {
-                           return on_failure(written.status());
-                         }
-                         report_if_slow(1);
-                         note_write(written->revision, written->revision);
-                         connection_.finish(sent_.tickets.front(),
-                                            [](ReplyWriter& reply) { reply.ok(); });
-                         end_batch(written.status(), {});
-                       });
+  backend_.kv.write_to_group(
+      group_, put, {.session = session},
+      [this, owner = connection_.shared_from_this()](const Result<kv::PutResult>& put_result,
+                                                     const state::AnswerOrigin&) {
+        if (!put_result.ok()) {
+          return on_failure(put_result.status());
+        }
+        report_if_slow(1);
+        record_write(put_result->revision, put_result->revision);
+        connection_.finish(sent_.tickets.front(), [](ReplyWriter& reply) { reply.ok(); });
+        end_batch(put_result.status(), {});
+      });
   return true;
 }
 
-void Pipeline::send_later(Duration pause) {
+void Pipeline::send_later(Duration delay) {
   ASSERT(state_ != State::kIdle);
   state_ = State::kPaused;
-  backend_.run_after(pause, [this, owner = connection_.shared_from_this()] {
+  backend_.run_after(delay, [this, owner = connection_.shared_from_this()] {
     ASSERT(state_ == State::kPaused, "a paused batch must be resumed only once");
     send();
   });
@@ -293,20 +295,20 @@ void Pipeline::send_later(Duration pause) {
 
 // ---- answers ------------------------------------------------------------------------------------
 
-void Pipeline::note_write(Revision first, Revision last) {
+void Pipeline::record_write(Revision first, Revision last) {
   if (backend_.on_written && !first.none() && first <= last) {
     backend_.on_written(connection_.id(), {group_, first, last});
   }
 }
 
-void Pipeline::note_script_calls(const kv::RedisBatchResult& ran) {
+void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
   const auto audit = [this](std::string_view name, std::string_view outcome) {
-    scope_.audit(std::string(name) + " " + scope_.keyspace_name() + " in a script", outcome);
+    login_.audit(std::string(name) + " " + login_.keyspace_name() + " in a script", outcome);
   };
-  for (const std::string_view name : ran.destructive) {
+  for (const std::string_view name : result.destructive) {
     audit(name, "asked");
   }
-  for (const redis::ScriptCallCount& calls : ran.script_calls) {
+  for (const redis::ScriptCallCount& calls : result.script_calls) {
     if (calls.denied > 0) {
       audit(calls.name, "403");  // the script may have hidden the error with pcall
     }
@@ -316,22 +318,23 @@ void Pipeline::note_script_calls(const kv::RedisBatchResult& ran) {
   }
 }
 
-void Pipeline::on_result(const Result<kv::RedisBatchResult>& ran, NodeId node) {
-  if (!ran.ok()) {
-    on_failure(ran.status());
-  } else if (ran->end == kv::RedisBatchResult::Outcome::kNoReplyMemory) {
+void Pipeline::on_result(const Result<kv::RedisBatchResult>& result, NodeId node) {
+  if (!result.ok()) {
+    on_failure(result.status());
+  } else if (result->end == kv::RedisBatchResult::Outcome::kNoReplyMemory) {
     wait_for_reply_memory();
-  } else if (ran->large_reply_id != 0) {
-    fetch_large_reply(*ran, node);
+  } else if (result->large_reply_id != 0) {
+    fetch_large_reply(*result, node);
   } else {
-    on_answer(*ran);
+    on_answer(*result);
   }
 }
 
-// Only reads have run, so `ran` has no views that could dangle, and the batch is safe to repeat.
-void Pipeline::fetch_large_reply(const kv::RedisBatchResult& ran, NodeId node) {
+// Only reads have run, so `batch_result` has no views that could dangle, and the batch is safe to
+// repeat.
+void Pipeline::fetch_large_reply(const kv::RedisBatchResult& batch_result, NodeId node) {
   auto done = [this, owner = connection_.shared_from_this(),
-               result = ran](Result<std::string> replies) mutable {
+               result = batch_result](Result<std::string> replies) mutable {
     if (replies.status().reason() == Reason::kOverloaded) {
       return wait_for_reply_memory();
     }
@@ -343,8 +346,9 @@ void Pipeline::fetch_large_reply(const kv::RedisBatchResult& ran, NodeId node) {
     on_answer(result);
     connection_.offer_buffer(nullptr);
   };
-  const size_t bytes = std::accumulate(ran.sizes.begin(), ran.sizes.end(), size_t{0});
-  backend_.large_replies->fetch({node, ran.large_reply_id, bytes},
+  const size_t bytes =
+      std::accumulate(batch_result.sizes.begin(), batch_result.sizes.end(), size_t{0});
+  backend_.large_replies->fetch({node, batch_result.large_reply_id, bytes},
                                 backend_.lifetime.guard(std::move(done)));
 }
 
@@ -354,20 +358,20 @@ void Pipeline::wait_for_reply_memory() {
   if (backend_.clock.now() < deadline_ && !connection_.is_closed()) {
     return send_later(listener::kStuckTime);
   }
-  on_failure(LargeReplies::no_memory());
+  on_failure(LargeReplies::out_of_memory_error());
 }
 
-void Pipeline::on_answer(const kv::RedisBatchResult& ran) {
+void Pipeline::on_answer(const kv::RedisBatchResult& result) {
   ASSERT(state_ == State::kSent && deadline_ != Instant::never());
-  note_write(ran.first_revision, ran.revision);
-  note_script_calls(ran);
-  if (sent_.is_probe && ran.end == kv::RedisBatchResult::Outcome::kWrites) {
-    return end_batch(Status(), ran);
+  record_write(result.first_revision, result.revision);
+  record_script_calls(result);
+  if (sent_.is_probe && result.end == kv::RedisBatchResult::Outcome::kWrites) {
+    return end_batch(Status(), result);
   }
-  const bool is_large = ran.end == kv::RedisBatchResult::Outcome::kLargeReply;
-  const bool needs_log = is_large || ran.end == kv::RedisBatchResult::Outcome::kWrites ||
-                         ran.end == kv::RedisBatchResult::Outcome::kTooLong;
-  if (needs_log && ran.sizes.empty()) {
+  const bool is_large = result.end == kv::RedisBatchResult::Outcome::kLargeReply;
+  const bool needs_log = is_large || result.end == kv::RedisBatchResult::Outcome::kWrites ||
+                         result.end == kv::RedisBatchResult::Outcome::kTooLong;
+  if (needs_log && result.sizes.empty()) {
     // A read-only query stops at a command that needs to write or takes too long. Here that was the
     // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
     // then runs it in time slices, and logs only its effects, of which there are none. Blocking
@@ -375,35 +379,35 @@ void Pipeline::on_answer(const kv::RedisBatchResult& ran) {
     // large reply takes the same path as a slow one.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || is_large ||
-                            (ran.end == kv::RedisBatchResult::Outcome::kTooLong &&
-                             sent_.run.kind != kv::RedisBatch::Kind::kBlocking);
+                            (result.end == kv::RedisBatchResult::Outcome::kTooLong &&
+                             sent_.batch.kind != kv::RedisBatch::Kind::kBlocking);
     // Each attempt scans the arguments several times, so a large batch yields to others first.
     if (sent_.commands.size() > kRunBytesMax) {
       return send_later(kRetryPauseStep);
     }
     return send();
   }
-  report_if_slow(ran.sizes.size());
-  backend_.lookups += ran.lookups;
+  report_if_slow(result.sizes.size());
+  backend_.lookups += result.lookups;
   if (uses_other_protocol_) {
     ASSERT(sent_.tickets.empty(), "a command with ONCE must be sent alone");
-    const std::string replies = convert_replies(ran.replies, connection_.protocol());
-    kv::RedisBatchResult converted = ran;
+    const std::string replies = convert_replies(result.replies, connection_.protocol());
+    kv::RedisBatchResult converted = result;
     converted.replies = replies;
     return end_batch(Status(), converted);
   }
   if (!sent_.done) {
-    deliver(ran);
+    deliver(result);
   }
   if (sent_.tickets.empty()) {
-    return end_batch(Status(), ran);
+    return end_batch(Status(), result);
   }
   // If the connection was closed, for example by CLIENT KILL, drop the rest of the batch, since
   // each command may take seconds. Drop the next batch too: it must not run without its
   // predecessors.
   if (connection_.is_closed()) {
     next_ = {};
-    return end_batch(Status(), ran);
+    return end_batch(Status(), result);
   }
   // The group has stopped partway through the batch, for example at a slow command. Send the rest
   // from a timer instead of directly, which is fair to other clients and avoids deep recursion.
@@ -415,17 +419,17 @@ void Pipeline::on_answer(const kv::RedisBatchResult& ran) {
 // group has run.
 void Pipeline::report_if_slow(size_t count) {
   const Duration time = backend_.clock.now() - deadline_ + kLeaderTimeout;
-  if (time >= backend_.slow_after && backend_.on_slow) {
+  if (time >= backend_.slow_threshold && backend_.on_slow) {
     backend_.on_slow(connection_, time, sent_.commands, count);
   }
 }
 
 // Writes the replies, and removes their commands from the batch.
-void Pipeline::deliver(const kv::RedisBatchResult& ran) {
-  const size_t count = std::min(ran.sizes.size(), sent_.tickets.size());
-  std::string_view replies = ran.replies;
+void Pipeline::deliver(const kv::RedisBatchResult& result) {
+  const size_t count = std::min(result.sizes.size(), sent_.tickets.size());
+  std::string_view replies = result.replies;
   for (size_t at = 0; at < count; ++at) {
-    const std::string_view bytes = replies.substr(0, ran.sizes[at]);
+    const std::string_view bytes = replies.substr(0, result.sizes[at]);
     replies.remove_prefix(bytes.size());
     connection_.finish(sent_.tickets[at],
                        [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
@@ -436,29 +440,29 @@ void Pipeline::deliver(const kv::RedisBatchResult& ran) {
     std::vector<std::string_view> words;
     for (size_t at = 0; at < count && redis::read_command(reader, words); ++at) {
     }
-    sent_.commands.erase(0, sent_.commands.size() - reader.left());
+    sent_.commands.erase(0, sent_.commands.size() - reader.remaining());
   }
 }
 
-bool is_timeout_conclusive(const Caller* caller, RequestKind subject) {
-  const auto allows_writes = [subject](const Caller::Grant& grant) {
+bool is_timeout_conclusive(const Caller* caller, RequestKind kind) {
+  const auto allows_writes = [kind](const Caller::Grant& grant) {
     const bool is_for_keys = grant.service == static_cast<uint8_t>(state::ServiceId::kKv);
-    return (grant.rights & rights::kWrite) != 0 && (grant.service == Caller::kEveryService ||
-                                                    is_for_keys == (subject == RequestKind::kKeys));
+    return (grant.rights & rights::kWrite) != 0 &&
+           (grant.service == Caller::kEveryService || is_for_keys == (kind == RequestKind::kKeys));
   };
-  return subject != RequestKind::kCache &&
+  return kind != RequestKind::kCache &&
          (caller == nullptr || std::ranges::any_of(caller->grants(), allows_writes));
 }
 
-void report_failure(Backend& backend, const LoginState& scope, const FailedRequest& request,
+void report_failure(Backend& backend, const LoginState& login, const FailedRequest& request,
                     const Status& status) {
-  if (row_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
+  if (info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
       backend.on_timeout) {
     // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
-    backend.on_timeout(request.group, request.begun, scope.caller(),
+    backend.on_timeout(request.group, request.started_at, login.caller(),
                        status.code() == Code::kResourceExhausted ||
-                           !is_timeout_conclusive(scope.caller(), request.subject) ||
-                           (request.subject == RequestKind::kKeys && is_reader(scope)));
+                           !is_timeout_conclusive(login.caller(), request.kind) ||
+                           (request.kind == RequestKind::kKeys && is_read_only_user(login)));
   }
 }
 
@@ -469,7 +473,7 @@ void Pipeline::on_failure(const Status& status) {
     return send();
   }
   const bool was_not_executed =
-      row_of(status.code()).retry == RetrySafety::kSafe && !is_short_of_memory(status);
+      info_of(status.code()).retry == RetrySafety::kSafe && !is_short_of_memory(status);
   if (was_not_executed && backend_.clock.now() < deadline_ && !connection_.is_closed()) {
     return send_later(std::min(kRetryPauseStep * retries_++, kRetryPauseMax));
   }
@@ -477,13 +481,13 @@ void Pipeline::on_failure(const Status& status) {
       !connection_.is_closed()) {
     return send_later(kRetryPauseMax);
   }
-  report_failure(backend_, scope_, {group_, deadline_ - kLeaderTimeout}, status);
+  report_failure(backend_, login_, {group_, deadline_ - kLeaderTimeout}, status);
   // The script may have called a command such as FLUSHALL, but the response that would say so is
   // lost. So write an audit log entry to be safe.
   if (status.code() == Code::kUnknownOutcome && runs_lua(sent_.commands)) {
-    scope_.audit("a script in " + scope_.keyspace_name() + " with an unknown outcome", "asked");
+    login_.audit("a script in " + login_.keyspace_name() + " with an unknown outcome", "asked");
   }
-  if (is_unanswered(status) && !sent_.done && !MUTANT(pipeline_reports_lost_leader)) {
+  if (is_outcome_unknown(status) && !sent_.done && !MUTANT(pipeline_reports_lost_leader)) {
     connection_.close();
     // Drop the queued commands too: they must not overtake a batch that may still be applied.
     next_ = {};
@@ -494,12 +498,12 @@ void Pipeline::on_failure(const Status& status) {
   end_batch(status, {});
 }
 
-void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& ran) {
+void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& result) {
   ASSERT(state_ == State::kSent);
   state_ = State::kIdle;
   if (sent_.done) {
     CommandBatch ended = std::exchange(sent_, {});  // the callback may start another batch
-    ended.done(status, ran);
+    ended.done(status, result);
   } else {
     sent_.tickets.clear();
     sent_.commands.clear();
@@ -508,9 +512,9 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& ran) 
     }
     flush();
   }
-  if (state_ == State::kIdle && !started_.empty()) {
-    CommandBatch next = std::move(started_.front());
-    started_.erase(started_.begin());
+  if (state_ == State::kIdle && !queued_.empty()) {
+    CommandBatch next = std::move(queued_.front());
+    queued_.erase(queued_.begin());
     start(std::move(next));
   }
 }
@@ -519,8 +523,8 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& ran) 
 // connection is closed, as if a Redis server had failed. Rejections for overload or lack of memory
 // are excluded: the client must see these errors, or it would reconnect and resend the command.
 // The same holds for a retry whose id was forgotten.
-bool is_unanswered(const Status& status) {
-  return row_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
+bool is_outcome_unknown(const Status& status) {
+  return info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
          status.reason() != Reason::kOverloaded && status.reason() != Reason::kForgotten;
 }
 
@@ -540,7 +544,7 @@ std::string convert_replies(std::string_view replies, int protocol) {
     replies.remove_prefix(1);
     const std::string_view text = consume(replies.find("\r\n"));
     uint64_t size = 0;
-    const bool has_size = read_whole(text, size);
+    const bool has_size = parse_whole_number(text, size);
     if (type == '_' || ((type == '$' || type == '*') && !has_size)) {
       reply.null();
     } else if (type == '$') {

@@ -59,7 +59,7 @@ struct CommandBatch {
   // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
   // data that `run` and `options` point to.
   Done done = {};
-  kv::RedisBatch run = {};  // the caller sets the kind, the conditions and the pop id
+  kv::RedisBatch batch = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
   state::ReadMode mode = {};
   // A batch that is sent as a read may turn out to need a write, as when a BLPOP finds an element.
@@ -71,8 +71,8 @@ struct CommandBatch {
 class Pipeline {
  public:
   // The connection must own the Pipeline and the LoginState.
-  Pipeline(Backend& backend, Connection& connection, LoginState& scope, GroupId group)
-      : backend_(backend), connection_(connection), scope_(scope), group_(group) {}
+  Pipeline(Backend& backend, Connection& connection, LoginState& login, GroupId group)
+      : backend_(backend), connection_(connection), login_(login), group_(group) {}
 
   // Adds a command to the batch that flush() sends next. REQUIRES: has_room().
   void add(const redis::Command& command, Arguments arguments, uint16_t slot, ReplyTicket ticket);
@@ -88,7 +88,7 @@ class Pipeline {
   [[nodiscard]] bool is_idle() const { return state_ == State::kIdle && next_.tickets.empty(); }
   [[nodiscard]] GroupId group() const { return group_; }
   // True if the batch in flight consists of exactly these encoded commands.
-  [[nodiscard]] bool awaits(std::string_view commands) const {
+  [[nodiscard]] bool is_waiting_for(std::string_view commands) const {
     return state_ == State::kSent && sent_.commands == commands;
   }
 
@@ -99,27 +99,27 @@ class Pipeline {
   [[nodiscard]] bool confirm_rights();
   void send();
   [[nodiscard]] bool send_as_put(SessionId session);
-  void send_later(Duration pause);
-  void note_write(Revision first, Revision last);
-  void note_script_calls(const kv::RedisBatchResult& ran);
-  void on_result(const Result<kv::RedisBatchResult>& ran, NodeId node);
-  void on_answer(const kv::RedisBatchResult& ran);
-  void fetch_large_reply(const kv::RedisBatchResult& ran, NodeId node);
+  void send_later(Duration delay);
+  void record_write(Revision first, Revision last);
+  void record_script_calls(const kv::RedisBatchResult& result);
+  void on_result(const Result<kv::RedisBatchResult>& result, NodeId node);
+  void on_answer(const kv::RedisBatchResult& result);
+  void fetch_large_reply(const kv::RedisBatchResult& result, NodeId node);
   void wait_for_reply_memory();
   void report_if_slow(size_t count);
   void on_failure(const Status& status);
-  void deliver(const kv::RedisBatchResult& ran);
-  void end_batch(const Status& status, const kv::RedisBatchResult& ran);
+  void deliver(const kv::RedisBatchResult& result);
+  void end_batch(const Status& status, const kv::RedisBatchResult& result);
 
   Backend& backend_;
   Connection& connection_;
-  LoginState& scope_;
+  LoginState& login_;
   const GroupId group_;
 
   State state_ = State::kIdle;
   CommandBatch sent_;
   CommandBatch next_;
-  std::vector<CommandBatch> started_;  // batches from start() that wait until sent_ is answered
+  std::vector<CommandBatch> queued_;  // batches from start() that wait until sent_ is answered
   int64_t retries_ = 0;
   uint64_t revocations_ =
       0;              // LoginState::revocations() at the first attempt of a batch from start()
@@ -131,19 +131,19 @@ enum class RequestKind : uint8_t { kKeys, kService, kCache };
 // True if a timeout of this request shows a problem of the cluster, whatever else the user is
 // doing. That is not so for a user who may only read the subject, or for the cache, whose backing
 // store may be down. `caller` may be null.
-[[nodiscard]] bool is_timeout_conclusive(const Caller* caller, RequestKind subject);
+[[nodiscard]] bool is_timeout_conclusive(const Caller* caller, RequestKind kind);
 struct FailedRequest {
   GroupId group;
-  Instant begun;
-  RequestKind subject = RequestKind::kKeys;
+  Instant started_at;
+  RequestKind kind = RequestKind::kKeys;
 };
 // Calls Backend::on_timeout if the request has failed for a temporary cause.
-void report_failure(Backend& backend, const LoginState& scope, const FailedRequest& request,
+void report_failure(Backend& backend, const LoginState& login, const FailedRequest& request,
                     const Status& status);
 
 // True if the status means that the cluster gave no definite answer to a request, for example
 // because there was no leader. The request may or may not have been executed.
-[[nodiscard]] bool is_unanswered(const Status& status);
+[[nodiscard]] bool is_outcome_unknown(const Status& status);
 
 // Returns true if a retry with an idempotency key (ONCE) may have failed only because the client
 // has switched between RESP2 and RESP3 since its first attempt. The RESP version is part of the

@@ -17,12 +17,12 @@ class PipelineTest : public ::testing::Test {
   bool has_room(std::vector<std::string_view> words, uint16_t slot = slot_of("t")) {
     return pipeline_.has_room(*redis::find_command(words[0]), words, slot);
   }
-  std::string received() { return rig_.peer("a").hear(); }
+  std::string received() { return harness_.peer("a").hear(); }
 
-  Harness rig_;
-  TwoGroups& groups_ = rig_.groups;
-  Client& client_ = rig_.client("a");
-  Pipeline pipeline_{rig_.context(), client_.connection(), client_.scope(),
+  Harness harness_;
+  TwoGroups& groups_ = harness_.groups;
+  Client& client_ = harness_.client("a");
+  Pipeline pipeline_{harness_.context(), client_.connection(), client_.login(),
                      groups_.group_of_slot(slot_of("t"))};
 };
 
@@ -47,27 +47,28 @@ std::string append_of(size_t bytes) {
 }
 
 TEST_F(PipelineTest, commands_in_flight_count_in_the_budget_for_input_even_after_a_disconnection) {
-  listener::ByteReservation others = rig_.frontend.server().input_share();
-  ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax - 300'000));
+  listener::ByteReservation others = harness_.frontend.server().reserve_input();
+  ASSERT_TRUE(others.try_reserve(listener::ByteBudget::kBytesMax - 300'000));
   groups_.holds = true;
-  rig_.peer("open").say(append_of(100'000));
-  rig_.peer("gone").say(append_of(100'000));
-  rig_.peer("gone").hang_up();
-  rig_.peer("broken").say(append_of(100'000) + "*x\r\n");
-  EXPECT_TRUE(rig_.peer("refused").ask(append_of(180'000)).starts_with("-BUSY "));
-  EXPECT_EQ(rig_.ask("PING", "small"), "+PONG\r\n");
+  harness_.peer("open").say(append_of(100'000));
+  harness_.peer("gone").say(append_of(100'000));
+  harness_.peer("gone").hang_up();
+  harness_.peer("broken").say(append_of(100'000) + "*x\r\n");
+  EXPECT_TRUE(harness_.peer("refused").ask(append_of(180'000)).starts_with("-BUSY "));
+  EXPECT_EQ(harness_.ask("PING", "small"), "+PONG\r\n");
   groups_.holds = false;
   groups_.release(3);
-  rig_.run();
-  EXPECT_EQ(rig_.peer("later").ask(append_of(280'000)), ":580000\r\n");
+  harness_.run();
+  EXPECT_EQ(harness_.peer("later").ask(append_of(280'000)), ":580000\r\n");
 }
 
 TEST_F(PipelineTest, a_pipeline_waits_for_its_replies_if_the_budget_for_input_is_used_up) {
-  listener::ByteReservation others = rig_.frontend.server().input_share();
-  ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
+  listener::ByteReservation others = harness_.frontend.server().reserve_input();
+  ASSERT_TRUE(
+      others.try_reserve(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
   groups_.holds = true;
   for (int count = 0; count < 100; ++count) {
-    rig_.peer("a").say(append_of(1'000));
+    harness_.peer("a").say(append_of(1'000));
   }
   EXPECT_LT(client_.connection().in_flight(), 40u);
   groups_.holds = false;
@@ -100,24 +101,24 @@ TEST_F(PipelineTest, the_size_limits_of_a_batch_do_not_apply_to_its_first_comman
 }
 
 TEST_F(PipelineTest, the_rest_of_a_partly_executed_batch_is_sent_in_a_later_loop_iteration) {
-  rig_.peer("a").ask(command_of({"SET", "{t}k", std::string(1'100'000, 'v')}));
+  harness_.peer("a").ask(command_of({"SET", "{t}k", std::string(1'100'000, 'v')}));
   add({"get", "{t}k"});
   add({"set", "{t}k", "small"});
   pipeline_.flush();
   EXPECT_TRUE(received().ends_with("v\r\n"));
-  rig_.run();
+  harness_.run();
   EXPECT_EQ(received(), "+OK\r\n");
-  EXPECT_EQ(rig_.ask("GET {t}k"), "$5\r\nsmall\r\n");
+  EXPECT_EQ(harness_.ask("GET {t}k"), "$5\r\nsmall\r\n");
 }
 
 TEST_F(PipelineTest, a_batch_that_was_not_executed_is_retried) {
   groups_.failure = Status(Code::kUnavailable, "no leader");
   add({"incr", "{t}n"});
   pipeline_.flush();
-  rig_.run(Duration::seconds(9));
+  harness_.run(Duration::seconds(9));
   EXPECT_EQ(received(), "");
   groups_.failure = {};
-  rig_.run(Duration::millis(50));
+  harness_.run(Duration::millis(50));
   EXPECT_EQ(received(), ":1\r\n");
 }
 
@@ -125,8 +126,8 @@ TEST_F(PipelineTest, the_connection_is_closed_after_ten_seconds_without_a_leader
   groups_.failure = Status(Code::kUnavailable, "no leader");
   add({"set", "{t}k", "v"});
   pipeline_.flush();
-  rig_.run(Duration::seconds(10));
-  EXPECT_TRUE(rig_.peer("a").wire().closed);
+  harness_.run(Duration::seconds(10));
+  EXPECT_TRUE(harness_.peer("a").wire().closed);
 }
 
 TEST_F(PipelineTest, nothing_is_sent_after_an_unknown_outcome) {
@@ -136,7 +137,7 @@ TEST_F(PipelineTest, nothing_is_sent_after_an_unknown_outcome) {
   add({"incr", "{t}n"});
   groups_.failure = Status(Code::kUnknownOutcome, "the leader has failed");
   groups_.release(1);
-  EXPECT_TRUE(rig_.peer("a").wire().closed);
+  EXPECT_TRUE(harness_.peer("a").wire().closed);
   EXPECT_EQ(groups_.proposals, 1u);
 }
 
@@ -144,8 +145,9 @@ TEST_F(PipelineTest, a_batch_is_sent_only_after_the_previous_batch_completes) {
   groups_.holds = true;
   std::string replies;
   for (const std::string_view step : {"1", "10"}) {
-    CommandBatch batch{
-        .done = [&](const Status&, const kv::RedisBatchResult& ran) { replies += ran.replies; }};
+    CommandBatch batch{.done = [&](const Status&, const kv::RedisBatchResult& result) {
+      replies += result.replies;
+    }};
     batch.add(*redis::find_command("incrby"),
               std::vector<std::string_view>{"incrby", "{t}n", step});
     pipeline_.start(std::move(batch));

@@ -30,22 +30,22 @@ struct ReplyTarget {
   // read that does not block. The node itself reports ordinary writes.
   template <class T>
   void report_if_timed_out(const Result<T>& result, const state::AnswerOrigin& origin,
-                           RequestKind subject = RequestKind::kKeys) const {
-    if (!result.ok() && !origin.node.none() && connection->is_awaited(ticket)) {
-      report_failure(client().context(), client().scope(),
-                     {origin.group, connection->begun_at(ticket), subject}, result.status());
+                           RequestKind kind = RequestKind::kKeys) const {
+    if (!result.ok() && !origin.node.none() && connection->is_pending(ticket)) {
+      report_failure(client().context(), client().login(),
+                     {origin.group, connection->started_at(ticket), kind}, result.status());
     }
   }
   // Undoes Client::begin_wait(). If this wait was cancelled, the client may be in its next one.
   void end_wait() const {
-    if (connection->is_awaited(ticket)) {
+    if (connection->is_pending(ticket)) {
       client().end_wait();
     }
   }
   [[nodiscard]] Client& client() const { return client_of(*connection); }
 };
 
-[[nodiscard]] inline ReplyTarget place_of(Client& client, ReplyTicket ticket) {
+[[nodiscard]] inline ReplyTarget reply_target_of(Client& client, ReplyTicket ticket) {
   return {client.connection().shared_from_this(), ticket};
 }
 

@@ -148,13 +148,13 @@ struct ScanReplyKeys {
 };
 
 // Wraps `write_reply` so that it also adds the command to SLOWLOG if the scan was slow.
-KeyScanner::WriteReply timed(Client& client, Arguments arguments,
-                             KeyScanner::WriteReply write_reply) {
-  return [&client, begun = client.context().clock.now(), words = SlowLog::shorten(arguments),
+KeyScanner::WriteReply with_slow_log(Client& client, Arguments arguments,
+                                     KeyScanner::WriteReply write_reply) {
+  return [&client, started_at = client.context().clock.now(), words = SlowLog::shorten(arguments),
           write_reply = std::move(write_reply)](ReplyWriter& reply) mutable {
     write_reply(reply);
     Context& context = client.context();
-    if (const Duration time = context.clock.now() - begun; time >= context.slow_after) {
+    if (const Duration time = context.clock.now() - started_at; time >= context.slow_threshold) {
       context.slow_log.add_shortened(client, time, std::move(words));
     }
   };
@@ -175,11 +175,11 @@ std::string parse_scan(Arguments arguments, ScanOptions& options) {
     }
     const std::string_view value = arguments[at + 1];
     int64_t count = 0;
-    if (is_word(arguments[at], "match")) {
+    if (equals_ignore_case(arguments[at], "match")) {
       options.pattern = value;
-    } else if (is_word(arguments[at], "type")) {
+    } else if (equals_ignore_case(arguments[at], "type")) {
       options.type = lower_case(value);
-    } else if (!is_word(arguments[at], "count")) {
+    } else if (!equals_ignore_case(arguments[at], "count")) {
       return kSyntaxError;
     } else if (!parse_integer(value, count)) {
       return kNotAnInteger;
@@ -251,7 +251,7 @@ struct ScanCall {
 
 void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   uint64_t cursor = 0;
   if (!parse_cursor(arguments[1], cursor)) {
     return target.fail("ERR invalid cursor");
@@ -277,22 +277,24 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
     reply.bulk(std::to_string(next));
     call->found.write(reply);
   };
-  auto scan_from = [=, plan = std::move(plan), write = timed(client, arguments, write_reply)](
-                       std::string_view position) mutable {
-    if (cursor != 0 && !resume_at(position, plan)) {
-      return target.fail("ERR invalid cursor");
-    }
-    KeyScanner::start(
-        target, std::move(plan),
-        [call](GroupId group, const kv::ScanPage& page) { return call->on_page(group, page); },
-        std::move(write));
-  };
-  if (const std::optional<std::string> known = cursor == 0 ? "" : context.cursors.find(cursor)) {
-    scan_from(*known);
+  auto scan_from =
+      [=, plan = std::move(plan),
+       write = with_slow_log(client, arguments, write_reply)](std::string_view position) mutable {
+        if (cursor != 0 && !resume_at(position, plan)) {
+          return target.fail("ERR invalid cursor");
+        }
+        KeyScanner::start(
+            target, std::move(plan),
+            [call](GroupId group, const kv::ScanPage& page) { return call->on_page(group, page); },
+            std::move(write));
+      };
+  if (const std::optional<std::string> saved_position =
+          cursor == 0 ? "" : context.cursors.find(cursor)) {
+    scan_from(*saved_position);
   } else {
     // This node does not know the cursor, so ask the others. Behind a load balancer or a shared
     // port, the client's previous SCAN may have gone to another node.
-    context.topology.ask_for_cursor(cursor, std::move(scan_from));
+    context.topology.request_cursor(cursor, std::move(scan_from));
   }
 }
 
@@ -301,8 +303,9 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
 // The reply of KEYS. If it becomes large, it counts against the node's memory for replies.
 class KeysReply {
  public:
-  explicit KeysReply(LargeReplies* memory)
-      : memory_(memory), id_(memory == nullptr ? 0 : memory->new_id()) {}
+  explicit KeysReply(LargeReplies* large_replies)
+      : large_replies_(large_replies),
+        id_(large_replies == nullptr ? 0 : large_replies->new_id()) {}
   ~KeysReply() { release_memory(); }
   KeysReply(const KeysReply&) = delete;
   KeysReply& operator=(const KeysReply&) = delete;
@@ -310,7 +313,7 @@ class KeysReply {
   // Returns false if the reply has become an error.
   bool add_matches(const kv::ScanPage& page, const Glob& pattern) {
     const size_t bytes_max =
-        memory_ == nullptr ? limits::kRedisReplyBytesMax : limits::kRedisReadReplyBytesMax;
+        large_replies_ == nullptr ? limits::kRedisReplyBytesMax : limits::kRedisReadReplyBytesMax;
     ReplyWriter writer(keys_, 2);
     for (const kv::Item& item : page.items) {
       if (pattern.matches(item.key)) {
@@ -323,8 +326,8 @@ class KeysReply {
                " MiB; read the keys in pages with SCAN";
     } else if (keys_.size() > limits::kRedisReplyBytesMax) {
       keys_.reserve(bytes_max + 2 * limits::kScanBytesMax);  // so that it is not copied again
-      if (!memory_->reserve(id_, keys_.size())) {
-        error_ = redis::error_text(LargeReplies::no_memory());
+      if (!large_replies_->reserve(id_, keys_.size())) {
+        error_ = redis::error_text(LargeReplies::out_of_memory_error());
       }
     }
     return error_.empty();
@@ -341,12 +344,12 @@ class KeysReply {
 
  private:
   void release_memory() {
-    if (memory_ != nullptr) {
-      memory_->erase(id_);
+    if (large_replies_ != nullptr) {
+      large_replies_->erase(id_);
     }
   }
 
-  LargeReplies* const memory_;
+  LargeReplies* const large_replies_;
   const uint64_t id_;
   std::string keys_;  // as bulk strings
   size_t count_ = 0;
@@ -354,7 +357,7 @@ class KeysReply {
 };
 
 void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   std::optional<Glob> pattern = Glob::compile(arguments[1]);
   if (!pattern.has_value()) {
     return target.fail(redis::kPatternTooLong);
@@ -368,7 +371,7 @@ void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
   };
   auto write = [found, &client](ReplyWriter& reply) { found->write(client.connection(), reply); };
   KeyScanner::start(target, std::move(plan), std::move(on_page),
-                    timed(client, arguments, std::move(write)));
+                    with_slow_log(client, arguments, std::move(write)));
 }
 
 // Implements RANDOMKEY. It picks a random Raft group, skipping empty ones, and then one of that
@@ -386,7 +389,7 @@ void start_randomkey(Client& client, Arguments, ReplyTicket ticket) {
     }
     return page.items.empty();
   };
-  KeyScanner::start(place_of(client, ticket), std::move(plan), on_page,
+  KeyScanner::start(reply_target_of(client, ticket), std::move(plan), on_page,
                     [found](ReplyWriter& reply) {
                       if (found->empty()) {
                         reply.null();
@@ -427,13 +430,14 @@ void scan_slot(const ReplyTarget& target, uint16_t slot,
 void start_dbsize(Client& client, Arguments, ReplyTicket ticket) {
   client.context().kv.stats(
       {.keyspace = client.database()}, client.read_options(),
-      [place = place_of(client, ticket)](const Result<kv::KeyspaceUsage>& usage,
-                                         const state::AnswerOrigin& origin) {
-        place.report_if_timed_out(usage, origin);
+      [target = reply_target_of(client, ticket)](const Result<kv::KeyspaceUsage>& usage,
+                                                 const state::AnswerOrigin& origin) {
+        target.report_if_timed_out(usage, origin);
         if (!usage.ok()) {
-          return place.fail(usage.status());
+          return target.fail(usage.status());
         }
-        place.finish([&](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(usage->keys)); });
+        target.finish(
+            [&](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(usage->keys)); });
       });
 }
 
@@ -479,16 +483,16 @@ void flush(const std::shared_ptr<FlushCall>& call, redis::DbIndex db, const Call
 
 template <bool kAllDatabases>
 void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
-  const bool is_valid =
-      arguments.size() == 1 || is_word(arguments[1], "async") || is_word(arguments[1], "sync");
+  const ReplyTarget target = reply_target_of(client, ticket);
+  const bool is_valid = arguments.size() == 1 || equals_ignore_case(arguments[1], "async") ||
+                        equals_ignore_case(arguments[1], "sync");
   if (!is_valid || arguments.size() > 2) {
     return target.fail(kSyntaxError);
   }
   const auto call =
       std::make_shared<FlushCall>(FlushCall{target, kAllDatabases ? redis::kDatabases : 1});
   if (!kAllDatabases) {
-    return flush(call, client.scope().db(), client.caller());
+    return flush(call, client.login().db(), client.caller());
   }
   for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
     flush(call, db, client.caller());
@@ -513,7 +517,7 @@ constexpr CommandSpec kScanCommands[] = {
 }  // namespace
 
 void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   const std::optional<uint16_t> slot = parse_slot(arguments[2]);
   if (!slot.has_value()) {
     return target.fail("ERR Invalid slot");
@@ -527,7 +531,7 @@ void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket tick
 }
 
 void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   const std::optional<uint16_t> slot = parse_slot(arguments[2]);
   int64_t wanted = 0;
   if (!slot.has_value() || !parse_integer(arguments[3], wanted) || wanted < 0) {
@@ -544,6 +548,6 @@ void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket
   scan_slot(target, *slot, visit, [found](ReplyWriter& reply) { found->write(reply); });
 }
 
-std::span<const CommandSpec> scan_rows() { return kScanCommands; }
+std::span<const CommandSpec> scan_specs() { return kScanCommands; }
 
 }  // namespace quorate::resp

@@ -28,9 +28,9 @@ LoginState::LoginState(Backend& backend, Connection& connection)
 
 void LoginState::reset() {
   set_caller(nullptr);
-  ++logins_;
+  ++login_generation_;
   credentials_ = {};
-  has_home_ = false;
+  has_home_keyspace_ = false;
   keyspace_name_.clear();
   keyspace_ = {};
   db_ = 0;
@@ -40,49 +40,51 @@ void LoginState::reset() {
 // ---- the user -----------------------------------------------------------------------------------
 
 void LoginState::log_in(const listener::Credentials& credentials, Done done) {
-  ASSERT(backend_.gate != nullptr);
-  backend_.gate->admit(credentials, connection_.peer(),
-                       [this, owner = connection_.shared_from_this(), credentials,
-                        done = std::move(done)](Result<CallerRef> admitted) mutable {
-                         if (admitted.ok()) {
-                           return enter_home(credentials, *admitted, std::move(done));
-                         }
-                         // The user name is not logged: it may be a misplaced password.
-                         backend_.gate->note("", connection_.peer(), "resp auth", "refused");
-                         done(admitted);
-                       });
+  ASSERT(backend_.authenticator != nullptr);
+  backend_.authenticator->authenticate(
+      credentials, connection_.peer(),
+      [this, owner = connection_.shared_from_this(), credentials,
+       done = std::move(done)](Result<CallerRef> admitted) mutable {
+        if (admitted.ok()) {
+          return use_home_keyspace(credentials, *admitted, std::move(done));
+        }
+        // The user name is not logged: it may be a misplaced password.
+        backend_.authenticator->audit("", connection_.peer(), "resp auth", "refused");
+        done(admitted);
+      });
 }
 
-// Completes a login, and switches to the user's home keyspace (Authenticator::home_of). If the new
-// user has no home keyspace but the previous user had one, the connection returns to the default
-// keyspace. If neither has one, the keyspace stays the same, because the client may have chosen it
-// with KV.USE.
-void LoginState::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
-                            Done done) {
-  const std::string home = backend_.gate->home_of(credentials, *caller);
-  auto on_entered = [this, credentials, caller, has_home = !home.empty(),
+// Completes a login, and switches to the user's home keyspace (Authenticator::login_keyspace). If
+// the new user has no home keyspace but the previous user had one, the connection returns to the
+// default keyspace. If neither has one, the keyspace stays the same, because the client may have
+// chosen it with KV.USE.
+void LoginState::use_home_keyspace(const listener::Credentials& credentials,
+                                   const CallerRef& caller, Done done) {
+  const std::string home_keyspace = backend_.authenticator->login_keyspace(credentials, *caller);
+  auto on_entered = [this, credentials, caller, has_home_keyspace = !home_keyspace.empty(),
                      done = std::move(done)](const Status& status) mutable {
     if (status.ok()) {
       set_caller(caller);
-      ++logins_;
+      ++login_generation_;
       credentials_ = credentials;
       checked_at_ = backend_.clock.now();
-      has_home_ = has_home;
+      has_home_keyspace_ = has_home_keyspace;
     }
     done(status);
   };
-  if (home == keyspace_name_ || (home.empty() && !has_home_)) {
+  if (home_keyspace == keyspace_name_ || (home_keyspace.empty() && !has_home_keyspace_)) {
     return on_entered({});
   }
-  use(home.empty() ? std::string(kv::kDefaultKeyspace) : home, std::move(on_entered));
+  use_keyspace(home_keyspace.empty() ? std::string(kv::kDefaultKeyspace) : home_keyspace,
+               std::move(on_entered));
 }
 
 void LoginState::recheck() {
   if (caller_ == nullptr || is_anonymous() || is_checking()) {
     return;
   }
-  // Connection::used_at() would not do: it stands still while buffered commands wait behind a
-  // BLPOP.
+  // Connection::last_active_at() would not do: it stands still while buffered commands wait behind
+  // a BLPOP.
   const Instant now = backend_.clock.now();
   if (now < checked_at_ + Authenticator::kRecheckInterval) {
     return;
@@ -90,17 +92,18 @@ void LoginState::recheck() {
   checked_at_ = now;
   ASSERT(waiting_for_check_.empty());
   state_ = State::kChecking;
-  backend_.gate->admit(
+  backend_.authenticator->authenticate(
       credentials_, /*peer=*/"",
-      [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
+      [this, login = login_generation_,
+       owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
         ASSERT(is_checking());
         state_ = State::kCurrent;
         checked_at_ = backend_.clock.now();  // otherwise a slow check would be repeated at once
-        if (login == logins_) {              // otherwise the client has logged in again meanwhile
+        if (login == login_generation_) {    // otherwise the client has logged in again meanwhile
           end_recheck(admitted);
         }
-        for (UniqueFunction<void()>& then : std::exchange(waiting_for_check_, {})) {
-          then();
+        for (UniqueFunction<void()>& callback : std::exchange(waiting_for_check_, {})) {
+          callback();
         }
       });
   if (is_checking()) {
@@ -119,7 +122,7 @@ void LoginState::end_recheck(const Result<CallerRef>& admitted) {
   if (admitted.status().code() == Code::kUnavailable) {
     return;
   }
-  if (!admitted.ok() || !(*admitted)->keeps_grants_of(*caller_)) {
+  if (!admitted.ok() || !(*admitted)->has_all_grants_of(*caller_)) {
     ++revocations_;
   }
   set_caller(admitted.ok() ? *admitted : nullptr);
@@ -130,32 +133,32 @@ void LoginState::end_recheck(const Result<CallerRef>& admitted) {
   }
 }
 
-void LoginState::when_current(UniqueFunction<void()> then) {
+void LoginState::when_rights_current(UniqueFunction<void()> callback) {
   recheck();
   if (is_checking()) {
-    waiting_for_check_.push_back(std::move(then));
+    waiting_for_check_.push_back(std::move(callback));
   } else {
-    then();
+    callback();
   }
 }
 
 void LoginState::set_caller(CallerRef caller) {
-  if (caller == nullptr && backend_.gate != nullptr) {
+  if (caller == nullptr && backend_.authenticator != nullptr) {
     caller_ = anonymous_caller();
   } else {
     caller_ = std::move(caller);
   }
-  connection_.set_known(!is_anonymous());
+  connection_.set_authenticated(!is_anonymous());
 }
 
 bool LoginState::is_anonymous() const {
-  return backend_.gate != nullptr && (caller_ == nullptr || caller_ == anonymous_caller());
+  return backend_.authenticator != nullptr && (caller_ == nullptr || caller_ == anonymous_caller());
 }
 
-bool LoginState::may(uint8_t rights, std::string_view prefix) const {
+bool LoginState::has_rights(uint8_t rights, std::string_view prefix) const {
   return caller_ == nullptr ||
-         caller_->may(rights, {static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()},
-                      prefix);
+         caller_->is_allowed(
+             rights, {static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()}, prefix);
 }
 
 bool LoginState::has_grant() const {
@@ -164,10 +167,10 @@ bool LoginState::has_grant() const {
               .empty();
 }
 
-std::string LoginState::trust_error() const {
+std::string LoginState::stale_rights_error() const {
   Status status;
   if (caller_ != nullptr) {
-    status = backend_.gate->may_trust(*caller_);
+    status = backend_.authenticator->check_rights_current(*caller_);
   }
   if (!status.ok()) {
     return "CLUSTERDOWN " + std::string(status.message());
@@ -176,15 +179,15 @@ std::string LoginState::trust_error() const {
 }
 
 void LoginState::audit(std::string_view action, std::string_view outcome) const {
-  if (backend_.gate != nullptr && !is_anonymous()) {
-    backend_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),
-                        outcome);
+  if (backend_.authenticator != nullptr && !is_anonymous()) {
+    backend_.authenticator->audit(caller_->name(), connection_.peer(),
+                                  "resp " + std::string(action), outcome);
   }
 }
 
 // ---- the keyspace -------------------------------------------------------------------------------
 
-void LoginState::use(const std::string& keyspace, Done done) {
+void LoginState::use_keyspace(const std::string& keyspace, Done done) {
   backend_.keyspaces.resolve(
       keyspace, [this, owner = connection_.shared_from_this(), keyspace, done = std::move(done)](
                     const Status& status, kv::KeyspaceId found) mutable {
@@ -209,7 +212,7 @@ std::string LoginState::keyspace_name() const {
 }
 
 void LoginState::resolve_again() {
-  const Instant now = connection_.used_at();
+  const Instant now = connection_.last_active_at();
   if (now < resolved_at_ + kResolveInterval) {
     return;
   }

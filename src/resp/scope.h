@@ -44,8 +44,8 @@ class LoginState {
   // asynchronous, for example if the password has changed. is_checking() is true while it runs, and
   // the connection is closed if it runs for too long.
   void recheck();
-  // Calls `then` as soon as the rights are up to date, which is usually at once.
-  void when_current(UniqueFunction<void()> then);
+  // Calls `callback` as soon as the rights are up to date, which is usually at once.
+  void when_rights_current(UniqueFunction<void()> callback);
   [[nodiscard]] bool is_checking() const { return state_ == State::kChecking; }
   // The time of the last login or recheck. The user's rights only change when this time changes.
   [[nodiscard]] Instant checked_at() const { return checked_at_; }
@@ -56,21 +56,21 @@ class LoginState {
   // True if access control is on, and the client has not logged in or its user was deleted.
   [[nodiscard]] bool is_anonymous() const;
   // True if the user has these rights for all keys with this prefix.
-  [[nodiscard]] bool may(uint8_t rights, std::string_view prefix) const;
+  [[nodiscard]] bool has_rights(uint8_t rights, std::string_view prefix) const;
   // True if the user has any grant in the keyspace.
   [[nodiscard]] bool has_grant() const;
   // True if the user administers the cluster, or access control is off.
-  [[nodiscard]] bool administers() const { return caller_ == nullptr || caller_->administers(); }
+  [[nodiscard]] bool is_admin() const { return caller_ == nullptr || caller_->is_cluster_admin(); }
   // Returns the error reply if the node cannot confirm the user's rights
-  // (Authenticator::may_trust()), or
+  // (Authenticator::check_rights_current()), or
   // "".
-  [[nodiscard]] std::string trust_error() const;
+  [[nodiscard]] std::string stale_rights_error() const;
   // Adds a line to the audit log.
   void audit(std::string_view action, std::string_view outcome) const;
 
   // ---- the keyspace -----------------------------------------------------------------------------
   // Switches the connection to the named keyspace. Nothing changes if there is no such keyspace.
-  void use(const std::string& keyspace, Done done);
+  void use_keyspace(const std::string& keyspace, Done done);
   // Detects a dropped or recreated keyspace: looks up the keyspace's id again if the last lookup is
   // more than a second old.
   void refresh_keyspace() {
@@ -91,7 +91,8 @@ class LoginState {
  private:
   enum class State : uint8_t { kCurrent, kChecking };
 
-  void enter_home(const listener::Credentials& credentials, const CallerRef& caller, Done done);
+  void use_home_keyspace(const listener::Credentials& credentials, const CallerRef& caller,
+                         Done done);
   void end_recheck(const Result<CallerRef>& admitted);
   void set_caller(CallerRef caller);
   void resolve_again();
@@ -102,10 +103,11 @@ class LoginState {
   State state_ = State::kCurrent;
   CallerRef caller_;
   listener::Credentials credentials_;
-  bool has_home_ = false;  // the user's login selects a keyspace other than the default one
+  bool has_home_keyspace_ =
+      false;  // the user's login selects a keyspace other than the default one
   Instant checked_at_;
   // Counts logins and resets, so that recheck() can discard a result for an earlier login.
-  uint64_t logins_ = 0;
+  uint64_t login_generation_ = 0;
   uint64_t revocations_ = 0;
   std::vector<UniqueFunction<void()>> waiting_for_check_;
 

@@ -90,7 +90,7 @@ class ScriptOf final : public testing::TranscriptInterpreter {
                            ? Status(Code::kUnknownOutcome, "no response in time")
                            : Status(Code::kUnavailable, "timed out waiting for a Raft leader");
     } else if (line.verb == "guarded") {
-      rig_.context().gate = &rig_.gate;
+      rig_.context().authenticator = &rig_.gate;
     } else if (line.verb == "forget") {
       rig_.gate.knows_ann = false;
     } else if (line.verb == "gate" && line.arg(0) == "answers") {

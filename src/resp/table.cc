@@ -38,14 +38,14 @@ ExecutionKind routing_of(const redis::Command& command) {
 void write_failure(const Status& status, ReplyWriter& reply) {
   // A kPreconditionFailed status without a Reason comes from a failed increment. Its message is
   // already Redis's error text, so it only needs the prefix "ERR".
-  const bool is_of_redis =
+  const bool has_redis_message =
       status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
-  reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));
+  reply.error(has_redis_message ? "ERR " + status.message() : error_text(status));
 }
 
 void write_refusal(const Status& status, ReplyWriter& reply) { reply.error(error_text(status)); }
 
-CommandSpec row_from(const redis::Command& command) {
+CommandSpec spec_from(const redis::Command& command) {
   return {command.name,      command.arity,
           command.flags,     command.keys.first,
           command.keys.last, command.keys.step,
@@ -54,19 +54,20 @@ CommandSpec row_from(const redis::Command& command) {
 }
 
 std::vector<std::span<const CommandSpec>> core_families() {
-  return {acl_rows(),    cluster_rows(), connection_rows(), diagnostic_rows(), kv_rows(),
-          prefix_rows(), scan_rows(),    server_rows(),     subscriber_rows(), transaction_rows()};
+  return {acl_specs(),        cluster_specs(),    connection_specs(), diagnostic_specs(),
+          kv_specs(),         prefix_specs(),     scan_specs(),       server_specs(),
+          subscriber_specs(), transaction_specs()};
 }
 
 CommandTable::CommandTable(Families families, Metrics* metrics, bool has_data_commands)
     : metrics_(metrics) {
   for (const std::span<const CommandSpec> family : families) {
-    for (const CommandSpec& row : family) {
-      Entry& entry = add(row, nullptr);
+    for (const CommandSpec& spec : family) {
+      Entry& entry = add(spec, nullptr);
       commands_.push_back(&entry);
-      by_name_.emplace(row.name, &entry);
-      for (const CommandSpec& subcommand : row.action.subcommands) {
-        entry.subcommands.push_back(&add(subcommand, &row));
+      by_name_.emplace(spec.name, &entry);
+      for (const CommandSpec& subcommand : spec.action.subcommands) {
+        entry.subcommands.push_back(&add(subcommand, &spec));
       }
     }
   }
@@ -91,39 +92,39 @@ void CommandTable::add_data_command(const redis::Command& command) {
     entry->command = &command;
   }
   for (const redis::Command& subcommand : command.subcommands) {
-    const auto is_same = [&](const Entry* each) { return each->row->name == subcommand.name; };
+    const auto is_same = [&](const Entry* each) { return each->spec->name == subcommand.name; };
     if (std::ranges::none_of(entry->subcommands, is_same)) {
-      entry->subcommands.push_back(&add(subcommand, entry->row));
+      entry->subcommands.push_back(&add(subcommand, entry->spec));
     }
   }
 }
 
-CommandTable::Entry& CommandTable::add(const CommandSpec& row, const CommandSpec* parent) {
+CommandTable::Entry& CommandTable::add(const CommandSpec& spec, const CommandSpec* parent) {
   Entry& entry = entries_.emplace_back();
-  entry.row = &row;
+  entry.spec = &spec;
   entry.parent = parent;
   if (parent == nullptr) {
-    entry.name = std::string(row.name);
+    entry.name = std::string(spec.name);
   } else {
-    entry.name = std::string(parent->name) + "|" + std::string(row.name);
+    entry.name = std::string(parent->name) + "|" + std::string(spec.name);
   }
   entry.stats.name = entry.name;
   return entry;
 }
 
 CommandTable::Entry& CommandTable::add(const redis::Command& command, const CommandSpec* parent) {
-  Entry& entry = add(rows_.emplace_back(row_from(command)), parent);
+  Entry& entry = add(rows_.emplace_back(spec_from(command)), parent);
   entry.command = command.function == nullptr ? nullptr : &command;
   return entry;
 }
 
-void CommandTable::measure(Entry& entry) {
-  if (std::exchange(entry.is_measured, true) || metrics_ == nullptr) {
+void CommandTable::ensure_metrics(Entry& entry) {
+  if (std::exchange(entry.has_metrics, true) || metrics_ == nullptr) {
     return;
   }
   entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
                                          "Commands of Redis clients.", {{"command", entry.name}});
-  if (entry.row->action.routing != ExecutionKind::kImmediate) {
+  if (entry.spec->action.routing != ExecutionKind::kImmediate) {
     entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
                                                "Time from the arrival of a command to its reply.",
                                                HistogramUnit::kNanos, {{"command", entry.name}});
@@ -143,24 +144,24 @@ CommandTable::Entry* CommandTable::find(std::string_view name) {
   return found->second;
 }
 
-CommandTable::Entry* CommandTable::named_by(Arguments arguments) {
+CommandTable::Entry* CommandTable::find_by_arguments(Arguments arguments) {
   Entry* const entry = find(arguments[0]);
   // Without a subcommand, return the command itself. Some commands are valid that way, such as
   // COMMAND.
   if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
     return entry;
   }
-  const auto named =
-      std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
-                   [&](const Entry* each) { return is_word(arguments[1], each->row->name); });
-  if (named == entry->subcommands.end()) {
+  const auto found = std::find_if(
+      entry->subcommands.begin(), entry->subcommands.end(),
+      [&](const Entry* each) { return equals_ignore_case(arguments[1], each->spec->name); });
+  if (found == entry->subcommands.end()) {
     return nullptr;
   }
-  return *named;
+  return *found;
 }
 
 CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error) {
-  Entry* const entry = named_by(arguments);
+  Entry* const entry = find_by_arguments(arguments);
   if (entry == nullptr) {
     if (find(arguments[0]) == nullptr) {
       error = redis::unknown_command(arguments);
@@ -169,8 +170,8 @@ CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error)
     }
     return nullptr;
   }
-  if (entry->row->action.routing == ExecutionKind::kContainer ||
-      !redis::has_arity(entry->row->arity, arguments)) {
+  if (entry->spec->action.routing == ExecutionKind::kContainer ||
+      !redis::has_arity(entry->spec->arity, arguments)) {
     ++entry->rejected;
     error = redis::wrong_arity(entry->name);
     return nullptr;
@@ -178,7 +179,7 @@ CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error)
   return entry;
 }
 
-void CommandTable::forget_counts() {
+void CommandTable::reset_counts() {
   for (Entry& entry : entries_) {
     entry.calls = entry.rejected = entry.stats.failed = 0;
   }

@@ -17,7 +17,7 @@ namespace quorate::resp {
 class CommandTable {
  public:
   struct Entry {
-    const CommandSpec* row = nullptr;
+    const CommandSpec* spec = nullptr;
     const CommandSpec* parent =
         nullptr;  // for a subcommand, the row of its command; otherwise null
     // The state machine's implementation of the command, or null if it has none. Some commands,
@@ -29,7 +29,7 @@ class CommandTable {
     uint64_t rejected = 0;  // calls that had the wrong arity, or were not allowed
     Counter* calls_total = nullptr;
     CommandStats stats = {};
-    bool is_measured = false;  // measure() has been called
+    bool has_metrics = false;  // ensure_metrics() has been called
     std::vector<Entry*> subcommands;
   };
 
@@ -45,20 +45,20 @@ class CommandTable {
   // Ignores the case of the name. Returns null if there is no such command.
   [[nodiscard]] Entry* find(std::string_view name);
   // Returns the command or subcommand that the arguments begin with, or null.
-  [[nodiscard]] Entry* named_by(Arguments arguments);
-  // Like named_by(), but also checks the number of arguments. If it returns null, `error` is
-  // Redis's error text.
+  [[nodiscard]] Entry* find_by_arguments(Arguments arguments);
+  // Like find_by_arguments(), but also checks the number of arguments. If it returns null, `error`
+  // is Redis's error text.
   [[nodiscard]] Entry* find(Arguments arguments, std::string& error);
   // Creates a command's metrics if they do not exist yet. This happens on first use, because unused
   // commands would otherwise account for most of a node's metrics.
-  void measure(Entry& entry);
-  void forget_counts();
+  void ensure_metrics(Entry& entry);
+  void reset_counts();
   // All commands except subcommands, sorted by name.
   [[nodiscard]] const std::vector<Entry*>& commands() const { return commands_; }
 
  private:
   void add_data_command(const redis::Command& command);
-  Entry& add(const CommandSpec& row, const CommandSpec* parent);
+  Entry& add(const CommandSpec& spec, const CommandSpec* parent);
   Entry& add(const redis::Command& command, const CommandSpec* parent);
 
   Metrics* const metrics_;

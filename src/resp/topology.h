@@ -29,7 +29,7 @@ struct SlotRangeView {
   uint16_t first = 0;
   uint16_t last = 0;  // inclusive
   NodeId leader;      // zero if no leader is known
-  std::vector<NodeId> others;
+  std::vector<NodeId> followers;
   GroupId group = {};  // none if the cluster has not been initialized yet
 };
 
@@ -51,8 +51,8 @@ struct ClusterView {
   // group, reaching that leader is enough.
   [[nodiscard]] bool reaches_majority(const SlotRangeView& group) const {
     const auto is_alive = [this](NodeId id) { return node(id) != nullptr && node(id)->alive; };
-    const auto alive = static_cast<size_t>(std::ranges::count_if(group.others, is_alive));
-    const size_t voters = group.others.size() + (group.leader.none() ? 0 : 1);
+    const auto alive = static_cast<size_t>(std::ranges::count_if(group.followers, is_alive));
+    const size_t voters = group.followers.size() + (group.leader.none() ? 0 : 1);
     if (group.leader == self) {
       return 2 * (alive + 1) > voters;
     }
@@ -68,20 +68,20 @@ class Topology {
   // applied in the order in which they were sent.
   [[nodiscard]] virtual bool leads(GroupId group) = 0;
   // Asks another node for its part of CLIENT LIST (Frontend::list_clients).
-  virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
+  virtual void request_client_list(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");
   }
   // A client may continue a SCAN on another node than the one that issued its cursor. This asks the
   // other nodes for the cursor's scan position (Frontend::find_cursor). `done` gets an empty
   // position if none of them knows the cursor.
-  virtual void ask_for_cursor(uint64_t, UniqueFunction<void(std::string_view position)> done) {
+  virtual void request_cursor(uint64_t, UniqueFunction<void(std::string_view position)> done) {
     done("");
   }
   // Returns the other live nodes that have a Sentinel port, with the address of that port.
-  virtual void ask_for_sentinels(UniqueFunction<void(std::vector<NodeView>)> done) { done({}); }
+  virtual void request_sentinels(UniqueFunction<void(std::vector<NodeView>)> done) { done({}); }
   // Applies a CLIENT PAUSE on the other live nodes. `done` gets false if any node has not confirmed
   // it.
-  virtual void pause_others(Duration, bool /*holds_reads*/, UniqueFunction<void(bool)> done) {
+  virtual void pause_others(Duration, bool /*blocks_reads*/, UniqueFunction<void(bool)> done) {
     done(true);
   }
   // Runs a CLIENT KILL or CLIENT UNBLOCK on another node. `done` gets the number of affected

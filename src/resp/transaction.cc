@@ -45,22 +45,22 @@ Arguments Transaction::QueuedState::arguments_of(const QueuedCommand& command) {
 
 Transaction::QueuedState& Transaction::contents() {
   if (contents_ == nullptr) {
-    // share_ charges the queued commands to a memory budget. It can be moved from again for each
-    // transaction, because a moved-from ByteReservation still refers to that budget.
-    contents_ = std::make_unique<QueuedState>(std::move(share_));
+    // reservation_ charges the queued commands to a memory budget. It can be moved from again for
+    // each transaction, because a moved-from ByteReservation still refers to that budget.
+    contents_ = std::make_unique<QueuedState>(std::move(reservation_));
   }
   return *contents_;
 }
 
 std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments arguments,
-                                    bool is_in_machine) {
+                                    bool runs_in_state_machine) {
   ASSERT(is_open());
   QueuedState& all = contents();
-  const uint32_t flags = entry.row->flags;
-  const bool is_cluster_read = !is_in_machine && (flags & kAfterCommit) != 0;
-  const bool is_slow = !is_in_machine && (flags & kFast) == 0;
-  const bool is_immediate = entry.row->action.routing == ExecutionKind::kImmediate;
-  if ((flags & kNoMulti) != 0 || !(is_in_machine || is_cluster_read || is_immediate)) {
+  const uint32_t flags = entry.spec->flags;
+  const bool is_cluster_read = !runs_in_state_machine && (flags & kAfterCommit) != 0;
+  const bool is_slow = !runs_in_state_machine && (flags & kFast) == 0;
+  const bool is_immediate = entry.spec->action.routing == ExecutionKind::kImmediate;
+  if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || is_cluster_read || is_immediate)) {
     ++entry.rejected;
     return "ERR Command not allowed inside a transaction";
   }
@@ -73,7 +73,7 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
       (is_slow && all.slow_commands == kSlowCommandsMax)) {
     return "TOOLARGE the transaction has too many server commands, such as INFO or COMMAND DOCS";
   }
-  size_t bytes = all.command_bytes + (is_in_machine ? 0 : kHandlerCommandBytes);
+  size_t bytes = all.command_bytes + (runs_in_state_machine ? 0 : kHandlerCommandBytes);
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + kArgumentBytes;
   }
@@ -81,7 +81,7 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
     return "TOOLARGE a transaction must have at most 15 MiB; split it, or pipeline the commands "
            "without MULTI";
   }
-  if (!all.share.hold(bytes + all.watched_bytes)) {
+  if (!all.reservation.try_reserve(bytes + all.watched_bytes)) {
     return kTransactionsBusy;
   }
   all.command_bytes = bytes;
@@ -91,7 +91,8 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   if (is_slow) {
     ++all.slow_commands;
   }
-  all.commands.push_back({&entry, static_cast<uint32_t>(all.encoded.size()), is_in_machine});
+  all.commands.push_back(
+      {&entry, static_cast<uint32_t>(all.encoded.size()), runs_in_state_machine});
   redis::append_command(arguments, all.encoded);
   return {};
 }
@@ -106,7 +107,7 @@ std::string_view Transaction::watch(std::span<const WatchedKey> keys) {
   if (bytes > kTransactionBytesMax) {
     return kTooManyWatchedBytes;
   }
-  if (!all.share.hold(all.command_bytes + bytes)) {
+  if (!all.reservation.try_reserve(all.command_bytes + bytes)) {
     return kTransactionsBusy;
   }
   all.watched_bytes = bytes;
@@ -126,12 +127,13 @@ namespace {
 // ---- EXEC ---------------------------------------------------------------------------------------
 
 // An EXEC in flight. The Raft group runs the data commands, and the connection runs the others,
-// such as INFO. The reply is therefore assembled from several slots (`parts`), which alternate
-// between the two kinds. For example, SET, GET, INFO, GET uses three: [SET, GET], [INFO], [GET].
+// such as INFO. The reply is therefore assembled from several slots (`part_tickets`), which
+// alternate between the two kinds. For example, SET, GET, INFO, GET uses three: [SET, GET], [INFO],
+// [GET].
 struct PendingExec {
   Client& client;
   std::unique_ptr<Transaction::QueuedState> contents;
-  std::vector<ReplyTicket> parts;
+  std::vector<ReplyTicket> part_tickets;
 };
 
 // Adds the queued data commands and the watched keys to `batch`. Each command is checked again,
@@ -142,35 +144,35 @@ std::string plan_exec(const PendingExec& exec, CommandBatch& batch, Route& route
   for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
     const Arguments arguments = exec.contents->arguments_of(queued);
     std::string error = client.rights_error(*queued.entry);
-    if (error.empty() && queued.is_in_machine) {
+    if (error.empty() && queued.runs_in_state_machine) {
       error = client.command_error(*queued.entry->command, arguments);
     }
     if (!error.empty()) {
       return "EXECABORT Transaction discarded because of: " + error;
     }
-    if (!queued.is_in_machine) {
+    if (!queued.runs_in_state_machine) {
       continue;
     }
     const redis::Command& command = *queued.entry->command;
     if (!client.add_route(command, arguments, route)) {
       return kCrossSlot;
     }
-    client.track_reads(command, client.uses());
+    client.track_reads(command, client.key_uses());
     batch.add(command, arguments);
   }
   for (const Transaction::WatchedKey& watched : exec.contents->watched) {
     if (!client.add_route(watched.key, route)) {
       return kCrossSlot;
     }
-    batch.run.watched.push_back(
-        {watched.db, watched.key, watched.modified, watched.ends, watched.since});
+    batch.batch.watched.push_back(
+        {watched.db, watched.key, watched.modified, watched.expiry_micros, watched.since});
     // A key that was missing at WATCH may since have been created and deleted again. Only the
     // leader's change history reveals that, and applying a log entry must not read the history. So
     // the leader executes this transaction before logging it (speculative execution).
     batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
-  batch.run.kind = kv::RedisBatch::Kind::kAtomic;
+  batch.batch.kind = kv::RedisBatch::Kind::kAtomic;
   return {};
 }
 
@@ -180,50 +182,53 @@ void count_calls(const PendingExec& exec) {
   Context& context = exec.client.context();
   const Instant now = context.clock.now();
   for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
-    context.count_calls(*context.table.named_by(exec.contents->arguments_of(queued)), now);
+    context.count_calls(*context.table.find_by_arguments(exec.contents->arguments_of(queued)), now);
   }
 }
 
-// Writes the reply of EXEC. The Raft group has run the data commands, and `ran` has their replies.
-// The other commands, such as INFO, run now, and their replies are inserted in order.
-void write_exec(const PendingExec& exec, const kv::RedisBatchResult& ran) {
+// Writes the reply of EXEC. The Raft group has run the data commands, and `result` has their
+// replies. The other commands, such as INFO, run now, and their replies are inserted in order.
+void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
   Client& client = exec.client;
   Connection& connection = client.connection();
-  client.scope().select(ran.db);
+  client.login().select(result.db);
   count_calls(exec);
-  std::string_view replies = ran.replies;
-  auto size = ran.sizes.begin();
-  auto part = exec.parts.begin();
+  std::string_view replies = result.replies;
+  auto size = result.sizes.begin();
+  auto part = exec.part_tickets.begin();
   const std::vector<Transaction::QueuedCommand>& all = exec.contents->commands;
   for (auto next = all.begin();; ++next) {
     size_t bytes = 0;
-    for (; next != all.end() && next->is_in_machine; ++next) {
-      const std::string_view one = replies.substr(bytes, size != ran.sizes.end() ? *size++ : 0);
+    for (; next != all.end() && next->runs_in_state_machine; ++next) {
+      const std::string_view command_reply =
+          replies.substr(bytes, size != result.sizes.end() ? *size++ : 0);
       // Update the error statistics. The reply is sent in parts (see PendingExec), and the
       // connection itself counts an error at the very start of a part, so skip that case. The first
       // part always starts with the array header.
-      if (one.starts_with('-') && (bytes > 0 || part == exec.parts.begin())) {
-        client.on_error(next->entry->name, one.substr(1));
+      if (command_reply.starts_with('-') && (bytes > 0 || part == exec.part_tickets.begin())) {
+        client.on_error(next->entry->name, command_reply.substr(1));
       }
-      if (one.starts_with('-')) {
-        ++client.context().table.named_by(exec.contents->arguments_of(*next))->stats.failed;
+      if (command_reply.starts_with('-')) {
+        ++client.context()
+              .table.find_by_arguments(exec.contents->arguments_of(*next))
+              ->stats.failed;
       }
-      bytes += one.size();
+      bytes += command_reply.size();
     }
     const std::string_view sequence = replies.substr(0, bytes);
     replies.remove_prefix(sequence.size());
     connection.finish(*part, [&](ReplyWriter& reply) {
-      if (part == exec.parts.begin()) {
+      if (part == exec.part_tickets.begin()) {
         reply.array(all.size());
       }
       connection.end_reply_with(sequence, reply);
     });
     if (next == all.end()) {
-      ASSERT(part + 1 == exec.parts.end(), "each part of the reply must be written");
+      ASSERT(part + 1 == exec.part_tickets.end(), "each part of the reply must be written");
       return;
     }
     const Arguments arguments = exec.contents->arguments_of(*next);
-    const DispatchSpec& action = next->entry->row->action;
+    const DispatchSpec& action = next->entry->spec->action;
     if (action.routing == ExecutionKind::kImmediate) {
       connection.finish(part[1], [&](ReplyWriter& reply) { action.run(client, arguments, reply); });
     } else {
@@ -234,28 +239,28 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& ran) {
 }
 
 void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& status,
-                    const kv::RedisBatchResult& ran) {
+                    const kv::RedisBatchResult& result) {
   Connection& connection = exec.client.connection();
-  if (status.ok() && ran.held) {
-    return write_exec(exec, ran);
+  if (status.ok() && result.held) {
+    return write_exec(exec, result);
   }
-  if (!is_fenced && is_unanswered(status)) {
+  if (!is_fenced && is_outcome_unknown(status)) {
     return connection.close();
   }
-  connection.finish(exec.parts.front(), [&](ReplyWriter& reply) {
+  connection.finish(exec.part_tickets.front(), [&](ReplyWriter& reply) {
     if (status.ok()) {
       reply.null_array();  // a watched key has changed
     } else {
       write_refusal(status, reply);
     }
   });
-  for (const ReplyTicket part : std::span(exec.parts).subspan(1)) {
+  for (const ReplyTicket part : std::span(exec.part_tickets).subspan(1)) {
     connection.finish(part, [](ReplyWriter&) {});
   }
 }
 
 void start_exec(Client& client, Arguments, ReplyTicket ticket) {
-  const auto fail = [&](std::string_view error) { place_of(client, ticket).fail(error); };
+  const auto fail = [&](std::string_view error) { reply_target_of(client, ticket).fail(error); };
   const Transaction::State state = client.transaction().state();
   if (state == Transaction::State::kNone) {
     return fail("ERR EXEC without MULTI");
@@ -271,24 +276,24 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
     return fail(error);
   }
   for (const Transaction::QueuedCommand& queued : exec->contents->commands) {
-    if (redis::is_destructive(queued.entry->row->flags) ||
-        (queued.entry->row->flags & kAdmin) != 0) {
-      client.audit(queued.entry->name + " " + client.scope().keyspace_name() + " in a transaction",
+    if (redis::is_destructive(queued.entry->spec->flags) ||
+        (queued.entry->spec->flags & kAdmin) != 0) {
+      client.audit(queued.entry->name + " " + client.login().keyspace_name() + " in a transaction",
                    "asked");
     }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
-    if (!queued.is_in_machine) {
-      exec->parts.push_back(client.connection().begin_part());
-      exec->parts.push_back(client.connection().begin_part());
+    if (!queued.runs_in_state_machine) {
+      exec->part_tickets.push_back(client.connection().begin_part());
+      exec->part_tickets.push_back(client.connection().begin_part());
     }
   }
   if (route.group.none()) {
-    return write_exec(*exec, {.db = client.scope().db()});  // there is nothing to commit
+    return write_exec(*exec, {.db = client.login().db()});  // there is nothing to commit
   }
   client.start(route.group, std::move(batch),
                [exec = std::move(exec), is_fenced = !client.write_options().fence.none()](
-                   const Status& status, const kv::RedisBatchResult& ran) {
-                 on_exec_answer(*exec, is_fenced, status, ran);
+                   const Status& status, const kv::RedisBatchResult& result) {
+                 on_exec_answer(*exec, is_fenced, status, result);
                });
 }
 
@@ -360,7 +365,7 @@ void read_watched_keys(const ReplyTarget& target, GroupId group,
     }
     for (size_t at = begin; at < end; ++at) {
       keys[at].modified = items->items[at - begin].modified;
-      keys[at].ends = items->items[at - begin].ends();
+      keys[at].expiry_micros = items->items[at - begin].expiry_micros();
     }
     if (end < keys.size()) {
       target.client().context().run_after({},
@@ -380,7 +385,7 @@ void read_watched_keys(const ReplyTarget& target, GroupId group,
 // GET a key, and another client could change the key before its revision is recorded. EXEC would
 // then miss that change.
 void start_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   const Arguments keys = arguments.subspan(1);
   Route route;
   if (const std::string error = watch_error(client, keys, route); !error.empty()) {
@@ -388,7 +393,7 @@ void start_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   std::vector<Transaction::WatchedKey> watched;
   for (const std::string_view key : keys) {
-    watched.push_back({client.scope().db(), std::string(key), {}, 0, {}});
+    watched.push_back({client.login().db(), std::string(key), {}, 0, {}});
   }
   read_watched_keys(target, route.group, std::move(watched), 0);
 }
@@ -435,6 +440,6 @@ constexpr CommandSpec kTransactionCommands[] = {
 
 }  // namespace
 
-std::span<const CommandSpec> transaction_rows() { return kTransactionCommands; }
+std::span<const CommandSpec> transaction_specs() { return kTransactionCommands; }
 
 }  // namespace quorate::resp

@@ -30,17 +30,17 @@ class Transaction {
   struct QueuedCommand {
     const CommandTable::Entry* entry;
     uint32_t offset;  // in QueuedState::encoded
-    bool is_in_machine;
+    bool runs_in_state_machine;
   };
   struct WatchedKey {
     redis::DbIndex db;
     std::string key;
-    Revision modified;  // zero if the key did not exist
-    uint64_t ends;      // the key's expiry time, as in kv::Item::ends()
-    Revision since;     // for a missing key, the group's revision at the WATCH
+    Revision modified;       // zero if the key did not exist
+    uint64_t expiry_micros;  // the key's expiry time, as in kv::Item::expiry_micros()
+    Revision since;          // for a missing key, the group's revision at the WATCH
   };
   struct QueuedState {
-    explicit QueuedState(listener::ByteReservation memory) : share(std::move(memory)) {}
+    explicit QueuedState(listener::ByteReservation memory) : reservation(std::move(memory)) {}
     // The result is valid until the next call.
     [[nodiscard]] Arguments arguments_of(const QueuedCommand& command);
 
@@ -52,12 +52,13 @@ class Transaction {
     size_t watched_bytes = 0;
     size_t cluster_reads = 0;  // commands such as INFO, which run after the commit
     size_t slow_commands = 0;  // commands that the connection runs itself, without kFast
-    listener::ByteReservation share;
+    listener::ByteReservation reservation;
   };
 
-  // The memory of queued commands and watched keys counts against the node-wide limit that `share`
-  // belongs to.
-  explicit Transaction(listener::ByteReservation share) : share_(std::move(share)) {}
+  // The memory of queued commands and watched keys counts against the node-wide limit that
+  // `reservation` belongs to.
+  explicit Transaction(listener::ByteReservation reservation)
+      : reservation_(std::move(reservation)) {}
 
   // REQUIRES: state() is kNone.
   void begin() {
@@ -73,7 +74,7 @@ class Transaction {
   }
   // queue() and watch() return an error message, or "" on success. A failed call changes nothing.
   [[nodiscard]] std::string_view queue(CommandTable::Entry& entry, Arguments arguments,
-                                       bool is_in_machine);
+                                       bool runs_in_state_machine);
   [[nodiscard]] std::string_view watch(std::span<const WatchedKey> keys);
   // REQUIRES: state() is kNone.
   void unwatch() {
@@ -93,7 +94,7 @@ class Transaction {
 
   // A handle to the node's memory budget. No bytes are charged to this handle: each transaction
   // creates its own ByteReservation from it.
-  listener::ByteReservation share_;
+  listener::ByteReservation reservation_;
   State state_ = State::kNone;
   std::unique_ptr<QueuedState> contents_;  // null while nothing is queued or watched
 };

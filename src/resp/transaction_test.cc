@@ -11,8 +11,8 @@ namespace {
 class TransactionTest : public ::testing::Test {
  protected:
   std::string_view queue(std::vector<std::string_view> words) {
-    CommandTable::Entry& entry = *table_.named_by(words);
-    return transaction_.queue(entry, words, entry.row->action.is_in_machine());
+    CommandTable::Entry& entry = *table_.find_by_arguments(words);
+    return transaction_.queue(entry, words, entry.spec->action.runs_in_state_machine());
   }
 
   CommandTable table_{KvOnlyServices::families(), nullptr};
@@ -74,22 +74,23 @@ TEST_F(TransactionTest, commands_and_watched_keys_count_against_the_budget_until
   EXPECT_EQ(queue({"set", "k", large}), "");
   EXPECT_TRUE(queue({"set", "k", large}).starts_with("BUSY"));
   auto contents = transaction_.extract();
-  EXPECT_GT(budget_->held(), 500'000u);
+  EXPECT_GT(budget_->reserved(), 500'000u);
   contents.reset();
-  EXPECT_EQ(budget_->held(), 0u);
+  EXPECT_EQ(budget_->reserved(), 0u);
 }
 
 TEST(resp, watched_keys_count_in_the_budget_for_input) {
-  Harness rig;
-  listener::ByteReservation others = rig.frontend.server().input_share();
-  ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
+  Harness harness;
+  listener::ByteReservation others = harness.frontend.server().reserve_input();
+  ASSERT_TRUE(
+      others.try_reserve(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
   const std::string key = "{t}" + std::string(4'000, 'k');
   for (int i = 0; i < 8; ++i) {
-    EXPECT_EQ(rig.ask("WATCH " + key + std::to_string(i)), "+OK\r\n");
+    EXPECT_EQ(harness.ask("WATCH " + key + std::to_string(i)), "+OK\r\n");
   }
-  EXPECT_TRUE(rig.ask("WATCH " + key).starts_with("-BUSY "));
-  EXPECT_EQ(rig.ask("UNWATCH"), "+OK\r\n");
-  EXPECT_EQ(rig.ask("WATCH " + key), "+OK\r\n");
+  EXPECT_TRUE(harness.ask("WATCH " + key).starts_with("-BUSY "));
+  EXPECT_EQ(harness.ask("UNWATCH"), "+OK\r\n");
+  EXPECT_EQ(harness.ask("WATCH " + key), "+OK\r\n");
 }
 
 }  // namespace

@@ -6,18 +6,18 @@
 namespace quorate::resp {
 namespace {
 
-bool parse_what(std::string_view word, kv::Compare::Property& what) {
+bool parse_property(std::string_view word, kv::Compare::Property& property) {
   using Property = kv::Compare::Property;
-  if (is_word(word, "created")) {
-    what = Property::kCreated;
-  } else if (is_word(word, "revision")) {
-    what = Property::kModified;
-  } else if (is_word(word, "value")) {
-    what = Property::kValue;
+  if (equals_ignore_case(word, "created")) {
+    property = Property::kCreated;
+  } else if (equals_ignore_case(word, "revision")) {
+    property = Property::kModified;
+  } else if (equals_ignore_case(word, "value")) {
+    property = Property::kValue;
   } else {
-    what = Property::kVersion;
+    property = Property::kVersion;
   }
-  return what != Property::kVersion || is_word(word, "version");
+  return property != Property::kVersion || equals_ignore_case(word, "version");
 }
 
 bool parse_relation(std::string_view word, kv::Compare::Relation& relation) {
@@ -42,14 +42,14 @@ std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
     return kSyntaxError;
   }
   compare.key = words[at + 1];
-  const std::string_view what = words[at + 2];
-  if (is_word(what, "exists") || is_word(what, "absent")) {
-    compare.relation =
-        is_word(what, "absent") ? kv::Compare::Relation::kEqual : kv::Compare::Relation::kNotEqual;
+  const std::string_view property = words[at + 2];
+  if (equals_ignore_case(property, "exists") || equals_ignore_case(property, "absent")) {
+    compare.relation = equals_ignore_case(property, "absent") ? kv::Compare::Relation::kEqual
+                                                              : kv::Compare::Relation::kNotEqual;
     at += 3;
     return {};
   }
-  if (at + 4 >= words.size() || !parse_what(what, compare.what) ||
+  if (at + 4 >= words.size() || !parse_property(property, compare.what) ||
       !parse_relation(words[at + 3], compare.relation)) {
     return kSyntaxError;
   }
@@ -59,7 +59,7 @@ std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
     compare.value = operand;
     return {};
   }
-  if (read_whole(operand, compare.number)) {
+  if (parse_whole_number(operand, compare.number)) {
     return {};
   }
   return kNotAnInteger;
@@ -72,9 +72,9 @@ std::string TxnArgumentParser::read(Arguments given) {
   const std::vector<std::string_view> words(words_.begin(), words_.end());
   std::string error = words.empty() ? kSyntaxError : "";
   for (size_t at = 0; at < words.size() && error.empty();) {
-    if (is_word(words[at], "then") || is_word(words[at], "else")) {
+    if (equals_ignore_case(words[at], "then") || equals_ignore_case(words[at], "else")) {
       error = read_command(words, at);
-    } else if (!is_word(words[at], "if")) {
+    } else if (!equals_ignore_case(words[at], "if")) {
       error = kSyntaxError;
     } else if (error = read_compare(words, at, compares_.emplace_back()); error.empty()) {
       steps_.push_back({redis::find_command("get"), {"get", compares_.back().key}});
@@ -96,7 +96,7 @@ std::string TxnArgumentParser::read(Arguments given) {
 // of words in the command.
 std::string TxnArgumentParser::read_command(Arguments words, size_t& at) {
   uint64_t count = 0;
-  if (at + 1 >= words.size() || !read_whole(words[at + 1], count)) {
+  if (at + 1 >= words.size() || !parse_whole_number(words[at + 1], count)) {
     return kNotAnInteger;
   }
   if (count == 0 || count > words.size() - at - 2) {
@@ -111,7 +111,7 @@ std::string TxnArgumentParser::read_command(Arguments words, size_t& at) {
   if ((command->flags & (kInternal | kAllKeys | kEveryGroup | kSelectsDb)) != 0) {
     return "ERR '" + lower_case(arguments[0]) + "' is not allowed in a transaction";
   }
-  redis::append_command(arguments, is_word(words[at], "then") ? then_ : otherwise_);
+  redis::append_command(arguments, equals_ignore_case(words[at], "then") ? then_ : otherwise_);
   steps_.push_back({command, {arguments.begin(), arguments.end()}});
   is_speculative_ = is_speculative_ || (command->flags & kSpeculative) != 0;
   at += 2 + arguments.size();
@@ -126,12 +126,12 @@ kv::RedisBatch TxnArgumentParser::run() const {
           .otherwise = otherwise_};
 }
 
-void TxnArgumentParser::write(const kv::RedisBatchResult& ran, ReplyWriter& reply) {
+void TxnArgumentParser::write(const kv::RedisBatchResult& result, ReplyWriter& reply) {
   reply.array(3);
-  reply.integer(ran.held ? 1 : 0);
-  reply.integer(static_cast<int64_t>(ran.revision.value()));
-  reply.array(ran.sizes.size());
-  reply.out().append(ran.replies);
+  reply.integer(result.held ? 1 : 0);
+  reply.integer(static_cast<int64_t>(result.revision.value()));
+  reply.array(result.sizes.size());
+  reply.out().append(result.replies);
 }
 
 }  // namespace quorate::resp

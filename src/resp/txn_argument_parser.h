@@ -30,7 +30,7 @@ class TxnArgumentParser {
   [[nodiscard]] const std::vector<TxnCommand>& steps() const { return steps_; }
   // Returns the parsed transaction. The result points into this object and must not outlive it.
   [[nodiscard]] kv::RedisBatch run() const;
-  static void write(const kv::RedisBatchResult& ran, ReplyWriter& reply);
+  static void write(const kv::RedisBatchResult& result, ReplyWriter& reply);
 
  private:
   [[nodiscard]] std::string read_command(Arguments words, size_t& at);

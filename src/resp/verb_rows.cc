@@ -38,7 +38,7 @@ std::string summary_of(const VerbInfo& verb, const std::vector<FieldInfo>& field
   std::string options;
   for (const FieldInfo& field : fields) {
     if (!field.is_required) {
-      options += (options.empty() ? " Options: " : ", ") + upper_case(word_of(field));
+      options += (options.empty() ? " Options: " : ", ") + upper_case(keyword_of(field));
     }
   }
   return std::string(verb.verb.text) + (options.empty() ? "" : options + ".");
@@ -50,13 +50,14 @@ VerbCommand make_command(const verb::ServiceInfo& service, const VerbInfo& verb)
     fields.push_back({.name = "wait", .type = verb::FieldType::kDuration, .rule = &kWaitRule});
   }
   std::string summary = summary_of(verb, fields);
-  std::string name = std::string(service.name.one).append(".").append(verb::word_of(verb.verb));
-  return {service.id,        service.name.one, &verb,
-          std::move(fields), std::move(name),  std::move(summary)};
+  std::string name =
+      std::string(service.name.singular).append(".").append(verb::command_name_of(verb.verb));
+  return {service.id,        service.name.singular, &verb,
+          std::move(fields), std::move(name),       std::move(summary)};
 }
 
 const VerbCommand& command_of(Client& client, std::string_view name) {
-  return *client.context().table.find(name)->row->verb;
+  return *client.context().table.find(name)->spec->verb;
 }
 
 const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
@@ -68,8 +69,8 @@ const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
   return *found;
 }
 
-void answer(const ReplyTarget& target, const VerbInfo& verb,
-            const Result<verb::AnyAnswerRef>& answer) {
+void write_answer(const ReplyTarget& target, const VerbInfo& verb,
+                  const Result<verb::AnyAnswerRef>& answer) {
   if (answer.ok()) {
     target.finish([&](ReplyWriter& reply) {
       if (verb.verb.page.empty()) {
@@ -88,7 +89,7 @@ void answer(const ReplyTarget& target, const VerbInfo& verb,
 // Writes administrative and destructive commands to the audit log. The line is written before the
 // call, because its outcome may never become known.
 void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
-  if (command.verb->administers() || command.verb->destroys()) {
+  if (command.verb->is_administrative() || command.verb->is_destructive()) {
     client.audit(
         command.name + " " +
             std::string(arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : ""),
@@ -96,7 +97,7 @@ void audit_verb(Client& client, const VerbCommand& command, Arguments arguments)
   }
 }
 
-Session::AcceptResult flow_verb(Client& client, Arguments arguments) {
+Session::AcceptResult dispatch_verb(Client& client, Arguments arguments) {
   const VerbCommand& command = command_of(client, arguments[0]);
   const std::optional<ReplyTicket> ticket = begin_write_of(client, arguments[1]);
   if (!ticket.has_value()) {
@@ -105,10 +106,10 @@ Session::AcceptResult flow_verb(Client& client, Arguments arguments) {
   ArgumentFieldSource source(arguments.subspan(1), command.fields);
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
-            [place = place_of(client, *ticket), &verb = *command.verb](
+            [target = reply_target_of(client, *ticket), &verb = *command.verb](
                 const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
-              place.report_if_timed_out(response, origin, RequestKind::kService);
-              answer(place, verb, response);
+              target.report_if_timed_out(response, origin, RequestKind::kService);
+              write_answer(target, verb, response);
             });
   return Session::AcceptResult::kYes;
 }
@@ -117,22 +118,22 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   const VerbCommand& command = command_of(client, arguments[0]);
   const VerbInfo& verb = *command.verb;
   const verb::AnyApi& api = api_of(client, command);
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   audit_verb(client, command, arguments);
   ArgumentFieldSource source(arguments.subspan(1), command.fields);
   verb::CallOptions options = call_options(client);
   if (verb.may_wait) {
     const Duration wait = source.duration({.name = "wait", .rule = kWaitRule}).value_or(Duration());
     if (wait == Duration()) {
-      options.until = Instant();
+      options.wait_until = Instant();
     } else {
-      options.until = client.context().clock.now() + wait;
+      options.wait_until = client.context().clock.now() + wait;
     }
   }
   const auto ended = std::make_shared<bool>(false);
   const uint64_t call =
       api.call(verb, source, options,
-               [target, ended, &verb, blocks = options.until != Instant()](
+               [target, ended, &verb, blocks = options.wait_until != Instant()](
                    const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
                  *ended = true;
                  if (!blocks) {
@@ -141,20 +142,20 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
                  if (verb.may_wait) {
                    target.end_wait();
                  }
-                 answer(target, verb, response);
+                 write_answer(target, verb, response);
                });
   if (verb.may_wait && !*ended) {
     client.begin_wait([&api, call, target] {
-      api.give_up(call);
+      api.cancel(call);
       target.fail("UNAVAILABLE the wait was cancelled");
     });
   }
 }
 
-CommandSpec row_of(const VerbCommand& command) {
+CommandSpec spec_of(const VerbCommand& command) {
   const auto required = std::count_if(command.fields.begin(), command.fields.end(),
                                       [](const FieldInfo& field) { return field.is_required; });
-  const bool is_open =
+  const bool is_variadic =
       std::any_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
         return !field.is_required || field.type == verb::FieldType::kList;
       });
@@ -165,21 +166,21 @@ CommandSpec row_of(const VerbCommand& command) {
   if (command.service == state::ServiceId::kTask || command.service == state::ServiceId::kStream) {
     flags |= kNoInline;
   }
-  if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
+  if ((verb.may_wait || verb.is_administrative()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }
   // A connection's writes normally run concurrently, and only those to the same hash slot stay in
   // order. That is not enough for two kinds of writes, which therefore run one at a time:
   // - Writes that are routed by a scope, such as a lock domain, and not by the object's hash slot.
   // - Changes of settings, which take several steps and can affect the next command's route.
-  const bool is_slow_write =
-      !verb.is_query && (verb.is_ordered_by_scope || verb.administers() || verb.destroys());
-  const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;
+  const bool is_slow_write = !verb.is_query && (verb.is_ordered_by_scope ||
+                                                verb.is_administrative() || verb.is_destructive());
+  const bool is_exclusive = verb.is_query || verb.may_wait || is_slow_write;
   if (is_slow_write) {
     flags |= kOnceToo;
   }
   return {command.name,
-          is_open ? -words : words,
+          is_variadic ? -words : words,
           flags,
           key,
           key,
@@ -187,14 +188,14 @@ CommandSpec row_of(const VerbCommand& command) {
           command.family,
           kSinceRedis,
           command.summary,
-          is_alone ? DispatchSpec(start_verb) : DispatchSpec(flow_verb),
+          is_exclusive ? DispatchSpec(start_verb) : DispatchSpec(dispatch_verb),
           &command};
 }
 
 // True if the command's fields can be given as Redis arguments. For that, each list of structs
 // needs a keyword (Rule::word) that introduces its items. Without that keyword, the command needs a
 // hand-written handler.
-bool has_words(const VerbCommand& command) {
+bool is_expressible_in_resp(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
     return field.type == verb::FieldType::kList && !field.items.empty() &&
            !field.items.front().name.empty() && field.rule->word.empty();
@@ -203,24 +204,24 @@ bool has_words(const VerbCommand& command) {
 
 }  // namespace
 
-std::vector<CommandSpec> verb_rows(std::span<const verb::ServiceInfo> services,
-                                   CommandTable::Families exceptions) {
-  static std::deque<VerbCommand> kept;
+std::vector<CommandSpec> verb_specs(std::span<const verb::ServiceInfo> services,
+                                    CommandTable::Families handwritten) {
+  static std::deque<VerbCommand> storage;
   std::unordered_set<std::string_view> names;
-  for (const std::span<const CommandSpec> rows : exceptions) {
-    for (const CommandSpec& row : rows) {
-      names.insert(row.name);
+  for (const std::span<const CommandSpec> rows : handwritten) {
+    for (const CommandSpec& spec : rows) {
+      names.insert(spec.name);
     }
   }
   std::vector<CommandSpec> rows;
   for (const verb::ServiceInfo& service : services) {
     for (const VerbInfo& verb : service.verbs()) {
-      if (!verb::has_word(verb.verb)) {
+      if (!verb::has_command_name(verb.verb)) {
         continue;
       }
       VerbCommand command = make_command(service, verb);
-      if (!names.contains(command.name) && has_words(command)) {
-        rows.push_back(row_of(kept.emplace_back(std::move(command))));
+      if (!names.contains(command.name) && is_expressible_in_resp(command)) {
+        rows.push_back(spec_of(storage.emplace_back(std::move(command))));
       }
     }
   }

@@ -17,11 +17,11 @@
 
 namespace quorate::resp {
 
-// Generates the entries (rows) of the Redis command table for the services' requests. `exceptions`
+// Generates the entries (rows) of the Redis command table for the services' requests. `handwritten`
 // lists the hand-written commands, for which no row is generated. Call this function only once,
 // because it allocates memory that is never freed.
-[[nodiscard]] std::vector<CommandSpec> verb_rows(std::span<const verb::ServiceInfo> services,
-                                                 CommandTable::Families exceptions);
+[[nodiscard]] std::vector<CommandSpec> verb_specs(std::span<const verb::ServiceInfo> services,
+                                                  CommandTable::Families handwritten);
 
 // Returns the options for the client's current command: the caller's identity, the idempotency key
 // (set with ONCE), and the fencing token (set with FENCE).

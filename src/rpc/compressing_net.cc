@@ -16,12 +16,13 @@ constexpr int kFastestLevel = 1;
 }  // namespace
 
 struct CompressingNet::ZstdContexts {
-  std::unique_ptr<ZSTD_CCtx, decltype(&ZSTD_freeCCtx)> packing{ZSTD_createCCtx(), ZSTD_freeCCtx};
-  std::unique_ptr<ZSTD_DCtx, decltype(&ZSTD_freeDCtx)> unpacking{ZSTD_createDCtx(), ZSTD_freeDCtx};
+  std::unique_ptr<ZSTD_CCtx, decltype(&ZSTD_freeCCtx)> compressor{ZSTD_createCCtx(), ZSTD_freeCCtx};
+  std::unique_ptr<ZSTD_DCtx, decltype(&ZSTD_freeDCtx)> decompressor{ZSTD_createDCtx(),
+                                                                    ZSTD_freeDCtx};
 };
 
-CompressingNet::CompressingNet(env::Net& net, UniqueFunction<bool(NodeId)> packs)
-    : net_(net), packs_(std::move(packs)) {}
+CompressingNet::CompressingNet(env::Net& net, UniqueFunction<bool(NodeId)> should_compress)
+    : net_(net), should_compress_(std::move(should_compress)) {}
 
 CompressingNet::~CompressingNet() = default;
 
@@ -31,13 +32,14 @@ void CompressingNet::set_handler(env::NetHandler* handler) {
 }
 
 bool CompressingNet::send(NodeId peer, std::string frame) {
-  if (frame.size() >= kPackedBytesMin && packs_(peer)) {
-    std::string packed(frame.size(), '\0');  // zstd fails if the output would be larger
-    const size_t size = ZSTD_compressCCtx(contexts().packing.get(), packed.data(), packed.size(),
-                                          frame.data(), frame.size(), kFastestLevel);
+  if (frame.size() >= kPackedBytesMin && should_compress_(peer)) {
+    std::string compressed(frame.size(), '\0');  // zstd fails if the output would be larger
+    const size_t size =
+        ZSTD_compressCCtx(contexts().compressor.get(), compressed.data(), compressed.size(),
+                          frame.data(), frame.size(), kFastestLevel);
     if (ZSTD_isError(size) == 0) {
       saved_bytes_ += frame.size() - size;
-      frame = packed.substr(0, size);
+      frame = compressed.substr(0, size);
     }
   }
   return net_.send(peer, std::move(frame));
@@ -52,10 +54,11 @@ void CompressingNet::on_frame(NodeId from, std::string_view frame) {
   if (size > limits::kFrameBytesMax) {
     return handler_->on_frame(from, frame);
   }
-  std::string plain(size, '\0');
-  const bool is_whole = ZSTD_decompressDCtx(contexts().unpacking.get(), plain.data(), plain.size(),
-                                            frame.data(), frame.size()) == size;
-  handler_->on_frame(from, is_whole ? plain : frame);
+  std::string decompressed(size, '\0');
+  const bool is_complete =
+      ZSTD_decompressDCtx(contexts().decompressor.get(), decompressed.data(), decompressed.size(),
+                          frame.data(), frame.size()) == size;
+  handler_->on_frame(from, is_complete ? decompressed : frame);
 }
 
 CompressingNet::ZstdContexts& CompressingNet::contexts() {

@@ -21,17 +21,17 @@ class CompressingNet final : public env::Net, private env::NetHandler {
   // latency to a client's request.
   static constexpr size_t kPackedBytesMin = 4096;
 
-  // `net` must outlive this object. `packs` is called for each large frame, and returns true if
-  // frames to that peer should be compressed.
-  CompressingNet(env::Net& net, UniqueFunction<bool(NodeId peer)> packs);
+  // `net` must outlive this object. `should_compress` is called for each large frame, and returns
+  // true if frames to that peer should be compressed.
+  CompressingNet(env::Net& net, UniqueFunction<bool(NodeId peer)> should_compress);
   ~CompressingNet() override;
 
   void set_handler(env::NetHandler* handler) override;
   void set_peer(NodeId peer, const std::string& address) override { net_.set_peer(peer, address); }
   void remove_peer(NodeId peer) override { net_.remove_peer(peer); }
   bool send(NodeId peer, std::string frame) override;
-  bool send_first(NodeId peer, std::string frame) override {
-    return net_.send_first(peer, std::move(frame));
+  bool send_urgent(NodeId peer, std::string frame) override {
+    return net_.send_urgent(peer, std::move(frame));
   }
   [[nodiscard]] size_t queued_bytes(NodeId peer) const override { return net_.queued_bytes(peer); }
 
@@ -46,7 +46,7 @@ class CompressingNet final : public env::Net, private env::NetHandler {
   [[nodiscard]] ZstdContexts& contexts();
 
   env::Net& net_;
-  UniqueFunction<bool(NodeId)> packs_;
+  UniqueFunction<bool(NodeId)> should_compress_;
   env::NetHandler* handler_ = nullptr;
   std::unique_ptr<ZstdContexts> contexts_;  // null until the first use
   uint64_t saved_bytes_ = 0;

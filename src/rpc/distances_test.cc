@@ -37,10 +37,10 @@ class RoundTripTimesTest : public ::testing::Test {
 };
 
 TEST_F(RoundTripTimesTest, the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo) {
-  EXPECT_FALSE(near.measured(NodeId(2)).has_value());
+  EXPECT_FALSE(near.measured_rtt(NodeId(2)).has_value());
   exchange(150);
-  EXPECT_EQ(near.measured(NodeId(2)), Duration::millis(150));
-  EXPECT_EQ(near.farthest(), Duration::millis(150));
+  EXPECT_EQ(near.measured_rtt(NodeId(2)), Duration::millis(150));
+  EXPECT_EQ(near.max_rtt(), Duration::millis(150));
   exchange(145, 100);
   EXPECT_EQ(changes, 1) << "jitter changes no time-out";
 }
@@ -51,9 +51,9 @@ TEST_F(RoundTripTimesTest, a_longer_route_raises_the_round_trip_estimate_but_a_p
   exchange(1, 10);
   EXPECT_EQ(changes, 0);
   exchange(200, 30);
-  EXPECT_EQ(near.followed(NodeId(2)), Duration::millis(200));
+  EXPECT_EQ(near.effective_rtt(NodeId(2)), Duration::millis(200));
   exchange(900, 10);
-  EXPECT_EQ(near.followed(NodeId(2)), RoundTripTimes::kFollowedMax);
+  EXPECT_EQ(near.effective_rtt(NodeId(2)), RoundTripTimes::kFollowedMax);
 }
 
 // Hands each frame back to its sender.

@@ -15,7 +15,7 @@ namespace {
 // Returns true if an item should be copied out of its frame instead of sharing the frame's buffer.
 // A group's log may keep an entry in memory for minutes, and an item of a few bytes would then keep
 // a buffer of megabytes alive.
-bool is_lost_in_frame(size_t item_bytes, size_t frame_bytes) {
+bool should_copy_item(size_t item_bytes, size_t frame_bytes) {
   constexpr size_t kTimes = 16;
   return frame_bytes > limits::kFrameBytesTarget + kTimes * item_bytes;
 }
@@ -38,12 +38,12 @@ size_t begin_item(std::string& frame, ItemKind kind, GroupId group) {
   return frame.size();
 }
 
-void end_item(std::string& frame, size_t place) {
-  ASSERT(place >= sizeof(uint32_t) && place <= frame.size());
-  const size_t size = frame.size() - place;
+void end_item(std::string& frame, size_t item_offset) {
+  ASSERT(item_offset >= sizeof(uint32_t) && item_offset <= frame.size());
+  const size_t size = frame.size() - item_offset;
   ASSERT(size <= UINT32_MAX);
   const auto field = static_cast<uint32_t>(size);
-  std::memcpy(frame.data() + place - sizeof(field), &field, sizeof(field));
+  std::memcpy(frame.data() + item_offset - sizeof(field), &field, sizeof(field));
 }
 
 void append_item(std::string& frame, ItemKind kind, GroupId group, std::string_view head,
@@ -61,27 +61,27 @@ void append_item(std::string& frame, ItemKind kind, GroupId group, std::string_v
 FrameReader::FrameReader(Buffer frame) : frame_(std::move(frame)) {
   Reader in(frame_.view());
   damaged_ = in.u8() != kFrameVersion;
-  at_ = kFrameHeaderBytes;
+  offset_ = kFrameHeaderBytes;
 }
 
 bool FrameReader::next(FrameItem& item) {
-  if (damaged_ || at_ == frame_.size()) {
+  if (damaged_ || offset_ == frame_.size()) {
     return false;
   }
-  Reader in(frame_.view().substr(at_));
+  Reader in(frame_.view().substr(offset_));
   item.kind = static_cast<ItemKind>(in.u8());
   item.group = in.id<GroupId>();
   const uint32_t size = in.u32();
-  const size_t header = frame_.size() - at_ - in.left();
-  if (!in.ok() || size > in.left()) {
+  const size_t header = frame_.size() - offset_ - in.remaining();
+  if (!in.ok() || size > in.remaining()) {
     damaged_ = true;
     return false;
   }
-  item.bytes = frame_.slice(at_ + header, size);
-  if (is_lost_in_frame(size, frame_.size())) {
+  item.bytes = frame_.slice(offset_ + header, size);
+  if (should_copy_item(size, frame_.size())) {
     item.bytes = Buffer::copy(item.bytes.view());
   }
-  at_ += header + size;
+  offset_ += header + size;
   return true;
 }
 
@@ -94,25 +94,25 @@ constexpr size_t kReserveBytesMax = limits::kFrameBytesTarget + 4 * 1024;
 
 }  // namespace
 
-Outbox::OpenFrame& Outbox::open_of(NodeId peer) {
+Outbox::OpenFrame& Outbox::open_frame_for(NodeId peer) {
   if (last_ >= peers_.size() || peers_[last_].peer != peer) {
-    const auto place =
+    const auto position =
         std::lower_bound(peers_.begin(), peers_.end(), peer,
-                         [](const OpenFrame& open, NodeId wanted) { return open.peer < wanted; });
-    last_ = static_cast<size_t>(place - peers_.begin());
-    if (place == peers_.end() || place->peer != peer) {
-      peers_.insert(place, OpenFrame{peer, {}, 1, 0, 0});
+                         [](const OpenFrame& open, NodeId id) { return open.peer < id; });
+    last_ = static_cast<size_t>(position - peers_.begin());
+    if (position == peers_.end() || position->peer != peer) {
+      peers_.insert(position, OpenFrame{peer, {}, 1, 0, 0});
     }
   }
   OpenFrame& open = peers_[last_];
   if (open.frame.empty()) {
-    open.frame.reserve(std::min(open.usual_bytes, kReserveBytesMax));
+    open.frame.reserve(std::min(open.typical_bytes, kReserveBytesMax));
     begin_frame(open.frame);
   }
   return open;
 }
 
-uint64_t Outbox::added(OpenFrame& open, size_t start) {
+uint64_t Outbox::on_item_added(OpenFrame& open, size_t start) {
   const size_t item_bytes = open.frame.size() - start;
   if (kFrameHeaderBytes + item_bytes > limits::kFrameBytesMax) {
     open.frame.resize(start);
@@ -147,16 +147,17 @@ void Outbox::flush() {
 
 void Outbox::send(OpenFrame& open) {
   ASSERT(open.items > 0 && open.frame.size() <= limits::kFrameBytesMax);
-  open.usual_bytes = std::max(open.frame.size(), open.usual_bytes - open.usual_bytes / 8);
+  open.typical_bytes = std::max(open.frame.size(), open.typical_bytes - open.typical_bytes / 8);
   ++counters_.frames;
   counters_.items += std::exchange(open.items, 0);
   counters_.bytes += open.frame.size();
   open.total_bytes += open.frame.size();
   const uint64_t number = open.number++;
   std::string frame = std::exchange(open.frame, std::string());
-  const bool taken = order_ == SendPriority::kFirst ? net_.send_first(open.peer, std::move(frame))
-                                                    : net_.send(open.peer, std::move(frame));
-  if (!taken) {
+  const bool accepted = priority_ == SendPriority::kFirst
+                            ? net_.send_urgent(open.peer, std::move(frame))
+                            : net_.send(open.peer, std::move(frame));
+  if (!accepted) {
     ++counters_.frames_dropped;
     if (on_drop_) {
       on_drop_(open.peer, number);

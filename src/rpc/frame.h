@@ -55,7 +55,7 @@ void begin_frame(std::string& frame);
 // Appends an item's header and returns the offset after it. The caller appends the item's bytes and
 // then passes that offset to end_item(), which writes the item's size into the header.
 [[nodiscard]] size_t begin_item(std::string& frame, ItemKind kind, GroupId group);
-void end_item(std::string& frame, size_t place);
+void end_item(std::string& frame, size_t item_offset);
 
 // Appends a complete item, whose bytes are `head` followed by `body`.
 void append_item(std::string& frame, ItemKind kind, GroupId group, std::string_view head,
@@ -72,7 +72,7 @@ class FrameReader {
 
  private:
   Buffer frame_;
-  size_t at_ = 0;
+  size_t offset_ = 0;
   bool damaged_ = false;
 };
 
@@ -110,8 +110,8 @@ class Outbox {
   // already wait in the network's send queue.
   enum class SendPriority : uint8_t { kInTurn, kFirst };
 
-  explicit Outbox(env::Net& net, SendPriority order = SendPriority::kInTurn)
-      : net_(net), order_(order) {}
+  explicit Outbox(env::Net& net, SendPriority priority = SendPriority::kInTurn)
+      : net_(net), priority_(priority) {}
   Outbox(const Outbox&) = delete;
   Outbox& operator=(const Outbox&) = delete;
 
@@ -120,22 +120,22 @@ class Outbox {
   // from 1 for each peer, or 0 if the item is too large for any frame.
   template <class Write>
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, Write&& write) {
-    OpenFrame& open = open_of(peer);
+    OpenFrame& open = open_frame_for(peer);
     const size_t start = open.frame.size();
-    const size_t place = begin_item(open.frame, kind, group);
+    const size_t item_offset = begin_item(open.frame, kind, group);
     std::forward<Write>(write)(open.frame);
-    end_item(open.frame, place);
+    end_item(open.frame, item_offset);
     ++open.items;
-    return added(open, start);
+    return on_item_added(open, start);
   }
   // Like add() above, for an item whose bytes are `head` followed by `body`.
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, std::string_view head,
                std::string_view body) {
-    OpenFrame& open = open_of(peer);
+    OpenFrame& open = open_frame_for(peer);
     const size_t start = open.frame.size();
     append_item(open.frame, kind, group, head, body);
     ++open.items;
-    return added(open, start);
+    return on_item_added(open, start);
   }
   // Sends the collected items.
   void flush();
@@ -146,7 +146,7 @@ class Outbox {
                         [](const OpenFrame& open) { return open.items > 0; });
   }
   // The number of the frame that would contain the next item for this peer.
-  [[nodiscard]] uint64_t open_frame(NodeId peer) { return open_of(peer).number; }
+  [[nodiscard]] uint64_t open_frame_number(NodeId peer) { return open_frame_for(peer).number; }
   // The total size of the frames that this outbox has passed to the network for this peer, and the
   // bytes that still wait in the network's send queue.
   struct SendProgress {
@@ -154,7 +154,7 @@ class Outbox {
     uint64_t queued;
   };
   [[nodiscard]] SendProgress progress(NodeId peer) {
-    return {open_of(peer).total_bytes, net_.queued_bytes(peer)};
+    return {open_frame_for(peer).total_bytes, net_.queued_bytes(peer)};
   }
   void set_drop_handler(DropHandler handler) { on_drop_ = std::move(handler); }
   [[nodiscard]] const Counters& counters() const { return counters_; }
@@ -166,19 +166,19 @@ class Outbox {
     uint64_t number = 1;
     uint64_t items = 0;
     uint64_t total_bytes = 0;
-    size_t usual_bytes = 0;  // size of recent frames, used to reserve memory
+    size_t typical_bytes = 0;  // size of recent frames, used to reserve memory
   };
 
   // Returns the frame that is being filled for `peer`, with its header already written. The
   // reference is valid until the next call for another peer.
-  [[nodiscard]] OpenFrame& open_of(NodeId peer);
+  [[nodiscard]] OpenFrame& open_frame_for(NodeId peer);
   // Called after an item was appended at offset `start`. Sends the frame if it is full, and returns
   // the number of the frame that contains the item, or 0 if the item was too large.
-  uint64_t added(OpenFrame& open, size_t start);
+  uint64_t on_item_added(OpenFrame& open, size_t start);
   void send(OpenFrame& open);
 
   env::Net& net_;
-  const SendPriority order_;
+  const SendPriority priority_;
   std::vector<OpenFrame> peers_;  // sorted by peer
   size_t last_ = 0;               // index of the last peer looked up
   DropHandler on_drop_;

@@ -167,7 +167,7 @@ std::string beat(uint64_t incarnation, uint8_t level = 0) {
 TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_its_last) {
   const NodeId peer(2);
   LivenessTracker liveness(Duration::millis(100), 1, 0);
-  EXPECT_FALSE(liveness.alive(peer, at(0)));
+  EXPECT_FALSE(liveness.is_alive(peer, at(0)));
   struct Row {
     int64_t ms;
     uint64_t incarnation;  // 0: no heartbeat
@@ -187,15 +187,15 @@ TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_
       EXPECT_EQ(liveness.on_heartbeat(peer, beat(row.incarnation), at(row.ms)), row.heard)
           << row.ms;
     }
-    EXPECT_EQ(liveness.alive(peer, at(row.ms)), row.alive) << row.ms;
-    EXPECT_EQ(liveness.take_lost(at(row.ms)).size(), row.lost) << row.ms;
+    EXPECT_EQ(liveness.is_alive(peer, at(row.ms)), row.alive) << row.ms;
+    EXPECT_EQ(liveness.take_timed_out(at(row.ms)).size(), row.lost) << row.ms;
   }
 }
 
 TEST(Liveness, a_malformed_heartbeat_is_ignored) {
   LivenessTracker liveness(Duration::millis(100), 1, 0);
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), "short", at(0)), LivenessChange::kMalformed);
-  EXPECT_FALSE(liveness.alive(NodeId(2), at(0)));
+  EXPECT_FALSE(liveness.is_alive(NodeId(2), at(0)));
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5) + "more of a later version", at(0)),
             LivenessChange::kReturned);
 }
@@ -205,7 +205,7 @@ TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
   LivenessTracker liveness(Duration::millis(100), 1, 5);
   EXPECT_EQ(liveness.level_of(peer), 0);
   EXPECT_EQ(liveness.on_heartbeat(peer, beat(7, 3), at(0)), LivenessChange::kReturned);
-  EXPECT_EQ(liveness.take_lost(at(500)).size(), 1u);
+  EXPECT_EQ(liveness.take_timed_out(at(500)).size(), 1u);
   EXPECT_EQ(liveness.level_of(peer), 3);
   EXPECT_EQ(liveness.on_heartbeat(peer, beat(8, 2), at(600)), LivenessChange::kRestarted);
   EXPECT_EQ(liveness.level_of(peer), 2) << "it was started with an older release";
@@ -215,8 +215,8 @@ TEST(Liveness, a_forgotten_peer_is_not_reported_as_lost) {
   LivenessTracker liveness(Duration::millis(100), 1, 0);
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5), at(0)), LivenessChange::kReturned);
   EXPECT_EQ(liveness.on_heartbeat(NodeId(3), beat(5), at(0)), LivenessChange::kReturned);
-  liveness.forget(NodeId(2));
-  EXPECT_EQ(liveness.take_lost(at(1000)), (std::vector<NodeId>{NodeId(3)}));
+  liveness.remove_peer(NodeId(2));
+  EXPECT_EQ(liveness.take_timed_out(at(1000)), (std::vector<NodeId>{NodeId(3)}));
 }
 
 }  // namespace

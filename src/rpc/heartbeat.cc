@@ -32,25 +32,25 @@ LivenessChange LivenessTracker::on_heartbeat(NodeId from, std::string_view bytes
     return LivenessChange::kReturned;
   }
   Peer& peer = found->second;
-  const bool was_lost = peer.lost || now - peer.heard > peer.timeout;
+  const bool had_timed_out = peer.timed_out || now - peer.last_heard_at > peer.timeout;
   const bool restarted = peer.incarnation != incarnation;
   peer = Peer{now, incarnation, level, false, peer.timeout};
   if (restarted) {
     return LivenessChange::kRestarted;
   }
-  return was_lost ? LivenessChange::kReturned : LivenessChange::kSame;
+  return had_timed_out ? LivenessChange::kReturned : LivenessChange::kSame;
 }
 
-void LivenessTracker::allow(NodeId peer, Duration silence) {
+void LivenessTracker::extend_timeout(NodeId peer, Duration timeout) {
   if (const auto found = peers_.find(peer); found != peers_.end()) {
-    found->second.timeout = std::max(timeout_, silence);
+    found->second.timeout = std::max(timeout_, timeout);
   }
 }
 
-bool LivenessTracker::alive(NodeId peer, Instant now) const {
+bool LivenessTracker::is_alive(NodeId peer, Instant now) const {
   const auto found = peers_.find(peer);
-  return found != peers_.end() && !found->second.lost &&
-         now - found->second.heard <= found->second.timeout;
+  return found != peers_.end() && !found->second.timed_out &&
+         now - found->second.last_heard_at <= found->second.timeout;
 }
 
 uint8_t LivenessTracker::level_of(NodeId peer) const {
@@ -61,15 +61,15 @@ uint8_t LivenessTracker::level_of(NodeId peer) const {
   return found->second.level;
 }
 
-std::vector<NodeId> LivenessTracker::take_lost(Instant now) {
-  std::vector<NodeId> lost;
+std::vector<NodeId> LivenessTracker::take_timed_out(Instant now) {
+  std::vector<NodeId> timed_out;
   for (auto& [id, peer] : peers_) {
-    if (!peer.lost && now - peer.heard > peer.timeout) {
-      peer.lost = true;
-      lost.push_back(id);
+    if (!peer.timed_out && now - peer.last_heard_at > peer.timeout) {
+      peer.timed_out = true;
+      timed_out.push_back(id);
     }
   }
-  return lost;
+  return timed_out;
 }
 
 namespace {
@@ -81,25 +81,25 @@ constexpr Duration kPeriod = Duration::seconds(3);
 constexpr Duration kNoise = Duration::millis(5);
 constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());
 
-void write_span(Duration span, Writer& writer) {
-  writer.varint(std::min(static_cast<uint64_t>(span.nanos()), kSpanNanosMax));
+void write_duration(Duration duration, Writer& writer) {
+  writer.varint(std::min(static_cast<uint64_t>(duration.nanos()), kSpanNanosMax));
 }
 
-Duration read_span(Reader& reader) {
+Duration read_duration(Reader& reader) {
   return Duration::nanos(static_cast<int64_t>(std::min(reader.varint(), kSpanNanosMax)));
 }
 
 }  // namespace
 
-void RoundTripTimes::write(NodeId peer, const PeerSettings& own, Instant now,
+void RoundTripTimes::write(NodeId peer, const PeerSettings& own_settings, Instant now,
                            std::string& out) const {
-  const auto known = peers_.find(peer);
+  const auto found = peers_.find(peer);
   Writer writer(out);
   writer.u64(static_cast<uint64_t>(now.nanos()));
-  writer.u64(known == peers_.end() ? 0 : known->second.sent);
-  write_span(known == peers_.end() ? Duration() : now - known->second.heard, writer);
-  write_span(own.pause, writer);
-  write_span(own.leader_stickiness, writer);
+  writer.u64(found == peers_.end() ? 0 : found->second.peer_timestamp);
+  write_duration(found == peers_.end() ? Duration() : now - found->second.last_heard_at, writer);
+  write_duration(own_settings.heartbeat_interval, writer);
+  write_duration(own_settings.leader_stickiness, writer);
 }
 
 RoundTripTimes::UpdateResult RoundTripTimes::on_item(NodeId from, std::string_view bytes,
@@ -107,73 +107,75 @@ RoundTripTimes::UpdateResult RoundTripTimes::on_item(NodeId from, std::string_vi
   Reader reader(bytes);
   const uint64_t sent = reader.u64();
   const uint64_t echoed = reader.u64();
-  const Duration held = read_span(reader);
-  const PeerSettings peer_settings{read_span(reader), read_span(reader)};
+  const Duration hold_time = read_duration(reader);
+  const PeerSettings peer_settings{read_duration(reader), read_duration(reader)};
   if (!reader.ok() || (peers_.size() >= limits::kPeersMax && !peers_.contains(from))) {
     return UpdateResult::kMalformed;
   }
   Peer& peer = peers_[from];
-  bool has_changed = peer.peer_settings.pause != peer_settings.pause ||
+  bool has_changed = peer.peer_settings.heartbeat_interval != peer_settings.heartbeat_interval ||
                      peer.peer_settings.leader_stickiness != peer_settings.leader_stickiness;
-  peer.sent = sent;
-  peer.heard = now;
+  peer.peer_timestamp = sent;
+  peer.last_heard_at = now;
   peer.peer_settings = peer_settings;
   // The peer echoes our timestamp and says how long it has held it, which gives a round-trip
   // sample. Ignore implausible samples. After this machine has rebooted, the echoed timestamp may
   // come from its earlier monotonic clock. And if the peer waited a long time before echoing it,
   // the drift between the two clocks outweighs the network delay.
   const uint64_t since = static_cast<uint64_t>(now.nanos()) - echoed;
-  if (echoed != 0 && since < kSpanNanosMax && held < kPeriod &&
-      add_sample(peer, Duration::nanos(static_cast<int64_t>(since)) - held, now)) {
+  if (echoed != 0 && since < kSpanNanosMax && hold_time < kPeriod &&
+      add_sample(peer, Duration::nanos(static_cast<int64_t>(since)) - hold_time, now)) {
     has_changed = true;
-    farthest_ = Duration();
+    max_rtt_ = Duration();
     for (const auto& [id, each] : peers_) {
-      farthest_ = std::max(farthest_, each.followed);
+      max_rtt_ = std::max(max_rtt_, each.effective_rtt);
     }
   }
   return has_changed ? UpdateResult::kChanged : UpdateResult::kNone;
 }
 
 bool RoundTripTimes::add_sample(Peer& peer, Duration sample, Instant now) {
-  if (now - peer.period_began >= kPeriod) {
-    peer.period_began = now;
-    peer.least_before = std::exchange(peer.least, kNoSample);
+  if (now - peer.period_start >= kPeriod) {
+    peer.period_start = now;
+    peer.previous_min_rtt = std::exchange(peer.min_rtt, kNoSample);
   }
-  peer.least = std::min(peer.least, std::max(sample, Duration()));
-  const Duration least = std::min({peer.least, peer.least_before, kFollowedMax});
-  const Duration wanted = least < kNoise ? Duration() : least;
+  peer.min_rtt = std::min(peer.min_rtt, std::max(sample, Duration()));
+  const Duration min_rtt = std::min({peer.min_rtt, peer.previous_min_rtt, kFollowedMax});
+  const Duration target_rtt = min_rtt < kNoise ? Duration() : min_rtt;
   // Hysteresis: ignore changes of up to an eighth.
-  if (std::max(wanted, peer.followed) - std::min(wanted, peer.followed) <= peer.followed / 8) {
+  if (std::max(target_rtt, peer.effective_rtt) - std::min(target_rtt, peer.effective_rtt) <=
+      peer.effective_rtt / 8) {
     return false;
   }
-  peer.followed = wanted;
+  peer.effective_rtt = target_rtt;
   return true;
 }
 
-std::optional<Duration> RoundTripTimes::measured(NodeId peer) const {
-  const auto known = peers_.find(peer);
-  const Duration least =
-      known == peers_.end() ? kNoSample : std::min(known->second.least, known->second.least_before);
-  if (least == kNoSample) {
+std::optional<Duration> RoundTripTimes::measured_rtt(NodeId peer) const {
+  const auto found = peers_.find(peer);
+  const Duration min_rtt = found == peers_.end()
+                               ? kNoSample
+                               : std::min(found->second.min_rtt, found->second.previous_min_rtt);
+  if (min_rtt == kNoSample) {
     return std::nullopt;
   }
-  return least;
+  return min_rtt;
 }
 
-Duration RoundTripTimes::followed(NodeId peer) const {
-  const auto known = peers_.find(peer);
-  if (known == peers_.end()) {
+Duration RoundTripTimes::effective_rtt(NodeId peer) const {
+  const auto found = peers_.find(peer);
+  if (found == peers_.end()) {
     return Duration();
   }
-  return known->second.followed;
+  return found->second.effective_rtt;
 }
 
 std::optional<RoundTripTimes::PeerSettings> RoundTripTimes::peer_settings(NodeId peer) const {
-  const auto known = peers_.find(peer);
-  if (known == peers_.end()) {
+  const auto found = peers_.find(peer);
+  if (found == peers_.end()) {
     return std::nullopt;
   }
-  return known->second.peer_settings;
+  return found->second.peer_settings;
 }
 
 }  // namespace quorate::rpc

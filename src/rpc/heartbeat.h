@@ -42,24 +42,24 @@ class LivenessTracker {
 
   void write_heartbeat(std::string& out) const;
   [[nodiscard]] LivenessChange on_heartbeat(NodeId from, std::string_view bytes, Instant now);
-  // Sets the peer's timeout to `silence`, if that is longer than the default. It is used for a peer
+  // Sets the peer's timeout to `timeout`, if that is longer than the default. It is used for a peer
   // that is far away or sends its heartbeats rarely.
-  void allow(NodeId peer, Duration silence);
-  void forget(NodeId peer) { peers_.erase(peer); }
+  void extend_timeout(NodeId peer, Duration timeout);
+  void remove_peer(NodeId peer) { peers_.erase(peer); }
 
-  [[nodiscard]] bool alive(NodeId peer, Instant now) const;
+  [[nodiscard]] bool is_alive(NodeId peer, Instant now) const;
   // Returns the newest data format (format level) that the peer supports, or 0 if the peer has
   // never reported it. The value is kept even after the peer's heartbeats have timed out.
   [[nodiscard]] uint8_t level_of(NodeId peer) const;
   // Returns the peers whose heartbeats have timed out since the last call, each only once.
-  [[nodiscard]] std::vector<NodeId> take_lost(Instant now);
+  [[nodiscard]] std::vector<NodeId> take_timed_out(Instant now);
 
  private:
   struct Peer {
-    Instant heard;
+    Instant last_heard_at;
     uint64_t incarnation = 0;
     uint8_t level = 0;
-    bool lost = false;
+    bool timed_out = false;
     Duration timeout;
   };
 
@@ -74,11 +74,11 @@ class LivenessTracker {
 //
 //   kTiming item = sent u64, echoed u64, held varint, pause varint, loyalty varint
 //
-// Node A sends its current time as `sent`. In its next item, node B returns that time as `echoed`,
-// and sets `held` to the time since A's item arrived. The round trip is `now - echoed - held` on
-// A's clock, so the clocks need not be synchronized. The minimum of the last few seconds is used,
-// so that a busy or suspended peer does not look distant. For `pause` and `leader_stickiness`, see
-// PeerSettings.
+// Node A sends its current time as `peer_timestamp`. In its next item, node B returns that time as
+// `echoed`, and sets `held` to the time since A's item arrived. The round trip is `now - echoed -
+// held` on A's clock, so the clocks need not be synchronized. The minimum of the last few seconds
+// is used, so that a busy or suspended peer does not look distant. For `heartbeat_interval` and
+// `leader_stickiness`, see PeerSettings.
 //
 // The class does no I/O and reads no clock: the caller passes the time.
 
@@ -90,36 +90,36 @@ class RoundTripTimes {
 
   // Settings that a node reports to its peers.
   struct PeerSettings {
-    Duration pause;              // its heartbeat interval for this peer
-    Duration leader_stickiness;  // how long it refuses votes after hearing from a leader
+    Duration heartbeat_interval;  // its heartbeat interval for this peer
+    Duration leader_stickiness;   // how long it refuses votes after hearing from a leader
   };
   enum class UpdateResult : uint8_t { kNone, kChanged, kMalformed };
 
-  void write(NodeId peer, const PeerSettings& own, Instant now, std::string& out) const;
-  // Returns kChanged if followed() or peer_settings() of the peer has changed.
+  void write(NodeId peer, const PeerSettings& own_settings, Instant now, std::string& out) const;
+  // Returns kChanged if effective_rtt() or peer_settings() of the peer has changed.
   [[nodiscard]] UpdateResult on_item(NodeId peer, std::string_view bytes, Instant now);
-  void forget(NodeId peer) { peers_.erase(peer); }
+  void remove_peer(NodeId peer) { peers_.erase(peer); }
 
   // Returns the minimum recent round-trip time to the peer, or nothing if none has been measured.
-  [[nodiscard]] std::optional<Duration> measured(NodeId peer) const;
+  [[nodiscard]] std::optional<Duration> measured_rtt(NodeId peer) const;
   // Returns the round-trip time from which the peer's timeouts are computed. The value tracks
-  // measured(), but ignores small changes and is capped at kFollowedMax. Round trips below 5 ms, as
-  // within a data center, count as zero.
-  [[nodiscard]] Duration followed(NodeId peer) const;
-  [[nodiscard]] Duration farthest() const { return farthest_; }
+  // measured_rtt(), but ignores small changes and is capped at kFollowedMax. Round trips below 5
+  // ms, as within a data center, count as zero.
+  [[nodiscard]] Duration effective_rtt(NodeId peer) const;
+  [[nodiscard]] Duration max_rtt() const { return max_rtt_; }
   [[nodiscard]] std::optional<PeerSettings> peer_settings(NodeId peer) const;
 
  private:
   static constexpr Duration kNoSample = Duration::nanos(INT64_MAX);
 
   struct Peer {
-    uint64_t sent = 0;  // the peer's newest timestamp, on its own clock
-    Instant heard;
+    uint64_t peer_timestamp = 0;  // the peer's newest timestamp, on its own clock
+    Instant last_heard_at;
     PeerSettings peer_settings;
-    Duration least = kNoSample;  // the smallest sample since `period_began`
-    Duration least_before = kNoSample;
-    Instant period_began;
-    Duration followed;
+    Duration min_rtt = kNoSample;  // the smallest sample since `period_start`
+    Duration previous_min_rtt = kNoSample;
+    Instant period_start;
+    Duration effective_rtt;
   };
 
   // Records one round-trip measurement. Returns true if `peer.followed`, the round-trip time from
@@ -127,7 +127,7 @@ class RoundTripTimes {
   [[nodiscard]] static bool add_sample(Peer& peer, Duration sample, Instant now);
 
   std::map<NodeId, Peer> peers_;
-  Duration farthest_;
+  Duration max_rtt_;
 };
 
 }  // namespace quorate::rpc

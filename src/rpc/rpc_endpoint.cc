@@ -19,30 +19,30 @@ constexpr size_t kCallHeaderBytes = 9;  // the call id (8 bytes) and the status 
 
 }  // namespace
 
-RpcEndpoint::ResponseHandle::ResponseHandle(RpcEndpoint* calls, NodeId peer, uint64_t id)
-    : calls_(calls), calls_alive_(calls->lifetime_.observe()), peer_(peer), id_(id) {}
+RpcEndpoint::ResponseHandle::ResponseHandle(RpcEndpoint* endpoint, NodeId peer, uint64_t id)
+    : endpoint_(endpoint), endpoint_alive_(endpoint->lifetime_.observe()), peer_(peer), id_(id) {}
 
 RpcEndpoint::ResponseHandle& RpcEndpoint::ResponseHandle::operator=(
     ResponseHandle&& other) noexcept {
-  std::swap(calls_, other.calls_);
-  std::swap(calls_alive_, other.calls_alive_);
+  std::swap(endpoint_, other.endpoint_);
+  std::swap(endpoint_alive_, other.endpoint_alive_);
   std::swap(peer_, other.peer_);
   std::swap(id_, other.id_);
   return *this;
 }
 
 RpcEndpoint::ResponseHandle::~ResponseHandle() {
-  if (calls_ != nullptr) {
+  if (endpoint_ != nullptr) {
     send(Status(Code::kUnknownOutcome, "the request was dropped by the node that served it"), {});
   }
 }
 
 void RpcEndpoint::ResponseHandle::send(const Status& status, std::string_view body) {
-  ASSERT(calls_ != nullptr, "the response to this request was already sent");
-  RpcEndpoint* const calls = std::exchange(calls_, nullptr);
-  if (calls_alive_) {
-    calls->answered(peer_);
-    calls->write_answer(peer_, id_, status, body);
+  ASSERT(endpoint_ != nullptr, "the response to this request was already sent");
+  RpcEndpoint* const endpoint = std::exchange(endpoint_, nullptr);
+  if (endpoint_alive_) {
+    endpoint->on_request_answered(peer_);
+    endpoint->write_answer(peer_, id_, status, body);
   }
 }
 
@@ -77,20 +77,20 @@ void RpcEndpoint::call(NodeId peer, std::string_view request, Duration timeout, 
     writer.raw(request);
   });
   const env::TimerId timer = timer_.start(clock_.now() + timeout, [this, key] {
-    ++counters_.unknown;
-    end(key, Status(Code::kUnknownOutcome, "no response in time"), {});
+    ++counters_.unknown_outcomes;
+    complete_call(key, Status(Code::kUnknownOutcome, "no response in time"), {});
   });
   pending_.emplace(key, PendingCall{frame, timer, std::move(done)});
   // If the request filled its frame, add() has already tried to send the frame. If sending failed,
   // on_drop() missed this call, which was not yet in pending_. So fail the call here.
   if (dropped_peer_ == peer && dropped_frame_ == frame) {
-    end_unsent(peer, frame);
+    fail_unsent(peer, frame);
   }
 }
 
 void RpcEndpoint::refuse(Done done, Code code, std::string message) {
   ++counters_.refused;
-  end_later(std::move(done), Status(code, std::move(message)));
+  fail_async(std::move(done), Status(code, std::move(message)));
 }
 
 void RpcEndpoint::on_request(NodeId from, std::string_view bytes) {
@@ -100,19 +100,19 @@ void RpcEndpoint::on_request(NodeId from, std::string_view bytes) {
     ++counters_.malformed;
     return;
   }
-  if (!served_of(from).try_mark(id)) {
-    ++counters_.doubled;
+  if (!deduplicator_of(from).try_mark(id)) {
+    ++counters_.duplicates;
     return;
   }
-  size_t& serving = serving_[from];
-  if (serving >= limits::kServedCallsMax || !handler_) {
+  size_t& open_requests = open_requests_[from];
+  if (open_requests >= limits::kServedCallsMax || !handler_) {
     ++counters_.refused;
     write_answer(
         from, id,
         Status(Code::kResourceExhausted, "the other node has too many requests in progress"), {});
     return;
   }
-  ++serving;
+  ++open_requests;
   ++counters_.served;
   handler_(from, in.rest(), ResponseHandle(this, from, id));
 }
@@ -121,15 +121,15 @@ void RpcEndpoint::on_request(NodeId from, std::string_view bytes) {
 // necessary. A full map is simply cleared, because most of its records then belong to peers that
 // are gone. The records of connected peers are lost too, but that only matters if the network
 // duplicates a frame at that very instant.
-RequestDeduplicator& RpcEndpoint::served_of(NodeId peer) {
-  if (served_.size() >= limits::kPeersMax && !served_.contains(peer)) {
-    served_.clear();
+RequestDeduplicator& RpcEndpoint::deduplicator_of(NodeId peer) {
+  if (deduplicators_.size() >= limits::kPeersMax && !deduplicators_.contains(peer)) {
+    deduplicators_.clear();
   }
-  std::unique_ptr<RequestDeduplicator>& served = served_[peer];
-  if (served == nullptr) {
-    served = std::make_unique<RequestDeduplicator>();
+  std::unique_ptr<RequestDeduplicator>& deduplicator = deduplicators_[peer];
+  if (deduplicator == nullptr) {
+    deduplicator = std::make_unique<RequestDeduplicator>();
   }
-  return *served;
+  return *deduplicator;
 }
 
 void RpcEndpoint::on_answer(NodeId from, std::string_view bytes) {
@@ -142,40 +142,41 @@ void RpcEndpoint::on_answer(NodeId from, std::string_view bytes) {
   }
   const CallId key{from, id};
   if (!pending_.contains(key)) {
-    ++counters_.orphans;
+    ++counters_.orphan_responses;
     return;
   }
   ++counters_.answered;
   const std::string_view body = in.rest();
   if (*code == Code::kOk) {
-    end(key, Status(), body);
+    complete_call(key, Status(), body);
   } else {
-    end(key, Status(*code, std::string(body)), {});
+    complete_call(key, Status(*code, std::string(body)), {});
   }
 }
 
 void RpcEndpoint::on_link_up(NodeId peer) {
-  const auto served = served_.find(peer);
-  if (served != served_.end()) {
-    served->second->begin_link();
+  const auto deduplicator = deduplicators_.find(peer);
+  if (deduplicator != deduplicators_.end()) {
+    deduplicator->second->begin_link();
   }
 }
 
 void RpcEndpoint::on_link_down(NodeId peer) {
-  const uint64_t open = outbox_.open_frame(peer);
+  const uint64_t open_frame = outbox_.open_frame_number(peer);
   std::vector<CallId> lost;
   for (auto next = pending_.lower_bound(CallId{peer, 0});
        next != pending_.end() && next->first.peer == peer; ++next) {
     // A request in the frame that is still being filled has not been sent, so it is not lost. The
     // next flush either sends it or fails it.
-    if (next->second.frame < open) {
+    if (next->second.frame < open_frame) {
       lost.push_back(next->first);
     }
   }
-  counters_.unknown += lost.size();
+  counters_.unknown_outcomes += lost.size();
   const ObjectLifetime::AliveToken alive = lifetime_.observe();
   for (const CallId& key : lost) {
-    end(key,
+    complete_call(
+        key,
         Status(MUTANT(lost_call_is_called_failed) ? Code::kUnavailable : Code::kUnknownOutcome,
                "the link broke before a response arrived"),
         {});
@@ -189,12 +190,12 @@ void RpcEndpoint::on_link_down(NodeId peer) {
 void RpcEndpoint::on_drop(NodeId peer, uint64_t frame) {
   dropped_peer_ = peer;
   dropped_frame_ = frame;
-  end_unsent(peer, frame);
+  fail_unsent(peer, frame);
 }
 
 // Fails the calls whose requests were in `frame`, which could not be sent. These are the most
 // recent calls to `peer`, so the loop walks backwards through the peer's pending calls.
-void RpcEndpoint::end_unsent(NodeId peer, uint64_t frame) {
+void RpcEndpoint::fail_unsent(NodeId peer, uint64_t frame) {
   std::vector<Done> unsent;
   auto last = pending_.upper_bound(CallId{peer, UINT64_MAX});
   while (last != pending_.begin()) {
@@ -207,18 +208,18 @@ void RpcEndpoint::end_unsent(NodeId peer, uint64_t frame) {
     last = pending_.erase(current);
   }
   for (auto done = unsent.rbegin(); done != unsent.rend(); ++done) {
-    end_later(std::move(*done), Status(Code::kUnavailable, "no link to the node"));
+    fail_async(std::move(*done), Status(Code::kUnavailable, "no link to the node"));
   }
 }
 
 // Fails a call later, from the event loop. A failure to send is detected inside flush() or call(),
 // and running `done` there could re-enter these functions.
-void RpcEndpoint::end_later(Done done, Status status) {
+void RpcEndpoint::fail_async(Done done, Status status) {
   timer_.defer(lifetime_.guard(
       [done = std::move(done), status = std::move(status)]() mutable { done(status, {}); }));
 }
 
-void RpcEndpoint::end(const CallId& key, const Status& status, std::string_view answer) {
+void RpcEndpoint::complete_call(const CallId& key, const Status& status, std::string_view answer) {
   const auto found = pending_.find(key);
   if (found == pending_.end()) {
     return;
@@ -244,11 +245,11 @@ void RpcEndpoint::write_answer(NodeId peer, uint64_t id, const Status& status,
   });
 }
 
-void RpcEndpoint::answered(NodeId peer) {
-  const auto serving = serving_.find(peer);
-  ASSERT(serving != serving_.end() && serving->second > 0);
-  if (--serving->second == 0) {
-    serving_.erase(serving);
+void RpcEndpoint::on_request_answered(NodeId peer) {
+  const auto open_requests = open_requests_.find(peer);
+  ASSERT(open_requests != open_requests_.end() && open_requests->second > 0);
+  if (--open_requests->second == 0) {
+    open_requests_.erase(open_requests);
   }
 }
 

@@ -49,17 +49,17 @@ class RequestDeduplicator {
   static constexpr uint64_t kWindow = 65'536;
 
   // Called when the peer has reconnected. It may have restarted, so its next id may be anything.
-  void begin_link() { begins_ = true; }
+  void begin_link() { is_new_link_ = true; }
 
   // Marks the id as served. Returns false if it is a duplicate or too old.
   [[nodiscard]] bool try_mark(uint64_t id) {
-    const bool begins = std::exchange(begins_, false);
-    const bool ahead = static_cast<int64_t>(id - newest_) > 0;
-    const bool remembered = !ahead && newest_ - id < kWindow;
-    if (!ahead && !remembered && !begins) {
+    const bool is_new_link = std::exchange(is_new_link_, false);
+    const bool is_newer = static_cast<int64_t>(id - newest_) > 0;
+    const bool is_in_window = !is_newer && newest_ - id < kWindow;
+    if (!is_newer && !is_in_window && !is_new_link) {
       return false;
     }
-    if (!remembered) {
+    if (!is_in_window) {
       advance(id);
     }
     if (seen_[id % kWindow]) {
@@ -81,7 +81,7 @@ class RequestDeduplicator {
     newest_ = id;
   }
 
-  bool begins_ = true;
+  bool is_new_link_ = true;
   uint64_t newest_ = 0;
   std::bitset<kWindow> seen_;
 };
@@ -101,15 +101,15 @@ class RpcEndpoint {
     ~ResponseHandle();
     void operator()(std::string_view body) { send(Status(), body); }
     void fail(const Status& status) { send(status, {}); }
-    [[nodiscard]] explicit operator bool() const { return calls_ != nullptr; }
+    [[nodiscard]] explicit operator bool() const { return endpoint_ != nullptr; }
 
    private:
     friend class RpcEndpoint;
-    ResponseHandle(RpcEndpoint* calls, NodeId peer, uint64_t id);
+    ResponseHandle(RpcEndpoint* endpoint, NodeId peer, uint64_t id);
     void send(const Status& status, std::string_view body);
 
-    RpcEndpoint* calls_ = nullptr;
-    ObjectLifetime::AliveToken calls_alive_;
+    RpcEndpoint* endpoint_ = nullptr;
+    ObjectLifetime::AliveToken endpoint_alive_;
     NodeId peer_;
     uint64_t id_ = 0;
   };
@@ -119,11 +119,11 @@ class RpcEndpoint {
   struct Counters {
     uint64_t calls = 0;
     uint64_t answered = 0;
-    uint64_t unknown = 0;
+    uint64_t unknown_outcomes = 0;
     uint64_t refused = 0;  // outgoing or incoming calls rejected by a limit
     uint64_t served = 0;
-    uint64_t doubled = 0;  // duplicate requests, which were ignored
-    uint64_t orphans = 0;  // responses without a pending call
+    uint64_t duplicates = 0;        // duplicate requests, which were ignored
+    uint64_t orphan_responses = 0;  // responses without a pending call
     uint64_t malformed = 0;
   };
 
@@ -145,11 +145,11 @@ class RpcEndpoint {
   void on_link_up(NodeId peer);
   void on_link_down(NodeId peer);
   // Drops the deduplication state of a peer that was removed from the cluster.
-  void forget(NodeId peer) { served_.erase(peer); }
+  void remove_peer(NodeId peer) { deduplicators_.erase(peer); }
 
   [[nodiscard]] size_t pending() const { return pending_.size(); }
   // The number of peers with deduplication state.
-  [[nodiscard]] size_t callers() const { return served_.size(); }
+  [[nodiscard]] size_t tracked_peer_count() const { return deduplicators_.size(); }
   [[nodiscard]] const Counters& counters() const { return counters_; }
 
  private:
@@ -166,14 +166,14 @@ class RpcEndpoint {
     Done done;
   };
 
-  [[nodiscard]] RequestDeduplicator& served_of(NodeId peer);
+  [[nodiscard]] RequestDeduplicator& deduplicator_of(NodeId peer);
   void refuse(Done done, Code code, std::string message);
   void on_drop(NodeId peer, uint64_t frame);
-  void end_unsent(NodeId peer, uint64_t frame);
-  void end_later(Done done, Status status);
-  void end(const CallId& key, const Status& status, std::string_view answer);
+  void fail_unsent(NodeId peer, uint64_t frame);
+  void fail_async(Done done, Status status);
+  void complete_call(const CallId& key, const Status& status, std::string_view answer);
   void write_answer(NodeId peer, uint64_t id, const Status& status, std::string_view body);
-  void answered(NodeId peer);
+  void on_request_answered(NodeId peer);
 
   env::Timer& timer_;
   const env::Clock& clock_;
@@ -183,8 +183,9 @@ class RpcEndpoint {
   std::map<CallId, PendingCall> pending_;
   NodeId dropped_peer_;  // the peer and number of the last frame that the outbox could not send
   uint64_t dropped_frame_ = 0;
-  std::map<NodeId, size_t> serving_;                               // unanswered requests per peer
-  std::map<NodeId, std::unique_ptr<RequestDeduplicator>> served_;  // at most limits::kPeersMax
+  std::map<NodeId, size_t> open_requests_;  // unanswered requests per peer
+  std::map<NodeId, std::unique_ptr<RequestDeduplicator>>
+      deduplicators_;  // at most limits::kPeersMax
   Counters counters_;
   ObjectLifetime lifetime_;
 };

@@ -99,7 +99,7 @@ class RpcEndpointTest : public ::testing::Test {
     caller_.calls.call(NodeId(2), request, timeout,
                        [this](const Status& status, std::string_view body) {
                          results_.push_back(status.ok() ? "ok " + std::string(body)
-                                                        : std::string(row_of(status.code()).name));
+                                                        : std::string(info_of(status.code()).name));
                        });
   }
 
@@ -207,7 +207,7 @@ TEST_F(RpcEndpointTest, a_call_times_out_as_unknown_outcome_and_its_late_respons
   answers_[0]("late");
   deliver_answers();
   EXPECT_EQ(results_.size(), 1u);
-  EXPECT_EQ(caller_.calls.counters().orphans, 1u);
+  EXPECT_EQ(caller_.calls.counters().orphan_responses, 1u);
 }
 
 TEST_F(RpcEndpointTest, a_request_that_its_server_drops_ends_as_unknown) {
@@ -224,7 +224,7 @@ TEST_F(RpcEndpointTest, a_response_from_the_wrong_node_is_ignored) {
   answers_[0]("A");
   deliver(server_, caller_, NodeId(3));
   EXPECT_TRUE(results_.empty());
-  EXPECT_EQ(caller_.calls.counters().orphans, 1u);
+  EXPECT_EQ(caller_.calls.counters().orphan_responses, 1u);
 }
 
 TEST_F(RpcEndpointTest, a_restarted_process_ignores_responses_to_its_predecessor) {
@@ -236,7 +236,7 @@ TEST_F(RpcEndpointTest, a_restarted_process_ignores_responses_to_its_predecessor
                    [](const Status&, std::string_view) { FAIL(); });
   answers_[0]("A");
   deliver(server_, later, NodeId(2));
-  EXPECT_EQ(later.calls.counters().orphans, 1u);
+  EXPECT_EQ(later.calls.counters().orphan_responses, 1u);
 }
 
 TEST_F(RpcEndpointTest, too_many_open_calls_are_refused) {
@@ -308,7 +308,7 @@ TEST_F(RpcEndpointTest, a_request_that_the_network_doubles_is_served_once) {
   server_.calls.on_request(NodeId(1), item);
   server_.calls.on_request(NodeId(1), item);
   EXPECT_EQ(requests_.size(), 1u);
-  EXPECT_EQ(server_.calls.counters().doubled, 1u);
+  EXPECT_EQ(server_.calls.counters().duplicates, 1u);
 }
 
 TEST(request_deduplication, call_ids_are_accepted_once_in_any_order_and_reset_for_a_new_process) {
@@ -351,7 +351,7 @@ TEST_F(RpcEndpointTest, a_restarted_peer_is_served_whatever_its_first_call_id_is
     server_.calls.on_request(NodeId(1), request_of(before - behind));
     served += 3;
     EXPECT_EQ(requests_.size(), served) << behind;
-    server_.calls.forget(NodeId(1));
+    server_.calls.remove_peer(NodeId(1));
   }
 }
 
@@ -367,7 +367,7 @@ TEST_F(RpcEndpointTest, the_number_of_remembered_callers_is_bounded) {
   server_.calls.set_handler([](NodeId, std::string_view, const RpcEndpoint::ResponseHandle&) {});
   for (uint32_t node = 1; node <= 3 * limits::kPeersMax; ++node) {
     server_.calls.on_request(NodeId(node), request_of(1));
-    ASSERT_LE(server_.calls.callers(), limits::kPeersMax);
+    ASSERT_LE(server_.calls.tracked_peer_count(), limits::kPeersMax);
   }
 }
 

@@ -24,47 +24,47 @@
 
 namespace quorate::server {
 
-void CatchUpTracker::doubt(const std::vector<GroupId>& groups, Instant due) {
+void CatchUpTracker::start_checks(const std::vector<GroupId>& groups, Instant due) {
   for (const GroupId group : groups) {
-    LagCheck& doubt = doubts_.try_emplace(group, LagCheck{due}).first->second;
-    doubt.due = std::min(doubt.due, due);
+    LagCheck& check = lag_checks_.try_emplace(group, LagCheck{due}).first->second;
+    check.due = std::min(check.due, due);
   }
 }
 
-size_t CatchUpTracker::behind(Instant now) {
+size_t CatchUpTracker::count_lagging(Instant now) {
   // Stop tracking a replica once it is gone, has applied the log index that its leader reported, or
   // is a learner. A learner may lag without harm, because it is not part of any quorum.
-  std::erase_if(doubts_, [this](const auto& each) {
-    const auto& [id, doubt] = each;
-    const node::Group* const here = std::as_const(node_).group(id);
-    return here == nullptr || meta::contains(here->raft().config().learners, node_.id()) ||
-           (doubt.target.has_value() && here->applied() >= *doubt.target);
+  std::erase_if(lag_checks_, [this](const auto& each) {
+    const auto& [id, check] = each;
+    const node::Group* const group = std::as_const(node_).group(id);
+    return group == nullptr || meta::contains(group->raft().config().learners, node_.id()) ||
+           (check.target.has_value() && group->applied() >= *check.target);
   });
   size_t count = 0;
-  for (auto& [id, doubt] : doubts_) {
-    if (!std::exchange(doubt.is_asked, true)) {
-      ask(id);
+  for (auto& [id, check] : lag_checks_) {
+    if (!std::exchange(check.is_index_requested, true)) {
+      request_read_index(id);
     }
-    if (doubt.due <= now) {
+    if (check.due <= now) {
       ++count;
     }
   }
   return count;
 }
 
-void CatchUpTracker::ask(GroupId group) {
-  const std::string nothing = state::encode_ready_query({});
+void CatchUpTracker::request_read_index(GroupId group) {
+  const std::string ready_query = state::encode_ready_query({});
   node_.query({.group = group,
                .service = group.none() ? state::ServiceId::kMeta : all_services().front().id,
                .mode = {},
-               .body = nothing,
+               .body = ready_query,
                .timeout = Duration::seconds(2)},
               lifetime_.guard([this, group](const Status& status, std::string_view,
                                             const state::AnswerOrigin& origin) {
-                if (doubts_.contains(group)) {
-                  LagCheck& doubt = doubts_.at(group);
-                  doubt.is_asked = status.ok();
-                  doubt.target = status.ok() ? std::optional(origin.index) : std::nullopt;
+                if (lag_checks_.contains(group)) {
+                  LagCheck& check = lag_checks_.at(group);
+                  check.is_index_requested = status.ok();
+                  check.target = status.ok() ? std::optional(origin.index) : std::nullopt;
                 }
               }));
 }
@@ -94,7 +94,7 @@ constexpr Duration kJoinGrace = Duration::seconds(10);
 constexpr char kNoResponse[] = "it does not respond";
 
 std::string request_timeout_reason(const node::Node& node, Instant now) {
-  const std::optional<node::LastTimedOutRequest> last = node.request_timeout();
+  const std::optional<node::LastTimedOutRequest> last = node.last_timed_out_request();
   if (!last.has_value() || now - last->at > kUnreadyAfterTimeout) {
     return {};
   }
@@ -126,19 +126,19 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
 // Fills `status` from the local replica of the group. A replica that is not a voter may know no
 // leader even though the group has one. In that case `status` keeps the leader, term and members
 // that the caller took from the cluster map.
-void add_replica(const node::Group& group, NodeId self, http::GroupStatus& status) {
+void fill_from_replica(const node::Group& group, NodeId self, http::GroupStatus& status) {
   const node::GroupView view = group.view();
-  const auto names_self = [self](const std::vector<NodeId>& nodes) {
+  const auto contains_self = [self](const std::vector<NodeId>& nodes) {
     return std::find(nodes.begin(), nodes.end(), self) != nodes.end();
   };
-  if (names_self(view.config.voters) || !view.leader.none()) {
+  if (contains_self(view.config.voters) || !view.leader.none()) {
     status.leader = view.leader;
     status.term = view.term;
     status.voters = view.config.voters;
     status.learners = view.config.learners;
   }
   status.role = role_name(view.role);
-  if (names_self(view.config.learners)) {
+  if (contains_self(view.config.learners)) {
     status.role = "learner";
   }
   status.commit = view.commit;
@@ -148,7 +148,7 @@ void add_replica(const node::Group& group, NodeId self, http::GroupStatus& statu
   status.pending = view.pending;
   status.memory_bytes = view.machine_bytes;
   status.digest = view.digest;
-  status.damaged = view.holes;
+  status.damaged = view.has_holes;
   for (const raft::PeerView& peer : view.peers) {
     if (peer.node != self) {
       status.peers.push_back(peer_status(peer, view.last));
@@ -180,7 +180,7 @@ std::set<NodeId> find_badly_connected(const node::Node& node) {
   return found;
 }
 
-Result<http::PlannedMoveCounts> changed_of(const meta::Answer& answer) {
+Result<http::PlannedMoveCounts> planned_moves_of(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   http::PlannedMoveCounts changed;
   if (const auto* added = std::get_if<meta::AddNodeResult>(&*answer)) {
@@ -200,48 +200,48 @@ Result<http::PlannedMoveCounts> changed_of(const meta::Answer& answer) {
 
 NodeAdmin::NodeAdmin(const Dependencies& deps)
     : deps_(deps),
-      begun_(deps.clock.now()),
-      certificate_end_(end_of_certificate(deps.config.tls_certificate)),
+      started_at_(deps.clock.now()),
+      certificate_expiry_(certificate_expiry(deps.config.tls_certificate)),
       catch_up_(deps.node) {}
 
-void NodeAdmin::note_certificate() {
-  certificate_end_ = end_of_certificate(deps_.config.tls_certificate);
+void NodeAdmin::reload_certificate_expiry() {
+  certificate_expiry_ = certificate_expiry(deps_.config.tls_certificate);
 }
 
 // The time of the backup is only kept in memory, so a restart loses it. The alert for old backups
 // therefore takes the maximum of this metric over the last days.
-void NodeAdmin::note_backup() {
+void NodeAdmin::record_backup() {
   set_gauge(deps_.metrics, "quorate_backup_completed_seconds",
             "When the last backup through this node was completed, in seconds since 1970.",
             static_cast<uint64_t>(deps_.clock.wall().millis() / 1'000));
 }
 
-std::string NodeAdmin::identity() const {
-  const meta::ClusterMap* const known = map();
+std::string NodeAdmin::cluster_id() const {
+  const meta::ClusterMap* const cluster_map = map();
   char text[17] = {};
-  if (known != nullptr) {
-    std::snprintf(text, sizeof(text), "%016" PRIx64, known->settings.identity);
+  if (cluster_map != nullptr) {
+    std::snprintf(text, sizeof(text), "%016" PRIx64, cluster_map->settings.identity);
   }
   return text;
 }
 
 NodeId NodeAdmin::leader_of(GroupId group) const {
-  const node::Group* here = deps_.node.group(group);
-  if (here != nullptr) {
-    return here->raft().leader();
+  const node::Group* local_group = deps_.node.group(group);
+  if (local_group != nullptr) {
+    return local_group->raft().leader();
   }
-  const meta::ClusterMap* known = map();
-  const meta::Group* entry = known == nullptr ? nullptr : known->group(group);
+  const meta::ClusterMap* cluster_map = map();
+  const meta::Group* entry = cluster_map == nullptr ? nullptr : cluster_map->group(group);
   if (entry == nullptr) {
     return NodeId();
   }
   return entry->reported.leader;
 }
 
-std::string NodeAdmin::leader_http(GroupId group) {
+std::string NodeAdmin::leader_http_address(GroupId group) {
   const NodeId leader = leader_of(group);
-  const meta::ClusterMap* known = map();
-  const meta::Node* node = known == nullptr ? nullptr : known->node(leader);
+  const meta::ClusterMap* cluster_map = map();
+  const meta::Node* node = cluster_map == nullptr ? nullptr : cluster_map->node(leader);
   if (node == nullptr) {
     return "";
   }
@@ -249,8 +249,8 @@ std::string NodeAdmin::leader_http(GroupId group) {
 }
 
 void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
-  const meta::ClusterMap* known = map();
-  if (known == nullptr) {  // not bootstrapped yet: list the configured nodes
+  const meta::ClusterMap* cluster_map = map();
+  if (cluster_map == nullptr) {  // not bootstrapped yet: list the configured nodes
     for (const ClusterNode& node : deps_.config.cluster_nodes) {
       http::NodeStatus row;
       row.id = NodeId(node.id);
@@ -260,7 +260,7 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
       status.nodes.push_back(row);
     }
   } else {
-    for (const meta::Node& node : known->nodes) {
+    for (const meta::Node& node : cluster_map->nodes) {
       http::NodeStatus row;
       row.id = node.id;
       row.state = std::string(meta::name_of(node.state));
@@ -275,10 +275,11 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
     }
   }
   for (http::NodeStatus& node : status.nodes) {
-    node.round_trip = deps_.node.peers().distances().measured(node.id);
+    node.round_trip = deps_.node.peers().round_trip_times().measured_rtt(node.id);
     node.alive = node.id == deps_.node.id() || deps_.node.peers().is_alive(node.id);
     if (node.alive) {
-      const NodeSample* const node_sample = view_ == nullptr ? nullptr : view_->of(node.id);
+      const NodeSample* const node_sample =
+          view_ == nullptr ? nullptr : view_->latest_sample(node.id);
       if (node.id == status.node) {
         node.version = status.version;
       } else if (node_sample != nullptr) {
@@ -286,16 +287,16 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
       } else {
         node.version = "";
       }
-      node.level = deps_.node.peers().level_of(node.id);
+      node.format_level = deps_.node.peers().level_of(node.id);
     }
     for (const http::GroupStatus& group : status.groups) {
-      const auto holds = [&node](const std::vector<NodeId>& members) {
+      const auto contains_node = [&node](const std::vector<NodeId>& members) {
         return std::find(members.begin(), members.end(), node.id) != members.end();
       };
       if (group.leader == node.id) {
         ++node.leaders;
       }
-      if (holds(group.voters) || holds(group.learners)) {
+      if (contains_node(group.voters) || contains_node(group.learners)) {
         ++node.replicas;
       }
     }
@@ -303,11 +304,11 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
 }
 
 void NodeAdmin::list_groups(http::ClusterStatus& status) const {
-  const meta::ClusterMap* known = map();
+  const meta::ClusterMap* cluster_map = map();
   for (uint32_t id = 0; id <= deps_.node.groups(); ++id) {
     http::GroupStatus row;
     row.id = GroupId(id);
-    if (const meta::Group* entry = known == nullptr ? nullptr : known->group(row.id)) {
+    if (const meta::Group* entry = cluster_map == nullptr ? nullptr : cluster_map->group(row.id)) {
       row.slot_begin = entry->slot_begin;
       row.slot_end = entry->slot_end;
       row.leader = entry->reported.leader;
@@ -315,15 +316,15 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
       row.voters = entry->reported.members.voters;
       row.learners = entry->reported.members.learners;
     }
-    if (const node::Group* here = deps_.node.group(row.id)) {
-      add_replica(*here, deps_.node.id(), row);
+    if (const node::Group* group = deps_.node.group(row.id)) {
+      fill_from_replica(*group, deps_.node.id(), row);
     }
     // An idle group sends no Raft heartbeats, so it does not notice that its leader or its majority
     // has failed. Use the heartbeats between nodes instead, and show no leader in those cases.
-    const auto answers = [this](NodeId node) { return deps_.node.peers().is_alive(node); };
+    const auto is_alive = [this](NodeId node) { return deps_.node.peers().is_alive(node); };
     const auto alive =
-        static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), answers));
-    if (!row.leader.none() && (!answers(row.leader) || 2 * alive <= row.voters.size())) {
+        static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), is_alive));
+    if (!row.leader.none() && (!is_alive(row.leader) || 2 * alive <= row.voters.size())) {
       row.leader = NodeId();
     }
     status.groups.push_back(std::move(row));
@@ -339,11 +340,11 @@ void NodeAdmin::update_leader_uptimes(http::ClusterStatus& status) {
     if (group.leader.none()) {
       continue;
     }
-    Leadership& known = leaderships_[group.id];
-    if (known.leader != group.leader || known.term != group.term) {
-      known = {group.leader, group.term, now};
+    Leadership& leadership = leaderships_[group.id];
+    if (leadership.leader != group.leader || leadership.term != group.term) {
+      leadership = {group.leader, group.term, now};
     }
-    group.leader_uptime = now - known.since;
+    group.leader_uptime = now - leadership.since;
   }
 }
 
@@ -353,68 +354,68 @@ http::ClusterStatus NodeAdmin::status() {
   http::ClusterStatus status;
   status.node = deps_.node.id();
   status.version = kVersion;
-  status.identity = identity();
+  status.identity = cluster_id();
   status.cluster_id = deps_.node.identity().cluster_id;
-  const meta::ClusterMap* known = map();
-  status.has_map = known != nullptr;
-  status.generation = known == nullptr ? 0 : known->generation;
+  const meta::ClusterMap* cluster_map = map();
+  status.has_map = cluster_map != nullptr;
+  status.generation = cluster_map == nullptr ? 0 : cluster_map->generation;
   status.partitions = deps_.node.identity().partitions;
   status.replication =
-      known == nullptr ? deps_.config.cluster_replication : known->settings.replication;
+      cluster_map == nullptr ? deps_.config.cluster_replication : cluster_map->settings.replication;
   status.meta_leader = leader_of(meta::kMetaGroup);
-  status.uptime = deps_.clock.now() - begun_;
-  status.ready = ready(status.ready_why);
-  status.start_damages = deps_.node.counters().start_damages;
-  status.active_level = deps_.node.active_level();
+  status.uptime = deps_.clock.now() - started_at_;
+  status.ready = ready(status.not_ready_reason);
+  status.damaged_regions_at_startup = deps_.node.counters().startup_corruptions;
+  status.active_format_level = deps_.node.active_level();
   list_groups(status);
   update_leader_uptimes(status);
   list_nodes(status);
-  judge_nodes(status);
-  if (known != nullptr) {
-    status.leader_zones = known->settings.leader_zones;
-    add_warnings(*known, status);
+  fill_node_readiness(status);
+  if (cluster_map != nullptr) {
+    status.leader_zones = cluster_map->settings.leader_zones;
+    add_warnings(*cluster_map, status);
   }
   add_overload_warnings(status);
   deps_.backups.add_warnings(status.warnings);
   return status;
 }
 
-void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) {
+void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus&)> done) {
   struct StatusConfirmation {
     http::ClusterStatus status;
     UniqueFunction<void(const http::ClusterStatus&)> done;
     std::set<NodeId> badly_connected;
-    size_t awaited = 1;
+    size_t pending = 1;
 
     void count_down() {
-      if (--awaited == 0) {
-        find_must_run(status, badly_connected);
+      if (--pending == 0) {
+        mark_must_run_nodes(status, badly_connected);
         done(status);
       }
     }
   };
-  const auto all = std::make_shared<StatusConfirmation>(
+  const auto fan_out = std::make_shared<StatusConfirmation>(
       StatusConfirmation{status(), std::move(done), find_badly_connected(deps_.node)});
-  for (http::NodeStatus& node : all->status.nodes) {
+  for (http::NodeStatus& node : fan_out->status.nodes) {
     if (!node.alive || node.id == deps_.node.id()) {
       continue;
     }
-    ++all->awaited;
-    const NodeSample* const latest = view_ == nullptr ? nullptr : view_->of(node.id);
+    ++fan_out->pending;
+    const NodeSample* const latest = view_ == nullptr ? nullptr : view_->latest_sample(node.id);
     SampleRequest request;
     if (latest != nullptr) {
-      request = {latest->started, UINT64_MAX};  // the peer's events are not needed
+      request = {latest->started_at, UINT64_MAX};  // the peer's events are not needed
     }
-    deps_.node.requests().ask(node.id, encode(request),
-                              kConfirmTimeout + node.round_trip.value_or(Duration()),
-                              [all, &node](const Status&, std::string_view bytes) {
-                                const Result<NodeSample> sample = decode_sample(bytes);
-                                node.ready_why = sample.ok() ? sample->unready : kNoResponse;
-                                node.ready = node.ready_why.empty();
-                                all->count_down();
-                              });
+    deps_.node.dispatcher().query_node(
+        node.id, encode(request), kConfirmTimeout + node.round_trip.value_or(Duration()),
+        [fan_out, &node](const Status&, std::string_view bytes) {
+          const Result<NodeSample> sample = decode_sample(bytes);
+          node.not_ready_reason = sample.ok() ? sample->unready_reason : kNoResponse;
+          node.ready = node.not_ready_reason.empty();
+          fan_out->count_down();
+        });
   }
-  all->count_down();
+  fan_out->count_down();
 }
 
 // Every node reports its own warnings: only a leader knows why its writes wait, and only the node
@@ -423,30 +424,32 @@ void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
   std::ranges::move(overload_warnings(deps_.node, deps_.long_commands),
                     std::back_inserter(status.warnings));
   for (const http::NodeStatus& node : status.nodes) {
-    const NodeSample* const node_sample = view_ == nullptr ? nullptr : view_->of(node.id);
+    const NodeSample* const node_sample =
+        view_ == nullptr ? nullptr : view_->latest_sample(node.id);
     if (node_sample != nullptr && node.alive && node.id != status.node) {
       std::ranges::copy(node_sample->warnings, std::back_inserter(status.warnings));
     }
   }
 }
 
-void NodeAdmin::add_warnings(const meta::ClusterMap& known, http::ClusterStatus& status) const {
-  for (const QuorumRisk& risk : find_hazards(status)) {
-    status.warnings.push_back(risk.sentence());
+void NodeAdmin::add_warnings(const meta::ClusterMap& map, http::ClusterStatus& status) const {
+  for (const QuorumRisk& risk : find_quorum_risks(status)) {
+    status.warnings.push_back(risk.describe());
   }
-  for (const meta::Node& node : known.nodes) {
+  for (const meta::Node& node : map.nodes) {
     if (!node.dead || node.state != meta::NodeState::kActive ||
         deps_.config.cluster_replace_after == Duration()) {
       continue;
     }
-    if (const Status may = meta::may_evict(known, node.id); !may.ok()) {
+    if (const Status eviction_status = meta::check_can_evict(map, node.id); !eviction_status.ok()) {
       status.warnings.push_back("Node " + std::to_string(node.id.value()) +
-                                " is dead, and will not be replaced: " + may.message() + ".");
+                                " is dead, and will not be replaced: " + eviction_status.message() +
+                                ".");
     }
   }
-  for (const meta::Node& node : known.nodes) {
+  for (const meta::Node& node : map.nodes) {
     const auto& report = deps_.node.peers().report_of(node.id);
-    if (report.memory.short_services != 0 && !node.dead) {
+    if (report.memory.low_memory_services != 0 && !node.dead) {
       status.warnings.push_back("Node " + std::to_string(node.id.value()) +
                                 " is at its memory limit, so writes that add data are refused.");
     }
@@ -472,40 +475,42 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& known, http::ClusterStatus&
 // interval until the next heartbeat.
 bool NodeAdmin::is_lease_short() const {
   const Config& config = deps_.config;
-  const Duration distance = deps_.node.round_trip();
-  return config.lease_reads && distance > Duration() &&
-         config.lease < distance * 6 / 5 + config.heartbeat_interval;
+  const Duration round_trip = deps_.node.round_trip();
+  return config.lease_reads && round_trip > Duration() &&
+         config.lease < round_trip * 6 / 5 + config.heartbeat_interval;
 }
 
-bool NodeAdmin::all_ready(std::string& why) {
-  if (!ready(why)) {
+bool NodeAdmin::all_processes_ready(std::string& reason) {
+  if (!ready(reason)) {
     return false;
   }
   for (const NodeId sibling : siblings_of(deps_.config, map())) {
-    const meta::Node* const known = map()->node(sibling);
-    if (known == nullptr || known->state != meta::NodeState::kRemoved) {
-      why = unready(sibling, Instant());
+    const meta::Node* const node_info = map()->node(sibling);
+    if (node_info == nullptr || node_info->state != meta::NodeState::kRemoved) {
+      reason = unready_reason(sibling, Instant());
     }
-    if (!why.empty()) {
-      why = "node " + std::to_string(sibling.value()) + " of this machine is not ready: " + why;
+    if (!reason.empty()) {
+      reason =
+          "node " + std::to_string(sibling.value()) + " of this machine is not ready: " + reason;
       return false;
     }
   }
   return true;
 }
 
-std::string NodeAdmin::unready(NodeId peer, Instant since) const {
-  const NodeSample* const node_sample = view_ == nullptr ? nullptr : view_->of(peer, since);
+std::string NodeAdmin::unready_reason(NodeId peer, Instant since) const {
+  const NodeSample* const node_sample =
+      view_ == nullptr ? nullptr : view_->latest_sample(peer, since);
   if (!deps_.node.peers().is_alive(peer)) {
     return kNoResponse;
   }
   if (node_sample == nullptr) {
     return "it has not reported yet";
   }
-  return node_sample->unready;
+  return node_sample->unready_reason;
 }
 
-void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
+void NodeAdmin::fill_node_readiness(http::ClusterStatus& status) {
   // A new connection between nodes may mean that a peer has restarted and lost data. So readiness
   // reports that arrived before the newest connection are ignored.
   if (const uint64_t links = deps_.net.counters().links_up; links != links_seen_) {
@@ -514,53 +519,53 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
   }
   for (http::NodeStatus& node : status.nodes) {
     if (node.id == status.node) {
-      node.ready_why = status.ready_why;
+      node.not_ready_reason = status.not_ready_reason;
     } else {
-      node.ready_why = unready(node.id, links_changed_at_);
+      node.not_ready_reason = unready_reason(node.id, links_changed_at_);
     }
-    node.ready = node.ready_why.empty();
+    node.ready = node.not_ready_reason.empty();
   }
-  find_must_run(status, find_badly_connected(deps_.node));
+  mark_must_run_nodes(status, find_badly_connected(deps_.node));
 }
 
 // Returns true if this node must become unready when `group` has no leader. That applies if the
 // cluster map lists this node as a member of the group, or has no member list yet. It always
 // applies to the meta group, which supplies the cluster map. A replica that is being moved to or
 // from this node does not count: it may know no leader, but requests are forwarded and succeed.
-bool NodeAdmin::is_member(const meta::ClusterMap& known, GroupId group) const {
-  const meta::Group* entry = known.group(group);
+bool NodeAdmin::is_member(const meta::ClusterMap& map, GroupId group) const {
+  const meta::Group* entry = map.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
-         meta::names(entry->reported.members, deps_.node.id());
+         meta::is_member(entry->reported.members, deps_.node.id());
 }
 
-bool NodeAdmin::ready(std::string& why) {
-  why.clear();
+bool NodeAdmin::ready(std::string& unready_why) {
+  unready_why.clear();
   if (!deps_.node.failure().ok()) {
-    why = "the log failed: " + deps_.node.failure().message();
+    unready_why = "the log failed: " + deps_.node.failure().message();
     return false;
   }
   if (stopping_) {
-    why = "the node is stopping";
+    unready_why = "the node is stopping";
     return false;
   }
   if (const Duration age = deps_.node.flush_age(); age >= kDiskHangs) {
-    why = deps_.node.storage().is_flush_postponed()
-              ? "the log has been waiting for a free file descriptor"
-              : "the disk of " + deps_.config.data + " has not completed a write";
-    why += " for " + std::to_string(age.millis() / 1'000) + " s";
+    unready_why = deps_.node.storage().is_flush_postponed()
+                      ? "the log has been waiting for a free file descriptor"
+                      : "the disk of " + deps_.config.data + " has not completed a write";
+    unready_why += " for " + std::to_string(age.millis() / 1'000) + " s";
     return false;
   }
-  if (deps_.placement.removed()) {
-    why = "this node was removed from the cluster";
+  if (deps_.placement.is_removed()) {
+    unready_why = "this node was removed from the cluster";
     return false;
   }
   if (const std::vector<GroupId> replaced = deps_.node.replicas().replaced(); !replaced.empty()) {
-    why = "acknowledged writes were lost in group ";
-    const char* before = "";
+    unready_why = "acknowledged writes were lost in group ";
+    const char* prefix = "";
     for (const GroupId group : replaced) {
-      why += std::exchange(before, ", ") + std::to_string(group.value());
+      unready_why += std::exchange(prefix, ", ") + std::to_string(group.value());
     }
-    why +=
+    unready_why +=
         ": this node had writes that the leader lacks. Either a data directory was replaced by an "
         "older copy, or a power cut lost unsynced data; this node replaces its state with the "
         "leader's";
@@ -569,57 +574,57 @@ bool NodeAdmin::ready(std::string& why) {
   if (!deps_.node.replicas().halted().empty()) {
     const auto& [group, reason] = *deps_.node.replicas().halted().begin();
     const bool has_crashed = deps_.node.group(group)->crash_guard().halted_at() != Instant::never();
-    why = "group " + std::to_string(group.value()) + " is halted on this node: " + reason +
-          (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
-                       : "; start the node with the release that the other nodes run");
+    unready_why = "group " + std::to_string(group.value()) + " is halted on this node: " + reason +
+                  (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
+                               : "; start the node with the release that the other nodes run");
     return false;
   }
   const std::string timeout = request_timeout_reason(deps_.node, deps_.clock.now());
   if (const Duration age = deps_.long_commands.age_max(); age >= kBlockedMax) {
-    why =
+    unready_why =
         "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
     if (!timeout.empty()) {
-      why += ", and " + timeout;
+      unready_why += ", and " + timeout;
     }
     return false;
   }
-  if (serves(why)) {
-    why = timeout;
-    return why.empty();
+  if (can_serve(unready_why)) {
+    unready_why = timeout;
+    return unready_why.empty();
   }
-  // A duplicate node number is the likely cause of any problem that serves() found. So if another
-  // process uses this node's number, report the duplicate as the reason.
-  if (const std::string other = deps_.net.other_process(); !other.empty()) {
-    why = "node " + std::to_string(deps_.config.node) +
-          " is already running as another process at " + other +
-          "; stop one of the two, or give it another node number";
+  // A duplicate node number is the likely cause of any problem that can_serve() found. So if
+  // another process uses this node's number, report the duplicate as the reason.
+  if (const std::string other = deps_.net.duplicate_node_address(); !other.empty()) {
+    unready_why = "node " + std::to_string(deps_.config.node) +
+                  " is already running as another process at " + other +
+                  "; stop one of the two, or give it another node number";
   }
   return false;
 }
 
-bool NodeAdmin::serves(std::string& why) {
-  const meta::ClusterMap* known = map();
-  if (known == nullptr) {  // without the map, requests that name an object fail
+bool NodeAdmin::can_serve(std::string& reason) {
+  const meta::ClusterMap* cluster_map = map();
+  if (cluster_map == nullptr) {  // without the map, requests that name an object fail
     const node::Group* const catalogue = deps_.node.group(meta::kMetaGroup);
     const bool is_joining =
-        !deps_.config.cluster_join.empty() && deps_.clock.now() - begun_ < kJoinGrace;
-    if (catalogue != nullptr && catalogue->raft().suspect() && !is_joining) {
-      why =
+        !deps_.config.cluster_join.empty() && deps_.clock.now() - started_at_ < kJoinGrace;
+    if (catalogue != nullptr && catalogue->raft().is_suspect() && !is_joining) {
+      reason =
           "the data directory of this node is new, but the cluster already exists: the node waits "
           "for a majority of the nodes that still have their data. Do not delete their directories";
       return false;
     }
-    why = deps_.node.bootstrapper().awaited().empty()
-              ? "this node has not loaded the cluster map yet"
-              : "the cluster has not been created yet";
-    const char* before = "; it still waits for node ";
-    for (const NodeId silent : deps_.node.bootstrapper().awaited()) {
-      why += std::exchange(before, ", ") + std::to_string(silent.value());
+    reason = deps_.node.bootstrapper().missing_members().empty()
+                 ? "this node has not loaded the cluster map yet"
+                 : "the cluster has not been created yet";
+    const char* prefix = "; it still waits for node ";
+    for (const NodeId silent_node : deps_.node.bootstrapper().missing_members()) {
+      reason += std::exchange(prefix, ", ") + std::to_string(silent_node.value());
     }
     return false;
   }
   if (deps_.node.group_ids().empty()) {
-    why = "this node has no replica yet";
+    reason = "this node has no replica yet";
     return false;
   }
   // During an election or a leadership transfer a group briefly has no leader, and requests wait.
@@ -628,65 +633,68 @@ bool NodeAdmin::serves(std::string& why) {
   const Instant now = deps_.clock.now();
   const Duration grace = kLeaderlessReadyGrace + deps_.node.round_trip() * 8;
   for (const auto& [id, since] : deps_.node.replicas().leaderless()) {
-    if ((since == Instant() || now - since > grace) && is_member(*known, id)) {
-      why = "group " + std::to_string(id.value()) + " has no leader";
-      if (deps_.node.group(id) != nullptr && deps_.node.group(id)->raft().suspect()) {
-        why +=
+    if ((since == Instant() || now - since > grace) && is_member(*cluster_map, id)) {
+      reason = "group " + std::to_string(id.value()) + " has no leader";
+      if (deps_.node.group(id) != nullptr && deps_.node.group(id)->raft().is_suspect()) {
+        reason +=
             ", and this node has lost its data of that group. Do not delete the directories of "
             "other nodes";
       }
-      has_served_ = false;
+      catch_up_started_ = false;
       return false;
     }
   }
-  if (deps_.node.requests().refuses_clients()) {
-    why = node::RequestDispatcher::kRightsUnconfirmed;
+  if (deps_.node.dispatcher().refuses_clients()) {
+    reason = node::RequestDispatcher::kRightsUnconfirmed;
     return false;
   }
-  return is_level(*known, why);
+  return is_caught_up(*cluster_map, reason);
 }
 
 // Returns true if the local replicas have all their data. Until then the node must not be ready: in
 // a rolling restart the operator would stop the next node, and groups with replicas on both nodes
 // would lose their majority. A node that has lost data does not even vote until a leader has sent
 // the data again.
-bool NodeAdmin::is_level(const meta::ClusterMap& known, std::string& why) {
+bool NodeAdmin::is_caught_up(const meta::ClusterMap& map, std::string& reason) {
   const Instant now = deps_.clock.now();
-  if (!std::exchange(has_served_, true)) {
-    catch_up_.doubt(deps_.node.group_ids(), now);
+  if (!std::exchange(catch_up_started_, true)) {
+    catch_up_.start_checks(deps_.node.group_ids(), now);
   }
-  size_t lacking = 0;
+  size_t missing_replicas = 0;
   // Count the replicas that are missing here or have lost data. This check stops for good once the
   // count is zero. From then on, a replica is missing only while rebalancing moves it here. That is
   // safe, because its group keeps all its voters on other nodes during the move.
-  for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
-    const node::Group* const here = deps_.node.group(GroupId(number));
-    const bool is_named = meta::names(known.groups[number].reported.members, deps_.node.id());
-    if (here == nullptr ? is_named : here->raft().suspect()) {
-      ++lacking;
+  for (uint32_t number = 0; !has_all_replicas_ && number < map.groups.size(); ++number) {
+    const node::Group* const group = deps_.node.group(GroupId(number));
+    const bool is_member_in_map =
+        meta::is_member(map.groups[number].reported.members, deps_.node.id());
+    if (group == nullptr ? is_member_in_map : group->raft().is_suspect()) {
+      ++missing_replicas;
     }
   }
-  is_rebuilt_ = lacking == 0;
-  lacking = std::max(lacking, catch_up_.behind(now));
-  if (lacking == 0) {
+  has_all_replicas_ = missing_replicas == 0;
+  missing_replicas = std::max(missing_replicas, catch_up_.count_lagging(now));
+  if (missing_replicas == 0) {
     return true;
   }
-  if (const uint64_t entries = entries_to_apply(deps_.node); is_rebuilt_ && entries != 0) {
-    why = "this node is still replaying its log (entries left: " + std::to_string(entries) + ")";
+  if (const uint64_t entries = entries_to_apply(deps_.node); has_all_replicas_ && entries != 0) {
+    reason = "this node is still replaying its log (entries left: " + std::to_string(entries) + ")";
   } else {
-    why = "this node is still receiving the data of " + std::to_string(lacking) + " of its " +
-          std::to_string(std::max(lacking, deps_.node.group_ids().size())) + " groups (" +
-          std::to_string(deps_.net.counters().bytes_received >> 20) +
-          " MiB received since startup); do not stop another node";
+    reason = "this node is still receiving the data of " + std::to_string(missing_replicas) +
+             " of its " +
+             std::to_string(std::max(missing_replicas, deps_.node.group_ids().size())) +
+             " groups (" + std::to_string(deps_.net.counters().bytes_received >> 20) +
+             " MiB received since startup); do not stop another node";
   }
   return false;
 }
 
 // ---- administrative commands -------------------------------------------------------------------
 
-void NodeAdmin::command(const meta::Command& command, Done done) {
-  deps_.placement.propose(
-      command, [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
+void NodeAdmin::propose(const meta::Command& command, Done done) {
+  deps_.placement.propose(command, [done = std::move(done)](meta::Answer answer) mutable {
+    done(planned_moves_of(answer));
+  });
 }
 
 void NodeAdmin::add_node(const http::AddNodeRequest& request, Done done) {
@@ -694,37 +702,39 @@ void NodeAdmin::add_node(const http::AddNodeRequest& request, Done done) {
   add.node.id = request.id;
   add.node.addresses = {request.raft_address, request.http_address, request.resp_address};
   add.node.weight = request.weight;
-  command(add, std::move(done));
+  propose(add, std::move(done));
 }
 
 void NodeAdmin::remove_node(NodeId node, bool force, Done done) {
   if (force) {
-    command(meta::RemoveNode{node, true}, std::move(done));
+    propose(meta::RemoveNode{node, true}, std::move(done));
   } else {
-    command(meta::DrainNode{node, true}, std::move(done));
+    propose(meta::DrainNode{node, true}, std::move(done));
   }
 }
 
 void NodeAdmin::replace_node(NodeId source, NodeId target, Done done) {
-  command(meta::ReplaceNode{source, target}, std::move(done));
+  propose(meta::ReplaceNode{source, target}, std::move(done));
 }
 
 void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
-  node::Group* here = deps_.node.group(group);
+  node::Group* local_group = deps_.node.group(group);
   if (group.value() > deps_.node.groups()) {
     done(Status(Code::kNotFound, "there is no group " + std::to_string(group.value())));
     return;
   }
-  if (here == nullptr || !here->leads()) {
+  if (local_group == nullptr || !local_group->is_leader()) {
     const NodeId leader = leader_of(group);
     if (leader.none()) {
       done(Status(Code::kUnavailable, "the group has no leader now"));
       return;
     }
-    deps_.node.requests().ask(
+    deps_.node.dispatcher().query_node(
         leader, encode_transfer(group, target), kTransferTimeout,
-        [target, done = std::move(done)](const Status& asked, std::string_view answer) mutable {
-          const Status status = asked.ok() ? read_transferred(answer) : asked;
+        [target, done = std::move(done)](const Status& request_status,
+                                         std::string_view answer) mutable {
+          const Status status =
+              request_status.ok() ? decode_transfer_response(answer) : request_status;
           if (status.ok()) {
             done(http::PlannedMoveCounts{.node = target});
           } else {
@@ -733,7 +743,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
         });
     return;
   }
-  const Status status = here->transfer(target);
+  const Status status = local_group->transfer_leadership(target);
   if (status.ok()) {
     done(http::PlannedMoveCounts{.node = target});
   } else {
@@ -741,28 +751,28 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
   }
 }
 
-void NodeAdmin::rebalance(Done done) { command(meta::Rebalance(), std::move(done)); }
+void NodeAdmin::rebalance(Done done) { propose(meta::Rebalance(), std::move(done)); }
 
 // A node that has just stopped still counts as alive, but it may be about to be downgraded.
 void NodeAdmin::finalize_upgrade(Done done) {
-  confirm_status([this, done = std::move(done)](const http::ClusterStatus& status) mutable {
+  fetch_fresh_status([this, done = std::move(done)](const http::ClusterStatus& status) mutable {
     for (const http::NodeStatus& node : status.nodes) {
-      if (node.alive && node.state != "removed" && node.ready_why == kNoResponse) {
+      if (node.alive && node.state != "removed" && node.not_ready_reason == kNoResponse) {
         return done(Status(Code::kPreconditionFailed,
                            "node " + std::to_string(node.id.value()) + " does not respond"));
       }
     }
     deps_.placement.finalize_upgrade(
-        [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
+        [done = std::move(done)](meta::Answer answer) mutable { done(planned_moves_of(answer)); });
   });
 }
 
 void NodeAdmin::set_replication(uint32_t replicas, Done done) {
-  command(meta::SetReplication{replicas}, std::move(done));
+  propose(meta::SetReplication{replicas}, std::move(done));
 }
 
 void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {
-  command(meta::SetLeaderZones{std::move(zones)}, std::move(done));
+  propose(meta::SetLeaderZones{std::move(zones)}, std::move(done));
 }
 
 // ---- metrics -----------------------------------------------------------------------------------
@@ -808,9 +818,9 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
 void NodeAdmin::collect() {
   Metrics& metrics = deps_.metrics;
   const node::Counters& node = deps_.node.counters();
-  if (certificate_end_.ok()) {
+  if (certificate_expiry_.ok()) {
     metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
-        .set(days_until(*certificate_end_, deps_.clock.wall()));
+        .set(days_until(*certificate_expiry_, deps_.clock.wall()));
   }
   set_counter(metrics, "quorate_node_loop_iterations_total", "Iterations of the node's event loop.",
               node.turns);
@@ -849,7 +859,7 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
   set_counter(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
   metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
-                    HistogramUnit::kNanos) = deps_.disk.counters().syncs_took;
+                    HistogramUnit::kNanos) = deps_.disk.counters().sync_latency;
   metrics.gauge("quorate_wal_segments", "Segment files of the write-ahead log in use.")
       .set(static_cast<int64_t>(wal.segments));
   collect_net(deps_.net.counters(), metrics);
@@ -858,7 +868,7 @@ void NodeAdmin::collect() {
   metrics
       .gauge("quorate_node_clock_behind_ms",
              "How far the system clock is ahead of the cluster's common time, in milliseconds.")
-      .set(deps_.node.clock().behind().millis());
+      .set(deps_.node.clock().system_clock_lead().millis());
   metrics
       .gauge("quorate_node_clock_skewed",
              "1 while expiry times such as EXAT are refused, because system clocks have jumped.")
@@ -869,9 +879,9 @@ void NodeAdmin::collect() {
   metrics.gauge("quorate_process_descriptors", "Open descriptors.")
       .set(static_cast<int64_t>(usage.descriptors));
   set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
-              static_cast<uint64_t>((usage.user + usage.system).micros()));
+              static_cast<uint64_t>((usage.user_time + usage.system_time).micros()));
   metrics.gauge("quorate_process_uptime_seconds", "Seconds since the process started.")
-      .set((deps_.clock.now() - begun_).millis() / 1'000);
+      .set((deps_.clock.now() - started_at_).millis() / 1'000);
 }
 
 // Collects the metrics for damage caused by disk or memory errors, and for failed background tasks.
@@ -887,14 +897,14 @@ void NodeAdmin::collect_damage() {
       metrics, "quorate_node_checksum_mismatches_total",
       "Replicas whose state checksum has diverged from the leader's after matching it earlier.",
       node.checksum_mismatches);
-  for (const auto& [work, kind] : deps_.node.retries().kinds) {
+  for (const auto& [work, kind] : deps_.node.background_failures().kinds) {
     Counter& counter = metrics.counter("quorate_node_retries_total",
                                        "Failures of background work that will be retried.",
                                        {{"work", std::string(work)}});
     counter.add(kind.count - counter.value());
   }
   metrics.gauge("quorate_node_startup_corruptions", "Damaged regions on disk found at startup.")
-      .set(static_cast<int64_t>(node.start_damages));
+      .set(static_cast<int64_t>(node.startup_corruptions));
 }
 
 void NodeAdmin::collect_layout() {
@@ -915,7 +925,7 @@ void NodeAdmin::collect_layout() {
             "1 if the read lease is too short for the round trip to the farthest node.",
             is_lease_short() ? 1 : 0);
   set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
-              deps_.packing.saved_bytes());
+              deps_.compressing_net.saved_bytes());
 }
 
 void NodeAdmin::collect_threads() {
@@ -937,13 +947,14 @@ void NodeAdmin::update_lag() {
   // Group leaders report which replicas of this node lag, but the reports are about a second old.
   // So CatchUpTracker verifies that those replicas still lag before the node becomes unready.
   if (view_ != nullptr) {
-    const std::set<GroupId> behind = view_->behind_of(deps_.node.id());
-    catch_up_.doubt({behind.begin(), behind.end()}, deps_.clock.now() + kBehindGrace);
+    const std::set<GroupId> lagging_groups = view_->lagging_groups(deps_.node.id());
+    catch_up_.start_checks({lagging_groups.begin(), lagging_groups.end()},
+                           deps_.clock.now() + kBehindGrace);
   }
   lag_.begin(deps_.clock.now());
   for (const GroupId id : deps_.node.group_ids()) {
     const node::Group& group = *deps_.node.group(id);
-    if (!group.leads()) {
+    if (!group.is_leader()) {
       continue;
     }
     for (const raft::PeerView& peer : group.raft().peers()) {
@@ -959,7 +970,7 @@ const Metrics& NodeAdmin::metrics() {
   uint64_t lag = 0;
   for (const GroupId id : deps_.node.group_ids()) {
     const node::Group& group = *deps_.node.group(id);
-    if (group.leads()) {
+    if (group.is_leader()) {
       ++led;
     }
     if (group.raft().leader().none()) {
@@ -986,21 +997,22 @@ const Metrics& NodeAdmin::metrics() {
       .set(static_cast<int64_t>(lag));
   metrics
       .gauge("quorate_node_lag_ms_max", "Largest follower lag in groups led here, in milliseconds.")
-      .set(lag_.worst().millis());
-  std::string why;
-  metrics.gauge("quorate_node_ready", "1 if the node is ready (/readyz).").set(ready(why) ? 1 : 0);
-  shown_ = Metrics();
-  shown_.merge(metrics);
-  deps_.services.collect_objects(shown_);
-  deps_.long_commands.collect(shown_);
-  deps_.backups.collect(shown_);
-  for (const QuorumRisk& risk : find_hazards(status())) {
-    shown_
+      .set(lag_.max_lag().millis());
+  std::string reason;
+  metrics.gauge("quorate_node_ready", "1 if the node is ready (/readyz).")
+      .set(ready(reason) ? 1 : 0);
+  exported_metrics_ = Metrics();
+  exported_metrics_.merge(metrics);
+  deps_.services.collect_objects(exported_metrics_);
+  deps_.long_commands.collect(exported_metrics_);
+  deps_.backups.collect(exported_metrics_);
+  for (const QuorumRisk& risk : find_quorum_risks(status())) {
+    exported_metrics_
         .gauge("quorate_groups_at_risk", "Groups that would stop if this zone or host failed.",
                {{"zone", risk.zone}, {"host", risk.host}})
         .set(static_cast<int64_t>(risk.groups.size()));
   }
-  return shown_;
+  return exported_metrics_;
 }
 
 // Writes the metrics of all server processes of this machine. A process that does not respond is
@@ -1015,18 +1027,18 @@ void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
     std::vector<MetricsOfNode> texts;
     UniqueFunction<void(std::string)> done;
   };
-  const auto all = std::make_shared<FanOut>(FanOut{{{deps_.node.id(), ""}}, std::move(done)});
-  metrics().write(all->texts.front().text);
+  const auto fan_out = std::make_shared<FanOut>(FanOut{{{deps_.node.id(), ""}}, std::move(done)});
+  metrics().write(fan_out->texts.front().text);
   if (siblings.empty()) {
-    return all->done(join_metrics(all->texts));
+    return fan_out->done(merge_metrics(fan_out->texts));
   }
   for (const NodeId node : siblings) {
-    deps_.node.requests().ask(
+    deps_.node.dispatcher().query_node(
         node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),
-        [all, node, count = siblings.size()](const Status&, std::string_view text) {
-          all->texts.push_back({node, std::string(text)});
-          if (all->texts.size() > count) {
-            all->done(join_metrics(all->texts));
+        [fan_out, node, count = siblings.size()](const Status&, std::string_view text) {
+          fan_out->texts.push_back({node, std::string(text)});
+          if (fan_out->texts.size() > count) {
+            fan_out->done(merge_metrics(fan_out->texts));
           }
         });
   }

@@ -45,22 +45,22 @@ class CatchUpTracker {
 
   // Starts to check whether the local replicas of these groups have caught up. Replicas that still
   // lag at the time `due` are counted by behind().
-  void doubt(const std::vector<GroupId>& groups, Instant due);
+  void start_checks(const std::vector<GroupId>& groups, Instant due);
   // Returns the number of local replicas that have not caught up by their deadline. If the log
   // index that a replica must reach is still unknown, this call requests it from the leader.
-  [[nodiscard]] size_t behind(Instant now);
+  [[nodiscard]] size_t count_lagging(Instant now);
 
  private:
   struct LagCheck {
     Instant due;
-    bool is_asked = false;
+    bool is_index_requested = false;
     std::optional<Index> target = {};
   };
 
-  void ask(GroupId group);
+  void request_read_index(GroupId group);
 
   node::Node& node_;
-  std::map<GroupId, LagCheck> doubts_;
+  std::map<GroupId, LagCheck> lag_checks_;
   ObjectLifetime lifetime_;
 };
 
@@ -73,7 +73,7 @@ class NodeAdmin final : public http::Admin {
     const os::Loop& loop;
     const os::Disk& disk;
     const os::Net& net;
-    const rpc::CompressingNet& packing;
+    const rpc::CompressingNet& compressing_net;
     node::Node& node;
     node::PlacementDriver& placement;
     Services& services;
@@ -86,22 +86,22 @@ class NodeAdmin final : public http::Admin {
 
   [[nodiscard]] NodeId node_id() const override;
   [[nodiscard]] http::ClusterStatus status() override;
-  void confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) override;
-  [[nodiscard]] bool ready(std::string& why) override;
+  void fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus&)> done) override;
+  [[nodiscard]] bool ready(std::string& reason) override;
   [[nodiscard]] const Metrics& metrics() override;
-  [[nodiscard]] bool all_ready(std::string& why) override;
+  [[nodiscard]] bool all_processes_ready(std::string& reason) override;
   void write_all_metrics(UniqueFunction<void(std::string)> done) override;
-  [[nodiscard]] std::string leader_http(GroupId group) override;
-  void note_backup() override;
+  [[nodiscard]] std::string leader_http_address(GroupId group) override;
+  void record_backup() override;
   // Returns the cluster's identity as 16 hexadecimal digits, or an empty string while this node has
   // no cluster map.
-  [[nodiscard]] std::string identity() const;
+  [[nodiscard]] std::string cluster_id() const;
   // Sets the object that holds the latest report of each other node, such as whether that node is
   // ready. `view` must stay valid as long as the NodeAdmin is used.
   void set_view(const ClusterMetricsView& view) { view_ = &view; }
   // Reads the expiry time of the certificate again. Call this after the node has reloaded its
   // certificate.
-  void note_certificate();
+  void reload_certificate_expiry();
   // Updates the replication lag of followers. Must be called about once a second.
   void update_lag();
   [[nodiscard]] const LagMonitor& lag() const { return lag_; }
@@ -126,40 +126,40 @@ class NodeAdmin final : public http::Admin {
   };
 
   // Performs the checks of ready() that concern the cluster map, the leaders and the local
-  // replicas. Sets `why` if it returns false.
-  [[nodiscard]] bool serves(std::string& why);
-  [[nodiscard]] bool is_level(const meta::ClusterMap& known, std::string& why);
-  void judge_nodes(http::ClusterStatus& status);
+  // replicas. Sets `reason` if it returns false.
+  [[nodiscard]] bool can_serve(std::string& reason);
+  [[nodiscard]] bool is_caught_up(const meta::ClusterMap& map, std::string& reason);
+  void fill_node_readiness(http::ClusterStatus& status);
   // Returns the reason why the peer is not ready, or an empty string if it is ready. Only a report
   // that arrived after `since` counts.
-  [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
-  void add_warnings(const meta::ClusterMap& known, http::ClusterStatus& status) const;
+  [[nodiscard]] std::string unready_reason(NodeId peer, Instant since) const;
+  void add_warnings(const meta::ClusterMap& map, http::ClusterStatus& status) const;
   void add_overload_warnings(http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
   // Returns the cluster map (nodes, groups and settings). It is null while this node has no replica
   // of the meta group, or while the cluster has not been created.
   [[nodiscard]] const meta::ClusterMap* map() const { return deps_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
-  [[nodiscard]] bool is_member(const meta::ClusterMap& known, GroupId group) const;
+  [[nodiscard]] bool is_member(const meta::ClusterMap& map, GroupId group) const;
   void list_nodes(http::ClusterStatus& status) const;
   void list_groups(http::ClusterStatus& status) const;
   void update_leader_uptimes(http::ClusterStatus& status);
-  void command(const meta::Command& command, Done done);
+  void propose(const meta::Command& command, Done done);
   void collect();
   void collect_damage();
   void collect_layout();
   void collect_threads();
 
   Dependencies deps_;
-  const Instant begun_;
+  const Instant started_at_;
   // The expiry time of the loaded certificate. The file may have been replaced since.
-  Result<Stamp> certificate_end_;
+  Result<Stamp> certificate_expiry_;
   bool stopping_ = false;
-  bool is_rebuilt_ = false;
+  bool has_all_replicas_ = false;
   // The node is ready only after its replicas have caught up with their leaders. True once that
   // check (catch_up_) has started. Reset when a group has no leader for too long, so that the
   // replicas are checked again after the outage.
-  bool has_served_ = false;
+  bool catch_up_started_ = false;
   CatchUpTracker catch_up_;
   const ClusterMetricsView* view_ = nullptr;
   uint64_t links_seen_ = 0;
@@ -168,7 +168,7 @@ class NodeAdmin final : public http::Admin {
   std::map<GroupId, Leadership> leaderships_;  // the last known leader of each group
   // The result of metrics(): the node's permanent metrics, plus temporary series, such as those for
   // a long-running command. It is rebuilt for each request, so that no stale series remain.
-  Metrics shown_;
+  Metrics exported_metrics_;
 };
 
 }  // namespace quorate::server

@@ -17,42 +17,43 @@ namespace quorate::server {
 namespace {
 
 struct HandWrittenBindings {
-  void (*bind)(const http::ServiceDependencies& parts, http::Router& router) = nullptr;
+  void (*bind)(const http::ServiceDependencies& dependencies, http::Router& router) = nullptr;
   // Returns the service's hand-written Redis commands. Each replaces the generated command of the
   // same name, if there is one.
   std::span<const resp::CommandSpec> (*commands)() = nullptr;
 };
 constexpr HandWrittenBindings kSpecial[] = {
-    {http::bind_lock, resp::lock_rows},
-    {http::bind_queue, resp::queue_rows},
-    {http::bind_cache, resp::cache_rows},
-    {http::bind_task, resp::task_rows},
+    {http::bind_lock, resp::lock_resp_commands},
+    {http::bind_queue, resp::queue_resp_commands},
+    {http::bind_cache, resp::cache_resp_commands},
+    {http::bind_task, resp::task_resp_commands},
     {http::bind_stream},
 };
 
 }  // namespace
 
-void bind_services(const http::ServiceDependencies& parts, http::Router& router) {
-  for (const verb::AnyApi& service : parts.services) {
-    http::bind_verbs(service, parts.clock, router);
+void bind_services(const http::ServiceDependencies& dependencies, http::Router& router) {
+  for (const verb::AnyApi& service : dependencies.services) {
+    http::bind_verbs(service, dependencies.clock, router);
   }
   for (const HandWrittenBindings& service : kSpecial) {
-    service.bind(parts, router);
+    service.bind(dependencies, router);
   }
 }
 
 resp::CommandTable::Families all_commands() {
   static const std::vector<std::span<const resp::CommandSpec>> kFamilies = [] {
     std::vector<std::span<const resp::CommandSpec>> families = resp::core_families();
-    std::vector<std::span<const resp::CommandSpec>> special;
+    std::vector<std::span<const resp::CommandSpec>> hand_written;
     for (const HandWrittenBindings& service : kSpecial) {
       if (service.commands != nullptr) {
-        special.push_back(service.commands());
+        hand_written.push_back(service.commands());
       }
     }
-    static const std::vector<resp::CommandSpec> kVerbs = resp::verb_rows(all_services(), special);
+    static const std::vector<resp::CommandSpec> kVerbs =
+        resp::verb_specs(all_services(), hand_written);
     families.push_back(kVerbs);
-    families.insert(families.end(), special.begin(), special.end());
+    families.insert(families.end(), hand_written.begin(), hand_written.end());
     return families;
   }();
   return kFamilies;

@@ -10,7 +10,7 @@
 namespace quorate::server {
 
 // Adds the HTTP routes of the services, both the generated and the hand-written ones.
-void bind_services(const http::ServiceDependencies& parts, http::Router& router);
+void bind_services(const http::ServiceDependencies& dependencies, http::Router& router);
 
 // Returns all commands that Redis clients can send: those of Redis itself and those of the
 // services.

@@ -23,7 +23,7 @@ std::span<const verb::ServiceInfo> all_services() {
   return kServices;
 }
 
-const verb::ServiceInfo& info_of(state::ServiceId id) {
+const verb::ServiceInfo& service_info(state::ServiceId id) {
   const std::span<const verb::ServiceInfo> services = all_services();
   const auto found =
       std::find_if(services.begin(), services.end(),
@@ -32,9 +32,9 @@ const verb::ServiceInfo& info_of(state::ServiceId id) {
   return *found;
 }
 
-void add_all(state::Registry& registry, state::SpillDisk* disk,
-             kv::LargeReplyStore* large_replies) {
-  registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+void register_all_machines(state::Registry& registry, state::SpillDisk* disk,
+                           kv::LargeReplyStore* large_replies) {
+  registry.add(state::ServiceId::kMeta, [] { return state::make_machine_adapter<meta::State>(); });
   for (const verb::ServiceInfo& service : all_services()) {
     if (service.id == state::ServiceId::kKv) {
       registry.add(service.id, [large_replies] { return kv::make_machine(large_replies); });

@@ -13,10 +13,10 @@ namespace quorate::server {
 
 [[nodiscard]] std::span<const verb::ServiceInfo> all_services();
 // REQUIRES: `id` is one of all_services().
-[[nodiscard]] const verb::ServiceInfo& info_of(state::ServiceId id);
+[[nodiscard]] const verb::ServiceInfo& service_info(state::ServiceId id);
 
 // Registers the state machine factories of all services and of the meta group.
-void add_all(state::Registry& registry, state::SpillDisk* disk = nullptr,
-             kv::LargeReplyStore* large_replies = nullptr);
+void register_all_machines(state::Registry& registry, state::SpillDisk* disk = nullptr,
+                           kv::LargeReplyStore* large_replies = nullptr);
 
 }  // namespace quorate::server

@@ -16,15 +16,15 @@ TEST(services, each_service_has_a_unique_id_and_unique_names) {
   std::set<state::ServiceId> ids;
   std::set<std::string> names;
   for (const verb::ServiceInfo& service : all_services()) {
-    EXPECT_TRUE(ids.insert(service.id).second) << service.name.one;
-    EXPECT_TRUE(names.insert(std::string(service.name.one)).second) << service.name.one;
+    EXPECT_TRUE(ids.insert(service.id).second) << service.name.singular;
+    EXPECT_TRUE(names.insert(std::string(service.name.singular)).second) << service.name.singular;
     EXPECT_TRUE(names.insert(std::string(service.name.text)).second) << service.name.text;
-    EXPECT_FALSE(service.name.about.empty()) << service.name.one;
-    EXPECT_EQ(&info_of(service.id), &service);
+    EXPECT_FALSE(service.name.about.empty()) << service.name.singular;
+    EXPECT_EQ(&service_info(service.id), &service);
     const auto number = static_cast<size_t>(service.id);
     ASSERT_LT(number, verb::kNamesOf<state::ServiceId>.size())
         << "the catalogue and grants need the name";
-    EXPECT_EQ(verb::kNamesOf<state::ServiceId>[number], service.name.one);
+    EXPECT_EQ(verb::kNamesOf<state::ServiceId>[number], service.name.singular);
   }
   EXPECT_EQ(ids.size(), verb::kClientServices.size());
   EXPECT_FALSE(ids.contains(state::ServiceId::kNode));
@@ -33,16 +33,16 @@ TEST(services, each_service_has_a_unique_id_and_unique_names) {
 
 TEST(services, each_service_has_a_state_machine_that_starts_without_live_data) {
   state::Registry registry;
-  add_all(registry);
+  register_all_machines(registry);
   for (const verb::ServiceInfo& service : all_services()) {
     const std::unique_ptr<state::AnyMachine> machine = registry.make(service.id);
-    const verb::ConsoleSummary live = service.live(*machine, Stamp());
-    EXPECT_EQ(live.incidents, 0u) << service.name.one;
+    const verb::ConsoleSummary live = service.console_summary(*machine, Stamp());
+    EXPECT_EQ(live.incidents, 0u) << service.name.singular;
     for (const auto& [name, count] : live.counts) {
-      EXPECT_EQ(count, 0u) << service.name.one << " " << name;
+      EXPECT_EQ(count, 0u) << service.name.singular << " " << name;
     }
     for (const verb::IncidentCount& incident : service.incidents(*machine, Stamp())) {
-      EXPECT_EQ(incident.count, 0u) << service.name.one;
+      EXPECT_EQ(incident.count, 0u) << service.name.singular;
     }
   }
 }

@@ -16,7 +16,7 @@ using service::cache::RegionUsageStats;
 
 constexpr Duration kUsageTimeout = Duration::seconds(1);
 
-RegionUsageStats usage_here(const node::Node& node, kv::KeyspaceId region) {
+RegionUsageStats local_usage(const node::Node& node, kv::KeyspaceId region) {
   RegionUsageStats usage = service::cache::usage_of(node.cache(), region);
   usage.node = node.id().value();
   return usage;
@@ -24,13 +24,13 @@ RegionUsageStats usage_here(const node::Node& node, kv::KeyspaceId region) {
 
 }  // namespace
 
-std::string answer_usage(const node::Node& node, std::string_view question) {
-  Reader reader(question);
+std::string handle_usage_request(const node::Node& node, std::string_view request) {
+  Reader reader(request);
   (void)reader.u8();  // skip kAsksForCache
   const auto region = reader.id<kv::KeyspaceId>();
   std::string answer;
   if (reader.done()) {
-    verb::write_value(usage_here(node, region), answer);
+    verb::write_value(local_usage(node, region), answer);
   }
   return answer;
 }
@@ -39,33 +39,34 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::Keysp
                    service::cache::Caches::Usages done) {
   struct CacheUsageFanOut {
     std::vector<RegionUsageStats> usages;
-    size_t left;
+    size_t pending;
     service::cache::Caches::Usages done;
   };
-  const auto all = std::make_shared<CacheUsageFanOut>(
-      CacheUsageFanOut{{usage_here(node, region)}, peers.size() + 1, std::move(done)});
-  const auto finish_one = [all] {
-    if (--all->left == 0) {
-      std::sort(all->usages.begin(), all->usages.end(),
-                [](const RegionUsageStats& one, const RegionUsageStats& other) {
-                  return one.node < other.node;
+  const auto fan_out = std::make_shared<CacheUsageFanOut>(
+      CacheUsageFanOut{{local_usage(node, region)}, peers.size() + 1, std::move(done)});
+  const auto finish_one = [fan_out] {
+    if (--fan_out->pending == 0) {
+      std::sort(fan_out->usages.begin(), fan_out->usages.end(),
+                [](const RegionUsageStats& usage, const RegionUsageStats& other) {
+                  return usage.node < other.node;
                 });
-      all->done(std::move(all->usages));
+      fan_out->done(std::move(fan_out->usages));
     }
   };
-  std::string question;
-  Writer writer(question);
+  std::string request;
+  Writer writer(request);
   writer.u8(kAsksForCache);
   writer.id(region);
   for (const NodeId peer : peers) {
-    node.requests().ask(peer, question, kUsageTimeout,
-                        [all, finish_one](const Status& status, std::string_view answer) {
-                          RegionUsageStats usage;
-                          if (status.ok() && verb::read_value(answer, usage)) {
-                            all->usages.push_back(usage);
-                          }
-                          finish_one();
-                        });
+    node.dispatcher().query_node(
+        peer, request, kUsageTimeout,
+        [fan_out, finish_one](const Status& status, std::string_view answer) {
+          RegionUsageStats usage;
+          if (status.ok() && verb::read_value(answer, usage)) {
+            fan_out->usages.push_back(usage);
+          }
+          finish_one();
+        });
   }
   finish_one();
 }
@@ -111,17 +112,17 @@ void collect_cache(const coherence::CacheFront& front, Metrics& metrics) {
               stats.lost_writes);
   set_counter(metrics, "quorate_cache_writes_delayed_total",
               "Writes that waited for another node to invalidate its cached copy.",
-              stats.home.delayed);
+              stats.home.delayed_writes);
 }
 
 CacheServiceHost::CacheServiceHost(service::cache::Caches& caches, node::Node& node,
-                                   const RedisLink::Environment& world,
+                                   const RedisLink::Environment& environment,
                                    std::function<std::vector<NodeId>()> peers)
-    : caches_(caches), redis_(world), key_groups_(node, caches.keys()) {
+    : caches_(caches), redis_(environment), keyspace_binder_(node, caches.kv_api()) {
   caches_.set_front(node.cache());
   caches_.set_backing(service::cache::BackingKind::kRedis, redis_);
-  caches_.set_gather([&node, peers = std::move(peers)](kv::KeyspaceId region,
-                                                       service::cache::Caches::Usages done) {
+  caches_.set_stats_collector([&node, peers = std::move(peers)](
+                                  kv::KeyspaceId region, service::cache::Caches::Usages done) {
     gather_usages(node, peers(), region, std::move(done));
   });
 }

@@ -27,7 +27,7 @@ namespace quorate::server {
 // tags of the other node-to-node requests, which are defined in server/console/sample.h.
 inline constexpr uint8_t kAsksForCache = 4;
 // Returns this node's memory usage for a cache, in response to another node's gather_usages().
-[[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
+[[nodiscard]] std::string handle_usage_request(const node::Node& node, std::string_view request);
 // Collects the cache usage of this node and of all peers that respond, and passes it to `done`,
 // sorted by node id.
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
@@ -41,17 +41,18 @@ class CacheServiceHost {
  public:
   // `peers` returns the other nodes that are alive. The references must outlive this object.
   CacheServiceHost(service::cache::Caches& caches, node::Node& node,
-                   const RedisLink::Environment& world, std::function<std::vector<NodeId>()> peers);
+                   const RedisLink::Environment& environment,
+                   std::function<std::vector<NodeId>()> peers);
 
   // Starts to save the write-back values that only this node has. A stopping node calls this,
   // because the next leader would not have them.
-  void save_all() { caches_.save_all(); }
-  [[nodiscard]] bool is_saved() const { return caches_.is_saved(); }
+  void save_all() { caches_.expedite_flush(); }
+  [[nodiscard]] bool is_saved() const { return caches_.is_flushed(); }
 
  private:
   service::cache::Caches& caches_;
   RedisBacking redis_;
-  DefaultKeyspaceBinder key_groups_;
+  DefaultKeyspaceBinder keyspace_binder_;
 };
 
 }  // namespace quorate::server

@@ -61,7 +61,7 @@ void ClusterEventLogger::check_leaders(const http::ClusterStatus& status) {
   for (const auto& [nodes, groups] : moved) {
     log_.info("leader", {{"node", nodes.second.value()},
                          {"before", nodes.first.value()},
-                         {"groups", list_of_groups(groups)}});
+                         {"groups", format_groups(groups)}});
   }
 }
 
@@ -97,7 +97,7 @@ void ClusterEventLogger::observe(const node::Counters& counters,
         {{"groups", slow_disk_transfers_ - before},
          {"what", "the leadership of these groups moves to nodes whose disks sync much faster"}});
   }
-  if (flow_control_.count != counters.flow_control_pauses && now >= flow_control_.again) {
+  if (flow_control_.count != counters.flow_control_pauses && now >= flow_control_.next_log_at) {
     log_.warning("flow_control", {{"pauses", counters.flow_control_pauses - flow_control_.count},
                                   {"follower", counters.slow_follower.value()},
                                   {"what",
@@ -105,7 +105,7 @@ void ClusterEventLogger::observe(const node::Counters& counters,
                                    "log fast enough; check its CPU"}});
     flow_control_ = {counters.flow_control_pauses, now + kBetweenRetries};
   }
-  if (throttled_.count != counters.throttled_micros && now >= throttled_.again) {
+  if (throttled_.count != counters.throttled_micros && now >= throttled_.next_log_at) {
     log_.warning("throttled", {{"delay_ms", (counters.throttled_micros - throttled_.count) / 1'000},
                                {"what",
                                 "writes are slowed down, because the snapshots of a replica cannot "
@@ -114,7 +114,7 @@ void ClusterEventLogger::observe(const node::Counters& counters,
   }
   for (const auto& [work, kind] : retries.kinds) {
     LogThrottle& log_throttle = retries_[work];
-    if (log_throttle.count != kind.count && now >= log_throttle.again) {
+    if (log_throttle.count != kind.count && now >= log_throttle.next_log_at) {
       log_.warning("retry", {{"work", work},
                              {"failures", kind.count - log_throttle.count},
                              {"why", kind.last.message()}});
@@ -124,12 +124,12 @@ void ClusterEventLogger::observe(const node::Counters& counters,
 }
 
 void ClusterEventLogger::observe_halts(const std::map<GroupId, std::string>& halted) {
-  for (const auto& [group, why] : halted) {
-    if (!halted_.contains(group) || halted_.at(group) != why) {
-      log_.error("halted", {{"group", group.value()}, {"why", why}});
+  for (const auto& [group, reason] : halted) {
+    if (!halted_.contains(group) || halted_.at(group) != reason) {
+      log_.error("halted", {{"group", group.value()}, {"why", reason}});
     }
   }
-  for (const auto& [group, why] : halted_) {
+  for (const auto& [group, reason] : halted_) {
     if (!halted.contains(group)) {
       log_.warning("resumed", {{"group", group.value()}});
     }
@@ -144,9 +144,9 @@ void ClusterEventLogger::observe_clock(const env::Clock& clock) {
   if (clock.now() - now > kStepMin / 10) {
     return;  // the process was suspended between the clock readings, so they are not comparable
   }
-  const Duration step = offset - std::exchange(clock_offset_, offset).value_or(offset);
-  if (step >= kStepMin || step <= Duration() - kStepMin) {
-    log_.warning("clock", {{"step_ms", step.millis()},
+  const Duration clock_jump = offset - std::exchange(clock_offset_, offset).value_or(offset);
+  if (clock_jump >= kStepMin || clock_jump <= Duration() - kStepMin) {
+    log_.warning("clock", {{"step_ms", clock_jump.millis()},
                            {"what",
                             "the system clock has jumped. If the clocks of most nodes agree, the "
                             "cluster's time adjusts, which takes up to eight times as long as the "

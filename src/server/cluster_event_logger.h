@@ -43,7 +43,7 @@ class ClusterEventLogger {
   };
   struct LogThrottle {
     uint64_t count = 0;
-    Instant again = {};
+    Instant next_log_at = {};
   };
 
   void check_peers(const http::ClusterStatus& status);

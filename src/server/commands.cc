@@ -14,12 +14,12 @@
 
 namespace quorate::server {
 
-int failed(const Status& status) {
+int report_failure(const Status& status) {
   std::cerr << "quorate: " << status.message() << "\n";
   return kExitFailed;
 }
 
-int wrong_usage(const std::string& command, const std::string& text) {
+int report_usage_error(const std::string& command, const std::string& text) {
   std::cerr << "quorate: " << text << "\nSee: quorate help " << command << "\n";
   return kExitUsage;
 }
@@ -54,12 +54,12 @@ wrong command line.
 
 constexpr cli::FlagSpec kAuditFlags[] = {{"--after", "CHAIN", ""}, {"--with", "CHAIN", ""}};
 
-bool is_chain(const std::string& text) {
+bool is_chain_hash(const std::string& text) {
   return text.size() == kAuditStart.size() &&
          text.find_first_not_of("0123456789abcdef") == std::string::npos;
 }
 
-Status check_audit_file(const std::string& path, AuditLogVerifier& check) {
+Status check_audit_file(const std::string& path, AuditLogVerifier& verifier) {
   std::error_code error;
   const bool is_directory = std::filesystem::is_directory(path, error);
   const std::vector<std::string> files =
@@ -70,9 +70,9 @@ Status check_audit_file(const std::string& path, AuditLogVerifier& check) {
   for (const std::string& file : files) {
     const Result<std::string> text = cli::read_file(file);
     RETURN_IF_ERROR(text);
-    const Status status = check.add(*text);
+    const Status status = verifier.add(*text);
     if (!status.ok()) {
-      return status.saying(file + ": " + status.message());
+      return status.with_message(file + ": " + status.message());
     }
   }
   return Status::success();
@@ -81,41 +81,41 @@ Status check_audit_file(const std::string& path, AuditLogVerifier& check) {
 }  // namespace
 
 int audit_main(const Words& words) {
-  const bool helps =
+  const bool wants_help =
       !words.empty() && (words[0] == "help" || words[0] == "--help" || words[0] == "-h");
-  if (words.empty() || helps) {
-    (helps ? std::cout : std::cerr) << kAuditHelp;
-    return helps ? 0 : 2;
+  if (words.empty() || wants_help) {
+    (wants_help ? std::cout : std::cerr) << kAuditHelp;
+    return wants_help ? 0 : 2;
   }
   if (words[0] != "verify") {
-    return wrong_usage("audit", "no such command: audit " + words[0]);
+    return report_usage_error("audit", "no such command: audit " + words[0]);
   }
   const Result<cli::Arguments> arguments =
       cli::parse_arguments({words.begin() + 1, words.end()}, kAuditFlags, {});
   if (!arguments.ok()) {
-    return wrong_usage("audit", arguments.status().message());
+    return report_usage_error("audit", arguments.status().message());
   }
   const AuditLogVerifier::KnownHashes known = {arguments->value("--after").value_or(""),
                                                arguments->value("--with").value_or("")};
-  for (const auto& [flag, chain] : arguments->flags) {
-    if (!is_chain(chain)) {
-      return wrong_usage("audit", flag + " must be a chain value of 64 hexadecimal digits");
+  for (const auto& [flag, chain_hash] : arguments->flags) {
+    if (!is_chain_hash(chain_hash)) {
+      return report_usage_error("audit", flag + " must be a chain value of 64 hexadecimal digits");
     }
   }
   if (arguments->words.empty()) {
-    return wrong_usage("audit", "audit verify needs a directory or files");
+    return report_usage_error("audit", "audit verify needs a directory or files");
   }
-  AuditLogVerifier check(known);
+  AuditLogVerifier verifier(known);
   for (const std::string& path : arguments->words) {
-    if (const Status status = check_audit_file(path, check); !status.ok()) {
-      return failed(status);
+    if (const Status status = check_audit_file(path, verifier); !status.ok()) {
+      return report_failure(status);
     }
   }
-  if (const Status status = check.finish(); !status.ok()) {
-    return failed(status);
+  if (const Status status = verifier.finish(); !status.ok()) {
+    return report_failure(status);
   }
-  std::cout << "whole: lines " << check.first() << " to " << check.last() << ", chain "
-            << check.chain() << "\n";
+  std::cout << "whole: lines " << verifier.first() << " to " << verifier.last() << ", chain "
+            << verifier.chain_hash() << "\n";
   return 0;
 }
 
@@ -151,14 +151,14 @@ bool is_number(const std::string& text) {
 }
 
 // A client's name becomes part of its certificate's file name, so only safe characters are allowed.
-bool is_name(const std::string& text) {
+bool is_safe_name(const std::string& text) {
   return text.size() <= 64 && !text.empty() && text[0] != '.' &&
          text.find_first_not_of(
              "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
              ".-_@") == std::string::npos;
 }
 
-int show(const std::string& directory) {
+int show_certificates(const std::string& directory) {
   std::vector<std::string> files;
   std::error_code error;
   for (const auto& entry : std::filesystem::directory_iterator(directory, error)) {
@@ -167,7 +167,7 @@ int show(const std::string& directory) {
     }
   }
   if (error) {
-    return failed(Status(Code::kNotFound, directory + ": " + error.message()));
+    return report_failure(Status(Code::kNotFound, directory + ": " + error.message()));
   }
   std::sort(files.begin(), files.end());
   for (const std::string& file : files) {
@@ -177,13 +177,13 @@ int show(const std::string& directory) {
   return 0;
 }
 
-int make(const std::string& directory, const CertificateSpec& request) {
+int create_certificate(const std::string& directory, const CertificateSpec& request) {
   Status status = ensure_authority(directory);
   if (status.ok()) {
     status = make_certificate(directory, request);
   }
   if (!status.ok()) {
-    return failed(status);
+    return report_failure(status);
   }
   const std::string stem = directory + "/" + request.file;
   std::cout << "made " << stem << ".pem and " << stem << ".key\n";
@@ -193,37 +193,38 @@ int make(const std::string& directory, const CertificateSpec& request) {
 }  // namespace
 
 int certs_main(const Words& words) {
-  const bool helps = std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
-    return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
-  });
-  if (words.empty() || helps) {
+  const bool wants_help =
+      std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
+        return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
+      });
+  if (words.empty() || wants_help) {
     (words.empty() ? std::cerr : std::cout) << kCertsHelp;
     return words.empty() ? 2 : 0;
   }
   const Result<cli::Arguments> arguments =
       cli::parse_arguments({words.begin() + 1, words.end()}, kCertsFlags, {});
   if (!arguments.ok()) {
-    return wrong_usage("certs", arguments.status().message());
+    return report_usage_error("certs", arguments.status().message());
   }
   const std::string directory = arguments->value("--dir").value_or("certs");
   if (words[0] == "show") {
     if (arguments->words.empty()) {
-      return show(directory);
+      return show_certificates(directory);
     }
-    return wrong_usage("certs", "certs show takes no arguments");
+    return report_usage_error("certs", "certs show takes no arguments");
   }
   const bool nodes = words[0] == "node";
   if (!nodes && words[0] != "client") {
-    return wrong_usage("certs", "no such command: certs " + words[0]);
+    return report_usage_error("certs", "no such command: certs " + words[0]);
   }
   if (arguments->words.empty()) {
-    return wrong_usage("certs",
-                       nodes ? "certs node needs a node number" : "certs client needs a name");
+    return report_usage_error(
+        "certs", nodes ? "certs node needs a node number" : "certs client needs a name");
   }
   for (const std::string& word : arguments->words) {
-    if (nodes ? !is_number(word) : !is_name(word)) {
-      return wrong_usage("certs", "'" + word + "' is not a " +
-                                      (nodes ? "valid node number" : "valid client name"));
+    if (nodes ? !is_number(word) : !is_safe_name(word)) {
+      return report_usage_error("certs", "'" + word + "' is not a " +
+                                             (nodes ? "valid node number" : "valid client name"));
     }
   }
   const std::vector<std::string> hosts =
@@ -232,7 +233,7 @@ int certs_main(const Words& words) {
     const std::string stem = (nodes ? "node-" : "client-") + word;
     const CertificateSpec request = {stem, nodes ? stem : word,
                                      nodes ? hosts : std::vector<std::string>(), nodes};
-    if (const int code = make(directory, request); code != 0) {
+    if (const int code = create_certificate(directory, request); code != 0) {
       return code;
     }
   }

@@ -29,11 +29,11 @@ inline constexpr int kExitRefused = 3;
 [[nodiscard]] int audit_main(const Words& words);
 
 // Both print the error to standard error, and return the exit code.
-int failed(const Status& status);
-int wrong_usage(const std::string& command, const std::string& text);
+int report_failure(const Status& status);
+int report_usage_error(const std::string& command, const std::string& text);
 
 // Collects the sources of the configuration: the file named by --config, the environment, and the
 // remaining arguments.
-[[nodiscard]] Result<ConfigSources> read_sources(Words words);
+[[nodiscard]] Result<ConfigSources> read_config_sources(Words words);
 
 }  // namespace quorate::server

@@ -15,7 +15,7 @@
 namespace quorate::server {
 namespace {
 
-bool is_bare(char c) {
+bool is_bare_char(char c) {
   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' ||
          c == '-' || c == '.';
 }
@@ -25,12 +25,12 @@ class ConfigFileParser {
   ConfigFileParser(std::string_view text, std::string_view file) : text_(text), file_(file) {}
 
   ParsedConfigFile run() {
-    for (skip_blank(true); at_ < text_.size(); skip_blank(true)) {
+    for (skip_blank(true); position_ < text_.size(); skip_blank(true)) {
       name_.clear();
-      within_ = SkipExtent::kLine;
-      if (const Status status = statement(); !status.ok()) {
+      skip_extent_ = SkipExtent::kLine;
+      if (const Status status = parse_statement(); !status.ok()) {
         out_.problems.push_back({origin(), status.message(), name_});
-        pass_over();
+        skip_after_error();
       }
     }
     return std::move(out_);
@@ -43,49 +43,50 @@ class ConfigFileParser {
   [[nodiscard]] std::string origin() const {
     return std::string(file_) + ":" + std::to_string(line_);
   }
-  [[nodiscard]] static Status wrong(std::string text) {
+  [[nodiscard]] static Status syntax_error(std::string text) {
     return Status(Code::kInvalidArgument, std::move(text));
   }
 
-  Status statement() {
-    if (text_[at_] == '[') {
-      RETURN_IF_ERROR(section());
+  Status parse_statement() {
+    if (text_[position_] == '[') {
+      RETURN_IF_ERROR(parse_section());
     } else {
-      RETURN_IF_ERROR(setting());
+      RETURN_IF_ERROR(parse_setting());
     }
     skip_blank(false);
-    if (at_ != text_.size() && text_[at_] != '\n') {
-      return wrong("unexpected text after the value");
+    if (position_ != text_.size() && text_[position_] != '\n') {
+      return syntax_error("unexpected text after the value");
     }
     return Status::success();
   }
 
   // Skips input after a syntax error, so that parsing can continue. Normally this skips the rest of
   // the line. An error in a list skips the whole list, and a bad section header the whole section.
-  void pass_over() {
+  void skip_after_error() {
     do {
-      at_ = std::min(text_.find('\n', at_), text_.size());
+      position_ = std::min(text_.find('\n', position_), text_.size());
       skip_blank(true);
-    } while (at_ < text_.size() && !begins_again());
+    } while (position_ < text_.size() && !is_at_recovery_point());
   }
 
-  [[nodiscard]] bool begins_again() const {
-    const std::string_view line = text_.substr(at_, text_.find('\n', at_) - at_);
+  [[nodiscard]] bool is_at_recovery_point() const {
+    const std::string_view line = text_.substr(position_, text_.find('\n', position_) - position_);
     const bool is_section = line[0] == '[';
-    return within_ == SkipExtent::kLine || is_section ||
-           (within_ == SkipExtent::kList && is_bare(line[0]) && line.find('=') != line.npos);
+    return skip_extent_ == SkipExtent::kLine || is_section ||
+           (skip_extent_ == SkipExtent::kList && is_bare_char(line[0]) &&
+            line.find('=') != line.npos);
   }
 
-  // Skips spaces and comments. If `lines` is true, it also skips line ends.
-  void skip_blank(bool lines) {
-    while (at_ < text_.size()) {
-      const char c = text_[at_];
+  // Skips spaces and comments. If `skip_newlines` is true, it also skips line ends.
+  void skip_blank(bool skip_newlines) {
+    while (position_ < text_.size()) {
+      const char c = text_[position_];
       if (c == '#') {
-        at_ = std::min(text_.find('\n', at_), text_.size());
+        position_ = std::min(text_.find('\n', position_), text_.size());
       } else if (c == ' ' || c == '\t' || c == '\r') {
-        ++at_;
-      } else if (c == '\n' && lines) {
-        ++at_;
+        ++position_;
+      } else if (c == '\n' && skip_newlines) {
+        ++position_;
         ++line_;
       } else {
         return;
@@ -94,38 +95,38 @@ class ConfigFileParser {
   }
 
   bool consume(char c) {
-    if (at_ < text_.size() && text_[at_] == c) {
-      ++at_;
+    if (position_ < text_.size() && text_[position_] == c) {
+      ++position_;
       return true;
     }
     return false;
   }
 
-  std::string bare() {
-    const size_t begin = at_;
-    while (at_ < text_.size() && is_bare(text_[at_])) {
-      ++at_;
+  std::string parse_bare_word() {
+    const size_t begin = position_;
+    while (position_ < text_.size() && is_bare_char(text_[position_])) {
+      ++position_;
     }
-    return std::string(text_.substr(begin, at_ - begin));
+    return std::string(text_.substr(begin, position_ - begin));
   }
 
-  Status section() {
+  Status parse_section() {
     consume('[');
     skip_blank(false);
-    section_ = bare();
+    section_ = parse_bare_word();
     skip_blank(false);
-    within_ = section_.empty() ? SkipExtent::kSection : SkipExtent::kLine;
+    skip_extent_ = section_.empty() ? SkipExtent::kSection : SkipExtent::kLine;
     if (section_.empty() || !consume(']')) {
-      return wrong("a section must be written as [name]");
+      return syntax_error("a section must be written as [name]");
     }
     out_.sections.push_back({section_, {}, false, origin()});
     return Status::success();
   }
 
-  Status setting() {
+  Status parse_setting() {
     ParsedSetting setting;
     setting.origin = origin();
-    const std::string name = bare();
+    const std::string name = parse_bare_word();
     skip_blank(false);
     if (name.empty() || section_.empty()) {
       name_ = name;
@@ -133,12 +134,12 @@ class ConfigFileParser {
       name_ = section_ + "." + name;
     }
     if (name.empty() || !consume('=')) {
-      return wrong("expected 'name = value' or '[section]'");
+      return syntax_error("expected 'name = value' or '[section]'");
     }
     setting.name = name_;
     skip_blank(false);
     if (consume('[')) {
-      RETURN_IF_ERROR(list(setting));
+      RETURN_IF_ERROR(parse_list(setting));
     } else {
       RETURN_IF_ERROR(value(setting));
     }
@@ -146,48 +147,48 @@ class ConfigFileParser {
         std::find_if(out_.settings.begin(), out_.settings.end(),
                      [this](const ParsedSetting& each) { return each.name == name_; });
     if (other != out_.settings.end()) {
-      return wrong("'" + name_ + "' was set at " + other->origin + " already");
+      return syntax_error("'" + name_ + "' was set at " + other->origin + " already");
     }
     out_.settings.push_back(std::move(setting));
     return Status::success();
   }
 
-  Status list(ParsedSetting& setting) {
-    setting.list = true;
-    within_ = SkipExtent::kList;
+  Status parse_list(ParsedSetting& setting) {
+    setting.is_list = true;
+    skip_extent_ = SkipExtent::kList;
     skip_blank(true);
     while (!consume(']')) {
       RETURN_IF_ERROR(value(setting));
       skip_blank(true);
-      if (!consume(',') && (at_ == text_.size() || text_[at_] != ']')) {
-        return wrong("expected ',' or ']' in a list");
+      if (!consume(',') && (position_ == text_.size() || text_[position_] != ']')) {
+        return syntax_error("expected ',' or ']' in a list");
       }
       skip_blank(true);
     }
-    within_ = SkipExtent::kLine;
+    skip_extent_ = SkipExtent::kLine;
     return Status::success();
   }
 
   Status value(ParsedSetting& setting) {
     if (consume('"')) {
-      return quoted(setting);
+      return parse_quoted(setting);
     }
-    const std::string text = bare();
+    const std::string text = parse_bare_word();
     const bool number = !text.empty() && text.find_first_not_of("0123456789_") == std::string::npos;
     if (text.empty()) {
-      return wrong("the value is missing");
+      return syntax_error("the value is missing");
     }
     if (text != "true" && text != "false" && !number) {
-      return wrong("text needs quotes: \"" + text + "\"");
+      return syntax_error("text needs quotes: \"" + text + "\"");
     }
     setting.values.push_back(text);
     return Status::success();
   }
 
-  Status quoted(ParsedSetting& setting) {
+  Status parse_quoted(ParsedSetting& setting) {
     std::string text;
-    while (at_ < text_.size() && text_[at_] != '\n') {
-      const char c = text_[at_++];
+    while (position_ < text_.size() && text_[position_] != '\n') {
+      const char c = text_[position_++];
       if (c == '"') {
         setting.values.push_back(std::move(text));
         return Status::success();
@@ -196,17 +197,17 @@ class ConfigFileParser {
         text += c;
         continue;
       }
-      const std::optional<char> escaped = escape();
+      const std::optional<char> escaped = parse_escape();
       if (!escaped) {
-        return wrong("only \\\" \\\\ \\n and \\t may follow a backslash");
+        return syntax_error("only \\\" \\\\ \\n and \\t may follow a backslash");
       }
       text += *escaped;
     }
-    return wrong("the closing quote is missing");
+    return syntax_error("the closing quote is missing");
   }
 
-  std::optional<char> escape() {
-    switch (at_ < text_.size() ? text_[at_++] : '\0') {
+  std::optional<char> parse_escape() {
+    switch (position_ < text_.size() ? text_[position_++] : '\0') {
       case '"': return '"';
       case '\\': return '\\';
       case 'n': return '\n';
@@ -217,11 +218,11 @@ class ConfigFileParser {
 
   const std::string_view text_;
   const std::string_view file_;
-  size_t at_ = 0;
+  size_t position_ = 0;
   int line_ = 1;
   std::string section_;
   std::string name_;  // the name of the setting being parsed
-  SkipExtent within_ = SkipExtent::kLine;
+  SkipExtent skip_extent_ = SkipExtent::kLine;
   ParsedConfigFile out_;
 };
 
@@ -233,7 +234,7 @@ ParsedConfigFile parse_config_file(std::string_view text, std::string_view file)
 
 namespace {
 
-std::string spelled(std::string_view name, char separator, bool upper) {
+std::string convert_name(std::string_view name, char separator, bool upper) {
   std::string text;
   for (const char c : name) {
     const char plain = c == '.' || c == '_' ? separator : c;
@@ -265,8 +266,8 @@ std::vector<std::string> split(std::string_view text) {
 }
 
 ParsedSetting from_text(const ConfigKeySpec& key, std::string_view text, std::string origin) {
-  ParsedSetting setting{std::string(key.name), {}, key.list, std::move(origin)};
-  if (key.list) {
+  ParsedSetting setting{std::string(key.name), {}, key.is_list, std::move(origin)};
+  if (key.is_list) {
     setting.values = split(text);
   } else {
     setting.values = std::vector<std::string>{std::string(text)};
@@ -276,7 +277,7 @@ ParsedSetting from_text(const ConfigKeySpec& key, std::string_view text, std::st
 
 class SettingsCollector {
  public:
-  void problem(const std::string& origin, const std::string& text) {
+  void add_problem(const std::string& origin, const std::string& text) {
     if (!problems_.empty()) {
       problems_ += "\n";
     }
@@ -290,14 +291,15 @@ class SettingsCollector {
       for (const ConfigKeySpec& each : config_keys()) {
         known.push_back(each.name);
       }
-      const std::string meant(closest(setting.name, known));
-      problem(setting.origin, "there is no key '" + setting.name + "'" +
-                                  (meant.empty() ? "" : "; did you mean '" + meant + "'?"));
+      const std::string suggestion(closest_match(setting.name, known));
+      add_problem(setting.origin,
+                  "there is no key '" + setting.name + "'" +
+                      (suggestion.empty() ? "" : "; did you mean '" + suggestion + "'?"));
       return;
     }
-    if (setting.list != key->list) {
-      problem(setting.origin,
-              "'" + setting.name + "' must " + (key->list ? "" : "not ") + "be a list in brackets");
+    if (setting.is_list != key->is_list) {
+      add_problem(setting.origin, "'" + setting.name + "' must " + (key->is_list ? "" : "not ") +
+                                      "be a list in brackets");
       return;
     }
     settings_[setting.name] = std::move(setting);
@@ -305,7 +307,7 @@ class SettingsCollector {
 
   // Marks a setting as invalid, so that consistency checks between it and other settings are
   // skipped.
-  void leave_out(const std::string& name) { broken_.insert(name); }
+  void mark_invalid(const std::string& name) { invalid_.insert(name); }
 
   void add_arguments(const std::vector<std::string>& arguments) {
     for (size_t i = 0; i < arguments.size(); ++i) {
@@ -328,7 +330,7 @@ class SettingsCollector {
         continue;
       }
       if (!value && i + 1 == arguments.size()) {
-        problem(flag, "needs a value");
+        add_problem(flag, "needs a value");
         continue;
       }
       add(from_text(*key, value ? *value : arguments[++i], flag));
@@ -345,11 +347,11 @@ class SettingsCollector {
       }
       // If a setting has no default, an empty value means "not set".
       const ParsedSetting& setting = at->second;
-      const bool unset = !key.list && setting.values[0].empty() && key.fallback.empty();
+      const bool unset = !key.is_list && setting.values[0].empty() && key.default_value.empty();
       if (const Status status = unset ? Status::success() : key.set(config, setting.values);
           !status.ok()) {
-        problem(setting.origin, "'" + setting.name + "' " + status.message());
-        broken_.insert(setting.name);
+        add_problem(setting.origin, "'" + setting.name + "' " + status.message());
+        invalid_.insert(setting.name);
       }
     }
   }
@@ -360,9 +362,9 @@ class SettingsCollector {
   [[nodiscard]] const std::string& problems() const { return problems_; }
   // True if all of these settings have valid values, so that they can be checked against each
   // other.
-  [[nodiscard]] bool sound(std::initializer_list<std::string_view> names) const {
+  [[nodiscard]] bool are_valid(std::initializer_list<std::string_view> names) const {
     return std::none_of(names.begin(), names.end(), [this](std::string_view name) {
-      return broken_.contains(std::string(name));
+      return invalid_.contains(std::string(name));
     });
   }
 
@@ -372,19 +374,20 @@ class SettingsCollector {
     for (const ConfigKeySpec& each : config_keys()) {
       flags.push_back(flag_of(each.name));
     }
-    const std::string meant(closest(flag, {flags.begin(), flags.end()}));
-    problem(flag, "no such flag" + (meant.empty() ? "" : "; did you mean " + meant + "?"));
+    const std::string suggestion(closest_match(flag, {flags.begin(), flags.end()}));
+    add_problem(flag,
+                "no such flag" + (suggestion.empty() ? "" : "; did you mean " + suggestion + "?"));
   }
 
   std::map<std::string, ParsedSetting, std::less<>> settings_;
   std::string problems_;
-  std::set<std::string> broken_;
+  std::set<std::string> invalid_;
 };
 
 SettingsCollector collect(const ConfigSources& sources) {
   SettingsCollector collector;
   for (const ConfigKeySpec& key : config_keys()) {
-    collector.add(from_text(key, key.fallback, "default"));
+    collector.add(from_text(key, key.default_value, "default"));
   }
   if (!sources.file_text.empty()) {
     ParsedConfigFile file = parse_config_file(sources.file_text, sources.file_name);
@@ -392,13 +395,13 @@ SettingsCollector collect(const ConfigSources& sources) {
       collector.add(std::move(setting));
     }
     for (const ConfigFileError& problem : file.problems) {
-      collector.problem(problem.origin, problem.text);
-      collector.leave_out(problem.name);
+      collector.add_problem(problem.origin, problem.text);
+      collector.mark_invalid(problem.name);
     }
   }
   if (sources.environment) {
     for (const ConfigKeySpec& key : config_keys()) {
-      const std::string variable = variable_of(key.name);
+      const std::string variable = env_variable_of(key.name);
       if (const std::optional<std::string> value = sources.environment(variable)) {
         collector.add(from_text(key, *value, variable));
       }
@@ -409,14 +412,14 @@ SettingsCollector collect(const ConfigSources& sources) {
 }
 
 // True for a wildcard address, on which a node can listen but to which nobody can connect.
-bool is_any(const Address& address) {
+bool is_wildcard(const Address& address) {
   return address.host == "0.0.0.0" || address.host == "::" || address.host == "[::]";
 }
 
 // True if `right` is one of the `ports` consecutive ports that begin at the address `left`.
-bool collide(const Address& left, uint32_t ports, const Address& right) {
+bool ports_overlap(const Address& left, uint32_t ports, const Address& right) {
   return right.port >= left.port && right.port < left.port + ports && left.port != 0 &&
-         (left.host == right.host || is_any(left) || is_any(right));
+         (left.host == right.host || is_wildcard(left) || is_wildcard(right));
 }
 
 using Keys = std::initializer_list<std::string_view>;
@@ -426,9 +429,9 @@ void check_times(const Config& config, SettingsCollector& collector) {
   constexpr std::string_view kMaxKey = "consensus.election_timeout_max";
   constexpr std::string_view kHeartbeat = "consensus.heartbeat_interval";
   constexpr std::string_view kLease = "consensus.lease";
-  const auto require = [&collector](Keys keys, bool holds, const char* text) {
-    if (!holds && collector.sound({"consensus.preset"}) && collector.sound(keys)) {
-      collector.problem("config", text);
+  const auto require = [&collector](Keys keys, bool condition, const char* text) {
+    if (!condition && collector.are_valid({"consensus.preset"}) && collector.are_valid(keys)) {
+      collector.add_problem("config", text);
     }
   };
   require({kMinKey, kMaxKey}, config.election_timeout_min < config.election_timeout_max,
@@ -442,41 +445,42 @@ void check_times(const Config& config, SettingsCollector& collector) {
 }
 
 void check_addresses(const Config& config, SettingsCollector& collector) {
-  const auto apart = [&](std::string_view left, const Address& at, std::string_view right,
-                         const Address& other) {
-    if (!collector.sound({left, right})) {
+  const auto require_distinct = [&](std::string_view left, const Address& at,
+                                    std::string_view right, const Address& other) {
+    if (!collector.are_valid({left, right})) {
       return;
     }
-    if (collide(at, 1, other)) {
-      collector.problem("config", std::string(left) + " and " + std::string(right) +
-                                      " are the same address: " + other.text());
-    } else if (right == "raft.listen" && collide(other, config.processes, at)) {
-      collector.problem("config", std::string(left) +
-                                      " is in the port range that starts at raft.listen, where "
-                                      "each process needs one port: choose another port");
+    if (ports_overlap(at, 1, other)) {
+      collector.add_problem("config", std::string(left) + " and " + std::string(right) +
+                                          " are the same address: " + other.text());
+    } else if (right == "raft.listen" && ports_overlap(other, config.processes, at)) {
+      collector.add_problem("config", std::string(left) +
+                                          " is in the port range that starts at raft.listen, where "
+                                          "each process needs one port: choose another port");
     }
   };
-  apart("http.listen", config.http_listen, "raft.listen", config.raft_listen);
+  require_distinct("http.listen", config.http_listen, "raft.listen", config.raft_listen);
   if (config.resp_listen.has_value()) {
-    apart("http.listen", config.http_listen, "resp.listen", *config.resp_listen);
-    apart("resp.listen", *config.resp_listen, "raft.listen", config.raft_listen);
+    require_distinct("http.listen", config.http_listen, "resp.listen", *config.resp_listen);
+    require_distinct("resp.listen", *config.resp_listen, "raft.listen", config.raft_listen);
   }
   if (!config.sentinel_listen.has_value()) {
     return;
   }
-  apart("http.listen", config.http_listen, "sentinel.listen", *config.sentinel_listen);
-  apart("sentinel.listen", *config.sentinel_listen, "raft.listen", config.raft_listen);
+  require_distinct("http.listen", config.http_listen, "sentinel.listen", *config.sentinel_listen);
+  require_distinct("sentinel.listen", *config.sentinel_listen, "raft.listen", config.raft_listen);
   if (config.resp_listen.has_value()) {
-    apart("resp.listen", *config.resp_listen, "sentinel.listen", *config.sentinel_listen);
-  } else if (collector.sound({"resp.listen"})) {
-    collector.problem("config", "sentinel.listen requires resp.listen");
+    require_distinct("resp.listen", *config.resp_listen, "sentinel.listen",
+                     *config.sentinel_listen);
+  } else if (collector.are_valid({"resp.listen"})) {
+    collector.add_problem("config", "sentinel.listen requires resp.listen");
   }
 }
 
 void check_processes(const Config& config, SettingsCollector& collector) {
-  const auto require = [&](bool holds, const std::string& text) {
-    if (!holds && config.processes > 1) {
-      collector.problem("config", "with several processes, " + text);
+  const auto require = [&](bool condition, const std::string& text) {
+    if (!condition && config.processes > 1) {
+      collector.add_problem("config", "with several processes, " + text);
     }
   };
   require(config.node < limits::kProcessNumberStep,
@@ -495,19 +499,20 @@ void check_processes(const Config& config, SettingsCollector& collector) {
 }
 
 // Runs the checks that involve several settings.
-void check_whole(const Config& config, SettingsCollector& collector) {
+void check_consistency(const Config& config, SettingsCollector& collector) {
   check_times(config, collector);
   check_addresses(config, collector);
   check_processes(config, collector);
-  const auto require = [&collector](Keys keys, bool holds, const char* text) {
-    if (!holds && collector.sound(keys)) {
-      collector.problem("config", text);
+  const auto require = [&collector](Keys keys, bool condition, const char* text) {
+    if (!condition && collector.are_valid(keys)) {
+      collector.add_problem("config", text);
     }
   };
-  const bool some = !config.tls_authority.empty() || config.tls() || !config.tls_key.empty();
-  const bool all = !config.tls_authority.empty() && config.tls() && !config.tls_key.empty();
-  require({}, !some || all, "tls.authority, tls.certificate and tls.key must be set together");
-  require({"tls.clients"}, all || config.tls_clients != "required",
+  const bool has_any_tls = !config.tls_authority.empty() || config.tls() || !config.tls_key.empty();
+  const bool has_all_tls = !config.tls_authority.empty() && config.tls() && !config.tls_key.empty();
+  require({}, !has_any_tls || has_all_tls,
+          "tls.authority, tls.certificate and tls.key must be set together");
+  require({"tls.clients"}, has_all_tls || config.tls_clients != "required",
           "tls.clients = required needs TLS");
   require({}, config.cluster_nodes.empty() || config.cluster_join.empty(),
           "cluster.nodes and cluster.join exclude each other: set cluster.nodes to create a "
@@ -537,39 +542,39 @@ void find_tls_files(Config& config) {
 // Fills in the advertised addresses if none are set and the node listens on every interface. They
 // come from the node's own entry in cluster.nodes. A node without peers uses the machine's host
 // name.
-void find_advertised(const std::string& host_name, Config& config, SettingsCollector& collector) {
-  const auto own =
+void fill_advertised(const std::string& host_name, Config& config, SettingsCollector& collector) {
+  const auto own_entry =
       std::find_if(config.cluster_nodes.begin(), config.cluster_nodes.end(),
                    [&config](const ClusterNode& each) { return each.id == config.node; });
   const auto fill = [&](const char* name, const Address& listen,
                         std::optional<Address>& advertise_address, std::optional<Address> known) {
-    if (advertise_address.has_value() || !is_any(listen)) {
+    if (advertise_address.has_value() || !is_wildcard(listen)) {
       return;
     }
     advertise_address = std::move(known);
     if (!advertise_address.has_value()) {
-      collector.problem(
+      collector.add_problem(
           std::string(name) + ".advertise",
           "must be set: " + std::string(name) + ".listen is " + listen.text() +
               ", which other nodes cannot connect to, and cluster.nodes does not name this "
               "node");
     }
   };
-  const bool is_named = own != config.cluster_nodes.end();
-  const bool is_alone = config.cluster_nodes.empty() && config.cluster_join.empty();
+  const bool has_own_entry = own_entry != config.cluster_nodes.end();
+  const bool is_single_node = config.cluster_nodes.empty() && config.cluster_join.empty();
   std::string host;
-  if (is_named) {
-    host = own->raft.host;
-  } else if (is_alone) {
+  if (has_own_entry) {
+    host = own_entry->raft.host;
+  } else if (is_single_node) {
     host = host_name;
   }
   const auto at = [&](const Address& listen) {
     return host.empty() ? std::nullopt : std::optional(Address{host, listen.port});
   };
   fill("raft", config.raft_listen, config.raft_advertise,
-       is_named ? std::optional(own->raft) : at(config.raft_listen));
+       has_own_entry ? std::optional(own_entry->raft) : at(config.raft_listen));
   fill("http", config.http_listen, config.http_advertise,
-       is_named && own->http.has_value() ? own->http : at(config.http_listen));
+       has_own_entry && own_entry->http.has_value() ? own_entry->http : at(config.http_listen));
   if (config.resp_listen.has_value()) {
     fill("resp", *config.resp_listen, config.resp_advertise, at(*config.resp_listen));
   }
@@ -592,8 +597,8 @@ std::string quoted(const std::string& value) {
   return text + '"';
 }
 
-std::string shown(const ConfigKeySpec& key, const ParsedSetting& setting) {
-  if (key.list) {
+std::string format_setting(const ConfigKeySpec& key, const ParsedSetting& setting) {
+  if (key.is_list) {
     std::string text;
     for (const std::string& value : setting.values) {
       if (!text.empty()) {
@@ -612,17 +617,19 @@ std::string shown(const ConfigKeySpec& key, const ParsedSetting& setting) {
 
 }  // namespace
 
-std::string variable_of(std::string_view name) { return "QUORATE_" + spelled(name, '_', true); }
-std::string flag_of(std::string_view name) { return "--" + spelled(name, '-', false); }
+std::string env_variable_of(std::string_view name) {
+  return "QUORATE_" + convert_name(name, '_', true);
+}
+std::string flag_of(std::string_view name) { return "--" + convert_name(name, '-', false); }
 
 Result<Config> load_config(const ConfigSources& sources) {
   SettingsCollector collector = collect(sources);
   Config config;
   collector.apply(config);
   find_tls_files(config);
-  check_whole(config, collector);
+  check_consistency(config, collector);
   if (collector.problems().empty()) {
-    find_advertised(sources.host_name, config, collector);
+    fill_advertised(sources.host_name, config, collector);
   }
   if (!collector.problems().empty()) {
     return Status(Code::kInvalidArgument, collector.problems());
@@ -630,7 +637,7 @@ Result<Config> load_config(const ConfigSources& sources) {
   return config;
 }
 
-std::vector<std::string> host_names(const Config& config) {
+std::vector<std::string> allowed_host_names(const Config& config) {
   std::vector<std::string> names = config.http_hosts;
   const auto add = [&names](const std::optional<Address>& address) {
     if (address.has_value()) {
@@ -647,40 +654,40 @@ std::vector<std::string> host_names(const Config& config) {
   return names;
 }
 
-std::vector<std::string> doubts_about(const Config& config) {
-  std::vector<std::string> doubts;
+std::vector<std::string> config_warnings(const Config& config) {
+  std::vector<std::string> warnings;
   const size_t initial_size = std::max<size_t>(config.cluster_nodes.size(), 1) * config.processes;
   if (config.cluster_join.empty() && config.processes > 1 && initial_size > config.cluster_groups) {
-    doubts.push_back("the cluster has " + std::to_string(initial_size) + " processes, but only " +
-                     std::to_string(config.cluster_groups) +
-                     " groups to lead: increase cluster.groups before the cluster first starts");
+    warnings.push_back("the cluster has " + std::to_string(initial_size) + " processes, but only " +
+                       std::to_string(config.cluster_groups) +
+                       " groups to lead: increase cluster.groups before the cluster first starts");
   }
   const bool is_served_to_others =
       !config.http_listen.is_loopback() ||
       (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
   if (!config.access_control && is_served_to_others) {
-    doubts.emplace_back(
+    warnings.emplace_back(
         "access.control is off: anyone who can connect to http.listen or resp.listen can read and "
         "change everything");
   }
   if (!config.access_control || config.tls()) {
-    return doubts;
+    return warnings;
   }
   if (!config.raft_listen.is_loopback()) {
-    doubts.push_back("access.control is on without TLS: anyone who reaches raft.listen (" +
-                     config.raft_listen.text() +
-                     ") can impersonate a node and do everything, without a password. Set "
-                     "tls.directory, or let only the other nodes reach that port");
+    warnings.push_back("access.control is on without TLS: anyone who reaches raft.listen (" +
+                       config.raft_listen.text() +
+                       ") can impersonate a node and do everything, without a password. Set "
+                       "tls.directory, or let only the other nodes reach that port");
   }
   if (is_served_to_others) {
-    doubts.emplace_back(
+    warnings.emplace_back(
         "access.control is on without TLS: passwords and tokens cross the network in the clear. "
         "Set tls.directory");
   }
-  return doubts;
+  return warnings;
 }
 
-std::vector<std::string> doubts_about_variables(const std::vector<std::string>& variables) {
+std::vector<std::string> environment_warnings(const std::vector<std::string>& variables) {
   constexpr std::string_view kOurs = "QUORATE_";
   // Do not warn about these variables. They are not server settings, but are used by the CLI and
   // its child processes.
@@ -688,9 +695,9 @@ std::vector<std::string> doubts_about_variables(const std::vector<std::string>& 
                                     "QUORATE_PASSWORD",   "QUORATE_LOCK_NAME", "QUORATE_LOCK_TOKEN",
                                     "QUORATE_LOCK_OWNER", "QUORATE_JOBS"};
   for (const ConfigKeySpec& key : config_keys()) {
-    names.push_back(variable_of(key.name));
+    names.push_back(env_variable_of(key.name));
   }
-  std::vector<std::string> doubts;
+  std::vector<std::string> warnings;
   for (const std::string& variable : variables) {
     if (!variable.starts_with(kOurs) ||
         std::find(names.begin(), names.end(), variable) != names.end()) {
@@ -698,12 +705,13 @@ std::vector<std::string> doubts_about_variables(const std::vector<std::string>& 
     }
     // Warn only about a name that resembles a setting. Other programs may set variables with our
     // prefix, as Kubernetes does for a service named quorate.
-    const std::string meant(closest(variable, {names.begin(), names.end()}));
-    if (!meant.empty()) {
-      doubts.push_back("the variable " + variable + " is ignored; did you mean " + meant + "?");
+    const std::string suggestion(closest_match(variable, {names.begin(), names.end()}));
+    if (!suggestion.empty()) {
+      warnings.push_back("the variable " + variable + " is ignored; did you mean " + suggestion +
+                         "?");
     }
   }
-  return doubts;
+  return warnings;
 }
 
 std::string show_config(const ConfigSources& sources) {
@@ -723,7 +731,7 @@ std::string show_config(const ConfigSources& sources) {
     const ParsedSetting& setting = collector.settings().find(key.name)->second;
     const std::string_view bare =
         dot == std::string_view::npos ? key.name : key.name.substr(dot + 1);
-    text.append(bare).append(" = ").append(shown(key, setting));
+    text.append(bare).append(" = ").append(format_setting(key, setting));
     text.append(setting.origin == "default" ? "" : "  # " + setting.origin).append("\n");
   }
   return text;
@@ -733,7 +741,8 @@ std::string config_table() {
   std::string text = "| key | type | default | what it does |\n|---|---|---|---|\n";
   for (const ConfigKeySpec& key : config_keys()) {
     text.append("| `").append(key.name).append("` | ").append(key.type).append(" | ");
-    text.append(key.fallback.empty() ? "" : "`" + std::string(key.fallback) + "`").append(" | ");
+    text.append(key.default_value.empty() ? "" : "`" + std::string(key.default_value) + "`")
+        .append(" | ");
     text.append(key.help).append(" |\n");
   }
   return text;

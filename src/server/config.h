@@ -37,7 +37,7 @@ namespace quorate::server {
 struct ParsedSetting {
   std::string name;                 // with its section: "http.listen"
   std::vector<std::string> values;  // one, unless it is a list
-  bool list = false;
+  bool is_list = false;
   std::string origin;  // where it was set: "quorate.conf:12", "--http-listen"
 };
 
@@ -157,19 +157,19 @@ struct Config {
 };
 
 struct ConfigKeySpec {
-  std::string_view name;      // "http.listen"
-  std::string_view type;      // shown in the documentation: "address", "duration", ...
-  std::string_view fallback;  // the default value, without quotes
+  std::string_view name;           // "http.listen"
+  std::string_view type;           // shown in the documentation: "address", "duration", ...
+  std::string_view default_value;  // the default value, without quotes
   std::string_view help;
   Status (*set)(Config& config, const std::vector<std::string>& values);
-  bool list = false;
+  bool is_list = false;
 };
 
 [[nodiscard]] std::span<const ConfigKeySpec> config_keys();
 [[nodiscard]] const ConfigKeySpec* find_config_key(std::string_view name);
 // These return the environment variable and the flag for a setting. For "http.listen" they are
 // "QUORATE_HTTP_LISTEN" and "--http-listen".
-[[nodiscard]] std::string variable_of(std::string_view name);
+[[nodiscard]] std::string env_variable_of(std::string_view name);
 [[nodiscard]] std::string flag_of(std::string_view name);
 
 struct ConfigSources {
@@ -189,13 +189,13 @@ struct ConfigSources {
 // To prevent DNS rebinding, a node without access control checks the HTTP Host header
 // (http/host_allowlist.h). Returns the allowed names, which come from the setting http.hosts and
 // from the configured addresses of this node and its peers.
-[[nodiscard]] std::vector<std::string> host_names(const Config& config);
+[[nodiscard]] std::vector<std::string> allowed_host_names(const Config& config);
 
 // Warnings about settings that are valid but probably a mistake, one sentence each. They are shown
 // by `quorate config check` and logged at startup.
-[[nodiscard]] std::vector<std::string> doubts_about(const Config& config);
+[[nodiscard]] std::vector<std::string> config_warnings(const Config& config);
 // Warnings about environment variables that look like a misspelled setting.
-[[nodiscard]] std::vector<std::string> doubts_about_variables(
+[[nodiscard]] std::vector<std::string> environment_warnings(
     const std::vector<std::string>& variables);
 
 // Parses a number of bytes such as "65536" or "64MiB".

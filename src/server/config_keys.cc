@@ -14,7 +14,9 @@ namespace {
 
 using SettingValues = std::vector<std::string>;
 
-Status wrong(std::string expected) { return Status(Code::kInvalidArgument, std::move(expected)); }
+Status invalid_value(std::string expected) {
+  return Status(Code::kInvalidArgument, std::move(expected));
+}
 
 Result<uint64_t> read_count(std::string_view text, uint64_t min, uint64_t max) {
   std::string digits(text);
@@ -23,8 +25,8 @@ Result<uint64_t> read_count(std::string_view text, uint64_t min, uint64_t max) {
   const auto [end, error] = std::from_chars(digits.data(), digits.data() + digits.size(), value);
   if (digits.empty() || error != std::errc() || end != digits.data() + digits.size() ||
       value < min || value > max) {
-    return wrong("must be a whole number from " + std::to_string(min) + " to " +
-                 std::to_string(max));
+    return invalid_value("must be a whole number from " + std::to_string(min) + " to " +
+                         std::to_string(max));
   }
   return value;
 }
@@ -46,11 +48,11 @@ Result<uint64_t> read_scaled(std::string_view text, std::span<const UnitSuffix> 
       }
     }
   }
-  return wrong(expected);
+  return invalid_value(expected);
 }
 
 template <Duration Config::*field>
-Status duration(Config& config, const SettingValues& values) {
+Status set_duration(Config& config, const SettingValues& values) {
   static constexpr UnitSuffix kSuffixes[] = {
       {"us", 1}, {"ms", 1'000}, {"s", 1'000'000}, {"m", 60'000'000}, {"h", 3'600'000'000}};
   const Result<uint64_t> micros =
@@ -66,7 +68,7 @@ Status size(Config& config, const SettingValues& values) {
   RETURN_IF_ERROR(bytes);
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
   if (*bytes < kMebibyte || *bytes > max) {
-    return wrong("must be from 1MiB to " + std::to_string(max / kMebibyte) + "MiB");
+    return invalid_value("must be from 1MiB to " + std::to_string(max / kMebibyte) + "MiB");
   }
   config.*field = *bytes;
   return Status::success();
@@ -95,7 +97,7 @@ Status text(Config& config, const SettingValues& values) {
 }
 
 template <std::vector<std::string> Config::*field>
-Status texts(Config& config, const SettingValues& values) {
+Status set_strings(Config& config, const SettingValues& values) {
   config.*field = values;
   return Status::success();
 }
@@ -103,14 +105,14 @@ Status texts(Config& config, const SettingValues& values) {
 template <bool Config::*field>
 Status flag(Config& config, const SettingValues& values) {
   if (values[0] != "true" && values[0] != "false") {
-    return wrong("must be true or false");
+    return invalid_value("must be true or false");
   }
   config.*field = values[0] == "true";
   return Status::success();
 }
 
 template <Address Config::*field>
-Status address(Config& config, const SettingValues& values) {
+Status set_address(Config& config, const SettingValues& values) {
   const Result<Address> parsed = parse_address(values[0]);
   RETURN_IF_ERROR(parsed);
   config.*field = *parsed;
@@ -118,7 +120,7 @@ Status address(Config& config, const SettingValues& values) {
 }
 
 template <std::optional<Address> Config::*field>
-Status optional_address(Config& config, const SettingValues& values) {
+Status set_optional_address(Config& config, const SettingValues& values) {
   config.*field = std::nullopt;
   if (!values[0].empty()) {
     const Result<Address> parsed = parse_address(values[0]);
@@ -128,15 +130,15 @@ Status optional_address(Config& config, const SettingValues& values) {
   return Status::success();
 }
 
-Status one_of(const std::string& value, std::initializer_list<std::string_view> known) {
-  if (std::find(known.begin(), known.end(), value) != known.end()) {
+Status check_one_of(const std::string& value, std::initializer_list<std::string_view> allowed) {
+  if (std::find(allowed.begin(), allowed.end(), value) != allowed.end()) {
     return Status::success();
   }
   std::string list;
-  for (const std::string_view word : known) {
+  for (const std::string_view word : allowed) {
     list.append(list.empty() ? "" : ", ").append(word);
   }
-  return wrong("must be one of " + list);
+  return invalid_value("must be one of " + list);
 }
 
 // Parses a setting that is a name, such as `zone` or `host`. Only a few special characters are
@@ -147,11 +149,11 @@ Status name(Config& config, const SettingValues& values) {
     return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';
   });
   if (!is_plain || values[0].size() > limits::kNameBytesMax) {
-    return wrong("must be a name of up to " + std::to_string(limits::kNameBytesMax) +
-                 " letters, digits, '-', '_' and '.'");
+    return invalid_value("must be a name of up to " + std::to_string(limits::kNameBytesMax) +
+                         " letters, digits, '-', '_' and '.'");
   }
   if (values[0] == "any") {
-    return wrong("must not be 'any', which is a keyword of 'quorate cluster leaders'");
+    return invalid_value("must not be 'any', which is a keyword of 'quorate cluster leaders'");
   }
   return text<field>(config, values);
 }
@@ -165,7 +167,7 @@ Status set_sentinel_names(Config& config, const SettingValues& values) {
     });
   };
   if (values.empty() || !std::ranges::all_of(values, is_plain)) {
-    return wrong("must be one or more names without spaces and commas");
+    return invalid_value("must be one or more names without spaces and commas");
   }
   config.sentinel_names = values;
   return Status::success();
@@ -173,7 +175,7 @@ Status set_sentinel_names(Config& config, const SettingValues& values) {
 
 Status set_data(Config& config, const SettingValues& values) {
   if (values[0].empty()) {
-    return wrong("must name a directory");
+    return invalid_value("must name a directory");
   }
   config.data = values[0];
   return Status::success();
@@ -184,7 +186,7 @@ Result<ClusterNode> parse_node(std::string_view text) {
   const size_t comma = text.find(',');
   const Result<uint64_t> id = read_count(text.substr(0, equals), 1, UINT32_MAX);
   if (equals == std::string_view::npos || !id.ok()) {
-    return wrong("must be like 1=10.0.0.1:9001 or 1=10.0.0.1:9001,http=10.0.0.1:8001");
+    return invalid_value("must be like 1=10.0.0.1:9001 or 1=10.0.0.1:9001,http=10.0.0.1:8001");
   }
   ClusterNode node;
   node.id = static_cast<uint32_t>(*id);
@@ -195,7 +197,7 @@ Result<ClusterNode> parse_node(std::string_view text) {
   if (comma != std::string_view::npos) {
     const std::string_view rest = text.substr(comma + 1);
     if (!rest.starts_with("http=")) {
-      return wrong("only ,http=host:port may follow the node-to-node address");
+      return invalid_value("only ,http=host:port may follow the node-to-node address");
     }
     const Result<Address> http = parse_address(rest.substr(5));
     RETURN_IF_ERROR(http);
@@ -211,7 +213,7 @@ Status set_nodes(Config& config, const SettingValues& values) {
     RETURN_IF_ERROR(node);
     for (const ClusterNode& other : config.cluster_nodes) {
       if (other.id == node->id || other.raft == node->raft) {
-        return wrong("names node " + std::to_string(node->id) + " or its address twice");
+        return invalid_value("names node " + std::to_string(node->id) + " or its address twice");
       }
     }
     config.cluster_nodes.push_back(*node);
@@ -233,7 +235,8 @@ Status set_join(Config& config, const SettingValues& values) {
 // the table, so they override the preset.
 Status set_preset(Config& config, const SettingValues& values) {
   const std::string& name = values[0];
-  RETURN_IF_ERROR(one_of(name, {"development", "testing", "production", "continent", "global"}));
+  RETURN_IF_ERROR(
+      check_one_of(name, {"development", "testing", "production", "continent", "global"}));
   if (name == "global") {
     config.lease = Duration::millis(1'000);
   } else if (name == "continent") {
@@ -247,26 +250,26 @@ Status set_preset(Config& config, const SettingValues& values) {
 }
 
 Status set_sync(Config& config, const SettingValues& values) {
-  RETURN_IF_ERROR(one_of(values[0], {"always", "interval", "never"}));
+  RETURN_IF_ERROR(check_one_of(values[0], {"always", "interval", "never"}));
   config.sync = values[0];
   return Status::success();
 }
 
 Status set_tls_clients(Config& config, const SettingValues& values) {
-  RETURN_IF_ERROR(one_of(values[0], {"optional", "required"}));
+  RETURN_IF_ERROR(check_one_of(values[0], {"optional", "required"}));
   config.tls_clients = values[0];
   return Status::success();
 }
 
 Status set_engine(Config& config, const SettingValues& values) {
-  RETURN_IF_ERROR(one_of(values[0], {"uring", "plain"}));
+  RETURN_IF_ERROR(check_one_of(values[0], {"uring", "plain"}));
   config.disk_engine = values[0];
   return Status::success();
 }
 
-Status set_level(Config& config, const SettingValues& values) {
+Status set_log_level(Config& config, const SettingValues& values) {
   static constexpr std::string_view kLevels[] = {"info", "warning", "error"};
-  RETURN_IF_ERROR(one_of(values[0], {"info", "warning", "error"}));
+  RETURN_IF_ERROR(check_one_of(values[0], {"info", "warning", "error"}));
   config.log_level = static_cast<LogLevel>(
       std::find(std::begin(kLevels), std::end(kLevels), values[0]) - std::begin(kLevels));
   return Status::success();
@@ -296,18 +299,18 @@ constexpr ConfigKeySpec kKeys[] = {
     {"stop_timeout", "duration", "10s",
      "How long a stopping node waits until its leaderships have moved and its requests have "
      "finished.",
-     duration<&Config::stop_timeout>},
+     set_duration<&Config::stop_timeout>},
 
     {"http.listen", "address", "127.0.0.1:8001", "Address for HTTP.",
-     address<&Config::http_listen>},
+     set_address<&Config::http_listen>},
     {"http.advertise", "address", "",
      "HTTP address advertised to clients and other nodes. Default: http.listen or, if that is a "
      "wildcard address, this node's host in cluster.nodes.",
-     optional_address<&Config::http_advertise>},
+     set_optional_address<&Config::http_advertise>},
     {"http.hosts", "list", "",
      "Additional names to accept in the Host header if access control is off. IP addresses, names "
      "without a dot and the nodes' own names are always accepted. Use * to accept any name.",
-     texts<&Config::http_hosts>, true},
+     set_strings<&Config::http_hosts>, true},
     {"http.connections_max", "number", "20000",
      "Maximum number of HTTP connections. Further ones replace a recent one, or are closed; "
      "without TLS, they get status "
@@ -315,7 +318,7 @@ constexpr ConfigKeySpec kKeys[] = {
      count<&Config::http_connections_max, 1, 1'000'000>},
     {"http.idle_timeout", "duration", "75s",
      "Idle connections are closed after this time. 0s: never.",
-     duration<&Config::http_idle_timeout>},
+     set_duration<&Config::http_idle_timeout>},
     {"http.page", "path", "",
      "For developing the web console: a directory from which its files are read at each request. "
      "Default: the built-in console.",
@@ -323,18 +326,18 @@ constexpr ConfigKeySpec kKeys[] = {
 
     {"resp.listen", "address", "127.0.0.1:7001",
      "Address for Redis clients. Empty: the Redis protocol is off.",
-     optional_address<&Config::resp_listen>},
+     set_optional_address<&Config::resp_listen>},
     {"resp.advertise", "address", "",
      "Address advertised to Redis Cluster clients. Default: resp.listen or, if that is a wildcard "
      "address, this node's host in cluster.nodes.",
-     optional_address<&Config::resp_advertise>},
+     set_optional_address<&Config::resp_advertise>},
     {"resp.connections_max", "number", "20000",
      "Maximum number of Redis connections. Further ones are closed; without TLS, they get the same "
      "error as in Redis.",
      count<&Config::resp_connections_max, 1, 1'000'000>},
     {"resp.idle_timeout", "duration", "0s",
      "Idle connections are closed after this time. 0s: never.",
-     duration<&Config::resp_idle_timeout>},
+     set_duration<&Config::resp_idle_timeout>},
     {"resp.cluster", "flag", "false",
      "If true, even a keyspace with one partition appears as a Redis Cluster, for clients that "
      "require cluster mode. A keyspace with several partitions always does.",
@@ -342,20 +345,20 @@ constexpr ConfigKeySpec kKeys[] = {
 
     {"sentinel.listen", "address", "",
      "Address of a port that acts as a Redis Sentinel. Default: none.",
-     optional_address<&Config::sentinel_listen>},
+     set_optional_address<&Config::sentinel_listen>},
     {"sentinel.advertise", "address", "",
      "Address at which clients reach the Sentinel port. Default: sentinel.listen or, if that is a "
      "wildcard address, the host of resp.advertise.",
-     optional_address<&Config::sentinel_advertise>},
+     set_optional_address<&Config::sentinel_advertise>},
     {"sentinel.names", "list", "mymaster", "The master names that the Sentinel port reports.",
      set_sentinel_names, true},
 
     {"raft.listen", "address", "127.0.0.1:9001", "Address on which to listen for other nodes.",
-     address<&Config::raft_listen>},
+     set_address<&Config::raft_listen>},
     {"raft.advertise", "address", "",
      "Address at which the other nodes reach this one. Default: raft.listen or, if that is a "
      "wildcard address, this node's address in cluster.nodes.",
-     optional_address<&Config::raft_advertise>},
+     set_optional_address<&Config::raft_advertise>},
     {"raft.compress", "flag", "false",
      "Compresses large messages to nodes in other zones. Saves traffic, and costs processor time.",
      flag<&Config::raft_compress>},
@@ -383,7 +386,7 @@ constexpr ConfigKeySpec kKeys[] = {
      count<&Config::cluster_replication, 1, 9>},
     {"cluster.replace_after", "duration", "10m",
      "If a node is dead for this long, the other nodes take over its replicas. 0s: never.",
-     duration<&Config::cluster_replace_after>},
+     set_duration<&Config::cluster_replace_after>},
 
     {"tls.directory", "path", "",
      "Directory with ca.pem, node-N.pem and node-N.key from 'quorate certs'. Turns on TLS for "
@@ -418,17 +421,17 @@ constexpr ConfigKeySpec kKeys[] = {
      "regions, use continent (400-800 ms, lease 400 ms) or global (1-2 s, lease 1 s).",
      set_preset},
     {"consensus.election_timeout_min", "duration", "", "Overrides the preset.",
-     duration<&Config::election_timeout_min>},
+     set_duration<&Config::election_timeout_min>},
     {"consensus.election_timeout_max", "duration", "", "Overrides the preset.",
-     duration<&Config::election_timeout_max>},
+     set_duration<&Config::election_timeout_max>},
     {"consensus.heartbeat_interval", "duration", "50ms",
      "Time between Raft heartbeats. Keep it well below consensus.lease, or some reads will need a "
      "round trip to a quorum.",
-     duration<&Config::heartbeat_interval>},
+     set_duration<&Config::heartbeat_interval>},
     {"consensus.lease", "duration", "",
      "How long a leader may serve reads locally after a quorum has confirmed its leadership. "
      "Overrides the preset, and must not exceed election_timeout_min.",
-     duration<&Config::lease>},
+     set_duration<&Config::lease>},
     {"consensus.lease_reads", "flag", "true",
      "true: leaders serve linearizable reads under their lease. false: each read asks a quorum.",
      flag<&Config::lease_reads>},
@@ -438,14 +441,14 @@ constexpr ConfigKeySpec kKeys[] = {
      flag<&Config::minority_reads>},
     {"consensus.quiet_after", "duration", "5s",
      "An idle group stops its heartbeats after this time. 0s: never.",
-     duration<&Config::quiet_after>},
+     set_duration<&Config::quiet_after>},
 
     {"storage.sync", "word", "always",
      "always: writes are on disk before they are acknowledged. interval, never: a power cut on a "
      "majority of the machines can lose acknowledged writes.",
      set_sync},
     {"storage.sync_interval", "duration", "10ms",
-     "Time between two syncs if storage.sync = interval.", duration<&Config::sync_interval>},
+     "Time between two syncs if storage.sync = interval.", set_duration<&Config::sync_interval>},
     {"storage.engine", "word", "uring",
      "Disk I/O engine: uring or plain. Use plain if the kernel does not allow io_uring.",
      set_engine},
@@ -473,13 +476,13 @@ constexpr ConfigKeySpec kKeys[] = {
     {"loop.spin", "duration", "0s",
      "How long an idle node busy-polls before it sleeps. A value such as 200us lowers "
      "latency, but can double the CPU time at a moderate load.",
-     duration<&Config::loop_spin>},
+     set_duration<&Config::loop_spin>},
     {"loop.io_threads", "number", "0",
      "Number of threads in each process that read, write and encrypt for clients after their "
      "login. With 0, the event loop does this itself. Use them only if cores are idle.",
      count<&Config::io_threads, 0, 16>},
 
-    {"log.level", "word", "info", "info, warning or error.", set_level},
+    {"log.level", "word", "info", "info, warning or error.", set_log_level},
 };
 
 }  // namespace
@@ -501,11 +504,11 @@ Result<uint64_t> parse_size(std::string_view text) {
 Result<Address> parse_address(std::string_view text) {
   const size_t colon = text.rfind(':');
   if (colon == std::string_view::npos || colon == 0) {
-    return wrong("must be an address such as 127.0.0.1:8001");
+    return invalid_value("must be an address such as 127.0.0.1:8001");
   }
   const Result<uint64_t> port = read_count(text.substr(colon + 1), 0, 65'535);
   if (!port.ok()) {
-    return wrong("must be an address with a port from 0 to 65535, such as 127.0.0.1:8001");
+    return invalid_value("must be an address with a port from 0 to 65535, such as 127.0.0.1:8001");
   }
   std::string_view host = text.substr(0, colon);
   if (host.starts_with('[') && host.ends_with(']')) {

@@ -134,7 +134,7 @@ TEST(config, access_control_that_can_be_bypassed_causes_a_warning) {
   const auto doubts = [](const std::string& file) {
     const Result<Config> config = load(file);
     EXPECT_TRUE(config.ok()) << config.status().message();
-    return doubts_about(*config);
+    return config_warnings(*config);
   };
   EXPECT_TRUE(doubts("").empty());
   EXPECT_TRUE(doubts(control).empty()) << "on loopback";
@@ -149,10 +149,10 @@ TEST(config, access_control_that_can_be_bypassed_causes_a_warning) {
 }
 
 TEST(config, a_misspelled_environment_variable_is_reported) {
-  EXPECT_TRUE(doubts_about_variables({"PATH", "QUORATE_TOKEN", "QUORATE_HTTP_LISTEN",
-                                      "QUORATE_SERVICE_HOST", "QUORATE_PORT_8001_TCP_ADDR"})
+  EXPECT_TRUE(environment_warnings({"PATH", "QUORATE_TOKEN", "QUORATE_HTTP_LISTEN",
+                                    "QUORATE_SERVICE_HOST", "QUORATE_PORT_8001_TCP_ADDR"})
                   .empty());
-  const std::vector<std::string> doubts = doubts_about_variables({"QUORATE_ACCES_CONTROL"});
+  const std::vector<std::string> doubts = environment_warnings({"QUORATE_ACCES_CONTROL"});
   ASSERT_EQ(doubts.size(), 1u);
   EXPECT_TRUE(doubts[0].ends_with("did you mean QUORATE_ACCESS_CONTROL?")) << doubts[0];
 }
@@ -165,7 +165,7 @@ hosts = ["db.example", "*"]
 nodes = ["1=a.example:9001,http=b.example:8001", "2=c.example:9001"]
 )");
   ASSERT_TRUE(config.ok()) << config.status().message();
-  const std::vector<std::string> names = host_names(*config);
+  const std::vector<std::string> names = allowed_host_names(*config);
   for (const char* name : {"db.example", "*", "a.example", "b.example", "c.example"}) {
     EXPECT_NE(std::find(names.begin(), names.end(), name), names.end()) << name;
   }
@@ -315,11 +315,11 @@ TEST(config, every_setting_accepts_its_own_default) {
   for (const ConfigKeySpec& key : config_keys()) {
     EXPECT_FALSE(key.help.empty()) << key.name;
     Config config;
-    if (!key.fallback.empty()) {
-      EXPECT_TRUE(key.set(config, {std::string(key.fallback)}).ok()) << key.name;
+    if (!key.default_value.empty()) {
+      EXPECT_TRUE(key.set(config, {std::string(key.default_value)}).ok()) << key.name;
     }
   }
-  EXPECT_EQ(variable_of("http.idle_timeout"), "QUORATE_HTTP_IDLE_TIMEOUT");
+  EXPECT_EQ(env_variable_of("http.idle_timeout"), "QUORATE_HTTP_IDLE_TIMEOUT");
   EXPECT_EQ(flag_of("http.idle_timeout"), "--http-idle-timeout");
 }
 

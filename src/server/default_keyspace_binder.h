@@ -15,20 +15,20 @@ class DefaultKeyspaceBinder {
  public:
   // `node` and `kv` must outlive this object.
   DefaultKeyspaceBinder(node::Node& node, kv::Api& kv) : node_(node), kv_(kv) {
-    define();
-    node_.listeners().on_size(this, [this] { define(); });
+    bind_groups();
+    node_.listeners().add_size_listener(this, [this] { bind_groups(); });
   }
-  ~DefaultKeyspaceBinder() { node_.listeners().forget_size(this); }
+  ~DefaultKeyspaceBinder() { node_.listeners().remove_size_listener(this); }
   DefaultKeyspaceBinder(const DefaultKeyspaceBinder&) = delete;
   DefaultKeyspaceBinder& operator=(const DefaultKeyspaceBinder&) = delete;
 
  private:
-  void define() {
+  void bind_groups() {
     std::vector<GroupId> groups;
     for (uint32_t number = 1; number <= node_.identity().partitions; ++number) {
       groups.emplace_back(number);
     }
-    kv_.define({}, groups);
+    kv_.set_partitions({}, groups);
   }
 
   node::Node& node_;

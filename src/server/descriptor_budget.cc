@@ -26,8 +26,8 @@ uint64_t descriptors_for_files(const Config& config) {
   // for each follower (4) and each backup (8).
   constexpr uint64_t kPerGroup = 16;
   const uint64_t segments = kCoveredBytes / std::max<uint64_t>(config.segment_bytes, 1);
-  const uint64_t bodies = 2 * kCoveredBytes / state::SpillArea::kFileBytes;
-  return segments + bodies + kPerGroup * (config.cluster_groups + 1);
+  const uint64_t body_files = 2 * kCoveredBytes / state::SpillArea::kFileBytes;
+  return segments + body_files + kPerGroup * (config.cluster_groups + 1);
 }
 
 }  // namespace
@@ -45,8 +45,8 @@ Status check_descriptor_limit(uint64_t limit, bool owns_process) {
 
 Result<DescriptorBudget> divide_descriptors(const Config& config,
                                             const DescriptorBudget::ProcessProfile& process) {
-  RETURN_IF_ERROR(check_descriptor_limit(process.limit, process.is_owned));
-  const uint64_t total = process.is_owned ? process.limit : process.limit / 2;
+  RETURN_IF_ERROR(check_descriptor_limit(process.limit, process.owns_process));
+  const uint64_t total = process.owns_process ? process.limit : process.limit / 2;
   DescriptorBudget budget;
   budget.files = kFixedDescriptors +
                  config.io_threads * listener::IoThreads::kDescriptorsPerThread +

@@ -18,8 +18,8 @@ namespace quorate::server {
 
 struct DescriptorBudget {
   struct ProcessProfile {
-    uint64_t limit = 0;    // the soft limit on file descriptors
-    bool is_owned = true;  // false for an embedded node, which leaves half to its host
+    uint64_t limit = 0;        // the soft limit on file descriptors
+    bool owns_process = true;  // false for an embedded node, which leaves half to its host
     bool has_http = true;
     bool has_resp = true;
   };

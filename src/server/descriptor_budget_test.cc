@@ -47,7 +47,7 @@ TEST(descriptor_budget, a_port_with_a_low_limit_leaves_its_share_to_the_others) 
 
 TEST(descriptor_budget, an_embedded_node_uses_only_half_of_the_file_descriptor_limit) {
   const Config config = config_with_three_ports();
-  DescriptorBudget::ProcessProfile process{.limit = 1'024, .is_owned = false};
+  DescriptorBudget::ProcessProfile process{.limit = 1'024, .owns_process = false};
   EXPECT_EQ(descriptors_in(divide_descriptors(config, process).value()), 512u);
   process.has_http = process.has_resp = false;
   EXPECT_FALSE(divide_descriptors(config, process)->is_lowered);
@@ -56,7 +56,7 @@ TEST(descriptor_budget, an_embedded_node_uses_only_half_of_the_file_descriptor_l
 TEST(descriptor_budget, too_low_a_limit_is_refused) {
   const Config config = config_with_three_ports();
   EXPECT_EQ(divide_descriptors(config, {.limit = 511}).status().code(), Code::kPreconditionFailed);
-  EXPECT_FALSE(divide_descriptors(config, {.limit = 1'023, .is_owned = false}).ok());
+  EXPECT_FALSE(divide_descriptors(config, {.limit = 1'023, .owns_process = false}).ok());
 }
 
 }  // namespace

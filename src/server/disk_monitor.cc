@@ -58,7 +58,7 @@ void DiskMonitor::poll(Instant now) {
     set_shortage(DiskShortage::kHere, space->free_bytes, reserve);
     compact_log(groups, space->free_bytes, now);
   } else {
-    set_shortage(are_peers_short(groups) ? DiskShortage::kAtPeers : DiskShortage::kNone,
+    set_shortage(are_peers_low_on_space(groups) ? DiskShortage::kAtPeers : DiskShortage::kNone,
                  space->free_bytes, reserve);
   }
   Metrics& metrics = deps_.metrics;
@@ -76,27 +76,28 @@ void DiskMonitor::poll(Instant now) {
 // one. (3) A second copy of the data that is not in any snapshot yet must fit, because no segment
 // is freed until all groups have written their snapshots.
 uint64_t DiskMonitor::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
-  std::map<GroupId, uint64_t> saved = snapshot_sizes(deps_.node);
+  std::map<GroupId, uint64_t> snapshot_bytes = snapshot_sizes(deps_.node);
   uint64_t largest = 0;
   uint64_t growth = 0;
   for (const GroupId id : groups) {
     const uint64_t bytes =
-        std::max<uint64_t>(saved[id], deps_.node.group(id)->machine().memory_bytes());
+        std::max<uint64_t>(snapshot_bytes[id], deps_.node.group(id)->machine().memory_bytes());
     largest = std::max(largest, bytes);
-    growth += std::min(bytes - saved[id], deps_.node.storage().retention().live_bytes_of(id));
+    growth +=
+        std::min(bytes - snapshot_bytes[id], deps_.node.storage().retention().live_bytes_of(id));
   }
-  const uint64_t log = 2 * deps_.config.segment_bytes + kWritesInFlightBytes;
-  return std::min(log, disk_bytes / kLogReserveParts) + largest + growth;
+  const uint64_t log_reserve = 2 * deps_.config.segment_bytes + kWritesInFlightBytes;
+  return std::min(log_reserve, disk_bytes / kLogReserveParts) + largest + growth;
 }
 
-bool DiskMonitor::are_peers_short(const std::vector<GroupId>& groups) const {
+bool DiskMonitor::are_peers_low_on_space(const std::vector<GroupId>& groups) const {
   const node::Peers& peers = deps_.node.peers();
-  const auto is_short = [&](NodeId node) {
+  const auto is_low = [&](NodeId node) {
     return node != deps_.node.id() && peers.report_of(node).is_short_of_disk;
   };
-  return std::ranges::any_of(peers.all(), is_short) && std::ranges::any_of(groups, [&](GroupId id) {
+  return std::ranges::any_of(peers.all(), is_low) && std::ranges::any_of(groups, [&](GroupId id) {
            const std::vector<NodeId>& voters = deps_.node.group(id)->raft().config().voters;
-           const auto count = static_cast<size_t>(std::ranges::count_if(voters, is_short));
+           const auto count = static_cast<size_t>(std::ranges::count_if(voters, is_low));
            return count != 0 && 2 * count >= voters.size();
          });
 }
@@ -112,13 +113,13 @@ void DiskMonitor::set_shortage(DiskShortage shortage, uint64_t free_bytes, uint6
   }
   deps_.node.set_short_of_disk(refused);
   deps_.node.report_short_of_disk(shortage == DiskShortage::kHere);
-  const char* what = "writes that add data are accepted again";
+  const char* message = "writes that add data are accepted again";
   if (shortage == DiskShortage::kHere) {
-    what = "the disk is nearly full, so writes that add data are refused";
+    message = "the disk is nearly full, so writes that add data are refused";
   } else if (shortage == DiskShortage::kAtPeers) {
-    what = "the disks of other nodes are nearly full, so writes that add data are refused";
+    message = "the disks of other nodes are nearly full, so writes that add data are refused";
   }
-  deps_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", what}});
+  deps_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", message}});
 }
 
 // Frees disk space by requesting snapshots. All groups share the segments of the log, so all must
@@ -126,13 +127,13 @@ void DiskMonitor::set_shortage(DiskShortage shortage, uint64_t free_bytes, uint6
 void DiskMonitor::compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes,
                               Instant now) {
   wal::Wal& wal = deps_.node.storage().wal();
-  wal.give_back_spares();
+  wal.remove_excess_spares();
   const uint64_t written = wal.stats().bytes - written_at_compaction_;
   if (written == 0 || (written < deps_.config.segment_bytes && now < next_compaction_at_)) {
     return;
   }
   written_at_compaction_ += written;
-  const std::map<GroupId, uint64_t> saved = snapshot_sizes(deps_.node);
+  const std::map<GroupId, uint64_t> snapshot_bytes = snapshot_sizes(deps_.node);
   uint64_t state_bytes = 0;
   for (const GroupId id : groups) {
     node::Group& group = *deps_.node.group(id);
@@ -141,8 +142,9 @@ void DiskMonitor::compact_log(const std::vector<GroupId>& groups, uint64_t free_
     // nearly full. Memory usage would be too high an estimate, because it includes the history of
     // recent changes, which snapshots omit.
     const uint64_t memory = group.machine().memory_bytes();
-    const auto previous = saved.find(id);
-    if ((previous == saved.end() ? memory : std::min(memory, previous->second)) < free_bytes) {
+    const auto previous = snapshot_bytes.find(id);
+    if ((previous == snapshot_bytes.end() ? memory : std::min(memory, previous->second)) <
+        free_bytes) {
       state_bytes += memory;
       group.request_snapshot();
     }

@@ -35,14 +35,14 @@ class DiskMonitor {
   // second.
   void poll(Instant now);
   // True if the disk of this node is nearly full.
-  [[nodiscard]] bool is_short() const { return shortage_ == DiskShortage::kHere; }
+  [[nodiscard]] bool is_low_on_space() const { return shortage_ == DiskShortage::kHere; }
 
  private:
   enum class DiskShortage : uint8_t { kNone, kHere, kAtPeers };
 
   [[nodiscard]] uint64_t reserve_bytes(const std::vector<GroupId>& groups,
                                        uint64_t disk_bytes) const;
-  [[nodiscard]] bool are_peers_short(const std::vector<GroupId>& groups) const;
+  [[nodiscard]] bool are_peers_low_on_space(const std::vector<GroupId>& groups) const;
   void set_shortage(DiskShortage shortage, uint64_t free_bytes, uint64_t reserve);
   void compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes, Instant now);
 

@@ -40,7 +40,7 @@ class CommandDumpWriter {
   }
   // Adds one line for each command that redis::append_command() has encoded.
   void add_redis_commands(std::string_view encoded) {
-    for (Reader reader(encoded); reader.ok() && reader.left() > 0;) {
+    for (Reader reader(encoded); reader.ok() && reader.remaining() > 0;) {
       for (uint64_t left = reader.varint(); reader.ok() && left > 0; --left) {
         add_quoted(reader.bytes());
         add_text(left > 1 ? " " : "\n");
@@ -51,7 +51,7 @@ class CommandDumpWriter {
     flush();
     RETURN_IF_ERROR(first_error_);
     RETURN_IF_ERROR(file_.truncate(offset_));
-    return file_.sync_now();
+    return file_.sync_blocking();
   }
 
  private:
@@ -59,7 +59,7 @@ class CommandDumpWriter {
 
   void flush() {
     if (first_error_.ok() && !text_.empty()) {
-      first_error_ = file_.write_now(offset_, text_);
+      first_error_ = file_.write_blocking(offset_, text_);
     }
     offset_ += text_.size();
     text_.clear();
@@ -84,14 +84,14 @@ Result<std::vector<node::SkippedCommand>> read_skip_files(env::Disk& disk) {
     }
     const std::string stem = name.substr(0, name.find('.'));
     const auto command = node::CommandId::parse(stem.substr(stem.find('-') + 1));
-    if (!command.has_value() || name != node::SkippedCommand::file_of(*command, is_confirmed)) {
+    if (!command.has_value() || name != node::SkippedCommand::file_name(*command, is_confirmed)) {
       return Status(Code::kInvalidArgument,
                     "the file " + name +
                         " in the data directory has an invalid command number or checksum; remove "
                         "it, and copy the name of the skip file from the message about the halt");
     }
     if (is_confirmed ||
-        std::ranges::count(*names, node::SkippedCommand::file_of(*command, true)) == 0) {
+        std::ranges::count(*names, node::SkippedCommand::file_name(*command, true)) == 0) {
       skips.push_back({*command, is_confirmed});
     }
   }
@@ -103,8 +103,8 @@ Result<std::vector<node::SkippedCommand>> read_skip_files(env::Disk& disk) {
 }
 
 Status confirm_skip_file(env::Disk& disk, const node::CommandId& command) {
-  RETURN_IF_ERROR(disk.rename(node::SkippedCommand::file_of(command),
-                              node::SkippedCommand::file_of(command, true)));
+  RETURN_IF_ERROR(disk.rename(node::SkippedCommand::file_name(command),
+                              node::SkippedCommand::file_name(command, true)));
   return disk.sync_directory("");
 }
 
@@ -115,17 +115,18 @@ Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,
   RETURN_IF_ERROR(file);
   CommandDumpWriter out(**file);
   out.add_text("# " + name_of_command(command) + "\n");
-  if (const std::optional<RedisCommandsView> run = redis_commands_in(command)) {
-    out.add_text("# keyspace id " + std::to_string(run->keyspace) + ", database " +
-                 std::to_string(run->db) + "\n");
-    for (const std::string_view key : run->tested_keys) {
+  if (const std::optional<RedisCommandsView> commands = redis_commands_in(command)) {
+    out.add_text("# keyspace id " + std::to_string(commands->keyspace) + ", database " +
+                 std::to_string(commands->db) + "\n");
+    for (const std::string_view key : commands->condition_keys) {
       out.add_text("# has a condition on the key ");
       out.add_quoted(key);
       out.add_text("\n");
     }
-    out.add_redis_commands(run->encoded);
-    out.add_text(run->otherwise.empty() ? "" : "# or, if the conditions of KV.TXN are false:\n");
-    out.add_redis_commands(run->otherwise);
+    out.add_redis_commands(commands->encoded);
+    out.add_text(
+        commands->else_commands.empty() ? "" : "# or, if the conditions of KV.TXN are false:\n");
+    out.add_redis_commands(commands->else_commands);
   } else {
     out.add_quoted(command.body);
     out.add_text("\n");

@@ -83,9 +83,9 @@ struct ClusterInitSpec {
 };
 
 Status check_new_cluster(const ClusterInitSpec& cluster) {
-  const auto wrong = [](const std::string& text) { return Status(Code::kInvalidArgument, text); };
+  const auto invalid = [](const std::string& text) { return Status(Code::kInvalidArgument, text); };
   if (cluster.machines.empty()) {
-    return wrong("init needs the host of each node");
+    return invalid("init needs the host of each node");
   }
   for (const std::string& host : cluster.shared_hosts) {
     RETURN_IF_ERROR(check_host(host));
@@ -93,30 +93,30 @@ Status check_new_cluster(const ClusterInitSpec& cluster) {
   std::set<std::string> seen;
   for (size_t index = 0; index < cluster.machines.size(); ++index) {
     if (cluster.machines[index].empty()) {
-      return wrong("a host must not be empty");
+      return invalid("a host must not be empty");
     }
     for (const std::string& host : cluster.machines[index]) {
       RETURN_IF_ERROR(check_host(host));
     }
     const Address address = cluster.address(index, kInitRaftPort);
     if (address.host == "0.0.0.0" || address.host == "::" || address.host.starts_with('*')) {
-      return wrong("'" + address.host + "' is a wildcard, to which other nodes cannot connect");
+      return invalid("'" + address.host + "' is a wildcard, to which other nodes cannot connect");
     }
     if (address.is_loopback() != cluster.address(0, kInitRaftPort).is_loopback()) {
-      return wrong("either all nodes or none must have a loopback address, such as 127.0.0.1");
+      return invalid("either all nodes or none must have a loopback address, such as 127.0.0.1");
     }
     std::string host = address.host;
     std::transform(host.begin(), host.end(), host.begin(), [](char c) { return std::tolower(c); });
     if (!seen.insert(host).second) {
-      return wrong("'" + address.host + "' is given twice; each node needs its own host");
+      return invalid("'" + address.host + "' is given twice; each node needs its own host");
     }
   }
   return Status::success();
 }
 
 std::string listener_section(std::string_view name, const Address& advertised) {
-  const char* const any = advertised.host.find(':') == std::string::npos ? "0.0.0.0" : "::";
-  const Address listen = advertised.is_loopback() ? advertised : Address{any, advertised.port};
+  const char* const wildcard = advertised.host.find(':') == std::string::npos ? "0.0.0.0" : "::";
+  const Address listen = advertised.is_loopback() ? advertised : Address{wildcard, advertised.port};
   return "\n[" + std::string(name) + "]\nlisten = \"" + listen.text() + "\"\nadvertise = \"" +
          advertised.text() + "\"\n";
 }
@@ -148,9 +148,9 @@ Status make_private_directory(const std::string& path) {
   if (::mkdir(path.c_str(), 0700) == 0) {
     return Status::success();
   }
-  const char* const why = errno == EEXIST ? "it exists; choose another with --dir" : nullptr;
+  const char* const reason = errno == EEXIST ? "it exists; choose another with --dir" : nullptr;
   return {Code::kUnavailable,
-          "cannot create the directory " + path + ": " + (why ? why : std::strerror(errno))};
+          "cannot create the directory " + path + ": " + (reason ? reason : std::strerror(errno))};
 }
 
 Status write_node_files(const ClusterInitSpec& cluster, size_t index) {
@@ -231,16 +231,17 @@ void print_next_steps(const ClusterInitSpec& cluster) {
 }  // namespace
 
 int init_main(const Words& words) {
-  const bool helps = std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
-    return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
-  });
-  if (words.empty() || helps) {
-    (helps ? std::cout : std::cerr) << kInitHelp;
-    return helps ? 0 : kExitUsage;
+  const bool wants_help =
+      std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
+        return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
+      });
+  if (words.empty() || wants_help) {
+    (wants_help ? std::cout : std::cerr) << kInitHelp;
+    return wants_help ? 0 : kExitUsage;
   }
   const Result<cli::Arguments> arguments = cli::parse_arguments(words, kInitFlags, {});
   if (!arguments.ok()) {
-    return wrong_usage("init", arguments.status().message());
+    return report_usage_error("init", arguments.status().message());
   }
   ClusterInitSpec cluster;
   cluster.directory = arguments->value("--dir").value_or("quorate-cluster");
@@ -249,16 +250,16 @@ int init_main(const Words& words) {
     cluster.machines.push_back(cli::split_nodes(word));
   }
   if (const Status status = check_new_cluster(cluster); !status.ok()) {
-    return wrong_usage("init", status.message());
+    return report_usage_error("init", status.message());
   }
   if (const Status status = make_private_directory(cluster.directory); !status.ok()) {
-    return failed(status);
+    return report_failure(status);
   }
   if (const Status status = write_cluster_files(cluster); !status.ok()) {
     // Remove the directory that this command has created, because it would block the next attempt.
     std::error_code ignored;
     std::filesystem::remove_all(cluster.directory, ignored);
-    return failed(status);
+    return report_failure(status);
   }
   print_next_steps(cluster);
   return 0;

@@ -45,7 +45,7 @@ std::string own_raft_address(const Config& config) {
   return config.raft_advertise.value_or(config.raft_listen).text();
 }
 
-bool has(const json::value& object, std::string_view name, const json::value& value) {
+bool field_equals(const json::value& object, std::string_view name, const json::value& value) {
   const json::value* found = nullptr;
   if (object.is_object()) {
     found = object.get_object().if_contains(name);
@@ -55,13 +55,14 @@ bool has(const json::value& object, std::string_view name, const json::value& va
 
 // Returns this node's entry in the cluster status, or null. An entry exists if an operator or an
 // earlier start has registered the node.
-const json::value* own_row(const json::object& status, const Config& config) {
+const json::value* find_own_entry(const json::object& status, const Config& config) {
   const json::value* const nodes = status.if_contains("nodes");
   if (nodes == nullptr || !nodes->is_array()) {
     return nullptr;
   }
   for (const json::value& node : nodes->get_array()) {
-    if (has(node, "id", config.node) && has(node, "raft", json::string(own_raft_address(config)))) {
+    if (field_equals(node, "id", config.node) &&
+        field_equals(node, "raft", json::string(own_raft_address(config)))) {
       return &node;
     }
   }
@@ -82,34 +83,35 @@ uint32_t usable_process_id(const json::object& status, const Config& config) {
     const json::value* const id = node.is_object() ? node.get_object().if_contains("id") : nullptr;
     if (id != nullptr && id->is_int64() &&
         id->get_int64() % kRejoinStep == config.node % kRejoinStep) {
-      const uint32_t step = has(node, "state", "removed") ? kRejoinStep : 0;
+      const uint32_t step = field_equals(node, "state", "removed") ? kRejoinStep : 0;
       usable = std::max(usable, static_cast<uint32_t>(id->get_int64()) + step);
     }
   }
   return usable;
 }
 
-Result<json::object> learn(const client::HttpResponse& answer, Config& config) {
-  const Status odd(Code::kInternal, answer.node + " returned an invalid cluster status");
+Result<json::object> apply_cluster_status(const client::HttpResponse& response, Config& config) {
+  const Status invalid_status(Code::kInternal,
+                              response.node + " returned an invalid cluster status");
   boost::system::error_code error;
-  json::value body = json::parse(answer.body, error);
+  json::value body = json::parse(response.body, error);
   if (error || !body.is_object()) {
-    return odd;
+    return invalid_status;
   }
   const json::value* cluster = body.get_object().if_contains("cluster_id");
   const json::value* groups = body.get_object().if_contains("groups");
   if (cluster == nullptr || !cluster->is_string() || groups == nullptr || !groups->is_array() ||
       groups->get_array().size() < 2) {
-    return odd;
+    return invalid_status;
   }
   const json::string& text = cluster->get_string();
   uint64_t id = 0;
-  const auto [end, failed] = std::from_chars(text.data(), text.data() + text.size(), id);
-  if (failed != std::errc() || end != text.data() + text.size()) {
-    return odd;
+  const auto [end, parse_error] = std::from_chars(text.data(), text.data() + text.size(), id);
+  if (parse_error != std::errc() || end != text.data() + text.size()) {
+    return invalid_status;
   }
   if (config.cluster_id != id && config.cluster_id != Config().cluster_id) {
-    return Status(Code::kInvalidArgument, answer.node + " belongs to cluster " +
+    return Status(Code::kInvalidArgument, response.node + " belongs to cluster " +
                                               std::to_string(id) + ", not to cluster " +
                                               std::to_string(config.cluster_id));
   }
@@ -127,13 +129,13 @@ Result<json::object> learn(const client::HttpResponse& answer, Config& config) {
   const json::value* partitions = body.get_object().if_contains("partitions");
   if (partitions == nullptr || !partitions->is_int64() || partitions->get_int64() < 1 ||
       partitions->get_int64() > int64_t{config.cluster_groups}) {
-    return odd;
+    return invalid_status;
   }
   config.cluster_partitions = static_cast<uint32_t>(partitions->get_int64());
   return std::move(body.get_object());
 }
 
-Status announce(client::HttpClient& client, const Config& config) {
+Status register_node(client::HttpClient& client, const Config& config) {
   const json::object self = {{"id", config.node},
                              {"raft", own_raft_address(config)},
                              {"http", config.http_advertise.value_or(config.http_listen).text()}};
@@ -163,22 +165,22 @@ Status join_cluster(Config& config, const Logger& log) {
     const Result<client::HttpResponse> status =
         client.call({.target = "/cluster/status", .idempotent = true});
     RETURN_IF_ERROR(status);
-    const Result<json::object> cluster = learn(*status, config);
+    const Result<json::object> cluster = apply_cluster_status(*status, config);
     RETURN_IF_ERROR(cluster);
     if (is_additional_process(config)) {
       renumber_process(config, usable_process_id(*cluster, config));
     }
-    const json::value* const row = own_row(*cluster, config);
-    if (row != nullptr && !has(*row, "state", "removed")) {
+    const json::value* const row = find_own_entry(*cluster, config);
+    if (row != nullptr && !field_equals(*row, "state", "removed")) {
       // A node that is still replaying its log may not have reached the removal of this process.
-      if (is_additional_process(config) && !has(*cluster, "ready", true) &&
+      if (is_additional_process(config) && !field_equals(*cluster, "ready", true) &&
           attempt < kJoinAttemptsMax) {
         std::this_thread::sleep_for(kJoinPause);
         continue;
       }
       return Status::success();
     }
-    const Status added = announce(client, config);
+    const Status added = register_node(client, config);
     if (added.ok()) {
       return Status::success();
     }
@@ -188,8 +190,8 @@ Status join_cluster(Config& config, const Logger& log) {
     // This node's id or address is taken, although the cluster status did not list this node. If
     // the status came from a node that was not ready, it may have missed an earlier registration
     // of this node, so fetch it again. Otherwise report the conflict.
-    if (has(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
-      return added.saying(
+    if (field_equals(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
+      return added.with_message(
           added.message() +
           "; a new node needs a number and an address that no other node of the cluster has had");
     }

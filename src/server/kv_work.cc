@@ -22,7 +22,7 @@ namespace quorate::server {
 namespace {
 
 template <class Verb, class Verbs = kv::Command>
-bool is(std::string_view bytes) {
+bool has_type_tag(std::string_view bytes) {
   constexpr size_t kPosition = verb::position_of<Verb, Verbs>() + verb::kFirstTag<Verbs>;
   return (static_cast<uint8_t>(bytes.front()) & verb::verb_tag::kPositionMask) == kPosition;
 }
@@ -35,30 +35,31 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 // Such a command counts as copying the largest string.
 constexpr size_t kEstimatedWordsMax = 65'536;
 
-uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now) {
-  const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.db);
+uint64_t estimate_batch_copied_bytes(const kv::RedisBatch& batch, const kv::State& state,
+                                     Stamp now) {
+  const kv::KeyspaceId keyspace = kv::keyspace_of(batch.keyspace, batch.db);
   const bool is_indexed = state.has_indexes(keyspace);
   uint64_t bytes = 0;
   std::vector<std::string_view> words;
   redis::KeyUses uses;
   redis::CommandFinder finder;
   const redis::Command* previous = nullptr;
-  redis::CopyEstimator estimate = redis::nothing_copied;
-  for (const std::string_view commands : {run.commands, run.otherwise}) {
+  redis::CopyEstimator estimator = redis::nothing_copied;
+  for (const std::string_view commands : {batch.commands, batch.otherwise}) {
     for (Reader reader(commands); redis::read_command(reader, words);) {
       const redis::Command* const command = finder.find(words.front());
       if (command == nullptr || !redis::has_arity(command->arity, words)) {
         continue;
       }
       // An index parses the whole string, even if only a part changes.
-      const bool parses = is_indexed && (command->flags & redis::kDenyOom) != 0;
+      const bool is_parsed_for_index = is_indexed && (command->flags & redis::kDenyOom) != 0;
       // Most commands would copy little, whether their key is missing or holds the largest
       // possible string. Skip those without looking up their keys.
       if (command != std::exchange(previous, command)) {
-        estimate = command->copied();
+        estimator = command->copied_bytes();
       }
-      if (!parses &&
-          estimate(words, 0) + estimate(words, limits::kValueBytesMax) < kv::kLargeCopyBytes) {
+      if (!is_parsed_for_index &&
+          estimator(words, 0) + estimator(words, limits::kValueBytesMax) < kv::kLargeCopyBytes) {
         continue;
       }
       if (words.size() > kEstimatedWordsMax) {
@@ -68,8 +69,8 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
       uses.clear();
       command->add_keys(words, uses);
       for (const redis::KeyUse& use : uses) {
-        const uint64_t size = string_bytes(state.get_more({keyspace, use.key, false}, now));
-        const uint64_t copied = std::max(estimate(words, size), parses ? size : 0);
+        const uint64_t size = string_bytes(state.get_additional({keyspace, use.key, false}, now));
+        const uint64_t copied = std::max(estimator(words, size), is_parsed_for_index ? size : 0);
         if (copied >= kv::kLargeCopyBytes) {
           bytes += copied;
         }
@@ -78,7 +79,7 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
   }
   // A pipeline pauses once it has copied limits::kValueBytesMax bytes. Its remaining commands are
   // then submitted again, and get their own estimate.
-  if (run.kind == kv::RedisBatch::Kind::kPipeline) {
+  if (batch.kind == kv::RedisBatch::Kind::kPipeline) {
     return std::min<uint64_t>(bytes, limits::kValueBytesMax);
   }
   return bytes;
@@ -96,7 +97,7 @@ class ReadSizeEstimator {
     uint64_t bytes = 0;
     for (const std::string_view key : query.keys) {
       if (query.with_values) {
-        bytes += string_bytes(state_.get_more({query.keyspace, key, false}, now_));
+        bytes += string_bytes(state_.get_additional({query.keyspace, key, false}, now_));
       }
     }
     return bytes;
@@ -121,7 +122,9 @@ class ReadSizeEstimator {
     }
     return bytes;
   }
-  uint64_t operator()(const kv::RedisBatch& query) const { return copied_in(query, state_, now_); }
+  uint64_t operator()(const kv::RedisBatch& query) const {
+    return estimate_batch_copied_bytes(query, state_, now_);
+  }
   uint64_t operator()(const kv::ReadChangeFeed& query) const {
     if (query.after >= state_.revision()) {
       return 0;
@@ -156,37 +159,40 @@ class ReadSizeEstimator {
 // without a fence, can do that. This looks only at the type tag, so that Put, the most frequent
 // command, need not be decoded.
 bool may_copy(std::string_view command) {
-  return !command.empty() && (is<kv::Fenced>(command) || is<kv::RedisBatch>(command));
+  return !command.empty() &&
+         (has_type_tag<kv::Fenced>(command) || has_type_tag<kv::RedisBatch>(command));
 }
 
-uint64_t copied_by(std::string_view command, const state::AnyMachine& machine, Stamp now) {
-  const kv::State* const state = state::typed<kv::State>(&machine);
+uint64_t estimate_copied_bytes(std::string_view command, const state::AnyMachine& machine,
+                               Stamp now) {
+  const kv::State* const state = state::machine_cast<kv::State>(&machine);
   const Result<kv::Command> decoded = kv::decode_command(command);
   if (state == nullptr || !decoded.ok()) {
     return 0;
   }
-  const kv::RedisBatch* const run = kv::run_of(*decoded);
-  if (run == nullptr) {
+  const kv::RedisBatch* const batch = kv::redis_batch_of(*decoded);
+  if (batch == nullptr) {
     return 0;
   }
-  return copied_in(*run, *state, now);
+  return estimate_batch_copied_bytes(*batch, *state, now);
 }
 
 bool is_search(std::string_view query) {
-  return !query.empty() && (is<kv::Scan, kv::Query>(query) || is<kv::Find, kv::Query>(query));
+  return !query.empty() &&
+         (has_type_tag<kv::Scan, kv::Query>(query) || has_type_tag<kv::Find, kv::Query>(query));
 }
 
 // Returns true if the query may return a lot of data, judging only by its type tag. A single-key
 // query is not throttled. To get a large value throttled, the frontends request it with a GetMany
 // or a kv::RedisBatch instead.
-bool may_read_much(std::string_view query) {
-  return !query.empty() &&
-         (is<kv::GetMany, kv::Query>(query) || is<kv::RedisBatch, kv::Query>(query) ||
-          is_search(query) || is<kv::ReadChangeFeed, kv::Query>(query));
+bool may_be_large_read(std::string_view query) {
+  return !query.empty() && (has_type_tag<kv::GetMany, kv::Query>(query) ||
+                            has_type_tag<kv::RedisBatch, kv::Query>(query) || is_search(query) ||
+                            has_type_tag<kv::ReadChangeFeed, kv::Query>(query));
 }
 
-uint64_t read_by(std::string_view query, const state::AnyMachine& machine, Stamp now) {
-  const kv::State* const state = state::typed<kv::State>(&machine);
+uint64_t estimate_read_bytes(std::string_view query, const state::AnyMachine& machine, Stamp now) {
+  const kv::State* const state = state::machine_cast<kv::State>(&machine);
   const Result<kv::Query> decoded = kv::decode_query(query);
   if (state == nullptr || !decoded.ok()) {
     return 0;
@@ -196,36 +202,36 @@ uint64_t read_by(std::string_view query, const state::AnyMachine& machine, Stamp
 
 // ---- names --------------------------------------------------------------------------------------
 
-// The maximum number of distinct command names that name_of_run() lists for a pipeline or
+// The maximum number of distinct command names that name_of_batch() lists for a pipeline or
 // transaction.
 constexpr size_t kNamesMax = 5;
 
-std::optional<kv::RedisBatch> redis_run_in(const state::BatchCommand& command) {
+std::optional<kv::RedisBatch> redis_batch_in(const state::BatchCommand& command) {
   if (command.service != state::ServiceId::kKv) {
     return std::nullopt;
   }
   const Result<kv::Command> decoded =
-      kv::decode_command(state::without_stand_in(state::without_routing(command.body)));
+      kv::decode_command(state::without_substitute_prefix(state::without_routing(command.body)));
   if (!decoded.ok()) {
     return std::nullopt;
   }
-  const kv::RedisBatch* const run = kv::run_of(*decoded);
-  if (run == nullptr) {
+  const kv::RedisBatch* const batch = kv::redis_batch_of(*decoded);
+  if (batch == nullptr) {
     return std::nullopt;
   }
-  return *run;
+  return *batch;
 }
 
-std::string name_of_run(const kv::RedisBatch& run) {
-  if (run.kind == kv::RedisBatch::Kind::kEffects) {
+std::string name_of_batch(const kv::RedisBatch& batch) {
+  if (batch.kind == kv::RedisBatch::Kind::kEffects) {
     return "effects of a script";
   }
   std::vector<std::string_view> names;
-  if (run.kind == kv::RedisBatch::Kind::kAtomic) {
+  if (batch.kind == kv::RedisBatch::Kind::kAtomic) {
     names.push_back("multi");
   }
   std::vector<std::string_view> words;
-  for (Reader reader(run.commands);
+  for (Reader reader(batch.commands);
        names.size() < kNamesMax && redis::read_command(reader, words);) {
     // Take the name from the command table, so that no bytes sent by a client reach the server's
     // log.
@@ -244,39 +250,39 @@ std::string name_of_run(const kv::RedisBatch& run) {
 }  // namespace
 
 std::optional<RedisCommandsView> redis_commands_in(const state::BatchCommand& command) {
-  const std::optional<kv::RedisBatch> run = redis_run_in(command);
-  if (!run.has_value()) {
+  const std::optional<kv::RedisBatch> batch = redis_batch_in(command);
+  if (!batch.has_value()) {
     return std::nullopt;
   }
-  std::vector<std::string_view> tested_keys;
-  for (const kv::RedisBatch::WatchedKey& watched : run->watched) {
-    tested_keys.push_back(watched.key);
+  std::vector<std::string_view> condition_keys;
+  for (const kv::RedisBatch::WatchedKey& watched : batch->watched) {
+    condition_keys.push_back(watched.key);
   }
-  for (const kv::Compare& compare : run->compares) {
-    tested_keys.push_back(compare.key);
+  for (const kv::Compare& compare : batch->compares) {
+    condition_keys.push_back(compare.key);
   }
-  return RedisCommandsView{.name = name_of_run(*run),
-                           .tested_keys = std::move(tested_keys),
-                           .encoded = run->commands,
-                           .otherwise = run->otherwise,
-                           .keyspace = run->keyspace.value(),
-                           .db = run->db,
-                           .client = run->client,
-                           .user = run->user};
+  return RedisCommandsView{.name = name_of_batch(*batch),
+                           .condition_keys = std::move(condition_keys),
+                           .encoded = batch->commands,
+                           .else_commands = batch->otherwise,
+                           .keyspace = batch->keyspace.value(),
+                           .db = batch->db,
+                           .client = batch->client,
+                           .user = batch->user};
 }
 
 // A script is identified by the first argument of the request's first speculative command, which is
 // its source, its SHA1 or the name of its function. For a geo command, it is the key. Slow reads
 // and transactions with WATCH have no such command, and count as one script.
 node::FairnessKey sender_of(const state::BatchCommand& command) {
-  const std::optional<kv::RedisBatch> run = redis_run_in(command);
-  if (!run.has_value()) {
+  const std::optional<kv::RedisBatch> batch = redis_batch_in(command);
+  if (!batch.has_value()) {
     return {};
   }
-  const uint32_t user = user_hash_of(run->user);
+  const uint32_t user = user_hash_of(batch->user);
   std::string_view script;
   std::vector<std::string_view> words;
-  for (Reader reader(run->commands); script.empty() && redis::read_command(reader, words);) {
+  for (Reader reader(batch->commands); script.empty() && redis::read_command(reader, words);) {
     const redis::Command* const found = redis::find_command(words.front());
     if (found != nullptr && (found->flags & redis::kSpeculative) != 0 && words.size() > 1) {
       script = words[1];
@@ -289,11 +295,12 @@ node::FairnessKey sender_of(const state::BatchCommand& command) {
 uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
   query = state::without_routing(query);
   std::string_view name = query.substr(0, 1);
-  if (service == state::ServiceId::kKv && !query.empty() && is<kv::RedisBatch, kv::Query>(query)) {
+  if (service == state::ServiceId::kKv && !query.empty() &&
+      has_type_tag<kv::RedisBatch, kv::Query>(query)) {
     const Result<kv::Query> decoded = kv::decode_query(query);
-    if (const kv::RedisBatch* const run =
+    if (const kv::RedisBatch* const batch =
             decoded.ok() ? std::get_if<kv::RedisBatch>(&*decoded) : nullptr) {
-      Reader reader(run->commands);
+      Reader reader(batch->commands);
       (void)reader.varint();  // the number of words
       const redis::Command* const command = redis::find_command(reader.bytes());
       if (command != nullptr) {
@@ -305,7 +312,8 @@ uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
 }
 
 node::CostEstimators kv_costs() {
-  return {state::ServiceId::kKv, may_copy, copied_by, may_read_much, is_search, read_by};
+  return {state::ServiceId::kKv, may_copy,  estimate_copied_bytes,
+          may_be_large_read,     is_search, estimate_read_bytes};
 }
 
 }  // namespace quorate::server

@@ -18,11 +18,11 @@ namespace quorate::server {
 [[nodiscard]] node::CostEstimators kv_costs();
 
 struct RedisCommandsView {
-  std::string name;                           // for the operator, such as "multi copy del"
-  std::vector<std::string_view> tested_keys;  // by WATCH, or by the conditions of KV.TXN
+  std::string name;                              // for the operator, such as "multi copy del"
+  std::vector<std::string_view> condition_keys;  // by WATCH, or by the conditions of KV.TXN
   // The commands as the client's connection encoded them. Points into the BatchCommand.
   std::string_view encoded;
-  std::string_view otherwise;  // the commands that run instead if a condition is false
+  std::string_view else_commands;  // the commands that run instead if a condition is false
   uint64_t keyspace;
   uint32_t db;
   std::string_view client;  // see kv::RedisBatch::client

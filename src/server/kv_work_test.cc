@@ -46,7 +46,7 @@ class SlowNode final : public state::Proposer, private node::LargeRequestPacer::
  public:
   explicit SlowNode(Time& time) : context_(time, time, options_) {
     options_.costs = kv_costs();
-    options_.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
+    options_.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
   }
 
   void propose(const state::Command& command, state::Done done) override {
@@ -84,17 +84,17 @@ class SlowNode final : public state::Proposer, private node::LargeRequestPacer::
 
   std::vector<std::pair<std::string, state::Done>> waiting;
   std::vector<std::pair<std::string, state::Done>> reading;
-  std::unique_ptr<state::AnyMachine> machine = state::host<kv::State>();
+  std::unique_ptr<state::AnyMachine> machine = state::make_machine_adapter<kv::State>();
   Index index;
   bool is_occupied = false;
   Duration shortest_timeout = Duration::seconds(60);
 
  private:
-  [[nodiscard]] bool leads(GroupId) const override { return false; }
+  [[nodiscard]] bool is_leader(GroupId) const override { return false; }
   state::LocalReadView peek(GroupId, state::ServiceId, bool must_rest) override {
     return {must_rest && is_occupied ? nullptr : machine.get(), Stamp::from_millis(1'000), {}};
   }
-  void pass(std::unique_ptr<node::ForwardedRequest> request) override {
+  void resume_request(std::unique_ptr<node::ForwardedRequest> request) override {
     shortest_timeout = std::min(shortest_timeout, request->deadline - context_.clock.now());
     (request->kind == node::ForwardKind::kCommand ? waiting : reading)
         .emplace_back(request->body, std::move(request->done));
@@ -107,7 +107,7 @@ class SlowNode final : public state::Proposer, private node::LargeRequestPacer::
 
 class KvPacingTest : public ::testing::Test {
  protected:
-  KvPacingTest() { keys_.define({}, {GroupId(1)}); }
+  KvPacingTest() { keys_.set_partitions({}, {GroupId(1)}); }
 
   template <class Single>
   void write(const Single& command) {
@@ -132,7 +132,7 @@ TEST_F(KvPacingTest, small_commands_that_copy_a_large_value_are_proposed_one_at_
   ASSERT_TRUE(node_.machine->apply(create_index, {}, nullptr));
   write(kv::Append{.key = "big", .value = "1"});
   write(kv::Append{.key = "big", .value = "2"});
-  write(kv::Touch{.key = "big", .lifetime = kv::Expiration::lasting(Duration::seconds(9))});
+  write(kv::Touch{.key = "big", .lifetime = kv::Expiration::with_ttl(Duration::seconds(9))});
   write(kv::Append{.key = "small", .value = "3"});
   keys_.txn({.then = {kv::Get{.key = "big"}}}, {},
             [this](const auto& result, const auto&) { done_ += result.ok(); });
@@ -142,7 +142,7 @@ TEST_F(KvPacingTest, small_commands_that_copy_a_large_value_are_proposed_one_at_
     time_.advance(Duration::millis(50));
   }
   EXPECT_EQ(done_, 6);
-  const kv::State* const state = state::typed<kv::State>(node_.machine.get());
+  const kv::State* const state = state::machine_cast<kv::State>(node_.machine.get());
   EXPECT_TRUE(state->get({}, "big", {}).value.ends_with("x12"));
 }
 
@@ -155,14 +155,14 @@ TEST_F(KvPacingTest, redis_commands_that_copy_a_large_value_are_throttled) {
     time_.advance(Duration::seconds(2));
     std::string commands;
     redis::append_command(words, commands);
-    const kv::RedisBatch run{.commands = commands};
+    const kv::RedisBatch batch{.commands = commands};
     const bool writes = redis::find_command(words.front())->may_change();
     for (int each = 0; each < 2; ++each) {
       const auto ignore = [](const auto&, const auto&) {};
       if (writes) {
-        keys_.run(GroupId(1), run, {}, ignore);
+        keys_.run(GroupId(1), batch, {}, ignore);
       } else {
-        keys_.run_query(GroupId(1), run, {}, ignore);
+        keys_.run_query(GroupId(1), batch, {}, ignore);
       }
     }
     const bool has_waited = node_.waiting.size() + node_.reading.size() < 2;
@@ -228,7 +228,7 @@ TEST_F(KvPacingTest, a_later_write_to_the_same_key_does_not_overtake_a_paced_com
     time_.advance(Duration::millis(50));
   }
   EXPECT_EQ(done_, 4);
-  EXPECT_EQ(state::typed<kv::State>(node_.machine.get())->get({}, "b", {}).value, "last");
+  EXPECT_EQ(state::machine_cast<kv::State>(node_.machine.get())->get({}, "b", {}).value, "last");
 }
 
 TEST_F(KvPacingTest, a_command_that_could_not_end_in_time_is_refused_before_it_is_sent) {

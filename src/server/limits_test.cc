@@ -60,7 +60,7 @@ struct LimitCase {
 };
 
 // These functions return the error message, or an empty string on success.
-std::string ask_by_http(ServerHarness& rig, const LimitCase& limit_case) {
+std::string ask_by_http(ServerHarness& harness, const LimitCase& limit_case) {
   const verb::HttpRoute route = verb::http_route_of(limit_case.service.name, limit_case.verb);
   std::string path = route.pattern;
   std::string query;
@@ -70,7 +70,7 @@ std::string ask_by_http(ServerHarness& rig, const LimitCase& limit_case) {
     if (route.names(field.name)) {
       const size_t begin = path.find("{" + std::string(field.name));
       path.replace(begin, path.find('}', begin) + 1 - begin, plain(value.value_or("a")));
-    } else if (value.has_value() && route.asks(field)) {
+    } else if (value.has_value() && route.is_query_parameter(field)) {
       const json::array all = value->is_array() ? value->get_array() : json::array{*value};
       query += (query.empty() ? "?" : "&") + std::string(field.name) + "=";
       query += percent_encode(plain(all.empty() ? "" : all.front()));
@@ -82,14 +82,14 @@ std::string ask_by_http(ServerHarness& rig, const LimitCase& limit_case) {
                               : route.method == "PUT"  ? http::Method::kPut
                               : route.method == "POST" ? http::Method::kPost
                                                        : http::Method::kDelete;
-  const http::Response response =
-      http::ask(rig.router(), method, path + query, route.has_body() ? json::serialize(body) : "");
+  const http::Response response = http::ask(harness.router(), method, path + query,
+                                            route.has_body() ? json::serialize(body) : "");
   return response.status >= 400 ? response.body : "";
 }
 
-std::string ask_by_words(ServerHarness& rig, const LimitCase& limit_case) {
-  std::vector<std::string> words = {std::string(limit_case.service.name.one) + "." +
-                                    std::string(verb::word_of(limit_case.verb.verb))};
+std::string ask_by_words(ServerHarness& harness, const LimitCase& limit_case) {
+  std::vector<std::string> words = {std::string(limit_case.service.name.singular) + "." +
+                                    std::string(verb::command_name_of(limit_case.verb.verb))};
   for (const bool required : {true, false}) {
     for (const FieldInfo& field : limit_case.fields) {
       const std::optional<json::value> value = limit_case.value_of(field);
@@ -98,7 +98,7 @@ std::string ask_by_words(ServerHarness& rig, const LimitCase& limit_case) {
       }
       for (const json::value& each : value->is_array() ? value->get_array() : json::array{*value}) {
         if (!required) {
-          words.emplace_back(word_of(field));
+          words.emplace_back(keyword_of(field));
         }
         const bool is_time = field.type == FieldType::kDuration;
         words.push_back(
@@ -107,25 +107,25 @@ std::string ask_by_words(ServerHarness& rig, const LimitCase& limit_case) {
       }
     }
   }
-  const std::string reply = rig.peer("a").ask(command_of(words));
+  const std::string reply = harness.peer("a").ask(command_of(words));
   return reply.starts_with('-') ? reply : "";
 }
 
 // Returns true if the request was rejected because of this limit.
 bool expect_limit(LimitCase limit_case, std::string (*ask)(ServerHarness&, const LimitCase&)) {
-  SCOPED_TRACE(std::string(limit_case.service.name.one) + " " +
+  SCOPED_TRACE(std::string(limit_case.service.name.singular) + " " +
                std::string(limit_case.verb.verb.name) + " " + std::string(limit_case.tested.name));
-  ServerHarness rig;
+  ServerHarness harness;
   ++limit_case.size;
-  const std::string beyond = ask(rig, limit_case);
+  const std::string beyond = ask(harness, limit_case);
   EXPECT_NE(beyond, "");
-  EXPECT_EQ(rig.groups.proposals, 0u) << beyond;
+  EXPECT_EQ(harness.groups.proposals, 0u) << beyond;
   --limit_case.size;
-  return ask(rig, limit_case) != beyond;
+  return ask(harness, limit_case) != beyond;
 }
 
 TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it) {
-  ServerHarness rig;
+  ServerHarness harness;
   size_t by_http = 0;
   size_t by_words = 0;
   for (const verb::ServiceInfo& service : server::all_services()) {
@@ -133,15 +133,15 @@ TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it)
       const std::vector<FieldInfo> fields = verb::fields_of(verb);
       const verb::HttpRoute route = verb::http_route_of(service.name, verb);
       // A handwritten Redis command may take other arguments than its verb declares.
-      const CommandTable::Entry* const entry = rig.frontend.context().table.find(
-          std::string(service.name.one) + "." + std::string(verb::word_of(verb.verb)));
-      const bool has_words = entry != nullptr && entry->row->verb != nullptr;
+      const CommandTable::Entry* const entry = harness.frontend.context().table.find(
+          std::string(service.name.singular) + "." + std::string(verb::command_name_of(verb.verb)));
+      const bool has_words = entry != nullptr && entry->spec->verb != nullptr;
       for (const FieldInfo& field : fields) {
         if (!has_limit(field)) {
           continue;
         }
         const LimitCase limit_case{service, verb, fields, field, field.rule->max};
-        if (field.type != FieldType::kList || !route.asks(field)) {
+        if (field.type != FieldType::kList || !route.is_query_parameter(field)) {
           by_http += expect_limit(limit_case, ask_by_http) ? 1 : 0;
         }
         by_words += has_words && expect_limit(limit_case, ask_by_words) ? 1 : 0;
@@ -154,17 +154,17 @@ TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it)
 }
 
 TEST(limits, a_pipeline_has_a_limit_of_bytes_in_flight) {
-  ServerHarness rig;
-  rig.groups.holds = true;
+  ServerHarness harness;
+  harness.groups.holds = true;
   const std::string set = command_of({"SET", "k", std::string(100'000, 'v')});
   for (int count = 0; count < 100; ++count) {
-    rig.peer("a").say(set);
+    harness.peer("a").say(set);
   }
-  EXPECT_LT(rig.groups.held(), 25u);
+  EXPECT_LT(harness.groups.held(), 25u);
   std::string replies;
-  while (rig.groups.held() != 0) {
-    rig.groups.release(1);
-    replies += rig.peer("a").hear();
+  while (harness.groups.held() != 0) {
+    harness.groups.release(1);
+    replies += harness.peer("a").hear();
   }
   EXPECT_EQ(replies.size(), 100 * std::string_view("+OK\r\n").size());
 }
@@ -173,26 +173,26 @@ TEST(limits, a_pipeline_has_a_limit_of_bytes_in_flight) {
 TEST(limits, no_command_or_route_crashes_the_node_with_a_long_argument_in_any_position) {
   for (const size_t size : {limits::kKeyBytesMax, limits::kKeyBytesMax + 2}) {
     const std::string word(size, 'a');
-    ServerHarness rig;
-    for (const CommandTable::Entry* const entry : rig.frontend.context().table.commands()) {
+    ServerHarness harness;
+    for (const CommandTable::Entry* const entry : harness.frontend.context().table.commands()) {
       for (size_t count = 1; count <= 5; ++count) {
         for (size_t place = 1; place <= count; ++place) {
           std::vector<std::string> words(count + 1, "1");
           words[0] = entry->name;
           words[place] = word;
-          (void)rig.peer(entry->name).ask(command_of(words));
+          (void)harness.peer(entry->name).ask(command_of(words));
         }
       }
     }
-    for (const http::Router::Route& route : rig.router().routes()) {
+    for (const http::Router::Route& route : harness.router().routes()) {
       std::string target;
       for (const std::string_view segment : route.segments) {
         target += "/" + (segment.starts_with('{') ? word : std::string(segment));
       }
-      (void)http::ask(rig.router(), route.text.method, target,
-                      std::string(route.text.body_example));
+      (void)http::ask(harness.router(), route.doc.method, target,
+                      std::string(route.doc.body_example));
     }
-    EXPECT_EQ(rig.peer("another").ask("PING\r\n"), "+PONG\r\n");
+    EXPECT_EQ(harness.peer("another").ask("PING\r\n"), "+PONG\r\n");
   }
 }
 

@@ -13,12 +13,12 @@
 namespace quorate::server {
 
 std::string name_of_command(const state::BatchCommand& command) {
-  if (const std::optional<RedisCommandsView> run = redis_commands_in(command)) {
-    return run->name;
+  if (const std::optional<RedisCommandsView> redis_commands = redis_commands_in(command)) {
+    return redis_commands->name;
   }
   for (const verb::ServiceInfo& service : all_services()) {
     if (service.id == command.service) {
-      return "a command of the service " + std::string(service.name.one);
+      return "a command of the service " + std::string(service.name.singular);
     }
   }
   return "an internal command";
@@ -29,25 +29,26 @@ void LongCommandMonitor::poll(Instant now, const resp::Server* clients) {
   for (auto at = commands_.begin(); at != commands_.end();) {
     const auto& [id, command] = *at;
     const node::Group* const group = node_.group(id);
-    if (group != nullptr && group->state().is_occupied() &&
-        group->state().occupied_since() == command.since) {
+    if (group != nullptr && group->state().has_paused_command() &&
+        group->state().paused_since() == command.started_at) {
       ++at;
       continue;
     }
     log_.info("long_command_ended", {{"group", id.value()},
                                      {"command", command.name},
-                                     {"took_ms", (now - command.since).millis()}});
+                                     {"took_ms", (now - command.started_at).millis()}});
     at = commands_.erase(at);
   }
-  // A long-running command yields in every iteration of the event loop, which increments `pauses`.
-  // If that counter is unchanged since the last poll, no such command is running, and the groups
-  // need not be visited.
-  if (std::exchange(pauses_seen_, node_.counters().pauses) == node_.counters().pauses) {
+  // A long-running command yields in every iteration of the event loop, which increments
+  // `command_yields`. If that counter is unchanged since the last poll, no such command is running,
+  // and the groups need not be visited.
+  if (std::exchange(pauses_seen_, node_.counters().command_yields) ==
+      node_.counters().command_yields) {
     return;
   }
   for (const GroupId id : node_.group_ids()) {
     const node::Group& group = *node_.group(id);
-    if (group.state().is_occupied() && now - group.state().occupied_since() >= kAgeMin &&
+    if (group.state().has_paused_command() && now - group.state().paused_since() >= kAgeMin &&
         !commands_.contains(id)) {
       add(id, *group.paused_command(), clients);
     }
@@ -57,28 +58,29 @@ void LongCommandMonitor::poll(Instant now, const resp::Server* clients) {
 void LongCommandMonitor::add(GroupId group, const node::PausedCommand& paused,
                              const resp::Server* clients) {
   Command& command = commands_[group] = {paused.since, name_of_command(paused.command)};
-  const std::optional<RedisCommandsView> run = redis_commands_in(paused.command);
-  const auto by_http =
-      std::ranges::find_if(*http_runs_, [&](const http::PendingRedisBatch& pending) {
-        return run.has_value() && pending.group == group && pending.commands == run->encoded;
+  const std::optional<RedisCommandsView> redis_commands = redis_commands_in(paused.command);
+  const auto http_batch =
+      std::ranges::find_if(*http_batches_, [&](const http::PendingRedisBatch& pending) {
+        return redis_commands.has_value() && pending.group == group &&
+               pending.commands == redis_commands->encoded;
       });
-  if (run.has_value() && !run->client.empty()) {
-    command.client = run->client;
-    command.user = run->user;
-  } else if (by_http != http_runs_->end()) {
-    command.client = by_http->request.peer;
-    if (by_http->request.caller == nullptr) {
+  if (redis_commands.has_value() && !redis_commands->client.empty()) {
+    command.client = redis_commands->client;
+    command.user = redis_commands->user;
+  } else if (http_batch != http_batches_->end()) {
+    command.client = http_batch->request.peer;
+    if (http_batch->request.caller == nullptr) {
       command.user = "";
     } else {
-      command.user = by_http->request.caller->name();
+      command.user = http_batch->request.caller->name();
     }
-  } else if (run.has_value() && clients != nullptr) {
-    for (const std::shared_ptr<resp::Connection>& connection : clients->all()) {
+  } else if (redis_commands.has_value() && clients != nullptr) {
+    for (const std::shared_ptr<resp::Connection>& connection : clients->all_connections()) {
       if (connection->session() == nullptr) {
         continue;
       }
       if (const resp::Client& client = resp::client_of(*connection);
-          client.awaits(group, run->encoded)) {
+          client.is_waiting_for(group, redis_commands->encoded)) {
         command.client = connection->peer();
         command.user = client.caller() == nullptr ? "" : client.caller()->name();
         break;
@@ -87,32 +89,32 @@ void LongCommandMonitor::add(GroupId group, const node::PausedCommand& paused,
   }
   log_.warning("long_command", {{"group", group.value()},
                                 {"command", command.name},
-                                {"age_ms", (polled_at_ - command.since).millis()},
+                                {"age_ms", (polled_at_ - command.started_at).millis()},
                                 {"client", command.client},
                                 {"user", command.user}});
 }
 
-std::vector<std::string> LongCommandMonitor::sentences() const {
-  std::vector<std::string> all;
+std::vector<std::string> LongCommandMonitor::warnings() const {
+  std::vector<std::string> messages;
   for (const auto& [group, command] : commands_) {
     std::string text = "Node " + std::to_string(node_.id().value()) + " has been running '" +
                        command.name + "' in group " + std::to_string(group.value()) + " for " +
-                       std::to_string((polled_at_ - command.since).millis()) + " ms";
+                       std::to_string((polled_at_ - command.started_at).millis()) + " ms";
     if (!command.client.empty()) {
       text += ", for the client " + command.client;
     }
     if (!command.user.empty()) {
       text += " (user " + command.user + ")";
     }
-    all.push_back(text + ".");
+    messages.push_back(text + ".");
   }
-  return all;
+  return messages;
 }
 
 Duration LongCommandMonitor::age_max() const {
   Duration age;
   for (const auto& [group, command] : commands_) {
-    age = std::max(age, polled_at_ - command.since);
+    age = std::max(age, polled_at_ - command.started_at);
   }
   return age;
 }
@@ -125,7 +127,7 @@ void LongCommandMonitor::collect(Metrics& metrics) const {
                 {"command", command.name},
                 {"client", command.client},
                 {"user", command.user}})
-        .set((polled_at_ - command.since).millis());
+        .set((polled_at_ - command.started_at).millis());
   }
 }
 

@@ -42,18 +42,18 @@ class LongCommandMonitor {
 
   // The HTTP routes must register their Redis commands in flight in this list, so that a
   // long-running command can be traced to its client.
-  [[nodiscard]] const std::shared_ptr<http::PendingRedisBatches>& http_runs() const {
-    return http_runs_;
+  [[nodiscard]] const std::shared_ptr<http::PendingRedisBatches>& http_batches() const {
+    return http_batches_;
   }
 
   // These describe the long commands that the last poll() found.
-  [[nodiscard]] std::vector<std::string> sentences() const;
+  [[nodiscard]] std::vector<std::string> warnings() const;
   [[nodiscard]] Duration age_max() const;
   void collect(Metrics& metrics) const;
 
  private:
   struct Command {
-    Instant since;
+    Instant started_at;
     std::string name;
     std::string client = {};  // "host:port"; empty if unknown
     std::string user = {};    // empty if unknown, or if access control is off
@@ -63,7 +63,7 @@ class LongCommandMonitor {
 
   const node::Node& node_;
   const Logger& log_;
-  const std::shared_ptr<http::PendingRedisBatches> http_runs_ =
+  const std::shared_ptr<http::PendingRedisBatches> http_batches_ =
       std::make_shared<http::PendingRedisBatches>();
   std::map<GroupId, Command> commands_;
   Instant polled_at_;

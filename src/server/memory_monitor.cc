@@ -78,17 +78,17 @@ void MemoryMonitor::check(const std::vector<GroupId>& groups) {
   update_limit();
   usage_ = measure(groups);
   used_peak_ = std::max(used_peak_, usage_.used);
-  refuse_growth();
+  update_refused_services();
   publish_metrics();
 }
 
 // ---- the limit ----------------------------------------------------------------------------------
 
 void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done) {
-  if (bytes > limits_.highest) {
+  if (bytes > limits_.upper_bound) {
     return done(Status(Code::kInvalidArgument,
                        "the machine or control group of this node has room for at most " +
-                           std::to_string(limits_.highest) + " bytes"));
+                           std::to_string(limits_.upper_bound) + " bytes"));
   }
   const ObjectLifetime::AliveToken alive = lifetime_.observe();
   auto on_stored = [this, alive, bytes, done = std::move(done)](
@@ -113,17 +113,17 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
 }
 
 void MemoryMonitor::update_limit() {
-  const state::LocalReadView here = deps_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
-  const auto* const catalogue = state::typed<meta::State>(here.machine);
-  if (catalogue != nullptr && here.origin.index >= cluster_limit_index_) {
+  const state::LocalReadView view = deps_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
+  const auto* const catalogue = state::machine_cast<meta::State>(view.machine);
+  if (catalogue != nullptr && view.origin.index >= cluster_limit_index_) {
     const std::optional<meta::CatalogObject> object =
         catalogue->object(state::ServiceId::kNode, kLimitObject);
-    if (!object.has_value() || !read_whole(object->options, cluster_limit_)) {
+    if (!object.has_value() || !parse_whole_number(object->options, cluster_limit_)) {
       cluster_limit_ = 0;
     }
   }
-  const uint64_t wanted = cluster_limit_ > 0 ? cluster_limit_ : limits_.configured;
-  const uint64_t limit = std::min(wanted, limits_.highest);
+  const uint64_t requested_limit = cluster_limit_ > 0 ? cluster_limit_ : limits_.configured;
+  const uint64_t limit = std::min(requested_limit, limits_.upper_bound);
   const uint64_t before = std::exchange(bytes_max_, limit);
   if (before == limit) {
     return;
@@ -132,7 +132,7 @@ void MemoryMonitor::update_limit() {
     peers_are_stale_until_ = now_ + kLimitSpreadTime;
   }
   const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "configuration";
-  if (limit == wanted) {
+  if (limit == requested_limit) {
     deps_.log.info("memory", {{"limit", limit}, {"source", source}});
   } else {
     deps_.log.warning("memory", {{"limit", limit},
@@ -150,18 +150,18 @@ bool MemoryMonitor::confirm_limit() {
   if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
       !std::exchange(is_confirming_, true)) {
     meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
-                lifetime_.guard([this, asked_at = now_](const meta::Answer& found,
-                                                        const state::AnswerOrigin& origin) {
+                lifetime_.guard([this, requested_at = now_](const meta::Answer& found,
+                                                            const state::AnswerOrigin& origin) {
                   is_confirming_ = false;
                   const auto* const stored =
                       found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
                   cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
                   if (stored != nullptr && origin.index >= cluster_limit_index_ &&
-                      read_whole(stored->object.options, cluster_limit_)) {
+                      parse_whole_number(stored->object.options, cluster_limit_)) {
                     cluster_limit_index_ = origin.index;
                   }
                   if (!cannot_confirm_) {
-                    confirmed_until_ = asked_at + kConfirmationLifetime;
+                    confirmed_until_ = requested_at + kConfirmationLifetime;
                   }
                 }),
                 /*is_internal=*/true);
@@ -183,11 +183,11 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
     usage.used += machine.memory_bytes();
     // The data of a restore in progress counts as memory of the key-value service, because a
     // restore is refused when that service is short of memory.
-    usage.of_service[static_cast<size_t>(state::ServiceId::kKv)] += machine.staged_bytes();
+    usage.used_by_service[static_cast<size_t>(state::ServiceId::kKv)] += machine.staged_bytes();
     for (const verb::ServiceInfo& service : all_services()) {
-      const state::AnyMachine* const hosted = machine.service(service.id);
-      uint64_t bytes = hosted == nullptr ? 0 : hosted->memory_bytes();
-      if (const kv::State* const keys = state::typed<kv::State>(hosted)) {
+      const state::AnyMachine* const hosted_machine = machine.service(service.id);
+      uint64_t bytes = hosted_machine == nullptr ? 0 : hosted_machine->memory_bytes();
+      if (const kv::State* const keys = state::machine_cast<kv::State>(hosted_machine)) {
         const kv::State::MemoryStats memory = keys->memory();
         usage.used -= bytes - memory.used_bytes;
         if (!replica.is_halted()) {
@@ -197,7 +197,7 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
         usage.expired_keys += memory.expired_keys;
         bytes = memory.used_bytes;
       }
-      usage.of_service[static_cast<size_t>(service.id)] += bytes;
+      usage.used_by_service[static_cast<size_t>(service.id)] += bytes;
     }
   }
   return usage;
@@ -217,72 +217,72 @@ void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
     return;
   }
   const uint64_t excess = std::min(usage_.used - bytes_max_, kShrinkStepBytes);
-  const double part = static_cast<double>(excess) / static_cast<double>(usage_.evictable);
+  const double fraction = static_cast<double>(excess) / static_cast<double>(usage_.evictable);
   for (const GroupId id : groups) {
     const auto* const keys =
-        state::typed<kv::State>(deps_.node.peek(id, state::ServiceId::kKv).machine);
+        state::machine_cast<kv::State>(deps_.node.peek(id, state::ServiceId::kKv).machine);
     const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
-    if (evictable == 0 || !shrinking_.insert(id).second) {
+    if (evictable == 0 || !evicting_groups_.insert(id).second) {
       continue;
     }
-    const kv::SetEvictionTarget shrink =
-        keys->shrink_by(1 + static_cast<uint64_t>(part * static_cast<double>(evictable)));
+    const kv::SetEvictionTarget command =
+        keys->shrink_by(1 + static_cast<uint64_t>(fraction * static_cast<double>(evictable)));
     // Errors are ignored, because the next poll requests eviction again.
     deps_.kv.send_control(
-        id, shrink, {.timeout = kShrinkTimeout},
-        lifetime_.guard([this, id](const auto&, const auto&) { shrinking_.erase(id); }));
+        id, command, {.timeout = kShrinkTimeout},
+        lifetime_.guard([this, id](const auto&, const auto&) { evicting_groups_.erase(id); }));
   }
 }
 
 // Returns the services whose writes must be refused for lack of memory on this node. Evictable keys
 // do not count toward the limit here. As long as eviction can free enough memory, writes are only
 // delayed, not rejected.
-node::HeartbeatReport::MemoryPressure MemoryMonitor::own_shortage() const {
-  const uint64_t kept = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
+node::HeartbeatReport::MemoryPressure MemoryMonitor::local_pressure() const {
+  const uint64_t unevictable = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
   node::Node::ServiceSet services;
-  for (size_t number = 0; kept > bytes_max_ && number < services.size(); ++number) {
-    services.set(number, usage_.of_service[number] > bytes_max_ / kReservedParts);
+  for (size_t number = 0; unevictable > bytes_max_ && number < services.size(); ++number) {
+    services.set(number, usage_.used_by_service[number] > bytes_max_ / kReservedParts);
   }
-  return {services.to_ullong(), kept <= bytes_max_ + reserve};
+  return {services.to_ullong(), unevictable <= bytes_max_ + reserve};
 }
 
 // Refuses the writes that need more memory if this node or any live peer is over its limit. Peers
 // count because a write through this node is also stored on their replicas.
-void MemoryMonitor::refuse_growth() {
-  node::HeartbeatReport::MemoryPressure shortage = own_shortage();
+void MemoryMonitor::update_refused_services() {
+  node::HeartbeatReport::MemoryPressure shortage = local_pressure();
   deps_.node.report_memory(shortage);
   const node::Peers& peers = deps_.node.peers();
-  NodeId full = deps_.node.id();
+  NodeId full_node = deps_.node.id();
   for (const NodeId peer : peers.all()) {
     const node::HeartbeatReport::MemoryPressure other = peers.report_of(peer).memory;
-    if (other.short_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
-      if (shortage.short_services == 0) {
-        full = peer;
+    if (other.low_memory_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
+      if (shortage.low_memory_services == 0) {
+        full_node = peer;
       }
-      shortage.short_services |= other.short_services;
+      shortage.low_memory_services |= other.low_memory_services;
       shortage.has_reserve = shortage.has_reserve && other.has_reserve;
     }
   }
   deps_.node.set_memory_reserve(shortage.has_reserve);
-  const node::Node::ServiceSet refused(shortage.short_services);
-  if (std::exchange(refused_, refused) == refused) {
+  const node::Node::ServiceSet refused(shortage.low_memory_services);
+  if (std::exchange(refused_services_, refused) == refused) {
     return;
   }
   deps_.node.set_short_of_memory(refused);
   std::string names;
   for (const verb::ServiceInfo& service : all_services()) {
     if (refused[static_cast<size_t>(service.id)]) {
-      names.append(names.empty() ? "" : ", ").append(service.name.one);
+      names.append(names.empty() ? "" : ", ").append(service.name.singular);
     }
   }
-  std::string what = "all writes are accepted again";
+  std::string message = "all writes are accepted again";
   if (refused.any()) {
-    what = "node " + std::to_string(full.value()) +
-           " is over its limit, so writes that need more memory are refused for: " + names;
+    message = "node " + std::to_string(full_node.value()) +
+              " is over its limit, so writes that need more memory are refused for: " + names;
   }
   deps_.log.warning("memory",
-                    {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
+                    {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", message}});
 }
 
 void MemoryMonitor::publish_metrics() const {
@@ -299,8 +299,8 @@ void MemoryMonitor::publish_metrics() const {
   for (const verb::ServiceInfo& service : all_services()) {
     metrics
         .gauge("quorate_service_bytes", "The part of quorate_state_bytes that a service holds.",
-               {{"service", std::string(service.name.one)}})
-        .set(static_cast<int64_t>(usage_.of_service[static_cast<size_t>(service.id)]));
+               {{"service", std::string(service.name.singular)}})
+        .set(static_cast<int64_t>(usage_.used_by_service[static_cast<size_t>(service.id)]));
   }
 }
 

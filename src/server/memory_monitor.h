@@ -39,7 +39,7 @@ class MemoryMonitor {
   };
   struct Limits {
     uint64_t configured = 0;
-    uint64_t highest = 0;  // upper bound for any limit, from the machine's or cgroup's memory
+    uint64_t upper_bound = 0;  // upper bound for any limit, from the machine's or cgroup's memory
   };
   // The objects in `deps` must outlive this one.
   MemoryMonitor(const Dependencies& deps, const Limits& limits)
@@ -65,7 +65,7 @@ class MemoryMonitor {
     uint64_t evictable = 0;
     uint64_t evicted_keys = 0;
     uint64_t expired_keys = 0;
-    std::array<uint64_t, state::kServicesMax> of_service = {};  // parts of `used`
+    std::array<uint64_t, state::kServicesMax> used_by_service = {};  // parts of `used`
   };
 
   void check(const std::vector<GroupId>& groups);
@@ -73,8 +73,8 @@ class MemoryMonitor {
   [[nodiscard]] bool confirm_limit();
   [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
   void evict(const std::vector<GroupId>& groups);
-  [[nodiscard]] node::HeartbeatReport::MemoryPressure own_shortage() const;
-  void refuse_growth();
+  [[nodiscard]] node::HeartbeatReport::MemoryPressure local_pressure() const;
+  void update_refused_services();
   void publish_metrics() const;
 
   const Dependencies deps_;
@@ -91,9 +91,9 @@ class MemoryMonitor {
   Instant peers_are_stale_until_;
   uint64_t bytes_max_ = 0;
   Usage usage_;
-  node::Node::ServiceSet refused_;
+  node::Node::ServiceSet refused_services_;
   // The groups with an eviction command (kv::SetEvictionTarget) in flight.
-  std::set<GroupId> shrinking_;
+  std::set<GroupId> evicting_groups_;
   uint64_t evicted_keys_logged_ = 0;
   uint64_t used_peak_ = 0;
   Instant next_eviction_log_at_;

@@ -48,9 +48,9 @@ namespace {
 // a reboot. It also depends on the clock offsets of the Linux time namespace, because a container's
 // monotonic clock may be shifted from the host's.
 uint64_t boot_number() {
-  std::ifstream boot("/proc/sys/kernel/random/boot_id");
+  std::ifstream boot_id_file("/proc/sys/kernel/random/boot_id");
   std::ifstream offsets("/proc/self/timens_offsets");
-  std::string text(std::istreambuf_iterator<char>(boot), {});
+  std::string text(std::istreambuf_iterator<char>(boot_id_file), {});
   if (text.empty()) {
     return 0;
   }
@@ -81,8 +81,8 @@ wal::SyncPolicy sync_policy(const std::string& word) {
 
 // Returns the address at which others connect to this node: the configured advertise address
 // (`advertise_address`) if there is one, and otherwise the address on which the node listens.
-std::string advertised(const std::optional<Address>& advertise_address, const Address& listen,
-                       uint16_t port) {
+std::string advertised_address(const std::optional<Address>& advertise_address,
+                               const Address& listen, uint16_t port) {
   if (advertise_address) {
     return advertise_address->text();
   }
@@ -103,7 +103,7 @@ MemoryMonitor::Limits memory_limits(const Config& config) {
   const uint64_t available = os::memory_for_process();
   const uint64_t configured = config.state_memory_max > 0 ? config.state_memory_max : available / 2;
   return {.configured = configured / config.processes,
-          .highest = available / 4 * 3 / config.processes};
+          .upper_bound = available / 4 * 3 / config.processes};
 }
 
 // Before a single node creates a new cluster, it waits this long for peers to connect, in case it
@@ -136,7 +136,7 @@ node::Options::Progress progress_logger(const Logger& log, const env::Clock& clo
 }
 
 void log_recovery_notes(node::Node& node, const Logger& log) {
-  for (const std::string& note : node.storage().notes()) {
+  for (const std::string& note : node.storage().startup_messages()) {
     log.warning("recovery", {{"note", note}});
   }
   for (const auto& [command, is_confirmed] : node.replicas().skips()) {
@@ -154,7 +154,7 @@ void log_recovery_notes(node::Node& node, const Logger& log) {
 node::Options node_options(const Config& config) {
   node::Options options;
   options.id = NodeId(config.node);
-  options.initial = initial_nodes(config);
+  options.initial_members = initial_nodes(config);
   // A single node waits for peers before it creates a cluster, because it may be a member of an
   // existing cluster that has lost its disk. A node on a loopback address does not wait: it is part
   // of a local experiment, in which all data directories are usually deleted together.
@@ -171,7 +171,7 @@ node::Options node_options(const Config& config) {
   options.raft.lease = config.lease;
   options.raft.lease_reads = config.lease_reads;
   if (config.minority_reads) {
-    options.minority_reads = state::ServiceId::kKv;
+    options.minority_read_service = state::ServiceId::kKv;
   }
   options.raft.quiet_after = config.quiet_after;
   options.wal.sync = sync_policy(config.sync);
@@ -179,9 +179,9 @@ node::Options node_options(const Config& config) {
   options.wal.segment_bytes = config.segment_bytes;
   options.snapshot_log_bytes = config.snapshot_log_bytes;
   options.snapshot_machine_percent = config.snapshot_state_percent;
-  options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
+  options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
   options.costs = kv_costs();
-  options.sender_of = sender_of;
+  options.fairness_key_of = sender_of;
   options.flow_of_query = flow_of_query;
   return options;
 }
@@ -191,28 +191,28 @@ NodeRuntime::NodeRuntime(const Config& config, const Logger& log, const Options&
 
 Result<std::unique_ptr<NodeRuntime>> NodeRuntime::open(const Config& config, const Logger& log,
                                                        const Options& options) {
-  std::unique_ptr<NodeRuntime> assembly(new NodeRuntime(config, log, options));
-  RETURN_IF_ERROR(assembly->reserve_descriptors());
-  RETURN_IF_ERROR(assembly->open_loop());
-  RETURN_IF_ERROR(assembly->open_node());
-  RETURN_IF_ERROR(assembly->open_access());
+  std::unique_ptr<NodeRuntime> runtime(new NodeRuntime(config, log, options));
+  RETURN_IF_ERROR(runtime->reserve_descriptors());
+  RETURN_IF_ERROR(runtime->open_loop());
+  RETURN_IF_ERROR(runtime->open_node());
+  RETURN_IF_ERROR(runtime->open_access());
   if (config.tls()) {
     Result<std::shared_ptr<listener::TlsServerContext>> tls =
         listener::TlsServerContext::load(client_tls(config));
     RETURN_IF_ERROR(tls);
-    assembly->tls_ = std::move(*tls);
+    runtime->tls_ = std::move(*tls);
   }
   if (options.http) {
-    RETURN_IF_ERROR(assembly->open_http());
+    RETURN_IF_ERROR(runtime->open_http());
   }
   if (options.resp && config.resp_listen.has_value()) {
-    RETURN_IF_ERROR(assembly->open_resp());
+    RETURN_IF_ERROR(runtime->open_resp());
     if (config.sentinel_listen.has_value()) {
-      RETURN_IF_ERROR(assembly->open_sentinel());
+      RETURN_IF_ERROR(runtime->open_sentinel());
     }
   }
-  assembly->watch();
-  return assembly;
+  runtime->poll_health();
+  return runtime;
 }
 
 NodeRuntime::~NodeRuntime() {
@@ -237,7 +237,7 @@ NodeRuntime::~NodeRuntime() {
 
 Status NodeRuntime::reserve_descriptors() {
   const DescriptorBudget::ProcessProfile process{.limit = os::descriptor_limit(),
-                                                 .is_owned = options_.owns_process,
+                                                 .owns_process = options_.owns_process,
                                                  .has_http = options_.http,
                                                  .has_resp = options_.resp};
   const Result<DescriptorBudget> budget = divide_descriptors(config_, process);
@@ -261,15 +261,15 @@ Status NodeRuntime::reserve_descriptors() {
 Status NodeRuntime::open_net() {
   os::Net::Options net;
   net.self = NodeId(config_.node);
-  net.cluster = config_.cluster_id;
-  net.listen = config_.raft_listen.text();
+  net.cluster_id = config_.cluster_id;
+  net.listen_address = config_.raft_listen.text();
   if (config_.tls()) {
     net.tls = os::TlsFiles{config_.tls_authority, config_.tls_certificate, config_.tls_key};
   }
   Result<std::unique_ptr<os::Net>> opened_net = os::Net::open(*loop_, net);
   RETURN_IF_ERROR(opened_net);
   net_ = std::move(*opened_net);
-  packing_ = std::make_unique<rpc::CompressingNet>(
+  compressing_net_ = std::make_unique<rpc::CompressingNet>(
       *net_, [this](NodeId peer) { return config_.raft_compress && is_in_other_zone(peer); });
   return Status::success();
 }
@@ -283,14 +283,14 @@ bool NodeRuntime::is_in_other_zone(NodeId peer) const {
 Status NodeRuntime::prepare_crash_guard(node::Options& options) {
   options.name_of_command = name_of_command;
   options.save_command = [this](const node::CommandId& id, const state::BatchCommand& command) {
-    const Result<std::string> saved = save_command(*disk_, id, command);
-    log_.warning("recovery", {{"note", saved.ok() ? "saved a command in " + *saved
-                                                  : "cannot save the command " + id.text()}});
-    return saved;
+    const Result<std::string> saved_path = save_command(*disk_, id, command);
+    log_.warning("recovery", {{"note", saved_path.ok() ? "saved a command in " + *saved_path
+                                                       : "cannot save the command " + id.text()}});
+    return saved_path;
   };
   const Result<std::vector<node::SkippedCommand>> skips = read_skip_files(*disk_);
   RETURN_IF_ERROR(skips);
-  options.skips = *skips;
+  options.skipped_commands = *skips;
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
   // Without this file the node cannot detect a crash loop. Start anyway: the disk may be full, and
@@ -321,7 +321,7 @@ Status NodeRuntime::open_loop() {
 }
 
 Status NodeRuntime::open_node() {
-  const Instant begun = clock_.now();
+  const Instant started_at = clock_.now();
   os::Disk::Options disk;
   disk.engine =
       config_.disk_engine == "plain" ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;
@@ -334,29 +334,29 @@ Status NodeRuntime::open_node() {
   register_machines();
   node::Options options = node_options(config_);
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
-  options.boot = boot_number();
-  options.program = kVersion;
+  options.boot_id = boot_number();
+  options.program_version = kVersion;
   options.awaits_log_readers = true;
-  options.cache.shared = options_.shared_cache;
+  options.cache.mutex = options_.cache_mutex;
   options.on_progress = progress_logger(log_, clock_);
   RETURN_IF_ERROR(prepare_crash_guard(options));
   Result<std::unique_ptr<node::Node>> opened_node =
-      node::Node::open({clock_, *loop_, *disk_, *packing_, registry_}, options);
+      node::Node::open({clock_, *loop_, *disk_, *compressing_net_, registry_}, options);
   RETURN_IF_ERROR(opened_node);
   node_ = std::move(*opened_node);
   RETURN_IF_ERROR(check_cluster(node_->identity().cluster_id));
-  net_->set_cluster(node_->identity().cluster_id);
+  net_->set_cluster_id(node_->identity().cluster_id);
   log_recovery_notes(*node_, log_);
   node::PlacementOptions placement;
   placement.self = {
-      advertised(config_.raft_advertise, config_.raft_listen, net_->port()),
-      advertised(config_.http_advertise, config_.http_listen, config_.http_listen.port),
+      advertised_address(config_.raft_advertise, config_.raft_listen, net_->port()),
+      advertised_address(config_.http_advertise, config_.http_listen, config_.http_listen.port),
       config_.resp_listen ? resp_address() : ""};
-  placement.site = {config_.zone, config_.host};
+  placement.location = {config_.zone, config_.host};
   placement.evict_after = config_.cluster_replace_after;
   placement_ = std::make_unique<node::PlacementDriver>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
-  key_groups_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);
+  keyspace_binder_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);
   memory_ = std::make_unique<MemoryMonitor>(
       MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_}, memory_limits(config_));
   disk_monitor_ =
@@ -367,22 +367,24 @@ Status NodeRuntime::open_node() {
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Dependencies{
-      config_, clock_, *loop_, *disk_, *net_, *packing_, *node_, *placement_, *services_, metrics_,
-      *long_commands_, *backups_, *io_threads_});
+      config_, clock_, *loop_, *disk_, *net_, *compressing_net_, *node_, *placement_, *services_,
+      metrics_, *long_commands_, *backups_, *io_threads_});
   caches_ =
-      std::make_unique<CacheServiceHost>(services_->of<service::cache::Verbs>(), *node_,
+      std::make_unique<CacheServiceHost>(services_->api_of<service::cache::Verbs>(), *node_,
                                          RedisLink::Environment{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
   open_console();
-  console_->set_handler(kAsksForBackup, std::bind_front(&Backups::answer, backups_.get()));
-  console_->set_handler(kAsksForSkipVote, std::bind_front(&SkipVoting::answer, skip_votes_.get()));
+  console_->set_handler(kAsksForBackup,
+                        std::bind_front(&Backups::handle_peer_request, backups_.get()));
+  console_->set_handler(kAsksForSkipVote,
+                        std::bind_front(&SkipVoting::handle_peer_request, skip_votes_.get()));
   admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
                      {"raft", Address{config_.raft_listen.host, net_->port()}.text()},
                      {"groups", node_->groups()},
                      {"replicas", node_->group_ids().size()},
-                     {"took_ms", (clock_.now() - begun).millis()}});
+                     {"took_ms", (clock_.now() - started_at).millis()}});
   return Status::success();
 }
 
@@ -399,26 +401,27 @@ Status NodeRuntime::check_cluster(uint64_t cluster) const {
 }
 
 Status NodeRuntime::open_access() {
-  passwords_ = std::make_unique<PasswordHashWorker>(*loop_);
+  password_hasher_ = std::make_unique<PasswordHashWorker>(*loop_);
   if (config_.access_control) {
     const Result<std::string> token = read_root_token(config_.access_root_token_file);
     RETURN_IF_ERROR(token);
     Result<std::unique_ptr<AuditLog>> audit = AuditLog::open(clock_, config_.data, config_.node);
     RETURN_IF_ERROR(audit);
     audit_ = std::move(*audit);
-    gate_ = std::make_unique<NodeAuthenticator>(
-        NodeAuthenticator::Dependencies{node_->clock(), *node_, *placement_, *passwords_, *audit_},
+    authenticator_ = std::make_unique<NodeAuthenticator>(
+        NodeAuthenticator::Dependencies{node_->clock(), *node_, *placement_, *password_hasher_,
+                                        *audit_},
         *token);
-    audit_->note({.caller = "", .peer = "", .action = "start", .outcome = kVersion});
+    audit_->record({.caller = "", .peer = "", .action = "start", .outcome = kVersion});
     sync_audit();
   }
-  access_ = std::make_unique<PrincipalAdmin>(
-      PrincipalAdmin::Dependencies{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
-  Result<ProvisioningSpec> declarations = read_declarations(config_);
+  principal_admin_ = std::make_unique<PrincipalAdmin>(PrincipalAdmin::Dependencies{
+      node_->clock(), *placement_, *node_, *password_hasher_, audit_.get()});
+  Result<ProvisioningSpec> declarations = read_provisioning_spec(config_);
   RETURN_IF_ERROR(declarations);
   provisioner_ = std::make_unique<Provisioner>(
-      Provisioner::Dependencies{*kv_, *keyspaces_, *placement_, *access_, *passwords_, gate_.get(),
-                                log_},
+      Provisioner::Dependencies{*kv_, *keyspaces_, *placement_, *principal_admin_,
+                                *password_hasher_, authenticator_.get(), log_},
       std::move(*declarations));
   return Status::success();
 }
@@ -445,20 +448,21 @@ listener::ListenOptions NodeRuntime::listen_options(std::string_view port, const
   listen.address = address.host;
   listen.port = address.port;
   listen.tls = tls_;
-  listen.is_shared = config_.processes > 1;
-  listen.logins =
-      &logins_.try_emplace(port, clock_, *loop_, login::Budget::Options()).first->second;
+  listen.reuse_port = config_.processes > 1;
+  listen.login_budget =
+      &login_budgets_.try_emplace(port, clock_, *loop_, login::Budget::Options()).first->second;
   listen.io_threads = io_threads_.get();
   return listen;
 }
 
 Status NodeRuntime::open_http() {
-  http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_, long_commands_->http_runs()}, router_);
+  http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_, long_commands_->http_batches()},
+                router_);
   http::bind_keyspaces(*keyspaces_, *kv_, router_);
   server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
   http::bind_cluster(*admin_, router_);
   bind_backups(*backups_, router_);
-  http::bind_access(*access_, router_);
+  http::bind_access(*principal_admin_, router_);
   console_->bind(router_);
   http::bind_page(router_, config_.http_page);
   http::bind_docs(router_, kVersion);
@@ -469,25 +473,28 @@ Status NodeRuntime::open_http() {
   } else {
     options.idle_timeout = Duration::seconds(10LL * 366 * 86'400);  // in effect, never
   }
-  options.gate = gate_.get();
-  options.identity = [this] { return admin_->identity(); };
-  options.on_timeout = [this](GroupId group, Instant begun, const http::RouteDoc& route,
+  options.authenticator = authenticator_.get();
+  options.identity = [this] { return admin_->cluster_id(); };
+  options.on_timeout = [this](GroupId group, Instant started_at, const http::RouteDoc& route,
                               const Caller* caller) {
-    const auto is_under = [&](std::string_view path) { return route.pattern.starts_with(path); };
+    const auto has_path_prefix = [&](std::string_view path) {
+      return route.pattern.starts_with(path);
+    };
     resp::RequestKind subject = resp::RequestKind::kService;
-    if (is_under("/v1/kv") || is_under("/v1/keyspaces")) {
+    if (has_path_prefix("/v1/kv") || has_path_prefix("/v1/keyspaces")) {
       subject = resp::RequestKind::kKeys;
-    } else if (is_under("/v1/caches")) {
+    } else if (has_path_prefix("/v1/caches")) {
       subject = resp::RequestKind::kCache;
     }
-    node_->requests().note_timeout(
-        group, {begun, !is_under("/v1/") || !resp::is_timeout_conclusive(caller, subject),
-                user_hash_of(caller)});
+    node_->dispatcher().report_timeout(
+        group,
+        {started_at, !has_path_prefix("/v1/") || !resp::is_timeout_conclusive(caller, subject),
+         user_hash_of(caller)});
   };
   // Validate the Host header to prevent DNS rebinding. That is unnecessary with authentication or
   // TLS, since either one already stops the attack.
-  if (gate_ == nullptr && !config_.tls()) {
-    options.hosts.emplace(host_names(config_));
+  if (authenticator_ == nullptr && !config_.tls()) {
+    options.hosts.emplace(allowed_host_names(config_));
   }
   http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
   http_->set_end_of_turn(at_end_of_turn());
@@ -501,7 +508,8 @@ Status NodeRuntime::open_http() {
 
 // REQUIRES: this node serves Redis clients.
 std::string NodeRuntime::resp_address() const {
-  return advertised(config_.resp_advertise, *config_.resp_listen, config_.resp_listen->port);
+  return advertised_address(config_.resp_advertise, *config_.resp_listen,
+                            config_.resp_listen->port);
 }
 
 void NodeRuntime::open_console() {
@@ -509,8 +517,8 @@ void NodeRuntime::open_console() {
       NodeMetricsSampler::Dependencies{clock_, *disk_, *node_, admin_->lag(), *long_commands_,
                                        metrics_, router_, kVersion},
       *loop_, *admin_, services_->apis());
-  console_->set_handler(kAsksForReplyPiece, [this](std::string_view question) {
-    return large_replies_->read_piece(question.substr(1));
+  console_->set_handler(kAsksForReplyPiece, [this](std::string_view request) {
+    return large_replies_->read_piece(request.substr(1));
   });
 }
 
@@ -519,14 +527,16 @@ void NodeRuntime::open_console() {
 void NodeRuntime::register_machines() {
   const auto ask_peer = [this](NodeId peer, std::string_view request,
                                UniqueFunction<void(std::string_view)> done) {
-    node_->requests().ask(
+    node_->dispatcher().query_node(
         peer, std::string(1, static_cast<char>(kAsksForReplyPiece)).append(request),
         resp::LargeReplies::kIdleTimeout,
-        [done = std::move(done)](const Status&, std::string_view piece) mutable { done(piece); });
+        [done = std::move(done)](const Status&, std::string_view response) mutable {
+          done(response);
+        });
   };
   const uint64_t seed = static_cast<uint64_t>(clock_.wall().micros()) ^ mix64(config_.node);
   large_replies_ = std::make_unique<resp::LargeReplies>(clock_, *loop_, seed, ask_peer);
-  add_all(registry_, spill_.get(), large_replies_.get());
+  register_all_machines(registry_, spill_.get(), large_replies_.get());
 }
 
 // Returns the options that the Redis port and the Sentinel port share.
@@ -537,15 +547,15 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
   options.server.id_base = config_.processes > 1 ? resp::kIdsPerNode * config_.node : 0;
   options.server.connections_max = descriptors_.resp_connections_max;
   options.server.idle_timeout = config_.resp_idle_timeout;
-  options.server.at_end_of_turn = at_end_of_turn();
+  options.server.defer_to_end_of_turn = at_end_of_turn();
   options.version = kVersion;
   options.syncs_writes = sync_policy(config_.sync) == wal::SyncPolicy::kAlways;
   options.process = static_cast<uint64_t>(getpid());
   options.process_stats = [this, system_bytes = os::memory_for_process()] {
     const os::ProcessUsage usage = os::process_usage();
     return resp::ProcessStats{.resident_bytes = usage.resident_bytes,
-                              .user = usage.user,
-                              .system = usage.system,
+                              .user = usage.user_time,
+                              .system = usage.system_time,
                               .state_bytes = memory_->used_bytes(),
                               .state_bytes_max = memory_->bytes_max(),
                               .evicted_keys = memory_->evicted_keys(),
@@ -553,7 +563,7 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
                               .state_bytes_peak = memory_->used_bytes_peak(),
                               .system_bytes = system_bytes};
   };
-  options.gate = gate_.get();
+  options.authenticator = authenticator_.get();
   return options;
 }
 
@@ -564,29 +574,31 @@ Status NodeRuntime::open_resp() {
   options.put_user = [this](const std::string& name, const std::string& password,
                             const PrincipalAdmin::Grants& grants,
                             UniqueFunction<void(Status)> done) {
-    access_->put_user(name, password, grants, std::move(done));
+    principal_admin_->put_user(name, password, grants, std::move(done));
   };
   options.set_memory_limit = [this](uint64_t bytes, UniqueFunction<void(const Status&)> done) {
     memory_->set_cluster_limit(bytes, std::move(done));
   };
-  options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
-    log_.warning("subscribers", {{"disconnected", count}, {"why", why}});
+  options.on_subscribers_dropped = [this](size_t count, std::string_view reason) {
+    log_.warning("subscribers", {{"disconnected", count}, {"why", reason}});
   };
-  options.on_timeout = [this](GroupId group, Instant begun, const Caller* caller,
+  options.on_timeout = [this](GroupId group, Instant started_at, const Caller* caller,
                               bool may_be_self_inflicted) {
-    node_->requests().note_timeout(group, {begun, may_be_self_inflicted, user_hash_of(caller)});
+    node_->dispatcher().report_timeout(group,
+                                       {started_at, may_be_self_inflicted, user_hash_of(caller)});
   };
   const std::optional<Address>& sentinel = config_.sentinel_listen;
   resp_topology_ = std::make_unique<RespTopology>(
       *node_, *placement_, resp_address(),
-      sentinel ? advertised(config_.sentinel_advertise, *sentinel, sentinel->port) : "");
+      sentinel ? advertised_address(config_.sentinel_advertise, *sentinel, sentinel->port) : "");
   resp_ = std::make_unique<resp::Frontend>(
       resp::Frontend::Dependencies{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
                                    services_->apis(), *resp_topology_, server::all_commands(),
                                    &metrics_},
       std::move(options));
-  console_->set_redis(
-      [this](std::string_view question) { return resp_topology_->answer(*resp_, question); });
+  console_->set_redis_handler([this](std::string_view request) {
+    return resp_topology_->handle_peer_request(*resp_, request);
+  });
   const Result<uint16_t> port = resp_->listen(listen_options("resp", *config_.resp_listen));
   RETURN_IF_ERROR(port);
   resp_port_ = *port;
@@ -614,23 +626,23 @@ Status NodeRuntime::open_sentinel() {
 
 // The periodic housekeeping of the server. This includes logging when the node becomes ready or
 // unready, because metrics are scraped too rarely to show the exact time.
-void NodeRuntime::watch() {
-  if (options_.ends_by_itself && !failure().ok()) {
+void NodeRuntime::poll_health() {
+  if (options_.stops_on_failure && !failure().ok()) {
     loop_->stop();  // the caller of run() reports the failure
     return;
   }
-  if (gate_ != nullptr) {
-    gate_->poll(node_->clock().now());
+  if (authenticator_ != nullptr) {
+    authenticator_->poll(node_->clock().now());
   }
-  std::string why;
-  const bool ready = admin_->ready(why);
+  std::string reason;
+  const bool ready = admin_->ready(reason);
   if (!stopping_) {  // stop() has already logged the shutdown
-    tell_ready(ready, why);
+    log_readiness(ready, reason);
   }
   // A process that was removed from the cluster takes some seconds to exit. It stops listening on
   // the shared ports at once, so that clients and health checks reach the machine's other
   // processes.
-  if (config_.processes > 1 && !stopping_ && placement_->removed()) {
+  if (config_.processes > 1 && !stopping_ && placement_->is_removed()) {
     http_->drain([] {});
     for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
       if (frontend != nullptr) {
@@ -638,75 +650,78 @@ void NodeRuntime::watch() {
       }
     }
   }
-  if (options_.ends_by_itself && !stopping_ && placement_->may_exit()) {
-    note_removal(config_, log_);
+  if (options_.stops_on_failure && !stopping_ && placement_->may_exit()) {
+    record_removal(config_, log_);
     stop(PeerShutdown::kStopToo);
   }
   if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_logged_) {
     diverged_logged_ = diverged;
-    log_.error("diverged", {{"replicas", diverged}, {"why", why}});
+    log_.error("diverged", {{"replicas", diverged}, {"why", reason}});
   }
   skip_votes_->poll();
   event_logger_.observe_halts(node_->replicas().halted());
   const Instant now = clock_.now();
-  if (now >= lag_at_) {
-    lag_at_ = now + kLagInterval;
+  if (now >= next_lag_update_) {
+    next_lag_update_ = now + kLagInterval;
     admin_->update_lag();
-    tell_refusals(now);
-    log_drops(now);
-    tell_lost_writes();
+    log_refused_connections(now);
+    log_dropped_connections(now);
+    log_lost_writes();
     if (tls_ != nullptr && certificate_watch_.poll(now)) {
       reload_certificates();
     }
     event_logger_.observe(admin_->status());
     event_logger_.observe_clock(clock_);
-    event_logger_.observe(node_->counters(), node_->retries(), now);
+    event_logger_.observe(node_->counters(), node_->background_failures(), now);
   }
   if (ready) {
     provisioner_->poll(now);
   }
   poll_memory(now);
   disk_monitor_->poll(now);
-  backups_->poll(now, disk_monitor_->is_short() ? 0 : config_.backup_log_max / config_.processes);
+  backups_->poll(now,
+                 disk_monitor_->is_low_on_space() ? 0 : config_.backup_log_max / config_.processes);
   long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
-  loop_->start(now + kWatchInterval, [this] { watch(); });
+  loop_->start(now + kWatchInterval, [this] { poll_health(); });
 }
 
-// Logs when the node becomes ready or unready. `why` is the reason for being unready. If the node
-// is starting or was already unready, a new reason is logged only after kUnreadyTimeout.
-void NodeRuntime::tell_ready(bool ready, const std::string& why) {
+// Logs when the node becomes ready or unready. `reason` is the reason for being unready. If the
+// node is starting or was already unready, a new reason is logged only after kUnreadyTimeout.
+void NodeRuntime::log_readiness(bool ready, const std::string& reason) {
   const Instant now = clock_.now();
-  // A reason is logged only after it has lasted for kUnreadyTimeout. But `why` may contain a
+  // A reason is logged only after it has lasted for kUnreadyTimeout. But `reason` may contain a
   // progress number that changes at every call, and would never last that long. So while the node
   // stays unready, the wait restarts only after a warning has been logged.
-  const bool is_same = why == why_ || (!ready && !why_.empty() && !is_told_);
+  const bool is_same =
+      reason == unready_reason_ || (!ready && !unready_reason_.empty() && !is_readiness_logged_);
   if (!is_same) {
-    why_ = why;
-    why_since_ = now;
-    is_told_ = false;
+    unready_reason_ = reason;
+    unready_reason_since_ = now;
+    is_readiness_logged_ = false;
   }
-  if (is_told_ || (!ready && !ready_ && now - why_since_ < kUnreadyTimeout)) {
+  if (is_readiness_logged_ ||
+      (!ready && !ready_ && now - unready_reason_since_ < kUnreadyTimeout)) {
     return;
   }
-  is_told_ = true;
+  is_readiness_logged_ = true;
   ready_ = ready;
   if (ready) {
-    log_.info("ready", {{"node", config_.node}, {"leads", node_->replicas().led()}});
+    log_.info("ready", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
   } else {
-    log_.warning("unready", {{"node", config_.node}, {"why", why}});
+    log_.warning("unready", {{"node", config_.node}, {"why", reason}});
   }
 }
 
 // Logs that connections between nodes were refused, at most once per kRefusalInterval. A refusal
 // means that this node or the other one is misconfigured.
-void NodeRuntime::tell_refusals(Instant now) {
+void NodeRuntime::log_refused_connections(Instant now) {
   const os::Net::Counters& net = net_->counters();
   const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_duplicate_ids;
-  if (refused == refusals_logged_ || now < refusals_at_) {
+  if (refused == refusals_logged_ || now < next_refusal_log_) {
     return;
   }
   refusals_logged_ = refused;
-  refusals_at_ = now + kRefusalInterval;
+  next_refusal_log_ = now + kRefusalInterval;
   log_.warning("refused",
                {{"links", refused},
                 {"without_certificate", net.refused_tls},
@@ -716,24 +731,24 @@ void NodeRuntime::tell_refusals(Instant now) {
                  "protocol, has a wrong or duplicate node id, or lacks the right certificate"}});
 }
 
-void NodeRuntime::log_drops(Instant now) {
-  if (now < drops_at_) {
+void NodeRuntime::log_dropped_connections(Instant now) {
+  if (now < next_drop_log_) {
     return;
   }
-  const auto log_port = [&](std::string_view port, login::Budget& logins) {
-    if (const std::optional<login::DropReport> report = logins.take_report()) {
-      drops_at_ = now + kDropLogInterval;
+  const auto log_port = [&](std::string_view port, login::Budget& login_budget) {
+    if (const std::optional<login::DropReport> report = login_budget.take_report()) {
+      next_drop_log_ = now + kDropLogInterval;
       log_.warning("connections", {{"port", port},
                                    {"refused", report->refused},
-                                   {"displaced", report->displaced},
+                                   {"displaced", report->evicted},
                                    {"login_timeouts", report->timed_out},
                                    {"throttled", report->throttled},
                                    {"last_address", report->last_address}});
     }
   };
-  log_port("raft", net_->logins());
-  for (auto& [port, logins] : logins_) {
-    log_port(port, logins);
+  log_port("raft", net_->login_budget());
+  for (auto& [port, login_budget] : login_budgets_) {
+    log_port(port, login_budget);
   }
 }
 
@@ -746,7 +761,7 @@ void NodeRuntime::poll_memory(Instant now) {
   memory_->poll(now);
 }
 
-void NodeRuntime::tell_lost_writes() {
+void NodeRuntime::log_lost_writes() {
   const uint64_t lost = node_->cache().store().lost_writes();
   if (lost != lost_writes_logged_) {
     log_.warning(
@@ -775,39 +790,40 @@ Status NodeRuntime::load_certificates() {
   RETURN_IF_ERROR(check_files(files));
   RETURN_IF_ERROR(net_->reload_tls());
   RETURN_IF_ERROR(tls_->reload());
-  admin_->note_certificate();
+  admin_->reload_certificate_expiry();
   return Status::success();
 }
 
-void NodeRuntime::stop(PeerShutdown others) {
+void NodeRuntime::stop(PeerShutdown peer_shutdown) {
   if (stopping_) {
     log_.warning("stop", {{"how", "at once"}});
     loop_->stop();
     return;
   }
   stopping_ = true;
-  hands_over_ = others == PeerShutdown::kGoOn;
+  transfers_leadership_ = peer_shutdown == PeerShutdown::kGoOn;
   admin_->begin_stop();
-  log_.info("stop", {{"leads", node_->replicas().led()}});
+  log_.info("stop", {{"leads", node_->replicas().leader_count()}});
   const Instant now = clock_.now();
   const Instant deadline = now + config_.stop_timeout;
   loop_->start(deadline, [this] {
-    log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().led()}});
+    log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().leader_count()}});
     loop_->stop();
   });
   caches_->save_all();
   save_until_ = std::min(deadline, now + kHandOverMax);
-  finish_stop(others == PeerShutdown::kStopToo ? now : std::min(deadline, now + kHandOverMax));
+  finish_stop(peer_shutdown == PeerShutdown::kStopToo ? now
+                                                      : std::min(deadline, now + kHandOverMax));
 }
 
-bool NodeRuntime::can_hand_over() const {
-  const auto takes_over = [this](const raft::PeerView& peer) {
+bool NodeRuntime::can_transfer_leadership() const {
+  const auto can_take_over = [this](const raft::PeerView& peer) {
     return peer.node != node_->id() && peer.active && !peer.learner;
   };
   for (const GroupId id : node_->group_ids()) {
     const node::Group& group = *std::as_const(*node_).group(id);
     const std::vector<raft::PeerView> peers = group.raft().peers();
-    if (group.leads() && std::any_of(peers.begin(), peers.end(), takes_over)) {
+    if (group.is_leader() && std::any_of(peers.begin(), peers.end(), can_take_over)) {
       return true;
     }
   }
@@ -820,23 +836,23 @@ void NodeRuntime::finish_stop(Instant deadline) {
   // Save the unsaved values of write-back caches before transferring the leaderships. Only this
   // node has those values, so the next leader could not save them.
   const bool is_saving = !caches_->is_saved() && clock_.now() < save_until_;
-  if (is_saving || (can_hand_over() && clock_.now() < deadline)) {
+  if (is_saving || (can_transfer_leadership() && clock_.now() < deadline)) {
     // The transfer is requested again at each poll, because the chosen peer may be stopping too.
     if (!is_saving) {
-      node_->replicas().give_up_leadership();
+      node_->replicas().transfer_all_leaderships();
     }
     loop_->start(clock_.now() + Duration::millis(20), [this, deadline] { finish_stop(deadline); });
     return;
   }
-  keep_leading_nothing();
+  keep_transferring_leadership();
   const auto end = [this] {
-    if (const uint64_t unsaved = node_->cache().store().unsaved(); unsaved != 0) {
+    if (const uint64_t unsaved = node_->cache().store().unsaved_count(); unsaved != 0) {
       log_.error(
           "cache",
           {{"lost_writes", unsaved},
            {"what", "the node is stopping, and some write_back cache values could not be saved"}});
     }
-    log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().led()}});
+    log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
     loop_->stop();
   };
   drain_frontends(end);
@@ -844,11 +860,11 @@ void NodeRuntime::finish_stop(Instant deadline) {
 
 // Keeps giving up leaderships until the loop stops, because leader balancing may move some back to
 // this node while it finishes its clients' requests.
-void NodeRuntime::keep_leading_nothing() {
-  if (hands_over_ && can_hand_over()) {
-    node_->replicas().give_up_leadership();
+void NodeRuntime::keep_transferring_leadership() {
+  if (transfers_leadership_ && can_transfer_leadership()) {
+    node_->replicas().transfer_all_leaderships();
   }
-  loop_->start(clock_.now() + Duration::millis(100), [this] { keep_leading_nothing(); });
+  loop_->start(clock_.now() + Duration::millis(100), [this] { keep_transferring_leadership(); });
 }
 
 void NodeRuntime::drain_frontends(UniqueFunction<void()> done) {

@@ -69,12 +69,12 @@ class NodeRuntime {
     bool resp = true;
     // Controls what happens when the node fails or is removed from the cluster. If true, run()
     // returns. If false, the node keeps running and reports why it is not ready.
-    bool ends_by_itself = false;
+    bool stops_on_failure = false;
     // True if the process runs only this node. The node may then use all file descriptors.
     bool owns_process = false;
-    bool shares_loop = false;  // see os::Loop::Options::is_shared
+    bool shares_loop = false;  // see os::Loop::Options::reuse_port
     // The lock for the node's cache if other threads read that cache, and null otherwise.
-    coherence::CacheMutex* shared_cache = nullptr;
+    coherence::CacheMutex* cache_mutex = nullptr;
   };
 
   // `log` must outlive the NodeRuntime.
@@ -86,13 +86,13 @@ class NodeRuntime {
   NodeRuntime& operator=(const NodeRuntime&) = delete;
 
   // Runs the event loop until stop() has finished or loop().stop() is called. See also
-  // Options::ends_by_itself.
+  // Options::stops_on_failure.
   void run() { loop_->run(); }
   enum class PeerShutdown { kGoOn, kStopToo };
   // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
   // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
   // stops at once.
-  void stop(PeerShutdown others = PeerShutdown::kGoOn);
+  void stop(PeerShutdown peer_shutdown = PeerShutdown::kGoOn);
   // Reloads the TLS certificate, its key and the CA certificate, and logs the result. If loading
   // fails, the previous certificates and key stay in use. Open connections are not affected. The
   // node also reloads these files automatically when they change.
@@ -105,15 +105,15 @@ class NodeRuntime {
     if (!node_->failure().ok()) {
       return node_->failure();
     }
-    return spill_->damage();
+    return spill_->read_error();
   }
   [[nodiscard]] Metrics& metrics() { return metrics_; }
   [[nodiscard]] kv::Api& kv() { return *kv_; }
   [[nodiscard]] kv::Keyspaces& keyspaces() { return *keyspaces_; }
   [[nodiscard]] Services& services() { return *services_; }
-  // Returns the node's in-memory cache. If Options::shared_cache is set, any thread may call hit()
+  // Returns the node's in-memory cache. If Options::cache_mutex is set, any thread may call hit()
   // on it.
-  [[nodiscard]] coherence::CacheFront& cache_memory() { return node_->cache(); }
+  [[nodiscard]] coherence::CacheFront& local_cache() { return node_->cache(); }
   [[nodiscard]] NodeAdmin& admin() { return *admin_; }
   [[nodiscard]] const Config& config() const { return config_; }
   // These return the ports on which the node listens. If the configuration specifies port 0, the
@@ -144,17 +144,17 @@ class NodeRuntime {
                                                        const Address& address);
   [[nodiscard]] std::string resp_address() const;
   [[nodiscard]] Status load_certificates();
-  void watch();
-  void tell_ready(bool ready, const std::string& why);
-  void tell_refusals(Instant now);
-  void log_drops(Instant now);
+  void poll_health();
+  void log_readiness(bool ready, const std::string& reason);
+  void log_refused_connections(Instant now);
+  void log_dropped_connections(Instant now);
   void poll_memory(Instant now);
-  void tell_lost_writes();
+  void log_lost_writes();
   void finish_stop(Instant deadline);
-  void keep_leading_nothing();
+  void keep_transferring_leadership();
   void drain_frontends(UniqueFunction<void()> done);
   // True if this node leads a group in which another node could take over the leadership.
-  [[nodiscard]] bool can_hand_over() const;
+  [[nodiscard]] bool can_transfer_leadership() const;
 
   const Config config_;
   const Options options_;
@@ -170,7 +170,7 @@ class NodeRuntime {
   std::unique_ptr<listener::IoThreads> io_threads_;
   std::unique_ptr<os::Disk> disk_;
   std::unique_ptr<os::Net> net_;
-  std::unique_ptr<rpc::CompressingNet> packing_;  // wraps net_ with compression
+  std::unique_ptr<rpc::CompressingNet> compressing_net_;  // wraps net_ with compression
   std::unique_ptr<node::SpillFiles> spill_;
   state::Registry registry_;
   std::unique_ptr<os::MappedFile> crash_file_;
@@ -185,15 +185,16 @@ class NodeRuntime {
   std::unique_ptr<CacheServiceHost> caches_;
   std::unique_ptr<NodeAdmin> admin_;
   std::unique_ptr<Console> console_;
-  std::unique_ptr<PasswordHashWorker> passwords_;
-  std::unique_ptr<AuditLog> audit_;  // Null if access control is off; `gate_` is then null too.
-  std::unique_ptr<NodeAuthenticator> gate_;
-  std::unique_ptr<PrincipalAdmin> access_;
+  std::unique_ptr<PasswordHashWorker> password_hasher_;
+  std::unique_ptr<AuditLog>
+      audit_;  // Null if access control is off; `authenticator_` is then null too.
+  std::unique_ptr<NodeAuthenticator> authenticator_;
+  std::unique_ptr<PrincipalAdmin> principal_admin_;
   std::unique_ptr<kv::Api> kv_;
-  std::unique_ptr<DefaultKeyspaceBinder> key_groups_;  // tells kv_ which groups store the keys
+  std::unique_ptr<DefaultKeyspaceBinder> keyspace_binder_;  // tells kv_ which groups store the keys
   std::unique_ptr<kv::Keyspaces> keyspaces_;
-  std::shared_ptr<listener::TlsServerContext> tls_;   // for clients; null without TLS
-  std::map<std::string_view, login::Budget> logins_;  // by the name of the client port
+  std::shared_ptr<listener::TlsServerContext> tls_;          // for clients; null without TLS
+  std::map<std::string_view, login::Budget> login_budgets_;  // by the name of the client port
   http::Router router_;
   std::unique_ptr<http::Server> http_;
   uint16_t http_port_ = 0;
@@ -203,18 +204,18 @@ class NodeRuntime {
   std::unique_ptr<resp::Frontend> sentinel_;  // null without a Sentinel port
   std::unique_ptr<Provisioner> provisioner_;
   ClusterEventLogger event_logger_{log_};
-  bool ready_ = false;       // the readiness that was last logged
-  std::string why_ = "new";  // the reason for being unready; empty if ready
-  Instant why_since_;
-  bool is_told_ = false;
-  Instant lag_at_;  // next update of the replication lag
+  bool ready_ = false;                  // the readiness that was last logged
+  std::string unready_reason_ = "new";  // the reason for being unready; empty if ready
+  Instant unready_reason_since_;
+  bool is_readiness_logged_ = false;
+  Instant next_lag_update_;  // next update of the replication lag
   uint64_t refusals_logged_ = 0;
   uint64_t lost_writes_logged_ = 0;
   uint64_t diverged_logged_ = 0;  // diverged replicas already logged
-  Instant refusals_at_;           // earliest time to log refused links again
-  Instant drops_at_;              // earliest time to log dropped connections again
+  Instant next_refusal_log_;      // earliest time to log refused links again
+  Instant next_drop_log_;         // earliest time to log dropped connections again
   bool stopping_ = false;
-  bool hands_over_ = false;
+  bool transfers_leadership_ = false;
   Instant save_until_;
 };
 

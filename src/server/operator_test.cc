@@ -30,10 +30,10 @@ ClusterStatus status_with(std::initializer_list<bool> ready) {
 
 std::string who_may_stop(std::initializer_list<bool> ready) {
   ClusterStatus status = status_with(ready);
-  find_must_run(status);
+  mark_must_run_nodes(status);
   std::string nodes;
   for (const http::NodeStatus& node : status.nodes) {
-    nodes += node.must_run.empty() ? std::to_string(node.id.value()) : "";
+    nodes += node.stop_blocked_reason.empty() ? std::to_string(node.id.value()) : "";
   }
   return nodes;
 }
@@ -69,7 +69,7 @@ TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
   node::BackgroundFailures retries;
   for (const int64_t second : {0, 1, 2, 10, 30}) {
     if (second < 10) {
-      retries.note("snapshot", Status(Code::kUnavailable, "full"));
+      retries.record("snapshot", Status(Code::kUnavailable, "full"));
     }
     chronicle.observe({}, retries, Instant() + Duration::seconds(second));
   }
@@ -89,7 +89,7 @@ TEST(removal_message, only_the_first_of_several_processes_on_a_host_is_told_to_k
     config.processes = processes;
     config.node = node;
     config.data = "/dev/null/data";  // no marker file can be written there
-    note_removal(config, log);
+    record_removal(config, log);
     return text;
   };
   EXPECT_NE(line_for(2, 1).find("Keep its directory"), std::string::npos);

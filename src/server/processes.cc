@@ -26,7 +26,9 @@ constexpr Duration kRestartPause = Duration::seconds(1);
 // supervisor then exits without restarting the child, so that the user sees the error.
 constexpr Duration kStartupPeriod = Duration::seconds(2);
 
-std::string removal_mark(const Config& process) { return process.data + "/removed"; }
+std::string removal_marker_path(const Config& process_config) {
+  return process_config.data + "/removed";
+}
 
 bool exists(const std::string& path) {
   std::error_code ignored;
@@ -35,14 +37,14 @@ bool exists(const std::string& path) {
 
 // Returns the number N of this process's newest data directory, "process-N". Normally N equals
 // `process`. It is higher if the process was removed from the cluster and has joined again.
-uint32_t newest_directory(const Config& machine, uint32_t process) {
+uint32_t newest_directory(const Config& machine_config, uint32_t process) {
   constexpr std::string_view kPrefix = "process-";
   uint32_t newest = process;
   std::error_code ignored;
-  for (const auto& entry : std::filesystem::directory_iterator(machine.data, ignored)) {
+  for (const auto& entry : std::filesystem::directory_iterator(machine_config.data, ignored)) {
     const std::string name = entry.path().filename();
     if (uint32_t number = 0; name.starts_with(kPrefix) &&
-                             read_whole(name.substr(kPrefix.size()), number) &&
+                             parse_whole_number(name.substr(kPrefix.size()), number) &&
                              number % limits::kProcessesMax == process) {
       newest = std::max(newest, number);
     }
@@ -52,31 +54,35 @@ uint32_t newest_directory(const Config& machine, uint32_t process) {
 
 // The processes of a machine share their client ports with SO_REUSEPORT. That would also silently
 // share a port with an unrelated server, so check first that the ports are free.
-Status check_ports(const Config& machine) {
-  for (const Address& address :
-       {machine.http_listen, machine.resp_listen.value_or(machine.http_listen)}) {
+Status check_ports(const Config& machine_config) {
+  for (const Address& address : {machine_config.http_listen,
+                                 machine_config.resp_listen.value_or(machine_config.http_listen)}) {
     RETURN_IF_ERROR(
-        listener::check_free({.address = address.host, .port = address.port, .tls = {}}));
+        listener::check_port_free({.address = address.host, .port = address.port, .tls = {}}));
   }
   return Status::success();
 }
 
 class Supervisor {
  public:
-  Supervisor(const Config& machine, const Logger& log, const std::function<int(Config)>& serve)
-      : machine_(machine), log_(log), serve_(serve), children_(machine.processes) {
-    sigemptyset(&awaited_);
+  Supervisor(const Config& machine_config, const Logger& log,
+             const std::function<int(Config)>& serve)
+      : machine_config_(machine_config),
+        log_(log),
+        serve_(serve),
+        children_(machine_config.processes) {
+    sigemptyset(&awaited_signals_);
     for (const int signal : {SIGTERM, SIGINT, SIGUSR1, SIGHUP, SIGCHLD}) {
-      sigaddset(&awaited_, signal);
+      sigaddset(&awaited_signals_, signal);
     }
     std::signal(SIGCHLD, SIG_DFL);  // waitpid() fails if SIGCHLD is ignored
-    sigprocmask(SIG_BLOCK, &awaited_, &usual_);
+    sigprocmask(SIG_BLOCK, &awaited_signals_, &original_mask_);
   }
 
   int run() {
     for (uint32_t process = 0; process < children_.size(); ++process) {
-      if (const Config config = config_of_process(machine_, process);
-          exists(removal_mark(config))) {
+      if (const Config config = config_of_process(machine_config_, process);
+          exists(removal_marker_path(config))) {
         std::string advice;
         if (process != 0) {
           advice = "; to run it as a new node, delete " + config.data + " and restart";
@@ -88,18 +94,18 @@ class Supervisor {
         children_[process].start_at.reset();
       }
     }
-    const auto is_left = [](const Child& child) { return child.pid > 0 || child.start_at; };
-    while (std::ranges::any_of(children_, is_left)) {
+    const auto is_active = [](const Child& child) { return child.pid > 0 || child.start_at; };
+    while (std::ranges::any_of(children_, is_active)) {
       for (uint32_t process = 0; process < children_.size(); ++process) {
         if (children_[process].start_at.value_or(Instant::never()) <= clock_.now()) {
           start(process);
         }
       }
       const timespec pause{.tv_sec = 0, .tv_nsec = kRestartPause.nanos() / 4};
-      if (const int signal = sigtimedwait(&awaited_, nullptr, &pause); signal == SIGCHLD) {
+      if (const int signal = sigtimedwait(&awaited_signals_, nullptr, &pause); signal == SIGCHLD) {
         reap();
       } else if (signal > 0) {
-        pass_on(signal);
+        forward_signal(signal);
       }
     }
     return code_;
@@ -115,7 +121,7 @@ class Supervisor {
     const pid_t supervisor = getpid();
     const pid_t pid = fork();
     if (pid != 0) {
-      children_[process] = {pid, pid > 0 ? std::nullopt : std::optional(later())};
+      children_[process] = {pid, pid > 0 ? std::nullopt : std::optional(next_restart_time())};
       return;
     }
     // The child gets its own process group, so that it receives Ctrl-C only once, forwarded by the
@@ -124,10 +130,11 @@ class Supervisor {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     // Ignore SIGHUP, which would kill the child, until the node installs its handler.
     std::signal(SIGHUP, SIG_IGN);
-    sigprocmask(SIG_SETMASK, &usual_, nullptr);
+    sigprocmask(SIG_SETMASK, &original_mask_, nullptr);
     // prctl() makes the kernel kill this child when the supervisor dies. If the supervisor has died
     // before that call, no signal will come, so exit now.
-    _exit(getppid() == supervisor ? serve_(config_of_process(machine_, process)) : kExitFailed);
+    _exit(getppid() == supervisor ? serve_(config_of_process(machine_config_, process))
+                                  : kExitFailed);
   }
 
   void reap() {
@@ -136,31 +143,32 @@ class Supervisor {
       const auto child = std::ranges::find(children_, pid, &Child::pid);
       if (child != children_.end()) {
         child->pid = 0;
-        on_end(static_cast<uint32_t>(child - children_.begin()), status);
+        on_child_exit(static_cast<uint32_t>(child - children_.begin()), status);
       }
     }
   }
 
-  void on_end(uint32_t process, int status) {
+  void on_child_exit(uint32_t process, int status) {
     const bool was_killed = WIFSIGNALED(status);
     const int code = was_killed ? kExitFailed : WEXITSTATUS(status);
     if (is_stopping_ || code == kExitStopped) {
       return;
     }
-    const uint32_t node = config_of_process(machine_, process).node;
-    const bool never_ran = process == 0 && !was_killed && clock_.now() - begun_ < kStartupPeriod;
+    const uint32_t node = config_of_process(machine_config_, process).node;
+    const bool never_ran =
+        process == 0 && !was_killed && clock_.now() - started_at_ < kStartupPeriod;
     if (code != kExitFailed || never_ran) {
       log_.error("process", {{"node", node}, {"code", code}, {"what", "all processes stop"}});
       code_ = code;
-      return pass_on(SIGTERM);
+      return forward_signal(SIGTERM);
     }
     log_.warning("process", {{"node", node},
                              {was_killed ? "signal" : "code", was_killed ? WTERMSIG(status) : code},
                              {"what", "the process has exited, and starts again in a second"}});
-    children_[process].start_at = later();
+    children_[process].start_at = next_restart_time();
   }
 
-  void pass_on(int signal) {
+  void forward_signal(int signal) {
     is_stopping_ = is_stopping_ || signal != SIGHUP;
     for (Child& child : children_) {
       if (child.pid > 0) {
@@ -172,61 +180,61 @@ class Supervisor {
     }
   }
 
-  [[nodiscard]] Instant later() const { return clock_.now() + kRestartPause; }
+  [[nodiscard]] Instant next_restart_time() const { return clock_.now() + kRestartPause; }
 
-  const Config& machine_;
+  const Config& machine_config_;
   const Logger& log_;
   const std::function<int(Config)>& serve_;
   const os::Clock clock_;
-  const Instant begun_ = clock_.now();
+  const Instant started_at_ = clock_.now();
   std::vector<Child> children_;
-  sigset_t awaited_;
-  sigset_t usual_;
+  sigset_t awaited_signals_;
+  sigset_t original_mask_;
   bool is_stopping_ = false;
   int code_ = kExitStopped;
 };
 
 }  // namespace
 
-Config config_of_process(const Config& machine, uint32_t process) {
-  Config config = machine;
+Config config_of_process(const Config& machine_config, uint32_t process) {
+  Config config = machine_config;
   config.pid_file.clear();
   if (config.host.empty()) {
-    config.host = "node-" + std::to_string(machine.node);
+    config.host = "node-" + std::to_string(machine_config.node);
   }
   if (process == 0) {
     return config;
   }
-  const uint32_t number = newest_directory(machine, process);
+  const uint32_t number = newest_directory(machine_config, process);
   config.node += number * limits::kProcessNumberStep;
   config.data += "/process-" + std::to_string(number);
   config.raft_listen.port += static_cast<uint16_t>(process);
   if (config.raft_advertise.has_value()) {
     config.raft_advertise->port += static_cast<uint16_t>(process);
   }
-  config.http_hosts = host_names(machine);
+  config.http_hosts = allowed_host_names(machine_config);
   config.cluster_nodes.clear();
   config.cluster_join.insert(config.cluster_join.begin(),
-                             machine.http_advertise.value_or(machine.http_listen));
+                             machine_config.http_advertise.value_or(machine_config.http_listen));
   return config;
 }
 
-void renumber_process(Config& process, uint32_t node) {
-  process.node = node;
-  process.data.erase(process.data.rfind('-') + 1);
-  process.data += std::to_string(node / limits::kProcessNumberStep);
+void renumber_process(Config& process_config, uint32_t node) {
+  process_config.node = node;
+  process_config.data.erase(process_config.data.rfind('-') + 1);
+  process_config.data += std::to_string(node / limits::kProcessNumberStep);
 }
 
-bool is_additional_process(const Config& process) {
-  return process.processes > 1 && process.node >= limits::kProcessNumberStep;
+bool is_additional_process(const Config& process_config) {
+  return process_config.processes > 1 && process_config.node >= limits::kProcessNumberStep;
 }
 
-std::vector<NodeId> siblings_of(const Config& process, const meta::ClusterMap* map) {
+std::vector<NodeId> siblings_of(const Config& process_config, const meta::ClusterMap* map) {
   std::vector<NodeId> siblings;
-  for (uint32_t at = 0; process.processes > 1 && at < process.processes; ++at) {
+  for (uint32_t at = 0; process_config.processes > 1 && at < process_config.processes; ++at) {
     const uint32_t first_id =
-        process.node % limits::kProcessNumberStep + at * limits::kProcessNumberStep;
-    if (first_id == process.node % kRejoinStep) {
+        process_config.node % limits::kProcessNumberStep + at * limits::kProcessNumberStep;
+    if (first_id == process_config.node % kRejoinStep) {
       continue;
     }
     NodeId& sibling = siblings.emplace_back(first_id);
@@ -239,23 +247,25 @@ std::vector<NodeId> siblings_of(const Config& process, const meta::ClusterMap* m
   return siblings;
 }
 
-void note_removal(const Config& process, const Logger& log) {
-  const bool has_siblings = process.processes > 1;
-  const bool is_first = has_siblings && !is_additional_process(process);
-  log.warning("removed", {{"node", process.node},
-                          {"data", process.data},
+void record_removal(const Config& process_config, const Logger& log) {
+  const bool has_siblings = process_config.processes > 1;
+  const bool is_first = has_siblings && !is_additional_process(process_config);
+  log.warning("removed", {{"node", process_config.node},
+                          {"data", process_config.data},
                           {"what", is_first ? "the process exits. Keep its directory, which also "
                                               "holds the data of the machine's other processes"
                                             : "the process exits, and its data may be deleted"}});
   if (has_siblings) {
-    std::ofstream(removal_mark(process)) << "This node was removed from its cluster.\n";
+    std::ofstream(removal_marker_path(process_config))
+        << "This node was removed from its cluster.\n";
   }
 }
 
-Status check_process_directories(const Config& machine) {
-  for (uint32_t process = limits::kProcessesMax - 1; process >= machine.processes; --process) {
-    const Config config = config_of_process(machine, process);
-    if (exists(config.data) && !exists(removal_mark(config))) {
+Status check_process_directories(const Config& machine_config) {
+  for (uint32_t process = limits::kProcessesMax - 1; process >= machine_config.processes;
+       --process) {
+    const Config config = config_of_process(machine_config, process);
+    if (exists(config.data) && !exists(removal_marker_path(config))) {
       const std::string node = std::to_string(config.node);
       return Status(Code::kInvalidArgument,
                     config.data + " belongs to node " + node +
@@ -268,17 +278,18 @@ Status check_process_directories(const Config& machine) {
   return Status::success();
 }
 
-int supervise(const Config& machine, const Logger& log, const std::function<int(Config)>& serve) {
-  if (const Status status = check_ports(machine); !status.ok()) {
+int supervise(const Config& machine_config, const Logger& log,
+              const std::function<int(Config)>& serve) {
+  if (const Status status = check_ports(machine_config); !status.ok()) {
     log.error("failed", {{"why", status.message()}});
     return kExitFailed;
   }
-  return Supervisor(machine, log, serve).run();
+  return Supervisor(machine_config, log, serve).run();
 }
 
 // Merges the Prometheus metrics of several nodes, and adds a label "node" to each series. The
 // format requires the series of a family to be adjacent, after its HELP and TYPE lines.
-std::string join_metrics(const std::vector<MetricsOfNode>& all) {
+std::string merge_metrics(const std::vector<MetricsOfNode>& all) {
   std::map<std::string, std::string> families;  // keyed by the HELP line
   for (const auto& [node, text] : all) {
     const std::string label = "node=\"" + std::to_string(node.value()) + "\"";

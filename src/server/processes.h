@@ -31,25 +31,26 @@ inline constexpr uint32_t kRejoinStep = limits::kProcessesMax * limits::kProcess
 
 // A machine's server processes share one configuration. This derives the settings of one of them,
 // such as its node id, Raft port and data directory. `process` counts from 0.
-[[nodiscard]] Config config_of_process(const Config& machine, uint32_t process);
+[[nodiscard]] Config config_of_process(const Config& machine_config, uint32_t process);
 // Sets the node id of a process other than the machine's first. Also sets the data directory, whose
 // name follows from that id.
-void renumber_process(Config& process, uint32_t node);
+void renumber_process(Config& process_config, uint32_t node);
 // True for every process of a machine but the first.
-[[nodiscard]] bool is_additional_process(const Config& process);
+[[nodiscard]] bool is_additional_process(const Config& process_config);
 // Returns the node ids of the other processes of the same machine. `map` may be null.
-[[nodiscard]] std::vector<NodeId> siblings_of(const Config& process, const meta::ClusterMap* map);
+[[nodiscard]] std::vector<NodeId> siblings_of(const Config& process_config,
+                                              const meta::ClusterMap* map);
 
 // Logs that the node was removed from its cluster. If the machine has several processes, this
 // function also leaves a marker file in the data directory, so that the supervisor does not restart
 // the removed process.
-void note_removal(const Config& process, const Logger& log);
+void record_removal(const Config& process_config, const Logger& log);
 // Fails if the data directory has data for more processes than the setting `processes` would start.
-[[nodiscard]] Status check_process_directories(const Config& machine);
+[[nodiscard]] Status check_process_directories(const Config& machine_config);
 
 // Forks a child for each process, which calls `serve`, and restarts children that die. Returns the
 // exit code. REQUIRES: this process has no other thread.
-[[nodiscard]] int supervise(const Config& machine, const Logger& log,
+[[nodiscard]] int supervise(const Config& machine_config, const Logger& log,
                             const std::function<int(Config)>& serve);
 
 struct MetricsOfNode {
@@ -58,6 +59,6 @@ struct MetricsOfNode {
 };
 // Merges the Prometheus metrics of several processes into one text, adding the label `node` to each
 // series.
-[[nodiscard]] std::string join_metrics(const std::vector<MetricsOfNode>& all);
+[[nodiscard]] std::string merge_metrics(const std::vector<MetricsOfNode>& all);
 
 }  // namespace quorate::server

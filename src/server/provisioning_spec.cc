@@ -30,8 +30,8 @@ Status invalid(std::string text) { return Status(Code::kInvalidArgument, std::mo
 // Fails if a file with a password is accessible to all users. Access by the file's Unix group is
 // allowed, because Kubernetes mounts secrets that way.
 Status check_private(const std::string& path) {
-  struct stat about {};
-  if (::stat(path.c_str(), &about) == 0 && (about.st_mode & S_IRWXO) != 0) {
+  struct stat file_stat {};
+  if (::stat(path.c_str(), &file_stat) == 0 && (file_stat.st_mode & S_IRWXO) != 0) {
     return invalid(path + " has a password but is accessible to all users; run chmod o= on it");
   }
   return Status::success();
@@ -40,14 +40,14 @@ Status check_private(const std::string& path) {
 // The settings of one section, by their names without the section prefix.
 using SectionKeys = std::map<std::string, ParsedSetting>;
 
-Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_view> single,
-                  std::initializer_list<std::string_view> lists) {
+Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_view> scalar_keys,
+                  std::initializer_list<std::string_view> list_keys) {
   for (const auto& [key, setting] : keys) {
-    const bool is_list = std::ranges::count(lists, key) != 0;
-    if (!is_list && std::ranges::count(single, key) == 0) {
+    const bool is_list = std::ranges::count(list_keys, key) != 0;
+    if (!is_list && std::ranges::count(scalar_keys, key) == 0) {
       return invalid("there is no key '" + key + "'");
     }
-    if (is_list != setting.list) {
+    if (is_list != setting.is_list) {
       return invalid("'" + key + "' must " + (is_list ? "" : "not ") + "be a list in brackets");
     }
   }
@@ -79,8 +79,8 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
   std::string digits = value;
   std::erase(digits, '_');
   const bool is_number = key == "keys_max"
-                             ? read_whole(digits, keyspace.requested.keys_max.emplace())
-                             : read_whole(digits, keyspace.partitions.emplace());
+                             ? parse_whole_number(digits, keyspace.requested.keys_max.emplace())
+                             : parse_whole_number(digits, keyspace.partitions.emplace());
   if (!is_number) {
     return invalid("must be a whole number");
   }
@@ -90,7 +90,7 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
 Result<ProvisioningSpec::Keyspace> read_keyspace(const std::string& name, const SectionKeys& keys) {
   RETURN_IF_ERROR(check_keys(
       keys, {"partitions", "keys_max", "bytes_max", "eviction", "notify_keyspace_events"}, {}));
-  if (kv::database_named(name) != 0) {
+  if (kv::parse_database_name(name) != 0) {
     return invalid("'" + name + "' is a database of the default keyspace; choose another name");
   }
   if (name == kv::kDefaultKeyspace && keys.contains("partitions")) {
@@ -145,7 +145,7 @@ Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionK
   }
   // Reject `keyspace = ""`, which probably comes from an unset variable in a template. With an
   // empty name, the user's grants would not be limited to any keyspace.
-  if (keys.contains("keyspace") && (scope.empty() || kv::database_named(scope) != 0)) {
+  if (keys.contains("keyspace") && (scope.empty() || kv::parse_database_name(scope) != 0)) {
     return invalid("'keyspace' must not be empty or name a database");
   }
   ProvisioningSpec::User user{name, *password};
@@ -159,16 +159,16 @@ Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionK
 }
 
 Status add_section(const std::string& heading, const SectionKeys& keys, const Config& config,
-                   ProvisioningSpec& all) {
+                   ProvisioningSpec& spec) {
   const std::string name = heading.substr(heading.find('.') + 1);
   if (heading.starts_with("keyspace.") && !name.empty()) {
     const Result<ProvisioningSpec::Keyspace> keyspace = read_keyspace(name, keys);
     RETURN_IF_ERROR(keyspace);
-    all.keyspaces.push_back(*keyspace);
+    spec.keyspaces.push_back(*keyspace);
   } else if (heading.starts_with("user.")) {
     const Result<ProvisioningSpec::User> user = read_user(name, keys, config);
     RETURN_IF_ERROR(user);
-    all.users.push_back(*user);
+    spec.users.push_back(*user);
   } else {
     return invalid("a section must be [keyspace.NAME] or [user.NAME]");
   }
@@ -183,10 +183,10 @@ bool matches_update(const kv::KeyspaceSettings& settings,
 
 }  // namespace
 
-Result<ProvisioningSpec> read_declarations(const Config& config) {
-  ProvisioningSpec all;
+Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
+  ProvisioningSpec spec;
   if (config.declarations.empty()) {
-    return all;
+    return spec;
   }
   const Result<std::string> text = cli::read_file(config.declarations);
   if (!text.ok()) {
@@ -220,134 +220,139 @@ Result<ProvisioningSpec> read_declarations(const Config& config) {
   for (const ParsedSetting& section : file.sections) {
     Status status;
     if (seen.insert(section.name).second) {
-      status = add_section(section.name, sections[section.name], config, all);
+      status = add_section(section.name, sections[section.name], config, spec);
     } else {
       status = invalid("the section appears twice");
     }
     if (!status.ok()) {
       add_problem(section.origin, "[" + section.name + "]: " + status.message());
     } else if (const SectionKeys& keys = sections[section.name]; keys.contains("keyspace")) {
-      const std::string& home = keys.at("keyspace").values[0];
-      if (home != "*" && home != kv::kDefaultKeyspace &&
-          std::ranges::count(file.sections, "keyspace." + home, &ParsedSetting::name) == 0) {
+      const std::string& default_keyspace = keys.at("keyspace").values[0];
+      if (default_keyspace != "*" && default_keyspace != kv::kDefaultKeyspace &&
+          std::ranges::count(file.sections, "keyspace." + default_keyspace, &ParsedSetting::name) ==
+              0) {
         add_problem(keys.at("keyspace").origin,
                     "[" + section.name + "]: the keyspace is not declared; correct its name, or " +
-                        "add the section [keyspace." + home + "], which may be empty");
+                        "add the section [keyspace." + default_keyspace + "], which may be empty");
       }
     }
   }
   if (!problems.empty()) {
     return invalid(problems);
   }
-  return all;
+  return spec;
 }
 
 // ---- Provisioner --------------------------------------------------------------------------------
 
 void Provisioner::poll(Instant now) {
-  if (is_running_ || step_ == all_.keyspaces.size() + all_.users.size() ||
-      (failures_ > 0 && now < begun_ + kDeclareRetryPause) || deps_.placement.state() == nullptr) {
+  if (is_running_ || step_ == spec_.keyspaces.size() + spec_.users.size() ||
+      (failures_ > 0 && now < started_at_ + kDeclareRetryPause) ||
+      deps_.placement.state() == nullptr) {
     return;
   }
   is_running_ = true;
-  begun_ = now;
-  if (step_ < all_.keyspaces.size()) {
-    declare_keyspace(all_.keyspaces[step_]);
+  started_at_ = now;
+  if (step_ < spec_.keyspaces.size()) {
+    provision_keyspace(spec_.keyspaces[step_]);
   } else {
-    declare_user(all_.users[step_ - all_.keyspaces.size()]);
+    provision_user(spec_.users[step_ - spec_.keyspaces.size()]);
   }
 }
 
-void Provisioner::declare_keyspace(const ProvisioningSpec::Keyspace& wanted) {
-  const auto on_stored = [this, &wanted](const Status& status, const kv::Keyspace&) {
+void Provisioner::provision_keyspace(const ProvisioningSpec::Keyspace& declared) {
+  const auto on_stored = [this, &declared](const Status& status, const kv::Keyspace&) {
     if (!status.ok()) {
       return end_step(status);
     }
-    store_settings(wanted);
+    store_settings(declared);
   };
-  deps_.keyspaces.find(wanted.name, [this, &wanted, on_stored](const Status& status,
-                                                               const kv::Keyspace& found) {
-    if (status.code() == Code::kNotFound ||
-        found.settings.stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
-      deps_.keyspaces.create({wanted.name, wanted.partitions.value_or(1), wanted.requested},
-                             on_stored);
-    } else if (status.ok() && wanted.partitions && *wanted.partitions != found.partitions.size()) {
-      end_step(invalid("the keyspace already exists with a different number of partitions"));
-    } else if (status.ok() && !matches_update(found.settings, wanted.requested)) {
-      deps_.keyspaces.change(wanted.name, wanted.requested, on_stored);
-    } else {
-      on_stored(status, found);
-    }
-  });
+  deps_.keyspaces.find(
+      declared.name, [this, &declared, on_stored](const Status& status, const kv::Keyspace& found) {
+        if (status.code() == Code::kNotFound ||
+            found.settings.stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
+          deps_.keyspaces.create(
+              {declared.name, declared.partitions.value_or(1), declared.requested}, on_stored);
+        } else if (status.ok() && declared.partitions &&
+                   *declared.partitions != found.partitions.size()) {
+          end_step(invalid("the keyspace already exists with a different number of partitions"));
+        } else if (status.ok() && !matches_update(found.settings, declared.requested)) {
+          deps_.keyspaces.update(declared.name, declared.requested, on_stored);
+        } else {
+          on_stored(status, found);
+        }
+      });
 }
 
-void Provisioner::store_settings(const ProvisioningSpec::Keyspace& wanted) {
-  deps_.keyspaces.resolve(wanted.name, [this, &wanted](const Status& status, kv::KeyspaceId id) {
-    if (!status.ok() || wanted.settings.empty()) {
-      return end_step(status);
-    }
-    std::string commands;
-    for (const auto& [name, value] : wanted.settings) {
-      const std::string_view words[] = {"_set", name, value};
-      redis::append_command(words, commands);
-    }
-    const std::vector<GroupId> groups = deps_.kv.groups_of(id, {});
-    const auto join = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
-    const auto on_answer = [this, join](const Result<kv::RedisBatchResult>& ran,
-                                        const state::AnswerOrigin&) {
-      auto& [groups_left, failure] = *join;
-      if (!ran.ok()) {
-        failure = ran.status();
-      } else if (const size_t at = ran->replies.find('-'); at != std::string_view::npos) {
-        const std::string_view error = ran->replies.substr(at + 1);
-        failure = Status(Code::kUnavailable, std::string(error.substr(0, error.find('\r'))));
-      }
-      if (--groups_left == 0) {
-        end_step(failure);
-      }
-    };
-    for (const GroupId group : groups) {
-      deps_.kv.run(group,
-                   {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
-                   {}, on_answer);
-    }
-  });
+void Provisioner::store_settings(const ProvisioningSpec::Keyspace& declared) {
+  deps_.keyspaces.resolve(
+      declared.name, [this, &declared](const Status& status, kv::KeyspaceId id) {
+        if (!status.ok() || declared.settings.empty()) {
+          return end_step(status);
+        }
+        std::string commands;
+        for (const auto& [name, value] : declared.settings) {
+          const std::string_view words[] = {"_set", name, value};
+          redis::append_command(words, commands);
+        }
+        const std::vector<GroupId> groups = deps_.kv.groups_of(id, {});
+        const auto fan_out = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
+        const auto on_answer = [this, fan_out](const Result<kv::RedisBatchResult>& result,
+                                               const state::AnswerOrigin&) {
+          auto& [groups_left, failure] = *fan_out;
+          if (!result.ok()) {
+            failure = result.status();
+          } else if (const size_t at = result->replies.find('-'); at != std::string_view::npos) {
+            const std::string_view error = result->replies.substr(at + 1);
+            failure = Status(Code::kUnavailable, std::string(error.substr(0, error.find('\r'))));
+          }
+          if (--groups_left == 0) {
+            end_step(failure);
+          }
+        };
+        for (const GroupId group : groups) {
+          deps_.kv.run(
+              group, {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
+              {}, on_answer);
+        }
+      });
 }
 
 // Creates or updates a user. An unchanged password is not hashed again: the new salt would change
 // the hash, and every node would have to repeat the slow password check for its open connections.
-void Provisioner::declare_user(const ProvisioningSpec::User& wanted) {
+void Provisioner::provision_user(const ProvisioningSpec::User& declared) {
   const std::optional<meta::Principal> found =
-      deps_.placement.state()->principal(meta::PrincipalKind::kUser, wanted.name);
-  const auto store = [this, &wanted, found](bool has_password) {
-    if (has_password && found->grants == wanted.grants) {
+      deps_.placement.state()->principal(meta::PrincipalKind::kUser, declared.name);
+  const auto store = [this, &declared, found](bool has_password) {
+    if (has_password && found->grants == declared.grants) {
       return end_step({});
     }
-    if (const Status status = deps_.gate->may_change(); !status.ok()) {
+    if (const Status status = deps_.authenticator->check_config_change_allowed(); !status.ok()) {
       return end_step(status);
     }
-    deps_.gate->note("", "", "declare user " + wanted.name, "asked");
-    deps_.access.put_user(wanted.name, has_password ? "" : wanted.password, wanted.grants,
-                          [this](const Status& status) { end_step(status); });
+    deps_.authenticator->audit("", "", "declare user " + declared.name, "asked");
+    deps_.principal_admin.put_user(declared.name, has_password ? "" : declared.password,
+                                   declared.grants,
+                                   [this](const Status& status) { end_step(status); });
   };
   if (!found.has_value()) {
     store(false);
-  } else if (!deps_.passwords.check(wanted.password, found->hash, store)) {
+  } else if (!deps_.password_hasher.check(declared.password, found->hash, store)) {
     end_step(Status(Code::kResourceExhausted, "too many passwords are being checked"));
   }
 }
 
 void Provisioner::end_step(const Status& status) {
   is_running_ = false;
-  const size_t keyspaces = all_.keyspaces.size();
+  const size_t keyspaces = spec_.keyspaces.size();
   std::string section;
   if (step_ < keyspaces) {
-    section = "keyspace." + all_.keyspaces[step_].name;
+    section = "keyspace." + spec_.keyspaces[step_].name;
   } else {
-    section = "user." + all_.users[step_ - keyspaces].name;
+    section = "user." + spec_.users[step_ - keyspaces].name;
   }
   if (status.code() == Code::kInvalidArgument) {
-    ++refused_;
+    ++failed_steps_;
     deps_.log.error("declarations", {{"section", section}, {"refused", status.message()}});
   } else if (!status.ok()) {
     if (++failures_ % kFailuresPerWarning == 0) {
@@ -356,9 +361,10 @@ void Provisioner::end_step(const Status& status) {
     return;
   }
   failures_ = 0;
-  if (++step_ == keyspaces + all_.users.size()) {
-    deps_.log.info("declared",
-                   {{"keyspaces", keyspaces}, {"users", all_.users.size()}, {"refused", refused_}});
+  if (++step_ == keyspaces + spec_.users.size()) {
+    deps_.log.info(
+        "declared",
+        {{"keyspaces", keyspaces}, {"users", spec_.users.size()}, {"refused", failed_steps_}});
   }
 }
 

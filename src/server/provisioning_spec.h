@@ -39,7 +39,7 @@ struct ProvisioningSpec {
 
 // Reads the file that declares keyspaces and users, if `config` names one. On failure, the message
 // lists all errors in the file, one per line.
-[[nodiscard]] Result<ProvisioningSpec> read_declarations(const Config& config);
+[[nodiscard]] Result<ProvisioningSpec> read_provisioning_spec(const Config& config);
 
 // Applies the keyspaces and then the users, one at a time. So a user cannot log in before its
 // keyspace has its quota and eviction policy.
@@ -52,30 +52,31 @@ class Provisioner {
     kv::Api& kv;
     kv::Keyspaces& keyspaces;
     node::PlacementDriver& placement;
-    PrincipalAdmin& access;
-    PasswordHashWorker& passwords;
-    listener::Authenticator* gate;  // null without access control; the file then declares no users
+    PrincipalAdmin& principal_admin;
+    PasswordHashWorker& password_hasher;
+    listener::Authenticator*
+        authenticator;  // null without access control; the file then declares no users
     const Logger& log;
   };
-  Provisioner(const Dependencies& deps, ProvisioningSpec declarations)
-      : deps_(deps), all_(std::move(declarations)) {}
+  Provisioner(const Dependencies& deps, ProvisioningSpec spec)
+      : deps_(deps), spec_(std::move(spec)) {}
 
   // Starts the next step if one is due. Call it periodically while the node is ready.
   void poll(Instant now);
 
  private:
-  void declare_keyspace(const ProvisioningSpec::Keyspace& wanted);
-  void store_settings(const ProvisioningSpec::Keyspace& wanted);
-  void declare_user(const ProvisioningSpec::User& wanted);
+  void provision_keyspace(const ProvisioningSpec::Keyspace& declared);
+  void store_settings(const ProvisioningSpec::Keyspace& declared);
+  void provision_user(const ProvisioningSpec::User& declared);
   void end_step(const Status& status);
 
   Dependencies deps_;
-  const ProvisioningSpec all_;
+  const ProvisioningSpec spec_;
   size_t step_ = 0;  // index of the current step: first the keyspaces, then the users
   bool is_running_ = false;
-  Instant begun_;
-  uint64_t failures_ = 0;  // failed attempts of the current step
-  uint64_t refused_ = 0;   // steps that cannot succeed
+  Instant started_at_;
+  uint64_t failures_ = 0;      // failed attempts of the current step
+  uint64_t failed_steps_ = 0;  // steps that cannot succeed
 };
 
 }  // namespace quorate::server

@@ -11,13 +11,13 @@ namespace quorate::server {
 
 using meta::NodeLocation;
 
-std::string QuorumRisk::sentence() const {
+std::string QuorumRisk::describe() const {
   return "If " + (host.empty() ? "zone " + zone : "host " + host) + " fails, " +
-         (groups.size() == 1 ? "group " : "groups ") + list_of_groups(groups) +
+         (groups.size() == 1 ? "group " : "groups ") + format_groups(groups) +
          " will have no majority.";
 }
 
-std::vector<QuorumRisk> find_hazards(const http::ClusterStatus& status) {
+std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status) {
   std::map<NodeLocation, std::set<NodeId>> domains;
   size_t members = 0;
   for (const http::NodeStatus& node : status.nodes) {
@@ -28,24 +28,25 @@ std::vector<QuorumRisk> find_hazards(const http::ClusterStatus& status) {
     }
   }
   domains.erase(NodeLocation());
-  std::vector<QuorumRisk> hazards;
-  for (const auto& [site, nodes] : domains) {
-    QuorumRisk risk{site.zone, site.host, {}};
+  std::vector<QuorumRisk> risks;
+  for (const auto& [location, nodes] : domains) {
+    QuorumRisk risk{location.zone, location.host, {}};
     for (const http::GroupStatus& group : status.groups) {
-      const auto inside = static_cast<size_t>(std::ranges::count_if(
-          group.voters, [&within = nodes](NodeId voter) { return within.contains(voter); }));
-      if (group.voters.size() >= 3 && 2 * inside >= group.voters.size()) {
+      const auto voters_in_domain = static_cast<size_t>(std::ranges::count_if(
+          group.voters,
+          [&domain_nodes = nodes](NodeId voter) { return domain_nodes.contains(voter); }));
+      if (group.voters.size() >= 3 && 2 * voters_in_domain >= group.voters.size()) {
         risk.groups.push_back(group.id);
       }
     }
     if (!risk.groups.empty() && nodes.size() < members) {
-      hazards.push_back(std::move(risk));
+      risks.push_back(std::move(risk));
     }
   }
-  return hazards;
+  return risks;
 }
 
-std::string list_of_groups(const std::vector<GroupId>& groups) {
+std::string format_groups(const std::vector<GroupId>& groups) {
   constexpr size_t kListed = 8;
   std::string text;
   for (size_t at = 0; at < groups.size() && at < kListed; ++at) {

@@ -21,19 +21,19 @@ struct QuorumRisk {
   std::string host;  // empty: the whole zone
   std::vector<GroupId> groups;
 
-  [[nodiscard]] std::string sentence() const;
+  [[nodiscard]] std::string describe() const;
 };
 
-[[nodiscard]] std::vector<QuorumRisk> find_hazards(const http::ClusterStatus& status);
+[[nodiscard]] std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status);
 // Formats group ids for a message, such as "1,4,7" or "1,2,3,4,5,6,7,8 and 90 more".
-[[nodiscard]] std::string list_of_groups(const std::vector<GroupId>& groups);
+[[nodiscard]] std::string format_groups(const std::vector<GroupId>& groups);
 
-// Sets NodeStatus::must_run for each node that must not be stopped. A node may stop if every group
-// keeps a majority of ready voters without the node's host. The result assumes that only one host
-// stops at a time. The nodes in `badly_connected` do not count, since they may not reach each
-// other.
-inline void find_must_run(http::ClusterStatus& status,
-                          const std::set<NodeId>& badly_connected = {}) {
+// Sets NodeStatus::stop_blocked_reason for each node that must not be stopped. A node may stop if
+// every group keeps a majority of ready voters without the node's host. The result assumes that
+// only one host stops at a time. The nodes in `badly_connected` do not count, since they may not
+// reach each other.
+inline void mark_must_run_nodes(http::ClusterStatus& status,
+                                const std::set<NodeId>& badly_connected = {}) {
   std::map<NodeId, bool> is_ready;
   std::map<NodeId, NodeId> host_of;  // a host is identified by its first node
   std::map<std::pair<std::string, std::string>, NodeId> hosts;
@@ -55,18 +55,18 @@ inline void find_must_run(http::ClusterStatus& status,
         ++ready;
       }
     }
-    for (const auto& [host, there] : ready_on) {
-      needed_by[host] += 2 * (ready - there) <= group.voters.size() ? 1 : 0;
+    for (const auto& [host, ready_on_host] : ready_on) {
+      needed_by[host] += 2 * (ready - ready_on_host) <= group.voters.size() ? 1 : 0;
     }
   }
   for (http::NodeStatus& node : status.nodes) {
     const size_t groups = needed_by[host_of[node.id]];
     if (status.identity.empty()) {
-      node.must_run = "this node does not know the groups of the cluster";
+      node.stop_blocked_reason = "this node does not know the groups of the cluster";
     } else if (groups != 0) {
-      node.must_run = std::to_string(groups) + (groups == 1 ? " group" : " groups") +
-                      " would have no majority of ready nodes" +
-                      (badly_connected.empty() ? "" : " with working links");
+      node.stop_blocked_reason = std::to_string(groups) + (groups == 1 ? " group" : " groups") +
+                                 " would have no majority of ready nodes" +
+                                 (badly_connected.empty() ? "" : " with working links");
     }
   }
 }

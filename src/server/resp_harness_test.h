@@ -35,7 +35,7 @@ struct AllServices {
 
   static state::Registry registry() {
     state::Registry registry;
-    server::add_all(registry, nullptr);
+    server::register_all_machines(registry, nullptr);
     return registry;
   }
   static CommandTable::Families families() { return server::all_commands(); }

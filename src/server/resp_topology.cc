@@ -18,11 +18,11 @@ namespace quorate::server {
 
 namespace {
 
-resp::NodeView view_of(const meta::Node& node, const std::string& served_at, bool alive) {
+resp::NodeView view_of(const meta::Node& node, const std::string& client_address, bool alive) {
   resp::NodeView view;
   view.id = node.id;
   view.alive = alive;
-  const Result<Address> served = parse_address(served_at);
+  const Result<Address> served = parse_address(client_address);
   if (served.ok()) {
     view.host = served->host;
     view.port = served->port;
@@ -47,7 +47,7 @@ std::string slowest_as_json(resp::SlowLog& log) {
     json.begin_object().field("id", entry->id).field("at_ms", entry->at.millis());
     json.field("duration_us", entry->time.micros()).field("keyspace_id", entry->keyspace.value());
     json.field("client", std::string_view(entry->peer)).key("words").begin_array();
-    for (Reader reader(entry->words); reader.left() > 0;) {
+    for (Reader reader(entry->words); reader.remaining() > 0;) {
       const std::string word(reader.bytes());
       json.text(is_utf8(word) ? word : percent_encode(word));
     }
@@ -57,7 +57,7 @@ std::string slowest_as_json(resp::SlowLog& log) {
   return text;
 }
 
-std::string answer_interrupt(resp::Context& context, std::string_view command) {
+std::string handle_interrupt(resp::Context& context, std::string_view command) {
   std::string response;
   if (const std::optional<uint64_t> count = resp::interrupt_for_peer(context, command)) {
     Writer writer(response);
@@ -105,15 +105,15 @@ resp::SlotRangeView RespTopology::slots_of(const meta::Group& group) const {
   slots.group = group.id;
   slots.first = static_cast<uint16_t>(group.slot_begin);
   slots.last = static_cast<uint16_t>(group.slot_end - 1);
-  const node::Group* const here = std::as_const(node_).group(group.id);
-  if (here == nullptr) {
+  const node::Group* const local_group = std::as_const(node_).group(group.id);
+  if (local_group == nullptr) {
     slots.leader = group.reported.leader;
   } else {
-    slots.leader = here->raft().leader();
+    slots.leader = local_group->raft().leader();
   }
   for (const NodeId replica : group.wanted) {
     if (replica != slots.leader) {
-      slots.others.push_back(replica);
+      slots.followers.push_back(replica);
     }
   }
   return slots;
@@ -121,23 +121,23 @@ resp::SlotRangeView RespTopology::slots_of(const meta::Group& group) const {
 
 bool RespTopology::leads(GroupId id) {
   const node::Group* const group = node_.group(id);
-  return group != nullptr && group->leads();
+  return group != nullptr && group->is_leader();
 }
 
 // Asks another node for its CLIENT LIST output. A node on an older release does not know this
 // request and returns unrelated data, so a response that does not begin with "id=" is discarded.
-void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_view)> done) {
-  node_.requests().ask(
+void RespTopology::request_client_list(NodeId node, UniqueFunction<void(std::string_view)> done) {
+  node_.dispatcher().query_node(
       node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),
       [done = std::move(done)](const Status& status, std::string_view lines) mutable {
         done(status.ok() && lines.starts_with("id=") ? lines : "");
       });
 }
 
-void RespTopology::ask_others(std::string_view question, bool takes_first,
-                              UniqueFunction<void(const std::vector<Response>&)> done) {
+void RespTopology::broadcast(std::string_view request, bool first_response_only,
+                             UniqueFunction<void(const std::vector<Response>&)> done) {
   struct FanOut {
-    size_t awaited;
+    size_t pending;
     UniqueFunction<void(const std::vector<Response>&)> done;
     std::vector<Response> responses = {};
   };
@@ -150,87 +150,91 @@ void RespTopology::ask_others(std::string_view question, bool takes_first,
   }
   const auto fan_out = std::make_shared<FanOut>(FanOut{others.size(), std::move(done)});
   for (const resp::NodeView& other : others) {
-    node_.requests().ask(
-        other.id, question, Duration::seconds(5),
-        [fan_out, takes_first, id = other.id](const Status&, std::string_view text) {
-          if (fan_out->awaited == 0) {
+    node_.dispatcher().query_node(
+        other.id, request, Duration::seconds(5),
+        [fan_out, first_response_only, id = other.id](const Status&, std::string_view text) {
+          if (fan_out->pending == 0) {
             return;
           }
           fan_out->responses.push_back({id, std::string(text)});
-          fan_out->awaited = takes_first && !text.empty() ? 0 : fan_out->awaited - 1;
-          if (fan_out->awaited == 0) {
+          fan_out->pending = first_response_only && !text.empty() ? 0 : fan_out->pending - 1;
+          if (fan_out->pending == 0) {
             fan_out->done(fan_out->responses);
           }
         });
   }
 }
 
-void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) {
-  std::string question(1, static_cast<char>(kAsksForCursor));
-  Writer(question).u64(cursor);
-  ask_others(question, true, [done = std::move(done)](const std::vector<Response>& all) mutable {
-    done(all.empty() ? std::string_view() : all.back().text);
-  });
+void RespTopology::request_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) {
+  std::string request(1, static_cast<char>(kAsksForCursor));
+  Writer(request).u64(cursor);
+  broadcast(request, true,
+            [done = std::move(done)](const std::vector<Response>& responses) mutable {
+              done(responses.empty() ? std::string_view() : responses.back().text);
+            });
 }
 
 // Collects the Sentinel addresses of the other nodes. A machine may run several nodes, as processes
 // that share one port, so duplicate addresses are dropped.
-void RespTopology::ask_for_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) {
-  ask_others(std::string(1, static_cast<char>(kAsksForSentinel)), false,
-             [this, done = std::move(done)](const std::vector<Response>& all) mutable {
-               std::set<std::string> seen = {sentinel_};
-               std::vector<resp::NodeView> found;
-               for (const auto& [node, text] : all) {
-                 const Result<Address> address = parse_address(text);
-                 if (address.ok() && seen.insert(text).second) {
-                   found.push_back({node, address->host, address->port, 0, true});
-                 }
-               }
-               std::ranges::sort(found, {}, &resp::NodeView::id);
-               done(std::move(found));
-             });
+void RespTopology::request_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) {
+  broadcast(std::string(1, static_cast<char>(kAsksForSentinel)), false,
+            [this, done = std::move(done)](const std::vector<Response>& responses) mutable {
+              std::set<std::string> seen = {sentinel_address_};
+              std::vector<resp::NodeView> found;
+              for (const auto& [node, text] : responses) {
+                const Result<Address> address = parse_address(text);
+                if (address.ok() && seen.insert(text).second) {
+                  found.push_back({node, address->host, address->port, 0, true});
+                }
+              }
+              std::ranges::sort(found, {}, &resp::NodeView::id);
+              done(std::move(found));
+            });
 }
 
-void RespTopology::pause_others(Duration time, bool holds_reads, UniqueFunction<void(bool)> done) {
-  std::string question(1, static_cast<char>(kAsksForPause));
-  Writer writer(question);
+void RespTopology::pause_others(Duration time, bool pauses_reads, UniqueFunction<void(bool)> done) {
+  std::string request(1, static_cast<char>(kAsksForPause));
+  Writer writer(request);
   writer.varint(static_cast<uint64_t>(time.millis()));
-  writer.u8(holds_reads ? 1 : 0);
-  ask_others(question, false, [done = std::move(done)](const std::vector<Response>& all) mutable {
-    done(std::ranges::all_of(all, [](const Response& response) {
-      return response.text == std::string(1, static_cast<char>(kAsksForPause));
-    }));
-  });
+  writer.u8(pauses_reads ? 1 : 0);
+  broadcast(request, false,
+            [done = std::move(done)](const std::vector<Response>& responses) mutable {
+              done(std::ranges::all_of(responses, [](const Response& response) {
+                return response.text == std::string(1, static_cast<char>(kAsksForPause));
+              }));
+            });
 }
 
 void RespTopology::interrupt_clients(NodeId node, std::string_view command,
                                      UniqueFunction<void(std::optional<uint64_t>)> done) {
-  node_.requests().ask(node, std::string(1, static_cast<char>(kAsksForInterrupt)).append(command),
-                       Duration::seconds(5),
-                       [done = std::move(done)](const Status&, std::string_view response) mutable {
-                         Reader reader(response);
-                         const bool is_kind = reader.u8() == kAsksForInterrupt;
-                         const uint64_t count = reader.varint();
-                         done(is_kind && reader.done() ? std::optional(count) : std::nullopt);
-                       });
+  node_.dispatcher().query_node(
+      node, std::string(1, static_cast<char>(kAsksForInterrupt)).append(command),
+      Duration::seconds(5),
+      [done = std::move(done)](const Status&, std::string_view response) mutable {
+        Reader reader(response);
+        const bool has_expected_kind = reader.u8() == kAsksForInterrupt;
+        const uint64_t count = reader.varint();
+        done(has_expected_kind && reader.done() ? std::optional(count) : std::nullopt);
+      });
 }
 
-std::string RespTopology::answer(resp::Frontend& frontend, std::string_view question) const {
-  Reader reader(question);
+std::string RespTopology::handle_peer_request(resp::Frontend& frontend,
+                                              std::string_view request) const {
+  Reader reader(request);
   switch (reader.u8()) {
     case kAsksForClients: return frontend.list_clients();
     case kAsksForCursor: return frontend.find_cursor(reader.u64());
-    case kAsksForSentinel: return sentinel_;
+    case kAsksForSentinel: return sentinel_address_;
     case kAsksForSlowLog: return slowest_as_json(frontend.context().slow_log);
-    case kAsksForInterrupt: return answer_interrupt(frontend.context(), question.substr(1));
+    case kAsksForInterrupt: return handle_interrupt(frontend.context(), request.substr(1));
     default: break;
   }
   const uint64_t millis = reader.varint();
-  const bool holds_reads = reader.u8() != 0;
+  const bool pauses_reads = reader.u8() != 0;
   if (!reader.done() || millis > UINT32_MAX) {
     return "";
   }
-  frontend.context().pause.set(Duration::millis(static_cast<int64_t>(millis)), holds_reads);
+  frontend.context().pause.set(Duration::millis(static_cast<int64_t>(millis)), pauses_reads);
   return std::string(1, static_cast<char>(kAsksForPause));
 }
 

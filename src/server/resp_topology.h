@@ -22,17 +22,18 @@ class RespTopology final : public resp::Topology {
       : node_(node),
         placement_(placement),
         self_(std::move(self)),
-        sentinel_(std::move(sentinel)) {}
+        sentinel_address_(std::move(sentinel)) {}
 
   // Responds to a request from the RespTopology of another node.
-  [[nodiscard]] std::string answer(resp::Frontend& frontend, std::string_view question) const;
+  [[nodiscard]] std::string handle_peer_request(resp::Frontend& frontend,
+                                                std::string_view request) const;
 
   [[nodiscard]] resp::ClusterView view() override;
   [[nodiscard]] bool leads(GroupId group) override;
-  void ask_for_clients(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
-  void ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
-  void ask_for_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) override;
-  void pause_others(Duration time, bool holds_reads, UniqueFunction<void(bool)> done) override;
+  void request_client_list(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
+  void request_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
+  void request_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) override;
+  void pause_others(Duration time, bool pauses_reads, UniqueFunction<void(bool)> done) override;
   void interrupt_clients(NodeId node, std::string_view command,
                          UniqueFunction<void(std::optional<uint64_t>)> done) override;
 
@@ -41,16 +42,16 @@ class RespTopology final : public resp::Topology {
     NodeId node;
     std::string text;  // empty if the node has not responded
   };
-  // Sends the request to the other live nodes that serve Redis clients. If `takes_first` is true,
-  // it calls `done` at the first non-empty response instead of waiting for all nodes.
-  void ask_others(std::string_view question, bool takes_first,
-                  UniqueFunction<void(const std::vector<Response>&)> done);
+  // Sends the request to the other live nodes that serve Redis clients. If `first_response_only` is
+  // true, it calls `done` at the first non-empty response instead of waiting for all nodes.
+  void broadcast(std::string_view request, bool first_response_only,
+                 UniqueFunction<void(const std::vector<Response>&)> done);
   [[nodiscard]] resp::SlotRangeView slots_of(const meta::Group& group) const;
 
   node::Node& node_;
   node::PlacementDriver& placement_;
   const std::string self_;
-  const std::string sentinel_;
+  const std::string sentinel_address_;
 };
 
 }  // namespace quorate::server

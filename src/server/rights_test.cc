@@ -45,7 +45,7 @@ struct NamedFields {
 
 // A stand-in for PermissionCheck that writes down the required rights.
 struct WrittenNeeds {
-  void verb(const auto& part) { state_needs(part, *this); }
+  void verb(const auto& part) { report_required_rights(part, *this); }
   void name(int wanted, auto, std::string_view text) { name(wanted, text); }
   void name(int wanted, std::string_view text) {
     std::string line = (wanted & rights::kRead) != 0 ? "read " : "";

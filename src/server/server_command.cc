@@ -69,19 +69,19 @@ std::string keys_help() {
   std::string text;
   for (const ConfigKeySpec& key : config_keys()) {
     std::string fallback;
-    if (!key.fallback.empty()) {
-      fallback = " [" + std::string(key.fallback) + "]";
+    if (!key.default_value.empty()) {
+      fallback = " [" + std::string(key.default_value) + "]";
     }
-    text += cli::explained("  " + flag_of(key.name), std::string(key.help) + fallback, 28);
+    text += cli::format_help_entry("  " + flag_of(key.name), std::string(key.help) + fallback, 28);
   }
   return text;
 }
 
-bool asks_help(const Words& words) {
+bool asks_for_help(const Words& words) {
   return !words.empty() && (words[0] == "--help" || words[0] == "-h" || words[0] == "help");
 }
 
-int wrong_settings(const std::string& text) {
+int report_config_error(const std::string& text) {
   std::cerr << "quorate: " << text << "\n";
   return kExitUsage;
 }
@@ -129,7 +129,7 @@ int exit_code_of(const Status& status) {
 }
 
 // If the server runs as several processes, they share stderr, so each log line names its process.
-Logger::Sink sink_of(const Config& config) {
+Logger::Sink make_log_sink(const Config& config) {
   if (config.processes == 1) {
     return standard_error_sink();
   }
@@ -162,68 +162,69 @@ void intercept_fatal_signals() {
   }
 }
 
-int run(Config config, const std::vector<std::string>& doubts) {
+int run(Config config, const std::vector<std::string>& warnings) {
   os::start_background_purging();
   const os::Clock clock;
-  const Logger log(clock, config.log_level, sink_of(config));
+  const Logger log(clock, config.log_level, make_log_sink(config));
   log.info("start", {{"version", kVersion}, {"node", config.node}, {"pid", getpid()}});
-  for (const std::string& doubt : doubts) {
-    log.warning("config", {{"what", doubt}});
+  for (const std::string& warning : warnings) {
+    log.warning("config", {{"what", warning}});
   }
   // This check precedes the join, so that the cluster does not gain a node that cannot start.
-  if (const Status enough = check_descriptor_limit(os::descriptor_limit(), true); !enough.ok()) {
-    log.error("failed", {{"why", enough.message()}});
-    return exit_code_of(enough);
+  if (const Status limit_status = check_descriptor_limit(os::descriptor_limit(), true);
+      !limit_status.ok()) {
+    log.error("failed", {{"why", limit_status.message()}});
+    return exit_code_of(limit_status);
   }
   if (const Status joined = join_cluster(config, log); !joined.ok()) {
     log.error("failed", {{"why", "cannot join: " + joined.to_string()}});
     return exit_code_of(joined);
   }
   Result<std::unique_ptr<NodeRuntime>> opened =
-      NodeRuntime::open(config, log, {.ends_by_itself = true, .owns_process = true});
+      NodeRuntime::open(config, log, {.stops_on_failure = true, .owns_process = true});
   if (!opened.ok()) {
     log.error("failed", {{"why", opened.status().message()}});
     return exit_code_of(opened.status());
   }
-  NodeRuntime& assembly = **opened;
+  NodeRuntime& runtime = **opened;
   PidFile pid(config.pid_file);
   if (const Status written = pid.write(); !written.ok()) {
     log.error("failed", {{"why", "pid_file: " + written.message()}});
     return 1;
   }
   const os::SignalWatcher signals(
-      assembly.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
+      runtime.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
         if (signal == SIGHUP) {  // sent by certificate renewal hooks
-          assembly.reload_certificates();
+          runtime.reload_certificates();
           return;
         }
-        assembly.stop(signal == SIGUSR1 ? NodeRuntime::PeerShutdown::kStopToo
-                                        : NodeRuntime::PeerShutdown::kGoOn);
+        runtime.stop(signal == SIGUSR1 ? NodeRuntime::PeerShutdown::kStopToo
+                                       : NodeRuntime::PeerShutdown::kGoOn);
       });
   intercept_fatal_signals();
-  assembly.run();
-  if (const Status& failure = assembly.failure(); !failure.ok()) {
+  runtime.run();
+  if (const Status& failure = runtime.failure(); !failure.ok()) {
     log.error("failed", {{"why", "the disk failed: " + failure.message()}});
     return kExitFailed;
   }
   return kExitStopped;
 }
 
-int run_processes(const Config& machine, const std::vector<std::string>& doubts) {
+int run_processes(const Config& machine_config, const std::vector<std::string>& warnings) {
   const os::Clock clock;
-  const Logger log(clock, machine.log_level, standard_error_sink());
-  for (const std::string& doubt : doubts) {
-    log.warning("config", {{"what", doubt}});
+  const Logger log(clock, machine_config.log_level, standard_error_sink());
+  for (const std::string& warning : warnings) {
+    log.warning("config", {{"what", warning}});
   }
-  PidFile pid(machine.pid_file);
+  PidFile pid(machine_config.pid_file);
   if (const Status written = pid.write(); !written.ok()) {
     log.error("failed", {{"why", "pid_file: " + written.message()}});
     return kExitFailed;
   }
-  return supervise(machine, log, [](Config config) { return run(std::move(config), {}); });
+  return supervise(machine_config, log, [](Config config) { return run(std::move(config), {}); });
 }
 
-StartupFiles files_of(const Config& config) {
+StartupFiles startup_files_of(const Config& config) {
   StartupFiles files{config.data, config.tls_authority, config.tls_certificate, config.tls_key};
   files.node = NodeId(config.node);
   if (config.access_control) {
@@ -234,21 +235,21 @@ StartupFiles files_of(const Config& config) {
 
 // Returns warnings about the settings, about the files that they refer to, and about environment
 // variables that have no effect.
-std::vector<std::string> doubts_of(const Config& config, const ConfigSources& sources) {
-  std::vector<std::string> doubts = doubts_about(config);
-  const std::vector<std::string> others = doubts_about_variables(sources.variables);
-  doubts.insert(doubts.end(), others.begin(), others.end());
+std::vector<std::string> collect_warnings(const Config& config, const ConfigSources& sources) {
+  std::vector<std::string> warnings = config_warnings(config);
+  const std::vector<std::string> variable_warnings = environment_warnings(sources.variables);
+  warnings.insert(warnings.end(), variable_warnings.begin(), variable_warnings.end());
   constexpr int64_t kDaysAhead = 30;
   const Result<int64_t> days = days_left(config.tls_certificate);
   if (config.tls() && days.ok() && *days < kDaysAhead) {
-    doubts.push_back("the certificate " + config.tls_certificate +
-                     (*days < 0 ? " has expired: other nodes and clients refuse it. Create"
-                                : " expires in " + std::to_string(*days) + " days: create") +
-                     " a new one with 'quorate certs', and copy it to the node");
+    warnings.push_back("the certificate " + config.tls_certificate +
+                       (*days < 0 ? " has expired: other nodes and clients refuse it. Create"
+                                  : " expires in " + std::to_string(*days) + " days: create") +
+                       " a new one with 'quorate certs', and copy it to the node");
   }
-  if (const Status status = check_acceptance(files_of(config));
+  if (const Status status = check_acceptance(startup_files_of(config));
       !status.ok() && days.ok() && *days >= 0) {
-    doubts.push_back(status.message());
+    warnings.push_back(status.message());
   }
   // Check that the certificate covers the advertised hosts, because redirects and Sentinel replies
   // send clients there.
@@ -262,17 +263,18 @@ std::vector<std::string> doubts_of(const Config& config, const ConfigSources& so
   for (const std::string& host : hosts) {
     if (const Result<bool> is_valid = is_valid_for(config.tls_certificate, host);
         is_valid.ok() && !*is_valid) {
-      doubts.push_back("the certificate " + config.tls_certificate + " is not valid for " + host +
-                       ", which this node advertises, so clients that connect to that host refuse "
-                       "it. Create one that names the host with 'quorate certs'");
+      warnings.push_back(
+          "the certificate " + config.tls_certificate + " is not valid for " + host +
+          ", which this node advertises, so clients that connect to that host refuse "
+          "it. Create one that names the host with 'quorate certs'");
     }
   }
-  return doubts;
+  return warnings;
 }
 
 }  // namespace
 
-Result<ConfigSources> read_sources(Words words) {
+Result<ConfigSources> read_config_sources(Words words) {
   ConfigSources sources;
   sources.environment = [](const std::string& name) -> std::optional<std::string> {
     const char* value = std::getenv(name.c_str());
@@ -282,8 +284,8 @@ Result<ConfigSources> read_sources(Words words) {
     return value;
   };
   for (char** variable = environ; *variable != nullptr; ++variable) {
-    const std::string_view whole(*variable);
-    sources.variables.emplace_back(whole.substr(0, whole.find('=')));
+    const std::string_view entry(*variable);
+    sources.variables.emplace_back(entry.substr(0, entry.find('=')));
   }
   for (size_t i = 0; i < words.size();) {
     if (words[i].starts_with("--config=")) {
@@ -310,37 +312,37 @@ Result<ConfigSources> read_sources(Words words) {
 }
 
 int server_main(const Words& words) {
-  if (asks_help(words)) {
+  if (asks_for_help(words)) {
     std::cout << kServerHelp << keys_help();
     return 0;
   }
-  const Result<ConfigSources> sources = read_sources(words);
+  const Result<ConfigSources> sources = read_config_sources(words);
   if (!sources.ok()) {
-    return wrong_settings(sources.status().message());
+    return report_config_error(sources.status().message());
   }
   const Result<Config> config = load_config(*sources);
   if (!config.ok()) {
-    return wrong_settings(config.status().message());
+    return report_config_error(config.status().message());
   }
   if (const Status status = check_process_directories(*config); !status.ok()) {
-    return wrong_settings(status.message());
+    return report_config_error(status.message());
   }
-  if (const Status status = read_declarations(*config).status(); !status.ok()) {
-    return wrong_settings(status.message());
+  if (const Status status = read_provisioning_spec(*config).status(); !status.ok()) {
+    return report_config_error(status.message());
   }
   os::ignore_broken_pipes();
   os::raise_descriptor_limit();
   // Only the owner may access new files, because the log and the snapshots contain all stored data.
   ::umask(S_IRWXG | S_IRWXO);
-  const std::vector<std::string> doubts = doubts_of(*config, *sources);
+  const std::vector<std::string> warnings = collect_warnings(*config, *sources);
   if (config->processes > 1) {
-    return run_processes(*config, doubts);
+    return run_processes(*config, warnings);
   }
-  return run(*config, doubts);
+  return run(*config, warnings);
 }
 
 int config_main(const Words& words) {
-  if (words.empty() || asks_help(words)) {
+  if (words.empty() || asks_for_help(words)) {
     (words.empty() ? std::cerr : std::cout) << kConfigHelp;
     return words.empty() ? 2 : 0;
   }
@@ -349,29 +351,30 @@ int config_main(const Words& words) {
     return 0;
   }
   if (words[0] != "check" && words[0] != "show") {
-    return wrong_settings("no such command: config " + words[0] + "\n" + std::string(kConfigHelp));
+    return report_config_error("no such command: config " + words[0] + "\n" +
+                               std::string(kConfigHelp));
   }
   Words rest(words.begin() + 1, words.end());
   if (!rest.empty() && !rest[0].starts_with("--")) {
     rest.insert(rest.begin(), "--config");
   }
-  const Result<ConfigSources> sources = read_sources(rest);
+  const Result<ConfigSources> sources = read_config_sources(rest);
   if (!sources.ok()) {
-    return wrong_settings(sources.status().message());
+    return report_config_error(sources.status().message());
   }
   const Result<Config> config = load_config(*sources);
   if (!config.ok()) {
-    return wrong_settings(config.status().message());
+    return report_config_error(config.status().message());
   }
   if (words[0] == "check") {
-    if (const Status status = check_files(files_of(*config)); !status.ok()) {
-      return wrong_settings(status.message());
+    if (const Status status = check_files(startup_files_of(*config)); !status.ok()) {
+      return report_config_error(status.message());
     }
-    if (const Status status = read_declarations(*config).status(); !status.ok()) {
-      return wrong_settings(status.message());
+    if (const Status status = read_provisioning_spec(*config).status(); !status.ok()) {
+      return report_config_error(status.message());
     }
-    for (const std::string& doubt : doubts_of(*config, *sources)) {
-      std::cerr << "quorate: warning: " << doubt << "\n";
+    for (const std::string& warning : collect_warnings(*config, *sources)) {
+      std::cerr << "quorate: warning: " << warning << "\n";
     }
   }
   std::cout << (words[0] == "show" ? show_config(*sources) : "ok\n");

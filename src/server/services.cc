@@ -28,11 +28,11 @@ class StatsAccumulator final : public verb::NullFieldSink {
       const auto& [rule, value] = sum;
       std::string help(rule->text);
       help.replace(help.size() - 1, 1, ", in the groups that this node leads.");
-      const std::string full = prefix + std::string(name) + (rule->counter ? "_total" : "");
-      if (rule->counter) {
-        set_counter(metrics, full, help, value);
+      const std::string full_name = prefix + std::string(name) + (rule->is_counter ? "_total" : "");
+      if (rule->is_counter) {
+        set_counter(metrics, full_name, help, value);
       } else {
-        set_gauge(metrics, full, help, value);
+        set_gauge(metrics, full_name, help, value);
       }
     }
   }
@@ -51,19 +51,19 @@ void collect_long_work(const node::Counters& node, Metrics& metrics) {
               node.speculations_stopped);
   set_counter(metrics, "quorate_node_yields_total",
               "Times that a long command or a speculative execution yielded to other groups.",
-              node.pauses);
+              node.command_yields);
   set_counter(metrics, "quorate_node_forward_retries_total",
               "Forwarded commands that were retried with deduplication after a failure.",
-              node.repeated);
+              node.commands_resent);
 }
 
 // Returns the state machines of a service in the groups that this node leads.
 std::vector<state::LocalReadView> led_machines(node::Node& node, state::ServiceId service) {
   std::vector<state::LocalReadView> machines;
   for (const GroupId id : node.group_ids()) {
-    const state::LocalReadView here = node.peek(id, service);
-    if (here.machine != nullptr && std::as_const(node).group(id)->leads()) {
-      machines.push_back(here);
+    const state::LocalReadView view = node.peek(id, service);
+    if (view.machine != nullptr && std::as_const(node).group(id)->is_leader()) {
+      machines.push_back(view);
     }
   }
   return machines;
@@ -77,10 +77,11 @@ Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer)
       continue;
     }
     apis_.push_back(service.make_api(node));
-    timers_.push_back(std::make_unique<listener::PollTimer>(apis_.back().calls(), clock, timer));
-    if (std::unique_ptr<verb::BackgroundTask> companion = service.make_companion(node)) {
-      timers_.push_back(std::make_unique<listener::PollTimer>(*companion, clock, timer));
-      companions_.emplace(service.id, std::move(companion));
+    timers_.push_back(
+        std::make_unique<listener::PollTimer>(apis_.back().polled_api(), clock, timer));
+    if (std::unique_ptr<verb::BackgroundTask> task = service.make_background_task(node)) {
+      timers_.push_back(std::make_unique<listener::PollTimer>(*task, clock, timer));
+      background_tasks_.emplace(service.id, std::move(task));
     }
   }
 }
@@ -88,21 +89,21 @@ Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer)
 void Services::collect(Metrics& metrics) {
   collect_long_work(node_.counters(), metrics);
   for (const verb::AnyApi& api : apis_) {
-    const verb::ServiceInfo& service = info_of(api.service());
+    const verb::ServiceInfo& service = service_info(api.service());
     StatsAccumulator sums;
     // Start with the metrics of an empty state machine, so that every metric is exported even if
     // this node leads no group.
     service.report(*service.make(nullptr), Stamp(), sums);
-    for (const state::LocalReadView& here : led_machines(node_, service.id)) {
-      service.report(*here.machine, here.now, sums);
+    for (const state::LocalReadView& view : led_machines(node_, service.id)) {
+      service.report(*view.machine, view.now, sums);
     }
-    if (const auto companion = companions_.find(service.id); companion != companions_.end()) {
-      companion->second->report(sums);
+    if (const auto task = background_tasks_.find(service.id); task != background_tasks_.end()) {
+      task->second->report(sums);
     }
-    const std::string prefix = "quorate_" + std::string(service.name.one) + "_";
+    const std::string prefix = "quorate_" + std::string(service.name.singular) + "_";
     sums.export_to(metrics, prefix);
     set_gauge(metrics, prefix + "waiting_clients",
-              "Clients that are blocked in a request on this node.", api.calls().waiting());
+              "Clients that are blocked in a request on this node.", api.polled_api().waiting());
   }
 }
 

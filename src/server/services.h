@@ -27,7 +27,7 @@ class Services {
   // Returns the typed Api of the service whose state machine is M, for code that is specific to
   // that service.
   template <class M>
-  [[nodiscard]] verb::ApiOf<M>& of() const {
+  [[nodiscard]] verb::ApiOf<M>& api_of() const {
     return verb::api_of<M>(apis_);
   }
   // Exports the metrics of the groups that this node leads, so that the sum over all nodes is the
@@ -40,7 +40,7 @@ class Services {
  private:
   node::Node& node_;
   std::vector<verb::AnyApi> apis_;
-  std::map<state::ServiceId, std::unique_ptr<verb::BackgroundTask>> companions_;
+  std::map<state::ServiceId, std::unique_ptr<verb::BackgroundTask>> background_tasks_;
   // These timers poll the services' blocked requests and their background tasks
   // (verb::BackgroundTask).
   std::vector<std::unique_ptr<listener::PollTimer>> timers_;

@@ -43,32 +43,33 @@ void SkipVoting::begin_round(const node::CommandId& command) {
   round->votes[node_.id()] = vote_on(command);
   rounds_[command.group] = round;
   for (const NodeId other : others) {
-    node_.requests().ask(other, static_cast<char>(kAsksForSkipVote) + command.text(), kTimeout,
-                         [round, other](const Status& status, std::string_view response) {
-                           round->votes[other] = decode_vote(status, response);
-                         });
+    node_.dispatcher().query_node(other, static_cast<char>(kAsksForSkipVote) + command.text(),
+                                  kTimeout,
+                                  [round, other](const Status& status, std::string_view response) {
+                                    round->votes[other] = decode_vote(status, response);
+                                  });
   }
 }
 
 void SkipVoting::end_round(const VoteRound& round) {
-  std::string obstacles;
+  std::string objections;
   bool is_decided = false;
   for (const auto& [voter, vote] : round.votes) {
     is_decided = is_decided || vote.kind == Vote::Kind::kHasSkipped;
     if (vote.kind == Vote::Kind::kRefuses) {
-      obstacles += obstacles.empty() ? "node " : "; node ";
-      obstacles += std::to_string(voter.value()) + " " + vote.why;
+      objections += objections.empty() ? "node " : "; node ";
+      objections += std::to_string(voter.value()) + " " + vote.reason;
     }
   }
-  if (is_decided || obstacles.empty()) {
+  if (is_decided || objections.empty()) {
     const Status recorded = confirm_skip_file(disk_, round.command);
     if (recorded.ok()) {
       return node_.replicas().confirm_skip(round.command);
     }
-    obstacles = recorded.message();
+    objections = recorded.message();
   }
   node_.replicas().set_halt_reason(
-      round.command.group, "command " + round.command.text() + " is not skipped: " + obstacles);
+      round.command.group, "command " + round.command.text() + " is not skipped: " + objections);
 }
 
 SkipVoting::Vote SkipVoting::vote_on(const node::CommandId& command) const {
@@ -79,37 +80,38 @@ SkipVoting::Vote SkipVoting::vote_on(const node::CommandId& command) const {
   }
   const node::Group* const group = node_.group(command.group);
   if (group == nullptr) {
-    return {.why = "has no replica of the group"};
+    return {.reason = "has no replica of the group"};
   }
   if (const Status status = group->check_never_completed(command); !status.ok()) {
-    return {.why = status.message()};
+    return {.reason = status.message()};
   }
   if (skip == skips.end()) {
-    return {.why =
-                "has not been restarted with the file " + node::SkippedCommand::file_of(command)};
+    return {.reason =
+                "has not been restarted with the file " + node::SkippedCommand::file_name(command)};
   }
   return {Vote::Kind::kAgrees};
 }
 
-std::string SkipVoting::answer(std::string_view request) const {
+std::string SkipVoting::handle_peer_request(std::string_view request) const {
   const std::optional<node::CommandId> command = node::CommandId::parse(request.substr(1));
-  const Vote vote = command ? vote_on(*command) : Vote{.why = "cannot decode the request"};
-  return std::string{static_cast<char>(kAsksForSkipVote), static_cast<char>(vote.kind)} + vote.why;
+  const Vote vote = command ? vote_on(*command) : Vote{.reason = "cannot decode the request"};
+  return std::string{static_cast<char>(kAsksForSkipVote), static_cast<char>(vote.kind)} +
+         vote.reason;
 }
 
 SkipVoting::Vote SkipVoting::decode_vote(const Status& status, std::string_view response) {
   if (!status.ok()) {
-    return {.why = "does not respond"};
+    return {.reason = "does not respond"};
   }
   Reader reader(response);
   const bool is_vote = reader.u8() == kAsksForSkipVote;
   const Vote vote{static_cast<Vote::Kind>(reader.u8()), std::string(reader.rest())};
   const bool is_valid = is_vote && reader.ok() && vote.kind <= Vote::Kind::kHasSkipped &&
-                        (vote.kind == Vote::Kind::kRefuses || vote.why.empty());
+                        (vote.kind == Vote::Kind::kRefuses || vote.reason.empty());
   if (is_valid) {
     return vote;
   }
-  return Vote{.why = "runs a release that cannot vote on a skip"};
+  return Vote{.reason = "runs a release that cannot vote on a skip"};
 }
 
 }  // namespace quorate::server

@@ -30,13 +30,13 @@ class SkipVoting {
   // Starts a vote for each replica that waits for one. Should be called several times a second.
   void poll();
   // Responds to the request of another node.
-  [[nodiscard]] std::string answer(std::string_view request) const;
+  [[nodiscard]] std::string handle_peer_request(std::string_view request) const;
 
  private:
   struct Vote {
     enum class Kind : uint8_t { kRefuses, kAgrees, kHasSkipped };
     Kind kind = Kind::kRefuses;
-    std::string why = {};  // continues a sentence whose subject is the voter
+    std::string reason = {};  // continues a sentence whose subject is the voter
   };
   struct VoteRound {
     node::CommandId command;

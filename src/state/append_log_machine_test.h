@@ -98,8 +98,9 @@ static_assert(Machine<AppendLogMachine>);
 
 inline Registry diary_registry() {
   Registry registry;
-  registry.add(ServiceId::kKv, [] { return host<AppendLogMachine>(); });
-  registry.add(ServiceId::kMeta, [] { return host<AppendLogMachine>(); });  // only in group 0
+  registry.add(ServiceId::kKv, [] { return make_machine_adapter<AppendLogMachine>(); });
+  registry.add(ServiceId::kMeta,
+               [] { return make_machine_adapter<AppendLogMachine>(); });  // only in group 0
   return registry;
 }
 

@@ -28,7 +28,7 @@ static_assert(kServicesMax == kServiceMask + 1);
 constexpr char kStandInMark = '\xfd';
 constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 
-bool is_stand_in(std::string_view body) {
+bool is_substitute(std::string_view body) {
   return body.size() >= kStandInBytes && body.front() == kStandInMark;
 }
 
@@ -53,7 +53,7 @@ IdempotencyKey IdempotencyKey::from_bytes(std::string_view bytes) {
   return key;
 }
 
-IdempotencyKey IdempotencyKey::in_epoch(uint64_t epoch) const {
+IdempotencyKey IdempotencyKey::for_epoch(uint64_t epoch) const {
   if (none()) {
     return *this;
   }
@@ -111,7 +111,7 @@ BatchReader::BatchReader(std::string_view payload) : reader_(payload) {
 }
 
 bool BatchReader::next(BatchCommand& command) {
-  if (reader_.left() == 0) {
+  if (reader_.remaining() == 0) {
     return false;
   }
   const uint8_t tag = reader_.u8();
@@ -145,20 +145,20 @@ bool BatchReader::next(BatchCommand& command) {
 // ---- stand-ins ----------------------------------------------------------------------------------
 
 uint64_t fingerprint_of(const BatchCommand& command) {
-  if (is_stand_in(command.body) && !MUTANT(stand_ins_are_other_requests)) {
+  if (is_substitute(command.body) && !MUTANT(stand_ins_are_other_requests)) {
     return Reader(command.body.substr(1)).u64();
   }
   return hash64(command.body, static_cast<uint64_t>(command.service));
 }
 
-std::string begin_stand_in(const BatchCommand& original) {
+std::string begin_substitute(const BatchCommand& original) {
   std::string bytes(1, kStandInMark);
   Writer(bytes).u64(fingerprint_of(original));
   return bytes;
 }
 
-std::string_view without_stand_in(std::string_view body) {
-  if (is_stand_in(body)) {
+std::string_view without_substitute_prefix(std::string_view body) {
+  if (is_substitute(body)) {
     return body.substr(kStandInBytes);
   }
   return body;

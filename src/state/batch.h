@@ -38,7 +38,7 @@ class IdempotencyKey {
   // (routing.h); age() is preserved. Use it for commands whose encoding includes the epoch. After
   // an epoch change, a retry of such a command has different bytes. If the retry had the same key,
   // the group would reject it for reusing the key with a different request.
-  [[nodiscard]] IdempotencyKey in_epoch(uint64_t epoch) const;
+  [[nodiscard]] IdempotencyKey for_epoch(uint64_t epoch) const;
 
   // Returns true if the key is unset (all zeros). IdempotencyKey::of() never returns an unset key.
   [[nodiscard]] bool none() const { return bytes_ == std::array<char, kBytes>{}; }
@@ -91,7 +91,7 @@ class BatchReader {
   // ok() to tell the two apart.
   [[nodiscard]] bool next(BatchCommand& command);
   [[nodiscard]] bool ok() const { return reader_.ok(); }
-  [[nodiscard]] bool at_end() const { return reader_.left() == 0; }
+  [[nodiscard]] bool at_end() const { return reader_.remaining() == 0; }
   // Returns the format level that the batch needs (see kFormatLevel). A replica whose release has a
   // lower level must not apply any of its commands.
   [[nodiscard]] uint8_t level() const { return level_; }
@@ -120,8 +120,8 @@ class BatchReader {
 // Starts encoding a command that the leader logs in place of `original`, such as the effects of a
 // script in place of the script. Returns a prefix with the hash of `original`, for deduplication.
 // The caller must append the replacement command.
-[[nodiscard]] std::string begin_stand_in(const BatchCommand& original);
-// Returns `body` without the prefix from begin_stand_in(), if it has that prefix.
-[[nodiscard]] std::string_view without_stand_in(std::string_view body);
+[[nodiscard]] std::string begin_substitute(const BatchCommand& original);
+// Returns `body` without the prefix from begin_substitute(), if it has that prefix.
+[[nodiscard]] std::string_view without_substitute_prefix(std::string_view body);
 
 }  // namespace quorate::state

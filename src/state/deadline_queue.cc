@@ -13,7 +13,7 @@ constexpr uint64_t kSign = uint64_t{1} << 63;
 }  // namespace
 
 // The timestamp is big-endian with the sign bit flipped, so that keys sort by time.
-void DeadlineQueue::set_key(Stamp at, std::string_view item, std::string& key) {
+void DeadlineQueue::encode_key(Stamp at, std::string_view item, std::string& key) {
   const uint64_t word = __builtin_bswap64(static_cast<uint64_t>(at.micros()) ^ kSign);
   key.assign(reinterpret_cast<const char*>(&word), sizeof(word));
   key.append(item);
@@ -28,7 +28,7 @@ Stamp DeadlineQueue::stamp_of(std::string_view key) {
 
 void DeadlineQueue::add(Stamp at, std::string_view item) {
   ASSERT(at < Stamp::never() && item.size() <= kItemBytesMax);
-  set_key(at, item, key_);
+  encode_key(at, item, key_);
   order_.insert(entries_.make(key_, {}));
   if (at < next_) {
     next_ = at;
@@ -36,7 +36,7 @@ void DeadlineQueue::add(Stamp at, std::string_view item) {
 }
 
 void DeadlineQueue::remove(Stamp at, std::string_view item) {
-  set_key(at, item, key_);
+  encode_key(at, item, key_);
   entries_.free(order_.erase(key_));
   if (at == next_) {
     if (empty()) {
@@ -72,7 +72,7 @@ void DeadlineQueue::remove_first() {
 
 bool DeadlineQueue::contains(Stamp at, std::string_view item) const {
   std::string key;
-  set_key(at, item, key);
+  encode_key(at, item, key);
   const OrderedIndex::Cursor cursor = order_.at_or_after(key);
   return cursor.valid() && entries_.key(cursor.ref()) == key;
 }

@@ -53,7 +53,7 @@ class DeadlineQueue {
   // stops if `visit` returns false. Returns the deadline of the item at which the walk stopped, or
   // Stamp::never() if it reached the end of the queue.
   template <class Visit>
-  Stamp walk(Stamp through, Visit&& visit) const {
+  Stamp for_each_due(Stamp through, Visit&& visit) const {
     for (OrderedIndex::Cursor cursor = order_.first(); cursor.valid(); cursor.next()) {
       const std::string_view key = entries_.key(cursor.ref());
       const Stamp at = stamp_of(key);
@@ -78,7 +78,7 @@ class DeadlineQueue {
   }
 
  private:
-  static void set_key(Stamp at, std::string_view item, std::string& key);
+  static void encode_key(Stamp at, std::string_view item, std::string& key);
   [[nodiscard]] static Stamp stamp_of(std::string_view key);
 
   SlabEntries entries_;

@@ -87,7 +87,7 @@ int digit_of(char c) {
 bool read_hex(std::string_view text, Wide& units) {
   constexpr Wide kBitsMax = (Wide{1} << 64) - 1;
   int exponent = 0;
-  bool any = false;
+  bool has_digits = false;
   bool point_seen = false;
   size_t at = 0;
   for (; at < text.size() && (digit_of(text[at]) >= 0 || (text[at] == '.' && !point_seen)); ++at) {
@@ -99,14 +99,14 @@ bool read_hex(std::string_view text, Wide& units) {
     if (point_seen) {
       exponent -= 4;
     }
-    any = true;
+    has_digits = true;
     if (units > kBitsMax) {
       return false;
     }
   }
   int power = 0;
   text.remove_prefix(at);
-  if (!any || !read_exponent(text, 'p', power)) {
+  if (!has_digits || !read_exponent(text, 'p', power)) {
     return false;
   }
   units *= power_of_ten(kFractionDigits);
@@ -140,10 +140,10 @@ bool Decimal::parse(std::string_view text, Decimal& value) {
   if (!read_digits(text, digits) || !read_exponent(text, 'e', exponent)) {
     return false;
   }
-  // Convert to units of 10^-17: take the first `wanted` digits, and append zeros if there are too
-  // few.
-  const int wanted = digits.before_point + exponent + kFractionDigits;
-  for (int at = 0; at < wanted; ++at) {
+  // Convert to units of 10^-17: take the first `digit_count` digits, and append zeros if there are
+  // too few.
+  const int digit_count = digits.before_point + exponent + kFractionDigits;
+  for (int at = 0; at < digit_count; ++at) {
     const int digit = at < digits.count ? digits.text[at] - '0' : 0;
     units = units * 10 + static_cast<Wide>(digit);
     if (units > kUnitsMax) {
@@ -186,7 +186,7 @@ bool Decimal::add(Decimal other) {
   return true;
 }
 
-bool parse_whole(std::string_view text, int64_t& value) {
+bool parse_int64(std::string_view text, int64_t& value) {
   constexpr size_t kCharactersMax = 20;
   if (text.size() > kCharactersMax) {
     return false;  // from_chars() would read megabytes of digits
@@ -204,9 +204,9 @@ bool parse_whole(std::string_view text, int64_t& value) {
   return digits.front() != '0';
 }
 
-Result<int64_t> add_whole(std::string_view text, int64_t delta, std::string_view error) {
+Result<int64_t> add_to_integer_text(std::string_view text, int64_t delta, std::string_view error) {
   int64_t sum = 0;
-  if (!parse_whole(text, sum)) {
+  if (!parse_int64(text, sum)) {
     return Status(Code::kPreconditionFailed, std::string(error));
   }
   if (__builtin_add_overflow(sum, delta, &sum)) {

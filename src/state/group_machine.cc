@@ -24,9 +24,9 @@ constexpr size_t kEndBytes = sizeof(uint8_t) + sizeof(uint64_t);
 // The answer buffer is reused for the next command, unless it has grown beyond this size.
 constexpr size_t kAnswerKeptBytesMax = 1024 * 1024;
 
-std::string too_new(uint8_t needed, uint8_t known) {
-  return "it needs format level " + std::to_string(needed) + ", and this release knows level " +
-         std::to_string(known);
+std::string format_too_new_message(uint8_t needed_level, uint8_t supported_level) {
+  return "it needs format level " + std::to_string(needed_level) +
+         ", and this release knows level " + std::to_string(supported_level);
 }
 
 struct SnapshotSection {
@@ -36,8 +36,8 @@ struct SnapshotSection {
 
 class GroupSnapshotSource final : public SnapshotSource {
  public:
-  GroupSnapshotSource(std::vector<SnapshotSection> parts, uint8_t level, uint64_t digest)
-      : parts_(std::move(parts)), level_(level), digest_(digest) {}
+  GroupSnapshotSource(std::vector<SnapshotSection> sections, uint8_t level, uint64_t digest)
+      : sections_(std::move(sections)), level_(level), digest_(digest) {}
 
   bool next(size_t bytes_target, std::string& out) override {
     const size_t end = out.size() + bytes_target;
@@ -48,11 +48,11 @@ class GroupSnapshotSource final : public SnapshotSource {
     }
     // Stop as soon as a service returns only part of its snapshot, even if `out` has room left. The
     // service may have returned early, even with no bytes, to let the event loop run.
-    bool is_whole = true;
-    while (is_whole && out.size() < end && at_ < parts_.size()) {
-      is_whole = frame(parts_[at_], end - out.size(), out);
+    bool is_complete = true;
+    while (is_complete && out.size() < end && at_ < sections_.size()) {
+      is_complete = frame(sections_[at_], end - out.size(), out);
     }
-    if (at_ == parts_.size() && !ended_) {
+    if (at_ == sections_.size() && !ended_) {
       Writer writer(out);
       writer.u8(kEndMark);
       writer.u64(digest_);
@@ -83,7 +83,7 @@ class GroupSnapshotSource final : public SnapshotSource {
     return !more;
   }
 
-  std::vector<SnapshotSection> parts_;
+  std::vector<SnapshotSection> sections_;
   const uint8_t level_;
   const uint64_t digest_;
   size_t at_ = 0;
@@ -95,16 +95,16 @@ class GroupSnapshotSource final : public SnapshotSource {
 
 GroupMachine::GroupMachine(const Registry& registry, GroupId group)
     : registry_(registry), is_meta_group_(group.none()) {
-  (void)own(ServiceId::kMeta);
+  (void)get_or_create_machine(ServiceId::kMeta);
 }
 
-bool GroupMachine::serves(ServiceId service) const {
+bool GroupMachine::hosts_service(ServiceId service) const {
   return registry_.has(service) && (service == ServiceId::kMeta) == is_meta_group_;
 }
 
-AnyMachine* GroupMachine::own(ServiceId service) {
+AnyMachine* GroupMachine::get_or_create_machine(ServiceId service) {
   const auto number = static_cast<size_t>(service);
-  if (number < kServicesMax && machines_[number] == nullptr && serves(service)) {
+  if (number < kServicesMax && machines_[number] == nullptr && hosts_service(service)) {
     machines_[number] = registry_.make(service);
     machines_end_ = std::max(machines_end_, number + 1);
   }
@@ -122,13 +122,14 @@ class GroupMachine::Prefetcher {
       : group_(group), reader_(payload) {}
 
   // Must be called just before the command at position `ordinal` in the entry is applied.
-  void pass(size_t ordinal) {
+  void advance_to(size_t ordinal) {
     BatchCommand command;
-    while (begun_ < ordinal + kFar && reader_.next(command)) {
+    while (prefetched_count_ < ordinal + kFar && reader_.next(command)) {
       const AnyMachine* const machine = group_.service(command.service);
-      hints_[begun_++ % kFar] = {machine, machine == nullptr ? 0 : machine->prefetch(command.body)};
+      hints_[prefetched_count_++ % kFar] = {
+          machine, machine == nullptr ? 0 : machine->prefetch(command.body)};
     }
-    for (; done_ < begun_ && done_ < ordinal + kNear; ++done_) {
+    for (; done_ < prefetched_count_ && done_ < ordinal + kNear; ++done_) {
       const PrefetchHint& hint = hints_[done_ % kFar];
       if (hint.machine != nullptr && hint.number != 0) {
         hint.machine->prefetch_more(hint.number);
@@ -146,13 +147,13 @@ class GroupMachine::Prefetcher {
   const GroupMachine& group_;
   BatchReader reader_;
   std::array<PrefetchHint, kFar> hints_;  // for the commands [done_, begun_)
-  size_t begun_ = 0;
+  size_t prefetched_count_ = 0;
   size_t done_ = 0;
 };
 
 uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hint) const {
   if (step == 0) {
-    fetch_whole(*this);
+    prefetch_object(*this);
     return 0;
   }
   const AnyMachine* const machine = service(last_);
@@ -180,53 +181,53 @@ uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hin
 Status GroupMachine::apply(std::string_view payload, const ApplyContext& context,
                            AnswerSink* sink) {
   uint32_t done = 0;
-  return apply_some(payload, context, sink, nullptr, done);
+  return apply_with_budget(payload, context, sink, nullptr, done);
 }
 
-Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& stamped,
-                                AnswerSink* sink, ApplyBudget* pace, uint32_t& done) {
-  ApplyContext context = sessions_.with_session_state(stamped);
+Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyContext& entry_context,
+                                       AnswerSink* sink, ApplyBudget* budget, uint32_t& done) {
+  ApplyContext context = sessions_.with_session_state(entry_context);
   BatchReader reader(payload);
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
-    return Status(Code::kCorrupted, too_new(reader.level(), registry_.level()));
+    return Status(Code::kCorrupted, format_too_new_message(reader.level(), registry_.level()));
   }
   context.level = level_ = std::max(level_, reader.level());
   BatchCommand command;
-  Prefetcher ahead(*this, payload);
+  Prefetcher prefetcher(*this, payload);
   const size_t first = std::exchange(done, 0);
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
     if (ordinal < first) {
       continue;
     }
     if (ordinal > 0 || !reader.at_end()) {
-      ahead.pass(ordinal);
+      prefetcher.advance_to(ordinal);
     }
-    const Status status = apply_one(command, context, sink != nullptr, pace);
+    const Status status = apply_one(command, context, sink != nullptr, budget);
     if (is_paused_) {
       // The command has yielded to the event loop before finishing, so the next call must resume
       // it.
       done = static_cast<uint32_t>(ordinal);
     }
-    if (!is_known_ || is_paused_) {
+    if (!is_supported_ || is_paused_) {
       return status;
     }
     if (command.service == ServiceId::kNode) {
-      context =
-          sessions_.with_session_state(stamped);  // a restore step may have changed token_floor
+      context = sessions_.with_session_state(
+          entry_context);  // a restore step may have changed token_floor
       context.level = level_;
     }
-    if (pace != nullptr) {
-      pace->on_completed(stamped.index, static_cast<uint32_t>(ordinal));
+    if (budget != nullptr) {
+      budget->on_completed(entry_context.index, static_cast<uint32_t>(ordinal));
     }
     if (sink != nullptr) {
       sink->on_answer(ordinal, status, answer_);
     }
-    if (pace != nullptr && !reader.at_end() && !pace->may_go_on()) {
+    if (budget != nullptr && !reader.at_end() && !budget->may_go_on()) {
       done = static_cast<uint32_t>(ordinal + 1);
       return Status::success();
     }
   }
-  last_entry_ = stamped.index;
+  last_entry_ = entry_context.index;
   last_entry_steps_ = std::exchange(entry_steps_, 0);
   service_steps_ = {};
   if (answer_.capacity() > kAnswerKeptBytesMax) {
@@ -238,27 +239,27 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
   return Status::success();
 }
 
-Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
-                               ApplyBudget* pace) {
+Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& context,
+                               bool needs_answer, ApplyBudget* budget) {
   // Strip the routing prefix before deduplication. The prefix holds the version of the routing
   // settings, which may change between attempts, and a retry must still match its first attempt.
-  const RoutingHeader routing = take_routing(command.body);
+  const RoutingHeader routing = consume_routing(command.body);
   if (command.session == kOwnSession) {
     // A caller passes kOwnSession to ask for the proposing node's session id. The node fills that
     // in only for commands that it may retry. It has not done so here, so there is no session.
     command.session = SessionId();
   }
-  const bool gated = !command.session.none() || !command.key.none();
+  const bool needs_dedup = !command.session.none() || !command.key.none();
   if (!is_paused_) {
     answer_.clear();
   }
-  if (gated && !is_paused_) {
+  if (needs_dedup && !is_paused_) {
     Sessions::DedupVerdict verdict = sessions_.admit(command, context, answer_);
-    if (verdict.gate != Sessions::DedupAction::kRun) {
+    if (verdict.action != Sessions::DedupAction::kRun) {
       return std::move(verdict.refusal);
     }
   }
-  if (!is_paused_ && !routing.none() && !is_current(routing)) {
+  if (!is_paused_ && !routing.none() && !is_routing_current(routing)) {
     encode_status(Status(Reason::kSettingsChanged), answer_);
   } else if (command.service == ServiceId::kNode) {
     if (const std::optional<RestoreStep> step = decode_restore_step(command.body)) {
@@ -267,12 +268,12 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
       sessions_.apply(command.body, context, answer_);
     }
   } else {
-    // A deduplicated (`gated`) command must produce its answer even if no client waits on this
-    // node, because the answer is stored for retries.
-    RETURN_IF_ERROR(apply_in_service(command, context, is_heard || gated, pace));
+    // A deduplicated (`needs_dedup`) command must produce its answer even if no client waits on
+    // this node, because the answer is stored for retries.
+    RETURN_IF_ERROR(apply_in_service(command, context, needs_answer || needs_dedup, budget));
   }
-  if (gated && !is_paused_ && !MUTANT(answers_are_not_kept)) {
-    sessions_.keep(command, context, answer_);
+  if (needs_dedup && !is_paused_ && !MUTANT(answers_are_not_kept)) {
+    sessions_.store_answer(command, context, answer_);
   }
   return Status::success();
 }
@@ -290,11 +291,11 @@ bool GroupMachine::is_entry_full(ServiceId service) const {
 }
 
 Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyContext& context,
-                                      bool is_heard, ApplyBudget* pace) {
+                                      bool needs_answer, ApplyBudget* budget) {
   if (!is_paused_) {
-    AnyMachine* const machine = own(command.service);
+    AnyMachine* const machine = get_or_create_machine(command.service);
     if (machine == nullptr) {
-      is_known_ = registry_.has(command.service);
+      is_supported_ = registry_.has(command.service);
       return Status(Code::kInvalidArgument, "this group has no such service");
     }
     if (is_entry_full(command.service)) {
@@ -303,9 +304,9 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
     }
     last_ = command.service;
     running_.machine = machine;
-    running_.body = without_stand_in(command.body);
+    running_.body = without_substitute_prefix(command.body);
     running_.context = context;
-    running_.answer = is_heard ? &answer_ : nullptr;
+    running_.answer = needs_answer ? &answer_ : nullptr;
     running_.work_before = machine->work();
     if (running_.body.empty() && !command.body.empty()) {
       encode_status(Status(Code::kUnavailable, "the command was not executed; send it again"),
@@ -316,10 +317,10 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
   // Each time slice is measured separately, so that heartbeats and snapshots that read the machine
   // during a pause do not count. They differ between replicas.
   const uint64_t steps_before = running_.machine->steps();
-  if (pace == nullptr || running_.machine->effort_of(running_.body) == ExecutionMode::kShort) {
+  if (budget == nullptr || running_.machine->effort_of(running_.body) == ExecutionMode::kShort) {
     running_.run(nullptr);
   } else {
-    is_paused_ = !pace->carry_out(running_);
+    is_paused_ = !budget->carry_out(running_);
   }
   const uint64_t steps = running_.machine->steps() - steps_before;
   entry_steps_ += steps;
@@ -328,11 +329,11 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
     return Status::success();
   }
   work_max_ = std::max(work_max_, running_.machine->work() - running_.work_before);
-  is_known_ = running_.is_known || MUTANT(unknown_commands_are_refused);
-  if (running_.is_known) {
+  is_supported_ = running_.is_supported || MUTANT(unknown_commands_are_refused);
+  if (running_.is_supported) {
     return Status::success();
   }
-  if (is_known_) {
+  if (is_supported_) {
     return Status(Code::kInvalidArgument, "cannot decode the command");
   }
   return Status(Code::kCorrupted, "this release does not know one of its commands: " +
@@ -341,7 +342,7 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
 
 void GroupMachine::RunningCommand::run(Yielder* yielder) {
   context.yielder = yielder;
-  is_known = machine->apply(body, context, answer);
+  is_supported = machine->apply(body, context, answer);
 }
 
 ExecutionMode GroupMachine::effort_of(ServiceId service, std::string_view command) const {
@@ -349,26 +350,27 @@ ExecutionMode GroupMachine::effort_of(ServiceId service, std::string_view comman
   if (machine == nullptr) {
     return ExecutionMode::kShort;
   }
-  return machine->effort_of(without_stand_in(without_routing(command)));
+  return machine->effort_of(without_substitute_prefix(without_routing(command)));
 }
 
-void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
+void GroupMachine::speculate(BatchCommand command, const ApplyContext& entry_context,
                              SpeculationResult& result) {
   const std::string_view whole = command.body;
-  const RoutingHeader routing = take_routing(command.body);
-  ApplyContext context = sessions_.predicted_context(stamped);
-  context.yielder = stamped.yielder;
+  const RoutingHeader routing = consume_routing(command.body);
+  ApplyContext context = sessions_.predicted_context(entry_context);
+  context.yielder = entry_context.yielder;
   context.level = std::max(level_, command.level);
-  AnyMachine* const machine = own(command.service);
+  AnyMachine* const machine = get_or_create_machine(command.service);
   ASSERT(machine != nullptr, "a speculative command needs a state machine for its service");
-  const bool gated = !command.session.none() || !command.key.none();
+  const bool needs_dedup = !command.session.none() || !command.key.none();
   // The sender may have prefixed the command with the hash of the original request (see "stand-in"
   // in batch.h). Only deduplication uses that hash, so the service must not see it.
-  const std::string_view body = without_stand_in(command.body);
-  const bool runs = (!gated || sessions_.would_run(command, context)) && is_current(routing);
-  if (runs) {
+  const std::string_view body = without_substitute_prefix(command.body);
+  const bool would_run =
+      (!needs_dedup || sessions_.would_run(command, context)) && is_routing_current(routing);
+  if (would_run) {
     const uint32_t bit = 1u << static_cast<uint32_t>(command.service);
-    if ((std::exchange(in_speculation_, in_speculation_ | bit) & bit) == 0) {
+    if ((std::exchange(speculating_services_, speculating_services_ | bit) & bit) == 0) {
       machine->begin_speculation();
     }
     machine->speculate(body, context, result);
@@ -379,22 +381,22 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   // A speculative command, such as a script, is not logged itself: `result.command` is logged in
   // its place. Prepend the original's routing prefix and, if needed, its hash. Deduplication
   // compares that hash, because a retry may produce a different `result.command`.
-  std::string front(whole.substr(0, whole.size() - command.body.size()));
+  std::string prefix(whole.substr(0, whole.size() - command.body.size()));
   if (!command.key.none() || result.command.empty()) {
-    front += begin_stand_in(command);
+    prefix += begin_substitute(command);
   }
-  result.command.insert(0, front);
+  result.command.insert(0, prefix);
   const bool is_repeat = !command.session.none() && SessionSlot::of(command.sequence).is_repeat;
-  result.changes = result.changes || !runs || !command.key.none() || is_repeat;
+  result.changes = result.changes || !would_run || !command.key.none() || is_repeat;
 }
 
 void GroupMachine::end_speculation(Yielder* yielder) {
   for (size_t number = 1; number < machines_end_; ++number) {
-    if ((in_speculation_ & 1u << number) != 0) {
+    if ((speculating_services_ & 1u << number) != 0) {
       machines_[number]->end_speculation(yielder);
     }
   }
-  in_speculation_ = 0;
+  speculating_services_ = 0;
 }
 
 Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
@@ -403,7 +405,7 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
   if (machine == nullptr) {
     return Status(Code::kInvalidArgument, "this group has no such service");
   }
-  if (!is_current(take_routing(query))) {
+  if (!is_routing_current(consume_routing(query))) {
     encode_status(Status(Reason::kSettingsChanged), answer);
   } else if (!answer_ready_query(query, *machine, answer)) {
     machine->query(query, now, answer);
@@ -411,7 +413,7 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
   return Status::success();
 }
 
-bool GroupMachine::is_current(const RoutingHeader& routing) const {
+bool GroupMachine::is_routing_current(const RoutingHeader& routing) const {
   if (routing.none()) {
     return true;
   }
@@ -424,15 +426,15 @@ const AnyMachine* GroupMachine::service(ServiceId service) const {
   if (number < kServicesMax && machines_[number] != nullptr) {
     return machines_[number].get();
   }
-  if (!serves(service)) {
+  if (!hosts_service(service)) {
     return nullptr;
   }
-  return &registry_.empty(service);
+  return &registry_.empty_machine(service);
 }
 
 Stamp GroupMachine::next_due() const {
-  Stamp next = std::min(sessions_.next_due(), is_staging() ? staged_->ends : Stamp::never());
-  for (const auto& machine : hosted()) {
+  Stamp next = std::min(sessions_.next_due(), is_staging() ? staged_->expires_at : Stamp::never());
+  for (const auto& machine : hosted_machines()) {
     if (machine != nullptr) {
       next = std::min(next, machine->next_due());
     }
@@ -440,7 +442,7 @@ Stamp GroupMachine::next_due() const {
   return next;
 }
 
-Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heard,
+Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbeats,
                                         BatchWriter& batch) const {
   Duration pause = Duration::seconds(3'600);
   if (sessions_.next_due() <= now) {
@@ -449,11 +451,11 @@ Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heard,
   } else if (sessions_.next_due() != Stamp::never()) {
     pause = std::min(pause, sessions_.next_due() - now);
   }
-  if (is_staging() && staged_->ends <= now) {
+  if (is_staging() && staged_->expires_at <= now) {
     const std::string body = encode(RestoreStep{RestoreStep::Kind::kCancel, staged_->id});
     batch.add({.service = ServiceId::kNode, .body = body});
   } else if (is_staging()) {
-    pause = std::min(pause, staged_->ends - now);
+    pause = std::min(pause, staged_->expires_at - now);
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
     const AnyMachine* const machine = machines_[number].get();
@@ -464,7 +466,7 @@ Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heard,
       pause = std::min(pause, machine->next_due() - now);
       continue;
     }
-    const ExpiryDecision step = machine->due_step(now, heard);
+    const ExpiryDecision step = machine->due_step(now, heartbeats);
     if (step.command.empty()) {
       pause = std::min(pause, step.pause);
     } else {
@@ -499,7 +501,7 @@ bool GroupMachine::has_subject(ServiceId service, std::string_view subject) cons
 
 uint64_t GroupMachine::wake_count() const {
   uint64_t wake_count = 0;
-  for (const auto& machine : hosted()) {
+  for (const auto& machine : hosted_machines()) {
     if (machine != nullptr) {
       wake_count += machine->wake_count();
     }
@@ -508,19 +510,19 @@ uint64_t GroupMachine::wake_count() const {
 }
 
 std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
-  replaced_.clear();
-  std::vector<SnapshotSection> parts;
+  retired_machines_.clear();
+  std::vector<SnapshotSection> sections;
   if (!MUTANT(forgotten_dedup_in_snapshot)) {
-    parts.push_back({kSessionsPart, sessions_.freeze()});
+    sections.push_back({kSessionsPart, sessions_.freeze()});
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
     // An empty machine is left out, so that the snapshot is the same whether the machine was never
     // created or has become empty.
     if (machines_[number] != nullptr && machines_[number]->digest() != 0) {
-      parts.push_back({static_cast<uint8_t>(number), machines_[number]->freeze()});
+      sections.push_back({static_cast<uint8_t>(number), machines_[number]->freeze()});
     }
   }
-  return std::make_unique<GroupSnapshotSource>(std::move(parts), level_, digest());
+  return std::make_unique<GroupSnapshotSource>(std::move(sections), level_, digest());
 }
 
 void GroupMachine::restore_begin() {
@@ -547,7 +549,7 @@ Status GroupMachine::restore_piece(std::string_view piece) {
     const std::string_view bytes = piece.substr(0, restore_.frame_left);
     piece.remove_prefix(bytes.size());
     restore_.frame_left -= static_cast<uint32_t>(bytes.size());
-    const Status status = restore_part(restore_.part, bytes);
+    const Status status = restore_section(restore_.service, bytes);
     if (!status.ok()) {
       return restore_fail(status.message());
     }
@@ -583,9 +585,9 @@ Status GroupMachine::restore_header(std::string_view& piece) {
     }
     level_ = static_cast<uint8_t>(header.back());
     if (level_ > registry_.level()) {
-      const std::string why = too_new(level_, registry_.level());
+      const std::string reason = format_too_new_message(level_, registry_.level());
       restore_begin();
-      return Status(Code::kPreconditionFailed, why);
+      return Status(Code::kPreconditionFailed, reason);
     }
     return Status::success();
   }
@@ -596,29 +598,29 @@ Status GroupMachine::restore_header(std::string_view& piece) {
     restore_.digest = reader.u64();
     return Status::success();
   }
-  if (tag < restore_.part) {
+  if (tag < restore_.service) {
     return restore_fail("the parts of a group's snapshot are out of order");
   }
   if (tag >= kServicesMax) {
     return restore_fail("the snapshot has a part for a service that this group does not have");
   }
-  restore_.part = tag;
+  restore_.service = tag;
   restore_.frame_left = reader.u32();
   if (tag == kSessionsPart) {
     return Status::success();
   }
-  AnyMachine* const machine = own(static_cast<ServiceId>(tag));
+  AnyMachine* const machine = get_or_create_machine(static_cast<ServiceId>(tag));
   if (machine == nullptr) {
     return restore_fail("the snapshot has a part for a service that this group does not have");
   }
-  if ((restore_.parts_seen & 1u << tag) == 0) {
-    restore_.parts_seen |= 1u << tag;
+  if ((restore_.services_seen & 1u << tag) == 0) {
+    restore_.services_seen |= 1u << tag;
     machine->restore_begin();  // the machine may have just been created
   }
   return Status::success();
 }
 
-Status GroupMachine::restore_part(uint8_t part, std::string_view bytes) {
+Status GroupMachine::restore_section(uint8_t part, std::string_view bytes) {
   if (part == kSessionsPart) {
     return sessions_.restore_piece(bytes);
   }
@@ -637,7 +639,7 @@ Status GroupMachine::restore_end() {
   for (size_t number = 1; number < kServicesMax; ++number) {
     // A service that has no frame in the snapshot, because it was empty or did not exist yet, stays
     // empty.
-    if (status.ok() && (restore_.parts_seen & 1u << number) != 0) {
+    if (status.ok() && (restore_.services_seen & 1u << number) != 0) {
       status = machines_[number]->restore_end();
     }
   }
@@ -672,11 +674,11 @@ Status GroupMachine::apply_restore(const RestoreStep& step, Stamp at) {
   if (!is_staging() || staged_->id != step.id) {
     return Status(Code::kNotFound, "the restore has timed out, or another one has replaced it");
   }
-  staged_->ends = at + kRestoreTimeout;
+  staged_->expires_at = at + kRestoreTimeout;
   const auto is_in_use = [](const auto& each) { return each != nullptr && each->is_in_use(); };
   Status status;
   if (step.kind != Kind::kCancel && !staged_->only_users &&
-      std::ranges::any_of(hosted(), is_in_use)) {
+      std::ranges::any_of(hosted_machines(), is_in_use)) {
     status = Status(Code::kAlreadyExists, "the cluster is not empty");
   } else if (step.kind == Kind::kLoad) {
     status = load_staged(step);
@@ -708,7 +710,8 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
   // logged with the backup's format version, which halts older replicas, and raises level_ (the
   // highest version applied) on the others. Reject a backup whose version is still above level_.
   if (staged.machine->level_ > level_) {
-    return Status(Code::kPreconditionFailed, too_new(staged.machine->level_, level_));
+    return Status(Code::kPreconditionFailed,
+                  format_too_new_message(staged.machine->level_, level_));
   }
   staged.is_complete = step.is_last;
   if (!step.is_last) {
@@ -719,10 +722,10 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
 
 void GroupMachine::commit_staged(Stamp at) {
   GroupMachine& restored = *staged_->machine;
-  sessions_.note_restore(staged_->id, restored.sessions_, at);
+  sessions_.record_restore(staged_->id, restored.sessions_, at);
   if (is_meta_group_) {
-    if (AnyMachine* const meta = own(ServiceId::kMeta)) {
-      meta->adopt(*restored.own(ServiceId::kMeta), staged_->only_users);
+    if (AnyMachine* const meta = get_or_create_machine(ServiceId::kMeta)) {
+      meta->adopt(*restored.get_or_create_machine(ServiceId::kMeta), staged_->only_users);
     }
     return;
   }
@@ -731,7 +734,7 @@ void GroupMachine::commit_staged(Stamp at) {
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
     if (machines_[number] != nullptr) {
-      replaced_.push_back(std::move(machines_[number]));
+      retired_machines_.push_back(std::move(machines_[number]));
     }
     machines_[number] = std::move(restored.machines_[number]);
   }
@@ -760,7 +763,7 @@ uint64_t GroupMachine::digest() const {
 
 void GroupMachine::check_invariants() const {
   ASSERT(work_max_ <= kCommandWorkMax, "a command exceeded the work limit");
-  if (is_paused_ || in_speculation_ != 0) {
+  if (is_paused_ || speculating_services_ != 0) {
     return;
   }
   sessions_.check_invariants();
@@ -772,14 +775,15 @@ void GroupMachine::check_invariants() const {
 }
 
 bool GroupMachine::wants_compaction() const {
-  return std::ranges::any_of(hosted(), [](const auto& machine) {
+  return std::ranges::any_of(hosted_machines(), [](const auto& machine) {
     return machine != nullptr && machine->wants_compaction();
   });
 }
 
 void GroupMachine::compact() {
-  for (const auto& machine : hosted()) {
-    if (machine != nullptr && !is_paused_ && in_speculation_ == 0 && machine->wants_compaction()) {
+  for (const auto& machine : hosted_machines()) {
+    if (machine != nullptr && !is_paused_ && speculating_services_ == 0 &&
+        machine->wants_compaction()) {
       machine->compact();
     }
   }

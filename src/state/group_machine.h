@@ -85,12 +85,12 @@ class GroupMachine {
   // REQUIRES: the context's index and timestamp never decrease.
   [[nodiscard]] Status apply(std::string_view payload, const ApplyContext& context,
                              AnswerSink* sink);
-  // Like apply(), but `pace` may interrupt the entry so that other groups can run. `done` counts
+  // Like apply(), but `budget` may interrupt the entry so that other groups can run. `done` counts
   // the entry's commands that are already applied, so that the next call can resume after them. It
   // is reset to zero when the entry is complete. While `done` is not zero or is_paused() is true,
   // the next call must pass the same entry.
-  [[nodiscard]] Status apply_some(std::string_view payload, const ApplyContext& context,
-                                  AnswerSink* sink, ApplyBudget* pace, uint32_t& done);
+  [[nodiscard]] Status apply_with_budget(std::string_view payload, const ApplyContext& context,
+                                         AnswerSink* sink, ApplyBudget* budget, uint32_t& done);
   // True while a long command is suspended halfway. During the pause, the entry's payload must stay
   // alive, and nothing may read the half-updated state. Aborting a paused command leaves the state
   // unusable until a snapshot replaces it (restore_begin()).
@@ -119,7 +119,7 @@ class GroupMachine {
   // A node may route a request with a stale copy of the settings, so the request carries the
   // version (epoch) of that copy (routing.h). Returns true if the epoch matches the group's, or if
   // the request has none.
-  [[nodiscard]] bool is_current(const RoutingHeader& routing) const;
+  [[nodiscard]] bool is_routing_current(const RoutingHeader& routing) const;
 
   // Returns the state machine of a service for direct reads. The pointer is valid until the next
   // command. If the service has not been used yet, the result is a shared empty machine. If the
@@ -131,10 +131,10 @@ class GroupMachine {
   //
   // After that time, the leader calls add_due_commands(), which appends expiry commands to `batch`
   // for the leader to propose. Several calls may be needed. Client heartbeats renew leases without
-  // a log entry, so the leader passes them in `heard`. If they leave nothing to expire, the result
-  // says how long the next call can wait, unless the state changes.
+  // a log entry, so the leader passes them in `heartbeats`. If they leave nothing to expire, the
+  // result says how long the next call can wait, unless the state changes.
   [[nodiscard]] Stamp next_due() const;
-  Duration add_due_commands(Stamp now, const HeartbeatView& heard, BatchWriter& batch) const;
+  Duration add_due_commands(Stamp now, const HeartbeatView& heartbeats, BatchWriter& batch) const;
   // Like the overload above, but assumes that the leader has received no client heartbeats.
   void add_due_commands(Stamp now, BatchWriter& batch) const;
   // These forward to the functions of the same name in AnyMachine (machine.h).
@@ -186,8 +186,8 @@ class GroupMachine {
     std::string pending;      // an incomplete header
     uint32_t frame_left = 0;  // bytes of the frame that are still to come
     // The service whose frame is being read.
-    uint8_t part = 0;
-    uint32_t parts_seen = 0;  // one bit for each service that has had a frame
+    uint8_t service = 0;
+    uint32_t services_seen = 0;  // one bit for each service that has had a frame
     bool magic_seen = false;
     bool ended = false;
     uint64_t digest = 0;  // the digest stored in the image
@@ -202,7 +202,7 @@ class GroupMachine {
     ApplyContext context;
     std::string* answer = nullptr;
     uint64_t work_before = 0;
-    bool is_known = true;
+    bool is_supported = true;
   };
 
   // A backup that is being restored. It arrives in log entries, and is loaded into a second
@@ -213,32 +213,32 @@ class GroupMachine {
     std::unique_ptr<GroupMachine> machine;
     uint64_t bytes = 0;  // the bytes of the backup image that are loaded so far
     bool is_complete = false;
-    Stamp ends = {};  // when the restore is cancelled, unless another step comes first
+    Stamp expires_at = {};  // when the restore is cancelled, unless another step comes first
   };
 
   class Prefetcher;
-  [[nodiscard]] bool serves(ServiceId service) const;
+  [[nodiscard]] bool hosts_service(ServiceId service) const;
   // Creates the machine if it does not exist; returns null if the group has no such service.
-  [[nodiscard]] AnyMachine* own(ServiceId service);
+  [[nodiscard]] AnyMachine* get_or_create_machine(ServiceId service);
   // Returns machines_ without its trailing null elements; elements in between may still be null.
   // This shortens loops that run in every iteration of the event loop.
-  [[nodiscard]] std::span<const std::unique_ptr<AnyMachine>> hosted() const {
+  [[nodiscard]] std::span<const std::unique_ptr<AnyMachine>> hosted_machines() const {
     return {machines_.data(), machines_end_};
   }
-  // Deduplicates and applies one command. Sets is_known_ to false if this release does not support
-  // the command.
-  [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
-                                 ApplyBudget* pace);
+  // Deduplicates and applies one command. Sets is_supported_ to false if this release does not
+  // support the command.
+  [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context,
+                                 bool needs_answer, ApplyBudget* budget);
   [[nodiscard]] bool is_entry_full(ServiceId service) const;
-  // Executes the command in its service's machine, or resumes it if it is paused. `is_heard` says
-  // whether its answer is needed.
+  // Executes the command in its service's machine, or resumes it if it is paused. `needs_answer`
+  // says whether its answer is needed.
   [[nodiscard]] Status apply_in_service(const BatchCommand& command, const ApplyContext& context,
-                                        bool is_heard, ApplyBudget* pace);
+                                        bool needs_answer, ApplyBudget* budget);
   [[nodiscard]] Status apply_restore(const RestoreStep& step, Stamp at);
   [[nodiscard]] Status load_staged(const RestoreStep& step);
   void commit_staged(Stamp at);
   [[nodiscard]] Status restore_header(std::string_view& piece);
-  [[nodiscard]] Status restore_part(uint8_t part, std::string_view bytes);
+  [[nodiscard]] Status restore_section(uint8_t part, std::string_view bytes);
   [[nodiscard]] Status restore_fail(std::string message);
 
   const Registry registry_;
@@ -254,16 +254,16 @@ class GroupMachine {
   Index last_entry_;
   uint64_t last_entry_steps_ = 0;
   RunningCommand running_;
-  uint32_t in_speculation_ = 0;  // a bit for each speculating service
+  uint32_t speculating_services_ = 0;  // a bit for each speculating service
   bool is_paused_ = false;
-  bool is_known_ = true;
+  bool is_supported_ = true;
   uint8_t level_ = 0;   // the highest format level applied so far (machine.h)
   std::string answer_;  // answer of the current command; reused to avoid allocations
   RestoreState restore_;
   std::unique_ptr<StagedRestore> staged_;
   // The old machines that were replaced when a backup was restored. A snapshot that began earlier
   // may still read them, so they are kept until the next snapshot begins.
-  std::vector<std::unique_ptr<AnyMachine>> replaced_;
+  std::vector<std::unique_ptr<AnyMachine>> retired_machines_;
 };
 
 }  // namespace quorate::state

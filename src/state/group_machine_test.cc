@@ -38,7 +38,7 @@ TEST(batch, a_truncated_payload_is_detected) {
 TEST(group_machine, the_data_of_the_next_command_is_prefetched_in_stages) {
   Group group;
   (void)group.word("first");
-  const auto* const journal = typed<AppendLogMachine>(group.machine.service(ServiceId::kKv));
+  const auto* const journal = machine_cast<AppendLogMachine>(group.machine.service(ServiceId::kKv));
   ASSERT_NE(journal, nullptr);
   BatchWriter batch;
   batch.add({.service = ServiceId::kKv, .body = "next"});
@@ -69,7 +69,7 @@ TEST(group_machine, command_errors_are_stored_for_retries_like_any_response) {
   Group group;
   EXPECT_TRUE(contains(group.keyed("bad", "one"), "not a word"));
   EXPECT_EQ(group.keyed("bad", "one"),
-            Status(Code::kInvalidArgument, std::string(row_of(Code::kInvalidArgument).meaning))
+            Status(Code::kInvalidArgument, std::string(info_of(Code::kInvalidArgument).description))
                 .to_string());
 }
 
@@ -90,7 +90,8 @@ TEST(group_machine, an_entry_may_be_applied_in_parts) {
   OneByOne pace;
   uint32_t done = 0;
   for (const uint32_t after : {1, 2, 0}) {
-    EXPECT_TRUE(parts.machine.apply_some(payload, {parts.now, Index(1)}, &parts, &pace, done).ok());
+    EXPECT_TRUE(
+        parts.machine.apply_with_budget(payload, {parts.now, Index(1)}, &parts, &pace, done).ok());
     EXPECT_EQ(done, after);
   }
   EXPECT_EQ(parts.answers, 3u);
@@ -108,7 +109,7 @@ class EntryBudget : public ::testing::Test, private AnswerSink, private ApplyBud
     Registry registry;
     for (const ServiceId service :
          {ServiceId::kKv, ServiceId::kLock, ServiceId::kQueue, ServiceId::kCache}) {
-      registry.add(service, [] { return host<YieldingDiary>(); });
+      registry.add(service, [] { return make_machine_adapter<YieldingDiary>(); });
     }
     return registry;
   }
@@ -128,7 +129,7 @@ class EntryBudget : public ::testing::Test, private AnswerSink, private ApplyBud
     uint32_t done = 0;
     do {
       std::string answer;
-      EXPECT_TRUE(machine_.apply_some(payload, context, this, this, done).ok());
+      EXPECT_TRUE(machine_.apply_with_budget(payload, context, this, this, done).ok());
       EXPECT_TRUE(machine_.query(ServiceId::kLock, "count", context.at, answer).ok());
     } while (machine_.is_paused());
     return result_;
@@ -212,7 +213,7 @@ TEST(group_machine, a_command_sees_the_highest_format_level_in_the_log_so_far) {
   Group group;
   const auto level_after = [&group](uint8_t level) {
     group.apply({.service = ServiceId::kKv, .body = "word", .level = level});
-    return typed<AppendLogMachine>(group.machine.service(ServiceId::kKv))->level;
+    return machine_cast<AppendLogMachine>(group.machine.service(ServiceId::kKv))->level;
   };
   EXPECT_EQ(level_after(0), 0);
   EXPECT_EQ(level_after(1), 1);
@@ -229,8 +230,8 @@ TEST(group_machine, a_command_for_a_service_that_the_group_lacks_is_refused) {
 
 TEST(group_machine, the_typed_machine_is_reachable_through_its_type_erased_wrapper) {
   Group group;
-  EXPECT_NE(typed<AppendLogMachine>(group.machine.service(ServiceId::kKv)), nullptr);
-  EXPECT_EQ(typed<AppendLogMachine>(nullptr), nullptr);
+  EXPECT_NE(machine_cast<AppendLogMachine>(group.machine.service(ServiceId::kKv)), nullptr);
+  EXPECT_EQ(machine_cast<AppendLogMachine>(nullptr), nullptr);
 }
 
 TEST(group_machine, only_group_zero_has_the_meta_service_and_it_has_no_other_service) {

@@ -14,19 +14,19 @@ constexpr uint64_t kSevens = 0x7f7f7f7f7f7f7f7f;
 // Compares the eight bytes of `word` with `tag`, and returns a mask with the high bit set in each
 // matching byte. The well-known shorter bit trick has false positives: with `tag` 1, it could match
 // a free slot (tag 0), and the caller would follow that slot's dangling reference.
-uint64_t matches(uint64_t word, uint8_t tag) {
+uint64_t match_tag(uint64_t word, uint8_t tag) {
   const uint64_t differing = word ^ (kLows * tag);
   return ~(((differing & kSevens) + kSevens) | differing | kSevens);
 }
 
 // Packs the high bits of the eight bytes into the lowest eight bits.
-uint32_t gathered(uint64_t high_bits) {
+uint32_t pack_high_bits(uint64_t high_bits) {
   return static_cast<uint32_t>((high_bits >> 7) * 0x0102040810204080 >> 56);
 }
 
 }  // namespace
 
-HashIndex::Bucket& HashIndex::Buckets::open(size_t number) {
+HashIndex::Bucket& HashIndex::Buckets::allocate(size_t number) {
   if (number / kPerSegment >= segments_.size()) {
     ASSERT(number / kPerSegment == segments_.size());
     segments_.emplace_back(new Bucket[kPerSegment]);
@@ -62,7 +62,8 @@ uint32_t HashIndex::slots_of(const Bucket& bucket, uint8_t tag) {
   uint32_t high = 0;
   std::memcpy(&low, bucket.tags, sizeof(low));
   std::memcpy(&high, bucket.tags + kLowSlots, sizeof(high));
-  const uint32_t all = gathered(matches(low, tag)) | gathered(matches(high, tag)) << kLowSlots;
+  const uint32_t all = pack_high_bits(match_tag(low, tag)) | pack_high_bits(match_tag(high, tag))
+                                                                 << kLowSlots;
   return all & ((1u << kSlots) - 1);
 }
 
@@ -94,11 +95,11 @@ void HashIndex::prefetch_entry(uint64_t hash) const {
     entries_.prefetch(bucket.refs[std::countr_zero(found)]);
   }
   if (bucket.overflow != 0) {
-    fetch_ahead(&overflow_.at(bucket.overflow - 1));
+    prefetch_address(&overflow_.at(bucket.overflow - 1));
   }
 }
 
-size_t HashIndex::used(const Bucket& bucket) {
+size_t HashIndex::used_slots(const Bucket& bucket) {
   return static_cast<size_t>(std::countr_zero(slots_of(bucket, 0) | 1u << kSlots));
 }
 
@@ -116,9 +117,9 @@ void HashIndex::append(size_t number, uint8_t tag, Ref ref) {
   while (bucket->overflow != 0) {
     bucket = &overflow_.at(bucket->overflow - 1);
   }
-  size_t at = used(*bucket);
+  size_t at = used_slots(*bucket);
   if (at == kSlots) {
-    const uint32_t next = overflow_open();
+    const uint32_t next = allocate_overflow();
     bucket->overflow = next + 1;
     bucket = &overflow_.at(next);
     at = 0;
@@ -127,7 +128,7 @@ void HashIndex::append(size_t number, uint8_t tag, Ref ref) {
   bucket->tags[at] = tag;
 }
 
-uint32_t HashIndex::overflow_open() {
+uint32_t HashIndex::allocate_overflow() {
   uint32_t number = static_cast<uint32_t>(overflow_count_);
   if (overflow_free_.empty()) {
     ++overflow_count_;
@@ -135,14 +136,14 @@ uint32_t HashIndex::overflow_open() {
     number = overflow_free_.back();
     overflow_free_.pop_back();
   }
-  overflow_.open(number);
+  overflow_.allocate(number);
   return number;
 }
 
 HashIndex::Slot HashIndex::slot_of_ref(uint64_t hash, Ref ref) {
   Bucket* bucket = size_ == 0 ? nullptr : &buckets_.at(address(hash));
   while (bucket != nullptr) {
-    const size_t count = used(*bucket);
+    const size_t count = used_slots(*bucket);
     for (size_t at = 0; at < count; ++at) {
       if (bucket->refs[at] == ref) {
         return {bucket, at};
@@ -166,7 +167,7 @@ void HashIndex::erase(uint64_t hash, Ref ref) {
       last = &overflow_.at(last->overflow - 1);
     }
   }
-  const size_t tail = used(*last) - 1;
+  const size_t tail = used_slots(*last) - 1;
   hole.bucket->refs[hole.at] = last->refs[tail];
   hole.bucket->tags[hole.at] = last->tags[tail];
   last->tags[tail] = 0;
@@ -189,7 +190,7 @@ void HashIndex::replace(uint64_t hash, Ref from, Ref to) {
 void HashIndex::drain(size_t number, std::vector<Ref>& refs) {
   Bucket* bucket = &buckets_.at(number);
   while (true) {
-    const size_t count = used(*bucket);
+    const size_t count = used_slots(*bucket);
     for (size_t at = 0; at < count; ++at) {
       entries_.prefetch(bucket->refs[at]);
       refs.push_back(bucket->refs[at]);
@@ -205,32 +206,32 @@ void HashIndex::drain(size_t number, std::vector<Ref>& refs) {
   }
 }
 
-void HashIndex::spread(const std::vector<Ref>& refs) {
+void HashIndex::reinsert(const std::vector<Ref>& refs) {
   for (const Ref ref : refs) {
-    const uint64_t full = hash(entries_.key(ref));
-    append(address(full), tag_of(full), ref);
+    const uint64_t full_hash = hash(entries_.key(ref));
+    append(address(full_hash), tag_of(full_hash), ref);
   }
 }
 
 void HashIndex::grow() {
   const size_t added = bucket_count_;
-  buckets_.open(added);
+  buckets_.allocate(added);
   if (added == 0) {
     bucket_count_ = 1;
     return;
   }
-  moving_.clear();
+  scratch_refs_.clear();
   // Split the bucket whose number differs from the new one only in the highest bit.
-  drain(added ^ std::bit_floor(added), moving_);
+  drain(added ^ std::bit_floor(added), scratch_refs_);
   ++bucket_count_;
-  spread(moving_);
+  reinsert(scratch_refs_);
 }
 
 void HashIndex::shrink() {
-  moving_.clear();
-  drain(bucket_count_ - 1, moving_);
+  scratch_refs_.clear();
+  drain(bucket_count_ - 1, scratch_refs_);
   --bucket_count_;
-  spread(moving_);
+  reinsert(scratch_refs_);
   buckets_.shrink(bucket_count_);
 }
 
@@ -255,12 +256,12 @@ void HashIndex::check_invariants() const {
   for (size_t number = 0; number < bucket_count_; ++number) {
     const Bucket* bucket = &buckets_.at(number);
     while (bucket != nullptr) {
-      const size_t count = used(*bucket);
+      const size_t count = used_slots(*bucket);
       ASSERT(count == kSlots || bucket->overflow == 0,
              "only a full bucket may have an overflow bucket");
       for (size_t at = 0; at < count; ++at) {
-        const uint64_t full = hash(entries_.key(bucket->refs[at]));
-        ASSERT(address(full) == number && tag_of(full) == bucket->tags[at]);
+        const uint64_t full_hash = hash(entries_.key(bucket->refs[at]));
+        ASSERT(address(full_hash) == number && tag_of(full_hash) == bucket->tags[at]);
       }
       found += count;
       bucket = bucket->overflow == 0 ? nullptr : &overflow_.at(bucket->overflow - 1);

@@ -34,7 +34,7 @@ class HashIndex {
   // Prefetches the bucket for an upcoming lookup.
   void prefetch(uint64_t hash) const {
     if (bucket_count_ != 0) {
-      fetch_ahead(&buckets_.at(address(hash)));
+      prefetch_address(&buckets_.at(address(hash)));
     }
   }
 
@@ -74,9 +74,9 @@ class HashIndex {
     const Bucket& at(size_t number) const {
       return segments_[number / kPerSegment][number % kPerSegment];
     }
-    void prefetch() const { fetch_ahead(segments_.data()); }
+    void prefetch() const { prefetch_address(segments_.data()); }
     // Allocates the bucket if necessary, and clears it.
-    Bucket& open(size_t number);
+    Bucket& allocate(size_t number);
     // Frees the memory segments that the first `count` buckets do not need, but keeps one spare.
     void shrink(size_t count);
     [[nodiscard]] size_t memory_bytes() const { return segments_.size() * kPerSegment * 64; }
@@ -97,21 +97,21 @@ class HashIndex {
   }
   [[nodiscard]] size_t address(uint64_t hash) const;
   [[nodiscard]] static uint32_t slots_of(const Bucket& bucket, uint8_t tag);
-  [[nodiscard]] static size_t used(const Bucket& bucket);
+  [[nodiscard]] static size_t used_slots(const Bucket& bucket);
   [[nodiscard]] Slot slot_of_ref(uint64_t hash, Ref ref);
   void append(size_t number, uint8_t tag, Ref ref);
   void drain(size_t number, std::vector<Ref>& refs);
-  void spread(const std::vector<Ref>& refs);
+  void reinsert(const std::vector<Ref>& refs);
   void grow();
   void shrink();
-  uint32_t overflow_open();
+  uint32_t allocate_overflow();
 
   const SlabEntries& entries_;
   const KeyedHash hash_;
   Buckets buckets_;
   Buckets overflow_;
   std::vector<uint32_t> overflow_free_;
-  std::vector<Ref> moving_;  // scratch buffer for splits and merges
+  std::vector<Ref> scratch_refs_;  // scratch buffer for splits and merges
   size_t bucket_count_ = 0;
   size_t overflow_count_ = 0;
   size_t size_ = 0;

@@ -8,19 +8,19 @@
 namespace quorate::state {
 
 void LeaseHeartbeats::begin(Instant now) {
-  heard_.clear();
-  forget_at_ = kForgetFrom;
-  since_ = now;
-  listened_at_ = now;
+  last_heartbeats_.clear();
+  prune_threshold_ = kForgetFrom;
+  silence_floor_ = now;
+  last_tick_at_ = now;
 }
 
-void LeaseHeartbeats::end() { heard_.clear(); }
+void LeaseHeartbeats::end() { last_heartbeats_.clear(); }
 
-void LeaseHeartbeats::listen(Instant now) {
-  if (now - listened_at_ >= kStallThreshold) {
+void LeaseHeartbeats::tick(Instant now) {
+  if (now - last_tick_at_ >= kStallThreshold) {
     begin(now);
   }
-  listened_at_ = now;
+  last_tick_at_ = now;
 }
 
 void LeaseHeartbeats::record_heartbeat(ServiceId service, std::string_view subject, Instant now,
@@ -28,25 +28,25 @@ void LeaseHeartbeats::record_heartbeat(ServiceId service, std::string_view subje
   if (MUTANT(heartbeats_unheard)) {
     return;
   }
-  const auto found = heard_.find(std::pair(service, subject));
-  if (found != heard_.end()) {
+  const auto found = last_heartbeats_.find(std::pair(service, subject));
+  if (found != last_heartbeats_.end()) {
     found->second = now;
     return;
   }
-  heard_.emplace(Key(service, subject), now);
-  if (heard_.size() >= forget_at_) {
-    std::erase_if(heard_, [&](const auto& entry) {
+  last_heartbeats_.emplace(Key(service, subject), now);
+  if (last_heartbeats_.size() >= prune_threshold_) {
+    std::erase_if(last_heartbeats_, [&](const auto& entry) {
       return !is_there(entry.first.first, entry.first.second);
     });
-    forget_at_ = std::max(kForgetFrom, 2 * heard_.size());
+    prune_threshold_ = std::max(kForgetFrom, 2 * last_heartbeats_.size());
   }
 }
 
 Duration LeaseHeartbeats::silence_of(ServiceId service, std::string_view subject,
                                      Instant now) const {
-  const auto found = heard_.find(std::pair(service, subject));
-  const Instant since = MUTANT(lease_without_grace) ? Instant() : since_;
-  return now - (found == heard_.end() ? since : std::max(since, found->second));
+  const auto found = last_heartbeats_.find(std::pair(service, subject));
+  const Instant since = MUTANT(lease_without_grace) ? Instant() : silence_floor_;
+  return now - (found == last_heartbeats_.end() ? since : std::max(since, found->second));
 }
 
 }  // namespace quorate::state

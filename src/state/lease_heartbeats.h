@@ -34,7 +34,7 @@ class LeaseHeartbeats {
   // Detects that the process was suspended. It must be called several times a second, even if no
   // heartbeats arrive. If a second has passed since the last call, it renews all leases, because a
   // suspended process cannot receive heartbeats.
-  void listen(Instant now);
+  void tick(Instant now);
   // Records a heartbeat for the lease named `subject`. To bound memory, the map is pruned whenever
   // it has doubled in size: leases for which `is_there` returns false are dropped.
   void record_heartbeat(ServiceId service, std::string_view subject, Instant now,
@@ -42,7 +42,7 @@ class LeaseHeartbeats {
 
   // Returns the time since the subject's last heartbeat, or since begin() if there was none.
   [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;
-  [[nodiscard]] size_t size() const { return heard_.size(); }
+  [[nodiscard]] size_t size() const { return last_heartbeats_.size(); }
 
  private:
   using Key = std::pair<ServiceId, std::string>;
@@ -59,10 +59,10 @@ class LeaseHeartbeats {
   static constexpr size_t kForgetFrom = 1'024;
   static constexpr Duration kStallThreshold = Duration::seconds(1);
 
-  std::map<Key, Instant, KeyOrder> heard_;
-  size_t forget_at_ = kForgetFrom;
-  Instant since_;  // silence is counted from this time at the earliest
-  Instant listened_at_;
+  std::map<Key, Instant, KeyOrder> last_heartbeats_;
+  size_t prune_threshold_ = kForgetFrom;
+  Instant silence_floor_;  // silence is counted from this time at the earliest
+  Instant last_tick_at_;
 };
 
 }  // namespace quorate::state

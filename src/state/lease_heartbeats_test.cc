@@ -51,14 +51,14 @@ TEST_F(LeaseHeartbeatsTest, idle_time_is_reset_after_the_leader_was_paused) {
   record_heartbeat("a");
   for (int i = 0; i < 10; ++i) {
     pass(Duration::millis(900));
-    leases.listen(now);
+    leases.tick(now);
   }
   EXPECT_EQ(silence("a"), 9'000);
   pass(Duration::seconds(60));
-  leases.listen(now);
+  leases.tick(now);
   EXPECT_EQ(silence("a"), 0);
   pass(Duration::millis(500));
-  leases.listen(now);
+  leases.tick(now);
   EXPECT_EQ(silence("a"), 500);
 }
 

@@ -60,7 +60,7 @@ inline constexpr uint8_t kFirstLevel = 1;
 
 // Returns the error message for a request that uses a new feature before the cluster's upgrade has
 // been finalized. `what` names the request, and `level` is the format level that it needs.
-[[nodiscard]] inline std::string not_finalized(std::string_view what, uint8_t level) {
+[[nodiscard]] inline std::string not_finalized_error(std::string_view what, uint8_t level) {
   return std::string(what) + " needs format level " + std::to_string(level) +
          ", which is not active yet; upgrade all nodes, then run 'quorate cluster upgrade "
          "finalize'";
@@ -139,9 +139,9 @@ struct SpeculationResult {
 // The log index and the timestamp of the entry that contains a command.
 //
 // Timestamps come from the current leader's clock, so they may jump when the leader changes, and a
-// jump looks like elapsed time. A deadline that must never expire early therefore uses measured(),
-// which advances only while one leader measures time with its monotonic clock. It may lag behind
-// real time, but is never ahead of it.
+// jump looks like elapsed time. A deadline that must never expire early therefore uses
+// time_without_jumps(), which advances only while one leader measures time with its monotonic
+// clock. It may lag behind real time, but is never ahead of it.
 //
 // `token_floor` keeps fencing tokens increasing when a backup is restored. In a cluster that was
 // never restored, the floor is zero. After a restore, the floor is the time of the restore in
@@ -157,7 +157,7 @@ struct ApplyContext {
   // only from its own level on, because all replicas must reach the same result.
   uint8_t level = kFormatLevel;
 
-  [[nodiscard]] Stamp measured() const { return at - clock_jumps; }
+  [[nodiscard]] Stamp time_without_jumps() const { return at - clock_jumps; }
 };
 
 // Gives a state machine access to the client heartbeats that renew its leases. Heartbeats are kept

@@ -68,7 +68,7 @@ uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
   return __builtin_bswap32(word);
 }
 
-bool OrderedIndex::is_open(const FenceKeys& fences) {
+bool OrderedIndex::is_unbounded(const FenceKeys& fences) {
   return fences.low == Slab::kNone || fences.high == Slab::kNone;
 }
 
@@ -81,21 +81,21 @@ size_t OrderedIndex::common_prefix_of(const Node& node) const {
 }
 
 size_t OrderedIndex::prefix_of(const Node& node, const FenceKeys& fences) const {
-  if (is_open(fences)) {
+  if (is_unbounded(fences)) {
     return common_prefix_of(node);
   }
   return common_prefix(entries_.key(fences.low), entries_.key(fences.high));
 }
 
 void OrderedIndex::fence(Node& node, const FenceKeys& fences) {
-  node.is_open = is_open(fences);
+  node.is_unbounded = is_unbounded(fences);
   if (const size_t prefix = prefix_of(node, fences); prefix != node.prefix) {
     set_prefix(node, prefix);
   }
 }
 
 void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
-  if (!node.is_open) {
+  if (!node.is_unbounded) {
     return;
   }
   if (node.count == 0) {
@@ -110,9 +110,9 @@ void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
 
 OrderedIndex::LowerBound OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
   // Usually the search can skip the node's common prefix, because the separators on both sides of
-  // the node guarantee that `key` shares it. The first and last node of a level (`is_open`) are
-  // unbounded on one side, so there the prefix must be compared.
-  if (node.is_open && node.prefix > 0 && node.count > 0) {
+  // the node guarantee that `key` shares it. The first and last node of a level (`is_unbounded`)
+  // are unbounded on one side, so there the prefix must be compared.
+  if (node.is_unbounded && node.prefix > 0 && node.count > 0) {
     const std::string_view common = entries_.key(node.refs[0]).substr(0, node.prefix);
     if (const int order = key.substr(0, node.prefix).compare(common); order != 0) {
       return {order < 0 ? 0u : node.count, false};
@@ -163,12 +163,13 @@ const OrderedIndex::Leaf* OrderedIndex::leaf_of(std::string_view key) const {
   const Node* node = root_;
   while (node != nullptr && !node->is_leaf) {
     node = inner(node)->children[child_of(*inner(node), key)];
-    fetch_whole(*node);  // otherwise each step of the binary search would wait for its cache line
+    prefetch_object(
+        *node);  // otherwise each step of the binary search would wait for its cache line
   }
   return static_cast<const Leaf*>(node);
 }
 
-void OrderedIndex::open_slot(Node& node, size_t at, uint32_t head, Ref ref) {
+void OrderedIndex::insert_slot(Node& node, size_t at, uint32_t head, Ref ref) {
   ASSERT(node.count < kSlots && at <= node.count);
   const size_t after = node.count - at;
   std::memmove(node.heads + at + 1, node.heads + at, after * sizeof(uint32_t));
@@ -178,7 +179,7 @@ void OrderedIndex::open_slot(Node& node, size_t at, uint32_t head, Ref ref) {
   ++node.count;
 }
 
-void OrderedIndex::close_slots(Node& node, size_t at, size_t count) {
+void OrderedIndex::erase_slots(Node& node, size_t at, size_t count) {
   ASSERT(at + count <= node.count);
   const size_t after = node.count - at - count;
   std::memmove(node.heads + at, node.heads + at + count, after * sizeof(uint32_t));
@@ -199,9 +200,9 @@ void OrderedIndex::set_prefix(Node& node, size_t prefix) {
 }
 
 uint64_t OrderedIndex::begin_change(std::string_view key, const SearchPath& path) {
-  const uint64_t slots = path.version == version_ ? path.slots : find(key).slots;
+  const uint64_t positions = path.version == version_ ? path.positions : find(key).positions;
   version_ += 2;
-  return slots;
+  return positions;
 }
 
 void OrderedIndex::insert(Ref ref, const SearchPath& path) {
@@ -218,22 +219,22 @@ void OrderedIndex::insert_all(std::span<const Ref> refs) {
   }
 }
 
-void OrderedIndex::insert_some(std::span<const Ref>& refs, uint64_t slots) {
+void OrderedIndex::insert_some(std::span<const Ref>& refs, uint64_t positions) {
   if (root_ == nullptr) {
     root_ = new Leaf;
     ++leaf_count_;
   }
-  const Split split = insert_into(*root_, refs, slots, FenceKeys{});
+  const Split split = insert_into(*root_, refs, positions, FenceKeys{});
   if (split.separator != Slab::kNone) {
-    auto* const top = new Inner;
+    auto* const new_root = new Inner;
     ++inner_count_;
-    top->is_leaf = false;
-    top->children[0] = root_;
-    top->children[1] = split.right;
-    top->sizes[0] = size_of(*root_);
-    top->sizes[1] = size_of(*split.right);
-    add_separator(*top, 0, split.separator);
-    root_ = top;
+    new_root->is_leaf = false;
+    new_root->children[0] = root_;
+    new_root->children[1] = split.right;
+    new_root->sizes[0] = size_of(*root_);
+    new_root->sizes[1] = size_of(*split.right);
+    add_separator(*new_root, 0, split.separator);
+    root_ = new_root;
   }
 }
 
@@ -243,7 +244,7 @@ OrderedIndex::Split OrderedIndex::insert_into_leaf(Leaf& node, std::span<const R
   do {
     const std::string_view key = entries_.key(refs.front());
     fit_prefix(node, key);
-    open_slot(node, at++, head_of(key, node.prefix), refs.front());
+    insert_slot(node, at++, head_of(key, node.prefix), refs.front());
     refs = refs.subspan(1);
     ++size_;
     if (node.count == kSlots) {
@@ -255,37 +256,37 @@ OrderedIndex::Split OrderedIndex::insert_into_leaf(Leaf& node, std::span<const R
 }
 
 OrderedIndex::Split OrderedIndex::insert_into(Node& node, std::span<const Ref>& refs,
-                                              uint64_t slots, const FenceKeys& fences) {
+                                              uint64_t positions, const FenceKeys& fences) {
   if (node.is_leaf) {
-    return insert_into_leaf(*leaf(&node), refs, slots, fences);
+    return insert_into_leaf(*leaf(&node), refs, positions, fences);
   }
-  Inner& here = *inner(&node);
-  const size_t child = slots % kSlots;
+  Inner& current = *inner(&node);
+  const size_t child = positions % kSlots;
   const size_t size_before = size_;
-  const Split below =
-      insert_into(*here.children[child], refs, slots / kSlots, fences_of(here, child, fences));
-  here.sizes[child] += static_cast<uint32_t>(size_ - size_before);
+  const Split below = insert_into(*current.children[child], refs, positions / kSlots,
+                                  fences_of(current, child, fences));
+  current.sizes[child] += static_cast<uint32_t>(size_ - size_before);
   if (below.separator == Slab::kNone) {
     return {};
   }
-  std::memmove(here.children + child + 2, here.children + child + 1,
-               (here.count - child) * sizeof(Node*));
-  std::memmove(here.sizes + child + 2, here.sizes + child + 1,
-               (here.count - child) * sizeof(uint32_t));
-  here.children[child + 1] = below.right;
-  here.sizes[child + 1] = size_of(*below.right);
-  here.sizes[child] -= here.sizes[child + 1];
-  add_separator(here, child, below.separator);
-  if (here.count < kSlots) {
+  std::memmove(current.children + child + 2, current.children + child + 1,
+               (current.count - child) * sizeof(Node*));
+  std::memmove(current.sizes + child + 2, current.sizes + child + 1,
+               (current.count - child) * sizeof(uint32_t));
+  current.children[child + 1] = below.right;
+  current.sizes[child + 1] = size_of(*below.right);
+  current.sizes[child] -= current.sizes[child + 1];
+  add_separator(current, child, below.separator);
+  if (current.count < kSlots) {
     return {};
   }
-  return split_inner(here, child + 1 == here.count && fences.high == Slab::kNone, fences);
+  return split_inner(current, child + 1 == current.count && fences.high == Slab::kNone, fences);
 }
 
 void OrderedIndex::add_separator(Inner& node, size_t at, Ref separator) {
   const std::string_view key = entries_.key(separator);
   fit_prefix(node, key);
-  open_slot(node, at, head_of(key, node.prefix), separator);
+  insert_slot(node, at, head_of(key, node.prefix), separator);
 }
 
 // Creates the shortest key that is greater than `left` and at most `right`. For "apple" and "axe"
@@ -357,14 +358,14 @@ Ref OrderedIndex::erase(std::string_view key) {
   }
 }
 
-void OrderedIndex::erase_some(std::span<const Ref>& refs, uint64_t slots) {
+void OrderedIndex::erase_some(std::span<const Ref>& refs, uint64_t positions) {
   ASSERT(root_ != nullptr && size_ > 0);
-  erase_from(*root_, refs, slots, FenceKeys{});
+  erase_from(*root_, refs, positions, FenceKeys{});
   // Merges may have left the root with no keys and a single child. That child becomes the root.
   while (!root_->is_leaf && root_->count == 0) {
-    Inner* const top = inner(root_);
-    root_ = top->children[0];
-    delete top;
+    Inner* const new_root = inner(root_);
+    root_ = new_root->children[0];
+    delete new_root;
     --inner_count_;
   }
 }
@@ -380,22 +381,22 @@ void OrderedIndex::erase_from_leaf(Node& node, std::span<const Ref>& refs, size_
       node.refs[kept++] = node.refs[at];
     }
   }
-  close_slots(node, kept, at - kept);
+  erase_slots(node, kept, at - kept);
   size_ -= at - kept;
 }
 
-void OrderedIndex::erase_from(Node& node, std::span<const Ref>& refs, uint64_t slots,
+void OrderedIndex::erase_from(Node& node, std::span<const Ref>& refs, uint64_t positions,
                               const FenceKeys& fences) {
   if (node.is_leaf) {
-    return erase_from_leaf(node, refs, slots);
+    return erase_from_leaf(node, refs, positions);
   }
-  Inner& here = *inner(&node);
-  const size_t child = slots % kSlots;
+  Inner& current = *inner(&node);
+  const size_t child = positions % kSlots;
   const size_t size_before = size_;
-  erase_from(*here.children[child], refs, slots / kSlots, fences_of(here, child, fences));
-  here.sizes[child] -= static_cast<uint32_t>(size_before - size_);
-  if (here.children[child]->count < kMergeBelow && here.count > 0) {
-    merge_child(here, child, fences);
+  erase_from(*current.children[child], refs, positions / kSlots, fences_of(current, child, fences));
+  current.sizes[child] -= static_cast<uint32_t>(size_before - size_);
+  if (current.children[child]->count < kMergeBelow && current.count > 0) {
+    merge_child(current, child, fences);
   }
 }
 
@@ -419,7 +420,7 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const FenceKeys& fen
   } else {
     merge_inners(*inner(left), *inner(right), separator);
   }
-  close_slots(parent, first, 1);
+  erase_slots(parent, first, 1);
   std::memmove(parent.children + first + 1, parent.children + first + 2,
                (parent.count - first) * sizeof(Node*));
   parent.sizes[first] += parent.sizes[first + 1];
@@ -428,9 +429,9 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const FenceKeys& fen
   // The merged node covers a wider key range, so its common prefix may be shorter. set_prefix()
   // also rebuilds `heads` (four cached bytes per key). That is always necessary, because the right
   // node's `heads` were not copied.
-  const FenceKeys around = fences_of(parent, first, fences);
-  left->is_open = is_open(around);
-  set_prefix(*left, prefix_of(*left, around));
+  const FenceKeys outer_fences = fences_of(parent, first, fences);
+  left->is_unbounded = is_unbounded(outer_fences);
+  set_prefix(*left, prefix_of(*left, outer_fences));
 }
 
 void OrderedIndex::merge_leaves(Leaf& left, Leaf& right) {
@@ -465,7 +466,7 @@ bool OrderedIndex::replace(Ref from, Ref to) {
       return false;
     }
     node = inner(node)->children[is_equal ? at + 1 : at];
-    fetch_whole(*node);
+    prefetch_object(*node);
   }
   // Searching for the reference reads no keys, each of which could miss the CPU cache.
   Ref* const found = std::find(node->refs, node->refs + node->count, from);
@@ -490,14 +491,14 @@ void OrderedIndex::free_node(Node* node) {
     delete leaf(node);
     return;
   }
-  Inner* const here = inner(node);
-  for (size_t child = 0; child <= here->count; ++child) {
-    free_node(here->children[child]);
+  Inner* const current = inner(node);
+  for (size_t child = 0; child <= current->count; ++child) {
+    free_node(current->children[child]);
   }
-  for (size_t at = 0; at < here->count; ++at) {
-    entries_.free(here->refs[at]);
+  for (size_t at = 0; at < current->count; ++at) {
+    entries_.free(current->refs[at]);
   }
-  delete here;
+  delete current;
 }
 
 // If the cursor is past the end of its leaf, moves it to the next entry. Leaves may be empty, so
@@ -533,13 +534,13 @@ OrderedIndex::SearchPath OrderedIndex::find(std::string_view key) const {
   for (size_t levels = 1; node != nullptr && !node->is_leaf; ++levels, digit *= kSlots) {
     ASSERT(levels < kLevelsMax);
     const size_t child = child_of(*inner(node), key);
-    path.slots += child * digit;
+    path.positions += child * digit;
     node = inner(node)->children[child];
-    fetch_whole(*node);
+    prefetch_object(*node);
   }
   if (node != nullptr) {
     const auto [at, is_equal] = lower_bound(*node, key);
-    path.slots += at * digit;
+    path.positions += at * digit;
     path.found = is_equal ? node->refs[at] : Slab::kNone;
   }
   return path;
@@ -569,21 +570,21 @@ OrderedIndex::Cursor OrderedIndex::last() const {
 }
 
 OrderedIndex::Cursor OrderedIndex::at_or_after(std::string_view key) const {
-  const Leaf* const here = leaf_of(key);
-  if (here == nullptr) {
+  const Leaf* const current = leaf_of(key);
+  if (current == nullptr) {
     return {};
   }
-  Cursor cursor(here, lower_bound(*here, key).at);
+  Cursor cursor(current, lower_bound(*current, key).at);
   cursor.skip_forward();
   return cursor;
 }
 
 OrderedIndex::Cursor OrderedIndex::before(std::string_view key) const {
-  const Leaf* const here = leaf_of(key);
-  if (here == nullptr) {
+  const Leaf* const current = leaf_of(key);
+  if (current == nullptr) {
     return {};
   }
-  Cursor cursor(here, lower_bound(*here, key).at);
+  Cursor cursor(current, lower_bound(*current, key).at);
   cursor.previous();
   return cursor;
 }
@@ -631,9 +632,9 @@ size_t OrderedIndex::memory_bytes() const {
 
 size_t OrderedIndex::check_node(const Node& node, const FenceKeys& fences, size_t depth) const {
   ASSERT(depth < kLevelsMax && node.count < kSlots);
-  ASSERT(node.is_open == is_open(fences));
-  ASSERT(node.is_open ? node.count == 0 || node.prefix <= common_prefix_of(node)
-                      : node.prefix == prefix_of(node, fences));
+  ASSERT(node.is_unbounded == is_unbounded(fences));
+  ASSERT(node.is_unbounded ? node.count == 0 || node.prefix <= common_prefix_of(node)
+                           : node.prefix == prefix_of(node, fences));
   for (size_t at = 0; at < node.count; ++at) {
     const std::string_view key = entries_.key(node.refs[at]);
     ASSERT(node.heads[at] == head_of(key, node.prefix));
@@ -645,11 +646,11 @@ size_t OrderedIndex::check_node(const Node& node, const FenceKeys& fences, size_
     return node.count;
   }
   size_t sum = 0;
-  const Inner& here = *inner(&node);
-  for (size_t child = 0; child <= here.count; ++child) {
-    const FenceKeys inside = fences_of(here, child, fences);
-    ASSERT(check_node(*here.children[child], inside, depth + 1) == here.sizes[child]);
-    sum += here.sizes[child];
+  const Inner& current = *inner(&node);
+  for (size_t child = 0; child <= current.count; ++child) {
+    const FenceKeys child_fences = fences_of(current, child, fences);
+    ASSERT(check_node(*current.children[child], child_fences, depth + 1) == current.sizes[child]);
+    sum += current.sizes[child];
   }
   return sum;
 }

@@ -38,7 +38,7 @@ class OrderedIndex {
     uint16_t count = 0;
     bool is_leaf = true;
     // True for the first or last node of a level. Its key range is unbounded on at least one side.
-    bool is_open = true;
+    bool is_unbounded = true;
     uint32_t heads[kSlots];
     Ref refs[kSlots];
   };
@@ -76,7 +76,8 @@ class OrderedIndex {
   // The result of a search. Passing it to insert() or erase() for the same key saves a second
   // search. They ignore a path that is empty, or older than the last change of the index.
   struct SearchPath {
-    uint64_t slots = 0;  // the position in each node, as digits to the base kSlots; the root's last
+    uint64_t positions =
+        0;  // the position in each node, as digits to the base kSlots; the root's last
     uint32_t version = 0;
     Ref found = Slab::kNone;
   };
@@ -95,11 +96,11 @@ class OrderedIndex {
   // These load memory into the CPU cache ahead of a search. prefetch() loads the header of the root
   // node. prefetch_leaf() reads that header, so call it a little later. If the root is a leaf, it
   // loads the rest of the node.
-  void prefetch() const { fetch_ahead(root_); }
+  void prefetch() const { prefetch_address(root_); }
   void prefetch_leaf() const {
     if (root_ != nullptr && root_->is_leaf) {
-      fetch_ahead(root_->heads, root_->count * sizeof(uint32_t));
-      fetch_ahead(root_->refs, root_->count * sizeof(Ref));
+      prefetch_address(root_->heads, root_->count * sizeof(uint32_t));
+      prefetch_address(root_->refs, root_->count * sizeof(Ref));
     }
   }
   // Call this a little after prefetch_leaf(). If the root is a leaf, it prefetches the root's first
@@ -168,7 +169,7 @@ class OrderedIndex {
   };
 
   static uint32_t head_of(std::string_view key, size_t prefix);
-  static bool is_open(const FenceKeys& fences);
+  static bool is_unbounded(const FenceKeys& fences);
   static Leaf* leaf(Node* node) { return static_cast<Leaf*>(node); }
   static Inner* inner(Node* node) { return static_cast<Inner*>(node); }
   static const Inner* inner(const Node* node) { return static_cast<const Inner*>(node); }
@@ -180,8 +181,8 @@ class OrderedIndex {
   [[nodiscard]] const Leaf* leaf_of(std::string_view key) const;
   [[nodiscard]] static uint32_t size_of(const Node& node);
 
-  static void open_slot(Node& node, size_t at, uint32_t head, Ref ref);
-  static void close_slots(Node& node, size_t at, size_t count);
+  static void insert_slot(Node& node, size_t at, uint32_t head, Ref ref);
+  static void erase_slots(Node& node, size_t at, size_t count);
   void set_prefix(Node& node, size_t prefix);
   [[nodiscard]] size_t common_prefix_of(const Node& node) const;
   [[nodiscard]] size_t prefix_of(const Node& node, const FenceKeys& fences) const;
@@ -195,12 +196,12 @@ class OrderedIndex {
   // Returns the slots of a current path to `key`, and makes all existing paths outdated.
   [[nodiscard]] uint64_t begin_change(std::string_view key, const SearchPath& path);
   void add_separator(Inner& node, size_t at, Ref separator);
-  // These change only the leaf that `slots` leads to. They remove the entries that they have
+  // These change only the leaf that `positions` leads to. They remove the entries that they have
   // handled, at least one, from the front of `refs`.
-  void insert_some(std::span<const Ref>& refs, uint64_t slots);
-  void erase_some(std::span<const Ref>& refs, uint64_t slots);
+  void insert_some(std::span<const Ref>& refs, uint64_t positions);
+  void erase_some(std::span<const Ref>& refs, uint64_t positions);
 
-  Split insert_into(Node& node, std::span<const Ref>& refs, uint64_t slots,
+  Split insert_into(Node& node, std::span<const Ref>& refs, uint64_t positions,
                     const FenceKeys& fences);
   Split insert_into_leaf(Leaf& node, std::span<const Ref>& refs, size_t at,
                          const FenceKeys& fences);
@@ -208,7 +209,8 @@ class OrderedIndex {
   Split split_inner(Inner& left, bool at_end, const FenceKeys& fences);
   Ref make_separator(std::string_view left, std::string_view right);
 
-  void erase_from(Node& node, std::span<const Ref>& refs, uint64_t slots, const FenceKeys& fences);
+  void erase_from(Node& node, std::span<const Ref>& refs, uint64_t positions,
+                  const FenceKeys& fences);
   void erase_from_leaf(Node& node, std::span<const Ref>& refs, size_t at);
   void merge_child(Inner& parent, size_t child, const FenceKeys& fences);
   void merge_leaves(Leaf& left, Leaf& right);

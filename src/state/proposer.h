@@ -47,13 +47,13 @@ struct Command {
 enum class Consistency : uint8_t {
   kLinearizable,  // uses the leader's lease, or else a quorum round
   kFollower,      // linearizable, served by this replica after asking the leader for the index
-  kBounded,       // this replica, if provably no staler than `bound`; else as kLinearizable
-  kEventual,      // this replica, however stale
+  kBounded,   // this replica, if provably no staler than `staleness_bound`; else as kLinearizable
+  kEventual,  // this replica, however stale
 };
 
 struct ReadMode {
   Consistency consistency = Consistency::kLinearizable;
-  Duration bound;
+  Duration staleness_bound;
   // If true and the query is forwarded to another node, that node reports back when it applies the
   // group's next entry, and the local AppliedListeners are then called. This lets a node wait for
   // changes in a group of which it has no replica.
@@ -110,7 +110,9 @@ class Proposer {
   // Sends a client heartbeat: a query that also renews the leases that it names. The leader answers
   // it and records the renewal only in memory. If the answer is ok, no leader, present or future,
   // will expire these leases until their full duration has passed since this call.
-  virtual void heartbeat(const Query& beat, Done done) { query(beat, std::move(done)); }
+  virtual void heartbeat(const Query& heartbeat_query, Done done) {
+    query(heartbeat_query, std::move(done));
+  }
   // Registers a listener that is called after entries have been applied. REQUIRES: the listener is
   // not yet registered, and is removed before it is destroyed. The default implementation never
   // calls the listener, so a caller must also poll.

@@ -8,7 +8,7 @@ namespace quorate::state {
 
 // A successful answer may contain errors, such as those of single operations in a batch. An answer
 // that includes the messages of these errors begins with this byte instead of Code::kOk, so that
-// without_words() knows that there are messages to strip. See encode_ok().
+// without_error_messages() knows that there are messages to strip. See encode_ok().
 static constexpr uint8_t kOkWithWords = 0x40;
 // This bit is set in an error's code byte if a Reason byte follows.
 static constexpr uint8_t kWithReason = 0x80;
@@ -25,8 +25,8 @@ void encode_status(const Status& status, std::string& out) {
   }
 }
 
-// Answers that are stored for deduplication have no error message (see without_words()). Such an
-// error is decoded with the default message for its reason or code.
+// Answers that are stored for deduplication have no error message (see without_error_messages()).
+// Such an error is decoded with the default message for its reason or code.
 Status decode_status(Reader& reader) {
   const uint8_t first = reader.u8();
   if (first == kOkWithWords) {
@@ -50,9 +50,9 @@ Status decode_status(Reader& reader) {
   const auto reason = static_cast<Reason>(number);
   if (message.empty()) {
     if (has_reason) {
-      message = row_of(reason).message;
+      message = info_of(reason).message;
     } else {
-      message = row_of(*code).meaning;
+      message = info_of(*code).description;
     }
   }
   return Status(*code, std::string(message), reason);
@@ -66,7 +66,7 @@ void encode_ok(std::string_view words, std::string& out) {
   }
 }
 
-std::string_view words_of(std::string_view answer) {
+std::string_view error_messages_of(std::string_view answer) {
   Reader reader(answer);
   if (reader.u8() != kOkWithWords) {
     return {};
@@ -82,17 +82,17 @@ Code code_of(std::string_view answer) {
   return static_cast<Code>(first & ~kWithReason);
 }
 
-std::string_view without_words(std::string_view answer, std::string& room) {
+std::string_view without_error_messages(std::string_view answer, std::string& storage) {
   if (answer.empty() || answer.front() == static_cast<char>(Code::kOk)) {
     return answer;
   }
   Reader reader(answer);
   const Status status = decode_status(reader);
   ASSERT(status.code() == code_of(answer), "an encoded result must begin with its status");
-  room.clear();
-  encode_status(status.saying({}), room);
-  room.append(reader.rest());
-  return room;
+  storage.clear();
+  encode_status(status.with_message({}), storage);
+  storage.append(reader.rest());
+  return storage;
 }
 
 // A "ready query" asks how many items some objects, such as queues, have for blocked clients. This
@@ -165,9 +165,9 @@ std::unique_ptr<AnyMachine> Registry::make(ServiceId id) const {
   return machine;
 }
 
-const AnyMachine& Registry::empty(ServiceId id) const {
+const AnyMachine& Registry::empty_machine(ServiceId id) const {
   ASSERT(has(id));
-  return *(*kinds_)[static_cast<size_t>(id)].empty;
+  return *(*kinds_)[static_cast<size_t>(id)].empty_machine;
 }
 
 }  // namespace quorate::state

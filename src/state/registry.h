@@ -32,7 +32,7 @@ namespace quorate::state {
 // constructible from a Status. decode_command() fails with kCorrupted if this release does not
 // recognise the bytes as a command, and with another code if the command is recognised but invalid.
 template <class M>
-concept Machine = requires(M machine, const M& seen, const typename M::Command& command,
+concept Machine = requires(M machine, const M& const_machine, const typename M::Command& command,
                            const typename M::Query& query, const typename M::Answer& answer,
                            const ApplyContext& context, Stamp now, std::string_view bytes,
                            std::string& out, Status status) {
@@ -41,23 +41,23 @@ concept Machine = requires(M machine, const M& seen, const typename M::Command& 
   { M::decode_query(bytes) } -> std::same_as<Result<typename M::Query>>;
   { M::encode_answer(answer, out) } -> std::same_as<void>;
   { machine.apply(command, context) } -> std::same_as<typename M::Answer>;
-  { seen.query(query, now) } -> std::same_as<typename M::Answer>;
-  { seen.next_due() } -> std::same_as<Stamp>;
-  { seen.due_command(now) } -> std::same_as<std::string>;
+  { const_machine.query(query, now) } -> std::same_as<typename M::Answer>;
+  { const_machine.next_due() } -> std::same_as<Stamp>;
+  { const_machine.due_command(now) } -> std::same_as<std::string>;
   { machine.freeze() } -> std::same_as<std::unique_ptr<SnapshotSource>>;
   { machine.restore_begin() } -> std::same_as<void>;
   { machine.restore_piece(bytes) } -> std::same_as<Status>;
   { machine.restore_end() } -> std::same_as<Status>;
-  { seen.steps() } -> std::same_as<uint64_t>;
-  { seen.digest() } -> std::same_as<uint64_t>;
-  { seen.check_invariants() } -> std::same_as<void>;
-  { seen.memory_bytes() } -> std::same_as<size_t>;
+  { const_machine.steps() } -> std::same_as<uint64_t>;
+  { const_machine.digest() } -> std::same_as<uint64_t>;
+  { const_machine.check_invariants() } -> std::same_as<void>;
+  { const_machine.memory_bytes() } -> std::same_as<size_t>;
 };
 
 // A machine whose commands can unblock waiting clients; see AnyMachine::wake_count().
 template <class M>
-concept WakesClients = requires(const M& seen) {
-  { seen.wake_count() } -> std::same_as<uint64_t>;
+concept WakesClients = requires(const M& const_machine) {
+  { const_machine.wake_count() } -> std::same_as<uint64_t>;
 };
 
 // A machine that can defragment its memory; see AnyMachine::compact().
@@ -68,26 +68,26 @@ concept SupportsCompaction = requires(M& machine) {
 
 // A machine that reports how many blocked clients could continue; see AnyMachine::ready().
 template <class M>
-concept CountsReadyWaiters = requires(const M& seen, std::string_view subject) {
-  { seen.ready(subject) } -> std::same_as<uint64_t>;
+concept CountsReadyWaiters = requires(const M& const_machine, std::string_view subject) {
+  { const_machine.ready(subject) } -> std::same_as<uint64_t>;
 };
 
 // A machine with leases that client heartbeats renew; see AnyMachine::due_step().
 template <class M>
-concept HasLeases = requires(const M& seen, const typename M::Query& query,
-                             const HeartbeatView& heard, Stamp now, std::string_view subject,
+concept HasLeases = requires(const M& const_machine, const typename M::Query& query,
+                             const HeartbeatView& heartbeats, Stamp now, std::string_view subject,
                              std::vector<std::string>& subjects) {
-  { seen.due_step(now, heard) } -> std::same_as<ExpiryDecision>;
-  { seen.subjects(query, subjects) } -> std::same_as<void>;
-  { seen.has_subject(subject) } -> std::same_as<bool>;
+  { const_machine.due_step(now, heartbeats) } -> std::same_as<ExpiryDecision>;
+  { const_machine.subjects(query, subjects) } -> std::same_as<void>;
+  { const_machine.has_subject(subject) } -> std::same_as<bool>;
 };
 
 // A machine with a fast path for its most frequent command. For any other command, or an invalid
-// one, apply_quickly() must do nothing and return false; the normal path then handles it.
+// one, try_fast_apply() must do nothing and return false; the normal path then handles it.
 template <class M>
 concept HasFastPath = requires(M machine, std::string_view command, const ApplyContext& context,
                                std::string* answer) {
-  { machine.apply_quickly(command, context, answer) } -> std::same_as<bool>;
+  { machine.try_fast_apply(command, context, answer) } -> std::same_as<bool>;
 };
 
 // A machine with commands that may run for long, or that only the leader executes, such as scripts;
@@ -104,11 +104,11 @@ concept SupportsSpeculation = requires(M machine, std::string_view command,
 // A machine that can load a command's data into the CPU cache in advance; see
 // AnyMachine::prefetch().
 template <class M>
-concept SupportsPrefetch = requires(const M& seen, std::string_view command, uint64_t hint,
+concept SupportsPrefetch = requires(const M& const_machine, std::string_view command, uint64_t hint,
                                     int step) {
-  { seen.prefetch_self(step) } -> std::same_as<void>;
-  { seen.prefetch(command) } -> std::same_as<uint64_t>;
-  { seen.prefetch_more(hint) } -> std::same_as<void>;
+  { const_machine.prefetch_self(step) } -> std::same_as<void>;
+  { const_machine.prefetch(command) } -> std::same_as<uint64_t>;
+  { const_machine.prefetch_more(hint) } -> std::same_as<void>;
 };
 
 // Writes the status that begins every encoded answer.
@@ -119,15 +119,16 @@ void encode_status(const Status& status, std::string& out);
 
 // Writes the status of a successful answer. Such an answer may still contain errors, for example
 // those of single operations in a batch. `words` holds the messages of those errors. They are
-// stored separately, so that without_words() can strip them.
+// stored separately, so that without_error_messages() can strip them.
 void encode_ok(std::string_view words, std::string& out);
 // Returns the error messages inside a successful answer, such as those of failed operations in a
 // batch (see encode_ok()). The result is empty if there are none or they were stripped.
-[[nodiscard]] std::string_view words_of(std::string_view answer);
+[[nodiscard]] std::string_view error_messages_of(std::string_view answer);
 // Strips the error messages from an answer before it is stored for retries. Their wording may
 // differ between releases, so they must not become part of the replicated state. The result points
-// into `answer` or into the buffer `room`.
-[[nodiscard]] std::string_view without_words(std::string_view answer, std::string& room);
+// into `answer` or into the buffer `storage`.
+[[nodiscard]] std::string_view without_error_messages(std::string_view answer,
+                                                      std::string& storage);
 // Returns the status code of an encoded answer.
 [[nodiscard]] Code code_of(std::string_view answer);
 
@@ -154,7 +155,7 @@ class MachineAdapter final : public AnyMachine {
 
   bool apply(std::string_view command, const ApplyContext& context, std::string* answer) override {
     if constexpr (HasFastPath<M>) {
-      if (machine_.apply_quickly(command, context, answer)) {
+      if (machine_.try_fast_apply(command, context, answer)) {
         return true;
       }
     }
@@ -221,10 +222,10 @@ class MachineAdapter final : public AnyMachine {
   [[nodiscard]] std::string due_command(Stamp now) const override {
     return machine_.due_command(now);
   }
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const override {
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const override {
     ExpiryDecision step;
     if constexpr (HasLeases<M>) {
-      step = machine_.due_step(now, heard);
+      step = machine_.due_step(now, heartbeats);
     } else {
       step.command = machine_.due_command(now);
     }
@@ -285,8 +286,9 @@ class MachineAdapter final : public AnyMachine {
     return false;
   }
   void adopt(const AnyMachine& restored, bool only_users) override {
-    if constexpr (requires { machine_.adopt(machine_, only_users); }) {
-      machine_.adopt(static_cast<const MachineAdapter&>(restored).machine_, only_users);
+    if constexpr (requires { machine_.import_missing_from(machine_, only_users); }) {
+      machine_.import_missing_from(static_cast<const MachineAdapter&>(restored).machine_,
+                                   only_users);
     }
   }
   [[nodiscard]] uint64_t digest() const override { return machine_.digest(); }
@@ -311,14 +313,14 @@ class MachineAdapter final : public AnyMachine {
 };
 
 template <Machine M, class... Args>
-[[nodiscard]] std::unique_ptr<AnyMachine> host(Args&&... args) {
+[[nodiscard]] std::unique_ptr<AnyMachine> make_machine_adapter(Args&&... args) {
   return std::make_unique<MachineAdapter<M>>(std::forward<Args>(args)...);
 }
 
 // Returns the concrete machine inside `hosted`, so that a caller can read it directly without
 // encoding a query. Returns null if `hosted` is null or wraps another type.
 template <Machine M>
-[[nodiscard]] const M* typed(const AnyMachine* hosted) {
+[[nodiscard]] const M* machine_cast(const AnyMachine* hosted) {
   if (hosted == nullptr || typeid(*hosted) != typeid(MachineAdapter<M>)) {
     return nullptr;
   }
@@ -341,12 +343,12 @@ class Registry {
   // Creates an empty state machine for the service. REQUIRES: has(id).
   [[nodiscard]] std::unique_ptr<AnyMachine> make(ServiceId id) const;
   // A machine that is always empty, for reads of services without any data. REQUIRES: has(id).
-  [[nodiscard]] const AnyMachine& empty(ServiceId id) const;
+  [[nodiscard]] const AnyMachine& empty_machine(ServiceId id) const;
 
  private:
   struct ServiceEntry {
     Factory factory;
-    std::unique_ptr<const AnyMachine> empty;
+    std::unique_ptr<const AnyMachine> empty_machine;
   };
   using Kinds = std::array<ServiceEntry, kServicesMax>;
 

@@ -9,7 +9,7 @@ namespace {
 
 TEST(encoded_status, a_stored_error_drops_its_message_and_keeps_its_reason) {
   for (const ErrorReasonInfo& row : reason_table().subspan(1)) {
-    const Status refusal = Status(row.reason).saying("words of this release");
+    const Status refusal = Status(row.reason).with_message("words of this release");
     std::string answer;
     encode_status(refusal, answer);
     answer += "rest";
@@ -17,7 +17,7 @@ TEST(encoded_status, a_stored_error_drops_its_message_and_keeps_its_reason) {
     EXPECT_EQ(decode_status(whole), refusal);
     EXPECT_EQ(code_of(answer), row.code);
     std::string room;
-    Reader kept(without_words(answer, room));
+    Reader kept(without_error_messages(answer, room));
     EXPECT_EQ(room.find("words"), std::string::npos);
     EXPECT_EQ(decode_status(kept), Status(row.reason));
     EXPECT_EQ(kept.rest(), "rest");

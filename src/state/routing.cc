@@ -24,7 +24,7 @@ void begin_routed(const RoutingHeader& routing, std::string& out) {
   writer.varint(routing.epoch);
 }
 
-RoutingHeader take_routing(std::string_view& body) {
+RoutingHeader consume_routing(std::string_view& body) {
   if (body.empty() || static_cast<uint8_t>(body.front()) != kRoutedMark) [[likely]] {
     return {};
   }
@@ -38,7 +38,7 @@ RoutingHeader take_routing(std::string_view& body) {
   return routing;
 }
 
-Status recoded(const Status& failure, Code code, std::string_view prefix) {
+Status with_code(const Status& failure, Code code, std::string_view prefix) {
   // Without the reason kForgotten, the client would retry a request that is always refused.
   const bool keeps_reason = is_misrouted(failure) || (code == Code::kUnknownOutcome &&
                                                       failure.reason() == Reason::kForgotten);

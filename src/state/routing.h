@@ -35,9 +35,9 @@ struct RoutingHeader {
 void begin_routed(const RoutingHeader& routing, std::string& out);
 
 // Removes the routing prefix, if any, from `body`, and returns the decoded prefix.
-[[nodiscard]] RoutingHeader take_routing(std::string_view& body);
+[[nodiscard]] RoutingHeader consume_routing(std::string_view& body);
 [[nodiscard]] inline std::string_view without_routing(std::string_view body) {
-  (void)take_routing(body);
+  (void)consume_routing(body);
   return body;
 }
 
@@ -48,6 +48,6 @@ void begin_routed(const RoutingHeader& routing, std::string& out);
 }
 // Returns a copy of `failure` with the given code, and with `prefix` prepended to the message. The
 // Reason is dropped, except for the two that decide about a retry: kSettingsChanged and kForgotten.
-[[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
+[[nodiscard]] Status with_code(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::state

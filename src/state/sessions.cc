@@ -65,16 +65,16 @@ RecordKeyBuilder slot_key(SessionId id, uint32_t slot) {
   return RecordKeyBuilder(kSlotTag).big_endian(id.value()).big_endian(slot);
 }
 
-RecordKeyBuilder keyed_key(const IdempotencyKey& key) {
+RecordKeyBuilder idempotency_record_key(const IdempotencyKey& key) {
   constexpr std::string_view kNoAge("\0\0\0", IdempotencyKey::kAgeBytes);
   return RecordKeyBuilder(kKeyedTag).raw(key.name()).raw(kNoAge);
 }
 
 // Returns true if the answer is a temporary refusal, such as a full queue: the command had no
 // effect, and the same request may succeed later.
-bool is_for_now(std::string_view answer) {
+bool is_temporary_refusal(std::string_view answer) {
   const Code code = code_of(answer);
-  return row_of(code).retry == RetrySafety::kSafe || code == Code::kQuotaExceeded;
+  return info_of(code).retry == RetrySafety::kSafe || code == Code::kQuotaExceeded;
 }
 
 Sessions::DedupVerdict refuse(Code code, std::string message) {
@@ -83,12 +83,12 @@ Sessions::DedupVerdict refuse(Code code, std::string message) {
 
 // Handles a retry whose idempotency key is known: appends the stored answer, or refuses the retry
 // if the answer was too long to be stored.
-Sessions::DedupVerdict repeat(Reader kept, std::string& answer) {
-  if (kept.u8() == kTooLong) {
+Sessions::DedupVerdict replay_answer(Reader stored, std::string& answer) {
+  if (stored.u8() == kTooLong) {
     return refuse(Code::kUnknownOutcome,
                   "the request was already executed, but its response was too long to be stored");
   }
-  answer.append(kept.rest());
+  answer.append(stored.rest());
   return {Sessions::DedupAction::kRepeat, Status::success()};
 }
 
@@ -119,7 +119,7 @@ Duration age_of(const IdempotencyKey& key) {
   return Duration::millis(age * kAgeUnitMillis);
 }
 
-IdempotencyKey repeated(const IdempotencyKey& key, Duration since) {
+IdempotencyKey key_for_retry(const IdempotencyKey& key, Duration since) {
   const Duration oldest = std::max(since, age_of(key) - Duration::millis(kAgeUnitMillis));
   const int64_t age = std::clamp<int64_t>(oldest.millis() / kAgeUnitMillis + 1, 1, kAgeMax);
   std::string bytes(key.name());
@@ -135,16 +135,16 @@ void Sessions::on_new_leader(const ApplyContext& context) {
 }
 
 ApplyContext Sessions::predicted_context(const ApplyContext& context) const {
-  const bool leaps = leader_since_ != Stamp() && !MUTANT(leaps_count_as_time);
+  const bool has_clock_jump = leader_since_ != Stamp() && !MUTANT(leaps_count_as_time);
   return {context.at, context.index + token_floor_,
-          leaps ? clock_jumps_ + (context.at - leader_since_) : clock_jumps_, nullptr,
+          has_clock_jump ? clock_jumps_ + (context.at - leader_since_) : clock_jumps_, nullptr,
           token_floor_};
 }
 
 // Records that the group was restored from a backup. A new leader's clock may differ from the old
 // leader's. `clock_jumps_` sums up these jumps, so that they do not count as elapsed time. A state
 // machine must never see the sum decrease, so keep the larger of the current sum and the backup's.
-void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
+void Sessions::record_restore(uint64_t id, const Sessions& restored, Stamp at) {
   clock_jumps_ = std::max(clock_jumps_, restored.clock_jumps_);
   store_clock_jumps();
   token_floor_ = std::max(token_floor_, static_cast<uint64_t>(at.micros()));
@@ -174,7 +174,7 @@ void Sessions::store_clock_jumps() {
 
 bool Sessions::would_run(const BatchCommand& command, const ApplyContext& context) const {
   std::string answer;
-  return admit(command, context, answer).gate == DedupAction::kRun;
+  return admit(command, context, answer).action == DedupAction::kRun;
 }
 
 Sessions::DedupVerdict Sessions::admit(const BatchCommand& command, const ApplyContext& context,
@@ -182,7 +182,7 @@ Sessions::DedupVerdict Sessions::admit(const BatchCommand& command, const ApplyC
   ASSERT(!command.session.none() || !command.key.none());
   if (!command.session.none()) {
     DedupVerdict verdict = admit_slot(command, answer);
-    if (verdict.gate != DedupAction::kRun || command.key.none()) {
+    if (verdict.action != DedupAction::kRun || command.key.none()) {
       return verdict;
     }
   }
@@ -191,13 +191,13 @@ Sessions::DedupVerdict Sessions::admit(const BatchCommand& command, const ApplyC
 
 Sessions::DedupVerdict Sessions::admit_slot(const BatchCommand& command,
                                             std::string& answer) const {
-  const SessionSlot use = SessionSlot::of(command.sequence);
-  const auto record = table_.find(slot_key(command.session, use.slot));
-  if (!record.has_value() || Reader(*record).varint() < use.generation ||
+  const SessionSlot session_slot = SessionSlot::of(command.sequence);
+  const auto record = table_.find(slot_key(command.session, session_slot.slot));
+  if (!record.has_value() || Reader(*record).varint() < session_slot.generation ||
       MUTANT(repeats_are_run_again)) {
     return {};
   }
-  if (!slot_answers_.find(command.session, use, answer)) {
+  if (!slot_answers_.find(command.session, session_slot, answer)) {
     return refuse(Code::kUnknownOutcome,
                   "the request was already executed, but its response is not stored");
   }
@@ -206,70 +206,71 @@ Sessions::DedupVerdict Sessions::admit_slot(const BatchCommand& command,
 
 Sessions::DedupVerdict Sessions::admit_key(const BatchCommand& command, const ApplyContext& context,
                                            std::string& answer) const {
-  const auto kept = table_.find(keyed_key(command.key));
-  if (!kept.has_value()) {
+  const auto stored = table_.find(idempotency_record_key(command.key));
+  if (!stored.has_value()) {
     const Duration age = age_of(command.key);
-    if (age == Duration() || !may_have_forgotten(context.measured() - age, context.measured())) {
+    if (age == Duration() ||
+        !may_have_evicted(context.time_without_jumps() - age, context.time_without_jumps())) {
       return DedupVerdict{};
     }
     return DedupVerdict{DedupAction::kRefuse, Status(Reason::kForgotten)};
   }
-  Reader reader(*kept);
+  Reader reader(*stored);
   reader.stamp();
   // A different request under the same idempotency key is a client error, not a retry.
   if (reader.u64() != fingerprint_of(command)) {
     return refuse(Code::kInvalidArgument, "this idempotency key was used for another request");
   }
-  return repeat(reader, answer);
+  return replay_answer(reader, answer);
 }
 
 // A retry with an unknown idempotency key may only be executed if its first attempt, at time
-// `sent`, would still be remembered. Returns true if it might not be, because answers of that age
-// have expired or were evicted.
-bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
-  const auto forgotten = table_.find(kForgottenKey);
-  return sent <= now - Duration::millis(limits::kKeyedAnswerMillis) ||
-         (forgotten.has_value() && sent <= Reader(*forgotten).stamp());
+// `sent_at`, would still be remembered. Returns true if it might not be, because answers of that
+// age have expired or were evicted.
+bool Sessions::may_have_evicted(Stamp sent_at, Stamp now) const {
+  const auto evicted_record = table_.find(kForgottenKey);
+  return sent_at <= now - Duration::millis(limits::kKeyedAnswerMillis) ||
+         (evicted_record.has_value() && sent_at <= Reader(*evicted_record).stamp());
 }
 
-void Sessions::keep(const BatchCommand& command, const ApplyContext& context,
-                    std::string_view answer) {
+void Sessions::store_answer(const BatchCommand& command, const ApplyContext& context,
+                            std::string_view answer) {
   // If a node may resend this command (it has a session), record every outcome, even a temporary
   // error such as a full queue. Otherwise a delayed duplicate could be executed after the client
   // was told that the command had failed.
   if (!command.session.none()) {
-    keep_in_slot(command, context, answer);
+    store_in_slot(command, context, answer);
   }
-  if (!command.key.none() && !is_for_now(answer)) {
-    std::string room;
-    keep_by_key(command, context, without_words(answer, room));
+  if (!command.key.none() && !is_temporary_refusal(answer)) {
+    std::string storage;
+    store_by_key(command, context, without_error_messages(answer, storage));
   }
-  make_room(context.measured());
+  make_room(context.time_without_jumps());
 }
 
-void Sessions::keep_in_slot(const BatchCommand& command, const ApplyContext& context,
-                            std::string_view answer) {
-  const SessionSlot use = SessionSlot::of(command.sequence);
-  renew(command.session, context.measured());
+void Sessions::store_in_slot(const BatchCommand& command, const ApplyContext& context,
+                             std::string_view answer) {
+  const SessionSlot session_slot = SessionSlot::of(command.sequence);
+  renew(command.session, context.time_without_jumps());
   FixedBufferWriter<16> record;
-  record.varint(use.generation);
-  table_.put(slot_key(command.session, use.slot), record.view());
-  slot_answers_.keep(command.session, use, answer);
+  record.varint(session_slot.generation);
+  table_.put(slot_key(command.session, session_slot.slot), record.view());
+  slot_answers_.put(command.session, session_slot, answer);
 }
 
-void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& context,
-                           std::string_view answer) {
+void Sessions::store_by_key(const BatchCommand& command, const ApplyContext& context,
+                            std::string_view answer) {
   const bool fits = answer.size() <= limits::kSessionAnswerBytesMax;
-  const Stamp due = context.measured() + Duration::millis(limits::kKeyedAnswerMillis);
+  const Stamp due = context.time_without_jumps() + Duration::millis(limits::kKeyedAnswerMillis);
   FixedBufferWriter<32> head;
   head.u64(static_cast<uint64_t>(due.micros()));
   head.u64(fingerprint_of(command));
   head.u8(fits ? kKept : kTooLong);
-  const RecordKeyBuilder key = keyed_key(command.key);
-  const Table::LookupHint place = table_.locate(key);
-  ASSERT(!place.found(), "a result is already stored for this idempotency key");
-  table_.put(place, {head.view(), fits ? answer : std::string_view()});
-  keyed_.add(due, key);
+  const RecordKeyBuilder key = idempotency_record_key(command.key);
+  const Table::LookupHint hint = table_.locate(key);
+  ASSERT(!hint.found(), "a result is already stored for this idempotency key");
+  table_.put(hint, {head.view(), fits ? answer : std::string_view()});
+  key_expiries_.add(due, key);
 }
 
 // Enforces the limits on stored answers by dropping the oldest before they expire. If there are
@@ -279,24 +280,26 @@ void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& cont
 void Sessions::make_room(Stamp now) {
   constexpr Duration kAheadOfTime =
       Duration::millis(limits::kKeyedAnswerMillis - kKeyedAnswerMillisMin);
-  if (keyed_.size() > limits::kKeyedAnswersMax && keyed_.next() <= now + kAheadOfTime) {
-    forget_oldest_keys();
+  if (key_expiries_.size() > limits::kKeyedAnswersMax &&
+      key_expiries_.next() <= now + kAheadOfTime) {
+    evict_oldest_keys();
   }
   while (table_.bytes() > limits::kSessionBytesMax && first_due() != Stamp::never()) {
-    if (keyed_.empty()) {
+    if (key_expiries_.empty()) {
       close_first_due();
     } else {
-      forget_oldest_keys();
+      evict_oldest_keys();
     }
   }
 }
 
 // Evicts the oldest answers stored under idempotency keys. The execution time of the newest evicted
-// command is saved under kForgottenKey, for may_have_forgotten(). REQUIRES: keyed_ is not empty.
-void Sessions::forget_oldest_keys() {
+// command is saved under kForgottenKey, for may_have_evicted(). REQUIRES: key_expiries_ is not
+// empty.
+void Sessions::evict_oldest_keys() {
   Stamp done;
-  for (int count = 0; count < kForgottenAtOnce && !keyed_.empty(); ++count) {
-    done = keyed_.next() - Duration::millis(limits::kKeyedAnswerMillis);
+  for (int count = 0; count < kForgottenAtOnce && !key_expiries_.empty(); ++count) {
+    done = key_expiries_.next() - Duration::millis(limits::kKeyedAnswerMillis);
     remove_first_key();
   }
   FixedBufferWriter<sizeof(uint64_t)> record;
@@ -325,11 +328,11 @@ void Sessions::renew(SessionId id, Stamp now) {
   constexpr Duration kTtl = Duration::millis(limits::kSessionTtlMillisMax);
   const RecordKeyBuilder key = session_key(id);
   if (const auto record = table_.find(key); record.has_value()) {
-    const Stamp old_end = Reader(*record).stamp();
-    if (old_end >= now + kTtl) {
+    const Stamp old_expiry = Reader(*record).stamp();
+    if (old_expiry >= now + kTtl) {
       return;
     }
-    leases_.remove(old_end, key);
+    leases_.remove(old_expiry, key);
   }
   while (leases_.size() >= limits::kSessionsMax) {
     close_first_due();
@@ -345,7 +348,7 @@ void Sessions::expire(const ExpireSessions& command, const ApplyContext& context
   const Stamp through = std::min(command.through, context.at) - context.clock_jumps;
   const uint64_t max = std::min<uint64_t>(command.records_max, limits::kExpireItemsMax);
   for (uint64_t removed = 0; removed < max && first_due() <= through;) {
-    if (keyed_.next() <= leases_.next()) {
+    if (key_expiries_.next() <= leases_.next()) {
       remove_first_key();
       ++removed;
     } else {
@@ -361,7 +364,7 @@ size_t Sessions::close_first_due() {
   const SessionId id(big_endian_at(leases_.first_item(), 1));
   leases_.remove_first();
   table_.erase(session_key(id));
-  slot_answers_.forget(id);
+  slot_answers_.erase(id);
   const RecordKeyBuilder begin = slot_key(id, 0);
   const std::string_view prefix = std::string_view(begin).substr(0, 1 + sizeof(uint64_t));
   while (true) {
@@ -375,10 +378,10 @@ size_t Sessions::close_first_due() {
 }
 
 void Sessions::remove_first_key() {
-  const std::string key(keyed_.first_item());
-  keyed_.remove_first();
-  const bool was_there = table_.erase(key);
-  ASSERT(was_there);
+  const std::string key(key_expiries_.first_item());
+  key_expiries_.remove_first();
+  const bool existed = table_.erase(key);
+  ASSERT(existed);
 }
 
 std::string Sessions::due_command(Stamp now) const {
@@ -390,7 +393,7 @@ bool Sessions::is_open(SessionId id) const { return table_.find(session_key(id))
 void Sessions::restore_begin() {
   table_.restore_begin();
   leases_.clear();
-  keyed_.clear();
+  key_expiries_.clear();
   slot_answers_ = {};
   clock_jumps_ = {};
   leader_since_ = {};
@@ -421,7 +424,7 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
     if (!reader.ok() || due == Stamp::never()) {
       return false;
     }
-    keyed_.add(due, key);
+    key_expiries_.add(due, key);
     return true;
   }
   if (key == kClockJumpKey) {
@@ -442,9 +445,9 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
 void Sessions::check_invariants() const {
   table_.check_invariants();
   leases_.check_invariants();
-  keyed_.check_invariants();
+  key_expiries_.check_invariants();
   size_t sessions = 0;
-  size_t keyed = 0;
+  size_t key_count = 0;
   ASSERT(clock_jumps_ >= Duration());
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     Reader reader(at.record());
@@ -452,31 +455,32 @@ void Sessions::check_invariants() const {
       ASSERT(leases_.contains(reader.stamp(), at.key()));
       ++sessions;
     } else if (at.key().front() == kKeyedTag) {
-      ASSERT(keyed_.contains(reader.stamp(), at.key()));
-      ++keyed;
+      ASSERT(key_expiries_.contains(reader.stamp(), at.key()));
+      ++key_count;
     } else if (at.key().front() == kSlotTag) {
       ASSERT(is_open(SessionId(big_endian_at(at.key(), 1))));
     }
   }
-  ASSERT(sessions == leases_.size() && keyed == keyed_.size());
+  ASSERT(sessions == leases_.size() && key_count == key_expiries_.size());
 }
 
 // ---- SlotAnswerCache ----------------------------------------------------------------------------
 
-void SlotAnswerCache::keep(SessionId session, const SessionSlot& use, std::string_view answer) {
+void SlotAnswerCache::put(SessionId session, const SessionSlot& session_slot,
+                          std::string_view answer) {
   constexpr size_t kReusedBytesMax = 256;
   std::vector<CachedAnswer>& slots = sessions_[session];
-  if (slots.size() <= use.slot) {
-    slots.resize(use.slot + 1);
+  if (slots.size() <= session_slot.slot) {
+    slots.resize(session_slot.slot + 1);
   }
-  CachedAnswer& kept = slots[use.slot];
-  bytes_ = bytes_ - kept.answer.size() + answer.size();
-  if (kept.answer.capacity() > kReusedBytesMax) {
-    std::string().swap(kept.answer);
+  CachedAnswer& stored = slots[session_slot.slot];
+  bytes_ = bytes_ - stored.answer.size() + answer.size();
+  if (stored.answer.capacity() > kReusedBytesMax) {
+    std::string().swap(stored.answer);
   }
-  kept.answer = answer;
-  kept.generation = use.generation;
-  kept.position = written_;
+  stored.answer = answer;
+  stored.generation = session_slot.generation;
+  stored.position = written_;
   written_ += answer.size();
   if (bytes_ > limits::kSessionBytesMax) {
     drop_older_half();
@@ -485,33 +489,34 @@ void SlotAnswerCache::keep(SessionId session, const SessionSlot& use, std::strin
 
 void SlotAnswerCache::drop_older_half() {
   for (auto& [session, slots] : sessions_) {
-    for (CachedAnswer& kept : slots) {
-      if (written_ - kept.position > limits::kSessionBytesMax / 2) {
-        bytes_ -= kept.answer.size();
-        std::string().swap(kept.answer);
+    for (CachedAnswer& stored : slots) {
+      if (written_ - stored.position > limits::kSessionBytesMax / 2) {
+        bytes_ -= stored.answer.size();
+        std::string().swap(stored.answer);
       }
     }
   }
 }
 
-void SlotAnswerCache::forget(SessionId session) {
-  if (const auto gone = sessions_.extract(session)) {
-    for (const CachedAnswer& kept : gone.mapped()) {
-      bytes_ -= kept.answer.size();
+void SlotAnswerCache::erase(SessionId session) {
+  if (const auto removed_node = sessions_.extract(session)) {
+    for (const CachedAnswer& stored : removed_node.mapped()) {
+      bytes_ -= stored.answer.size();
     }
   }
 }
 
-bool SlotAnswerCache::find(SessionId session, const SessionSlot& use, std::string& answer) const {
+bool SlotAnswerCache::find(SessionId session, const SessionSlot& session_slot,
+                           std::string& answer) const {
   const auto at = sessions_.find(session);
-  if (at == sessions_.end() || use.slot >= at->second.size()) {
+  if (at == sessions_.end() || session_slot.slot >= at->second.size()) {
     return false;
   }
-  const CachedAnswer& kept = at->second[use.slot];
-  if (kept.generation != use.generation || kept.answer.empty()) {
+  const CachedAnswer& stored = at->second[session_slot.slot];
+  if (stored.generation != session_slot.generation || stored.answer.empty()) {
     return false;
   }
-  answer.append(kept.answer);
+  answer.append(stored.answer);
   return true;
 }
 

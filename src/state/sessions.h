@@ -16,9 +16,9 @@
 // may have been dropped. An answer is normally kept for ten minutes. If there are more than
 // limits::kKeyedAnswersMax answers, the retention falls to half a minute, which is still longer
 // than clients retry. If their total size exceeds kSessionBytesMax, answers are dropped even
-// sooner. A retry may state the time since its first attempt (repeated()). The group then refuses
-// the retry if an answer of that age may have been dropped (see record "f" below). A retry that
-// does not state its age is executed again if its answer was dropped.
+// sooner. A retry may state the time since its first attempt (key_for_retry()). The group then
+// refuses the retry if an answer of that age may have been dropped (see record "f" below). A retry
+// that does not state its age is executed again if its answer was dropped.
 //
 // Error messages are not stored, because they may differ between replicas of different releases. A
 // retry gets the same code, with the default text from base/status.h.
@@ -35,8 +35,8 @@
 // (ids and slots big-endian; kept 0: the answer was too long to be kept)
 //
 // All timestamps in these records exclude the clock jumps at leader changes (see
-// ApplyContext::measured()), so that a new leader whose clock is an hour ahead does not make the
-// replicas forget answers.
+// ApplyContext::time_without_jumps()), so that a new leader whose clock is an hour ahead does not
+// make the replicas forget answers.
 #pragma once
 
 #include <algorithm>
@@ -68,8 +68,8 @@ namespace quorate::state {
 // the retry if it may already have dropped answers of that age. `since` must be an upper bound on
 // the time from the first attempt until the retry is applied. The age is stored in the key's last
 // three bytes, which are zero in IdempotencyKey::of(). An existing larger age is kept.
-[[nodiscard]] IdempotencyKey repeated(const IdempotencyKey& key, Duration since);
-// Returns the age that repeated() has stored in the key, or zero if there is none.
+[[nodiscard]] IdempotencyKey key_for_retry(const IdempotencyKey& key, Duration since);
+// Returns the age that key_for_retry() has stored in the key, or zero if there is none.
 [[nodiscard]] Duration age_of(const IdempotencyKey& key);
 
 // Caches the latest answer for each slot of a session (slots.h), so that a command resent by a node
@@ -78,11 +78,12 @@ namespace quorate::state {
 // half of the answers is dropped.
 class SlotAnswerCache {
  public:
-  void keep(SessionId session, const SessionSlot& use, std::string_view answer);
-  void forget(SessionId session);
-  // Appends the cached answer for the slot and generation in `use`, or returns false if there is
-  // none.
-  [[nodiscard]] bool find(SessionId session, const SessionSlot& use, std::string& answer) const;
+  void put(SessionId session, const SessionSlot& session_slot, std::string_view answer);
+  void erase(SessionId session);
+  // Appends the cached answer for the slot and generation in `session_slot`, or returns false if
+  // there is none.
+  [[nodiscard]] bool find(SessionId session, const SessionSlot& session_slot,
+                          std::string& answer) const;
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
@@ -117,7 +118,7 @@ class Sessions : private Table::RestoreObserver {
     kRefuse,  // do not run it; `refusal` says why
   };
   struct DedupVerdict {
-    DedupAction gate = DedupAction::kRun;
+    DedupAction action = DedupAction::kRun;
     Status refusal;
   };
 
@@ -148,13 +149,14 @@ class Sessions : private Table::RestoreObserver {
   [[nodiscard]] bool would_run(const BatchCommand& command, const ApplyContext& context) const;
   // Records the command and its answer, so that a retry is recognised. REQUIRES: admit() returned
   // kRun for this command, and it was executed.
-  void keep(const BatchCommand& command, const ApplyContext& context, std::string_view answer);
+  void store_answer(const BatchCommand& command, const ApplyContext& context,
+                    std::string_view answer);
   // Applies an encoded ExpireSessions, and appends the encoded answer.
   void apply(std::string_view body, const ApplyContext& context, std::string& answer);
 
   // Records that the restore `id` has replaced the group's state with a backup at the time `at`.
   // `restored` is the Sessions object from that backup.
-  void note_restore(uint64_t id, const Sessions& restored, Stamp at);
+  void record_restore(uint64_t id, const Sessions& restored, Stamp at);
 
   [[nodiscard]] bool is_open(SessionId id) const;
   [[nodiscard]] bool was_restored_by(uint64_t id) const;
@@ -177,24 +179,24 @@ class Sessions : private Table::RestoreObserver {
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const {
-    return table_.memory_bytes() + leases_.memory_bytes() + keyed_.memory_bytes() +
+    return table_.memory_bytes() + leases_.memory_bytes() + key_expiries_.memory_bytes() +
            slot_answers_.bytes();
   }
 
  private:
   void count_clock_jump(Stamp at);
   void store_clock_jumps();
-  [[nodiscard]] Stamp first_due() const { return std::min(leases_.next(), keyed_.next()); }
+  [[nodiscard]] Stamp first_due() const { return std::min(leases_.next(), key_expiries_.next()); }
   [[nodiscard]] DedupVerdict admit_slot(const BatchCommand& command, std::string& answer) const;
   [[nodiscard]] DedupVerdict admit_key(const BatchCommand& command, const ApplyContext& context,
                                        std::string& answer) const;
-  [[nodiscard]] bool may_have_forgotten(Stamp sent, Stamp now) const;
-  void keep_in_slot(const BatchCommand& command, const ApplyContext& context,
+  [[nodiscard]] bool may_have_evicted(Stamp sent_at, Stamp now) const;
+  void store_in_slot(const BatchCommand& command, const ApplyContext& context,
+                     std::string_view answer);
+  void store_by_key(const BatchCommand& command, const ApplyContext& context,
                     std::string_view answer);
-  void keep_by_key(const BatchCommand& command, const ApplyContext& context,
-                   std::string_view answer);
   void make_room(Stamp now);
-  void forget_oldest_keys();
+  void evict_oldest_keys();
 
   // Opens the session, or extends its lease.
   void renew(SessionId id, Stamp now);
@@ -207,7 +209,7 @@ class Sessions : private Table::RestoreObserver {
   Table table_;
   // Expiry queues, rebuilt from table_ on restore. Their items are keys of table_.
   DeadlineQueue leases_;          // every session
-  DeadlineQueue keyed_;           // every keyed answer, by its age
+  DeadlineQueue key_expiries_;    // every keyed answer, by its age
   SlotAnswerCache slot_answers_;  // not part of the replicated state
   // `clock_jumps_` is the sum of all clock jumps at leader changes. It and `leader_since_` are
   // stored in table_ (under the key "t"), and cached here because every command needs them.

@@ -46,14 +46,14 @@ TEST(sessions, the_older_half_of_the_stored_responses_is_dropped_at_the_size_lim
   const std::string large(limits::kSessionBytesMax / 4, 'x');
   SlotAnswerCache answers;
   for (uint32_t slot = 0; slot < 5; ++slot) {
-    answers.keep(kSession, {slot, 1}, large);
+    answers.put(kSession, {slot, 1}, large);
   }
   std::string found;
   EXPECT_FALSE(answers.find(kSession, {2, 1}, found));
   EXPECT_TRUE(answers.find(kSession, {3, 1}, found));
   EXPECT_FALSE(answers.find(kSession, {4, 2}, found));
   EXPECT_EQ(answers.bytes(), 2 * large.size());
-  answers.forget(kSession);
+  answers.erase(kSession);
   EXPECT_EQ(answers.bytes(), 0u);
 }
 
@@ -133,16 +133,18 @@ TEST(idempotency, no_key_or_session_is_evicted_within_the_retry_window) {
 
 TEST(idempotency, the_request_age_in_a_retried_idempotency_key_never_decreases) {
   const IdempotencyKey key = IdempotencyKey::of("0");
-  const IdempotencyKey marked = repeated(key, Duration::seconds(20));
-  EXPECT_EQ(repeated(marked, Duration::seconds(1)), marked);
-  EXPECT_EQ(repeated(marked, Duration::seconds(30)), repeated(key, Duration::seconds(30)));
+  const IdempotencyKey marked = key_for_retry(key, Duration::seconds(20));
+  EXPECT_EQ(key_for_retry(marked, Duration::seconds(1)), marked);
+  EXPECT_EQ(key_for_retry(marked, Duration::seconds(30)),
+            key_for_retry(key, Duration::seconds(30)));
 }
 
 TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
   Group group;
   const auto retry = [&group](std::string_view key, Duration since) {
-    return group.apply(
-        {.service = ServiceId::kKv, .key = repeated(IdempotencyKey::of(key), since), .body = "w"});
+    return group.apply({.service = ServiceId::kKv,
+                        .key = key_for_retry(IdempotencyKey::of(key), since),
+                        .body = "w"});
   };
   fill_with_keys(group);
   EXPECT_EQ(retry("0", Duration::seconds(1)), "1:w") << "it is the same key";
@@ -157,7 +159,7 @@ TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
   ASSERT_TRUE(restore(other.machine, image_of(group.machine, 100'000), prng).ok());
   other.now = group.now;
   EXPECT_TRUE(contains(other.apply({.service = ServiceId::kKv,
-                                    .key = repeated(IdempotencyKey::of("0"), since),
+                                    .key = key_for_retry(IdempotencyKey::of("0"), since),
                                     .body = "w"}),
                        "unknown_outcome"));
   group.now = group.now + Duration::millis(limits::kKeyedAnswerMillis);

@@ -28,10 +28,10 @@ uint16_t Slab::class_of(size_t bytes) {
   if (bytes > kSmallBytesMax) {
     return kLargeClass;
   }
-  const auto doubling = static_cast<size_t>(std::bit_width(bytes - 1)) - kFineWidth;
-  const size_t floor = kFineBytesMax << doubling;
+  const auto exponent = static_cast<size_t>(std::bit_width(bytes - 1)) - kFineWidth;
+  const size_t floor = kFineBytesMax << exponent;
   const size_t step = floor / kStepsPerDoubling;
-  return static_cast<uint16_t>(kFineClasses + doubling * kStepsPerDoubling +
+  return static_cast<uint16_t>(kFineClasses + exponent * kStepsPerDoubling +
                                (bytes - floor + step - 1) / step);
 }
 
@@ -42,9 +42,9 @@ size_t Slab::bytes_of(uint16_t size_class) {
   if (size_class <= kFineClasses) {
     return size_class * kUnit;
   }
-  const size_t beyond = size_class - kFineClasses - 1;
-  const size_t floor = kFineBytesMax << (beyond / kStepsPerDoubling);
-  return floor + floor / kStepsPerDoubling * (beyond % kStepsPerDoubling + 1);
+  const size_t coarse_index = size_class - kFineClasses - 1;
+  const size_t floor = kFineBytesMax << (coarse_index / kStepsPerDoubling);
+  return floor + floor / kStepsPerDoubling * (coarse_index % kStepsPerDoubling + 1);
 }
 
 size_t Slab::capacity(size_t bytes) {
@@ -74,19 +74,19 @@ Slab::LargeBlock Slab::large_at(const char* slot) {
 }
 
 bool Slab::is_full(const Chunk& chunk) {
-  return chunk.free_head == kNoBlock && (chunk.fresh + 1u) * chunk.block_bytes > chunk.bytes;
+  return chunk.free_head == kNoBlock && (chunk.first_unused + 1u) * chunk.block_bytes > chunk.bytes;
 }
 
 Slab::Ref Slab::allocate(size_t bytes) {
   ASSERT(bytes > 0);
   const uint16_t size_class = class_of(bytes);
-  const uint32_t number = chunk_with_room(size_class);
+  const uint32_t number = partial_chunk(size_class);
   Chunk& chunk = chunks_[number];
   uint16_t block = chunk.free_head;
   if (block != kNoBlock) {
     std::memcpy(&chunk.free_head, chunk.at(block), sizeof(chunk.free_head));
   } else {
-    block = chunk.fresh++;
+    block = chunk.first_unused++;
   }
   ++chunk.live;
   live_bytes_ += chunk.block_bytes;
@@ -132,17 +132,17 @@ void Slab::free(Ref ref, size_t bytes) {
   }
 }
 
-uint32_t Slab::chunk_with_room(uint16_t size_class) {
-  if (with_room_.empty()) {
-    with_room_.resize(kClasses);
+uint32_t Slab::partial_chunk(uint16_t size_class) {
+  if (partial_chunks_.empty()) {
+    partial_chunks_.resize(kClasses);
   }
-  if (with_room_[size_class] != 0) {
-    return with_room_[size_class] - 1;
+  if (partial_chunks_[size_class] != 0) {
+    return partial_chunks_[size_class] - 1;
   }
   uint32_t number = static_cast<uint32_t>(chunks_.size());
-  if (!free_numbers_.empty()) {
-    number = free_numbers_.back();
-    free_numbers_.pop_back();
+  if (!free_chunk_numbers_.empty()) {
+    number = free_chunk_numbers_.back();
+    free_chunk_numbers_.pop_back();
   } else {
     ASSERT(number < kChunksMax, "the slab allocator has run out of chunk numbers");
     chunks_.emplace_back();
@@ -162,7 +162,7 @@ uint32_t Slab::chunk_with_room(uint16_t size_class) {
 
 void Slab::link(uint32_t number) {
   Chunk& chunk = chunks_[number];
-  uint32_t& first = with_room_[chunk.size_class];
+  uint32_t& first = partial_chunks_[chunk.size_class];
   chunk.previous = kNoChunk;
   chunk.next = first == 0 ? kNoChunk : first - 1;
   if (chunk.next != kNoChunk) {
@@ -176,8 +176,8 @@ void Slab::unlink(uint32_t number) {
   if (chunk.previous != kNoChunk) {
     chunks_[chunk.previous].next = chunk.next;
   } else {
-    ASSERT(with_room_[chunk.size_class] == number + 1);
-    with_room_[chunk.size_class] = chunk.next == kNoChunk ? 0 : chunk.next + 1;
+    ASSERT(partial_chunks_[chunk.size_class] == number + 1);
+    partial_chunks_[chunk.size_class] = chunk.next == kNoChunk ? 0 : chunk.next + 1;
   }
   if (chunk.next != kNoChunk) {
     chunks_[chunk.next].previous = chunk.previous;
@@ -191,17 +191,17 @@ void Slab::release(uint32_t number) {
   ::operator delete(chunks_[number].base);
   chunk_bytes_ -= chunks_[number].bytes;
   chunks_[number] = Chunk{};
-  free_numbers_.push_back(number);
+  free_chunk_numbers_.push_back(number);
 }
 
 std::vector<uint16_t> Slab::live_blocks(const Chunk& chunk) {
-  std::vector<bool> is_free(chunk.fresh, false);
+  std::vector<bool> is_free(chunk.first_unused, false);
   for (uint16_t block = chunk.free_head; block != kNoBlock;) {
     is_free[block] = true;
     std::memcpy(&block, chunk.at(block), sizeof(block));
   }
   std::vector<uint16_t> blocks;
-  for (size_t block = 0; block < chunk.fresh; ++block) {
+  for (size_t block = 0; block < chunk.first_unused; ++block) {
     if (!is_free[block]) {
       blocks.push_back(static_cast<uint16_t>(block));
     }
@@ -229,8 +229,8 @@ void Slab::compact(const OnMoved& on_moved) {
     const Chunk& chunk = chunks_[next_to_compact_];
     if (chunk.base != nullptr && chunk.size_class != kLargeClass &&
         size_t{chunk.live} * chunk.block_bytes <= chunk.bytes / 4 * 3) {
-      const size_t steps_each = 1 + size_t{chunk.block_bytes} / 1024;
-      moved += steps_each * evacuate(next_to_compact_, on_moved);
+      const size_t steps_per_block = 1 + size_t{chunk.block_bytes} / 1024;
+      moved += steps_per_block * evacuate(next_to_compact_, on_moved);
     }
   }
   if (next_to_compact_ == chunks_.size()) {
@@ -246,7 +246,7 @@ size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   unlink(number);
   std::vector<Ref> moved;
   for (const uint16_t block : live_blocks(chunks_[number])) {
-    if (with_room_[size_class] == 0) {
+    if (partial_chunks_[size_class] == 0) {
       break;
     }
     const Ref from = moved.emplace_back(number << kBlockBits | block);
@@ -274,8 +274,8 @@ void Slab::clear() {
     ::operator delete(chunk.base);
   }
   chunks_.clear();
-  free_numbers_.clear();
-  with_room_ = {};
+  free_chunk_numbers_.clear();
+  partial_chunks_ = {};
   large_bytes_ = 0;
   chunk_bytes_ = 0;
   live_bytes_ = 0;
@@ -285,7 +285,7 @@ void Slab::clear() {
 
 size_t Slab::memory_bytes() const {
   return chunk_bytes_ + large_bytes_ + chunks_.capacity() * sizeof(Chunk) +
-         (free_numbers_.capacity() + with_room_.capacity()) * sizeof(uint32_t);
+         (free_chunk_numbers_.capacity() + partial_chunks_.capacity()) * sizeof(uint32_t);
 }
 
 void Slab::check_invariants() const {
@@ -300,10 +300,10 @@ void Slab::check_invariants() const {
     live_bytes += size_t{chunk.live} * chunk.block_bytes;
     size_t freed = 0;
     for (uint16_t block = chunk.free_head; block != kNoBlock; ++freed) {
-      ASSERT(block < chunk.fresh);
+      ASSERT(block < chunk.first_unused);
       std::memcpy(&block, chunk.at(block), sizeof(block));
     }
-    ASSERT(chunk.live + freed == chunk.fresh,
+    ASSERT(chunk.live + freed == chunk.first_unused,
            "each allocated block must be live or on the free list");
   }
   ASSERT(chunk_bytes == chunk_bytes_ && live_bytes == live_bytes_);

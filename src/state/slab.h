@@ -31,7 +31,7 @@
 namespace quorate::state {
 
 // Prefetches memory that will be used soon.
-inline void fetch_ahead(const void* at) {
+inline void prefetch_address(const void* at) {
   __builtin_prefetch(at);
   // GCC assumes that a function with nothing but prefetches has no effect, and drops calls to it.
   // This statement counts as an effect.
@@ -41,22 +41,22 @@ inline void fetch_ahead(const void* at) {
 inline constexpr size_t kLineBytes = 64;
 
 // Prefetches all cache lines of the range.
-inline void fetch_ahead(const void* begin, size_t bytes) {
+inline void prefetch_address(const void* begin, size_t bytes) {
   const auto* const at = static_cast<const char*>(begin);
   for (size_t skip = 0; skip < bytes; skip += kLineBytes) {
-    fetch_ahead(at + skip);
+    prefetch_address(at + skip);
   }
 }
 
 // Prefetches all cache lines of an object. The loop is unrolled, because this is on a hot path.
 template <class T>
-void fetch_whole(const T& object) {
+void prefetch_object(const T& object) {
   const auto* const at = reinterpret_cast<const char*>(&object);
 #pragma GCC unroll 64
   for (size_t skip = 0; skip < sizeof(T); skip += kLineBytes) {
     __builtin_prefetch(at + skip);
   }
-  fetch_ahead(at);
+  prefetch_address(at);
 }
 
 class Slab {
@@ -103,22 +103,22 @@ class Slab {
   // Prefetches the first three cache lines of a block, which cover most small blocks completely.
   void prefetch(Ref ref) const {
     const char* const at = chunks_[ref >> kBlockBits].at(ref & kBlockMask);
-    fetch_ahead(at);
-    fetch_ahead(at + 64);
-    fetch_ahead(at + 128);
+    prefetch_address(at);
+    prefetch_address(at + 64);
+    prefetch_address(at + 128);
   }
 
   // These prefetch the memory that allocate() will probably use next, assuming that all blocks have
-  // about the same size. prefetch_room() fetches the descriptor of the newest chunk. Called a
+  // about the same size. prefetch_next_chunk() fetches the descriptor of the newest chunk. Called a
   // little later, prefetch_block() fetches that chunk's first unused block.
-  void prefetch_room() const {
+  void prefetch_next_chunk() const {
     if (!chunks_.empty()) {
-      fetch_ahead(&chunks_.back());
+      prefetch_address(&chunks_.back());
     }
   }
   void prefetch_block() const {
     if (!chunks_.empty() && chunks_.back().base != nullptr) {
-      fetch_ahead(chunks_.back().at(chunks_.back().fresh), kUsualBytes);
+      prefetch_address(chunks_.back().at(chunks_.back().first_unused), kUsualBytes);
     }
   }
 
@@ -152,7 +152,7 @@ class Slab {
     uint16_t size_class = 0;
     uint16_t block_bytes = 0;
     uint16_t free_head = kNoBlock;  // chain of freed blocks
-    uint16_t fresh = 0;             // the first block that was never used
+    uint16_t first_unused = 0;      // the first block that was never used
     uint16_t live = 0;              // blocks in use
     uint32_t previous = kNoChunk;   // chunks of the class that have room, doubly linked
     uint32_t next = kNoChunk;
@@ -170,7 +170,7 @@ class Slab {
   static size_t bytes_of(uint16_t size_class);
   static LargeBlock large_at(const char* slot);
 
-  uint32_t chunk_with_room(uint16_t size_class);
+  uint32_t partial_chunk(uint16_t size_class);
   void link(uint32_t number);
   void unlink(uint32_t number);
   void release(uint32_t number);
@@ -186,11 +186,11 @@ class Slab {
   [[nodiscard]] static bool is_full(const Chunk& chunk);
 
   std::vector<Chunk> chunks_;
-  std::vector<uint32_t> free_numbers_;
+  std::vector<uint32_t> free_chunk_numbers_;
   // For each size class, 1 + the number of the first chunk with free space, or 0 if there is none.
   // The vector is only filled at the first allocation, because a node may have tens of thousands of
   // tables that stay empty.
-  std::vector<uint32_t> with_room_;
+  std::vector<uint32_t> partial_chunks_;
   size_t large_bytes_ = 0;
   size_t chunk_bytes_ = 0;
   size_t live_bytes_ = 0;   // total size of the live blocks, not counting heap-allocated large ones
@@ -234,8 +234,8 @@ class SlabEntries {
     char* const at = slab_.at(ref);
     const EntrySizes sizes = sizes_at(at);
     const size_t now = kHeaderBytes + sizes.key + sizes.record;
-    const size_t then = kHeaderBytes + sizes.key + record.size();
-    if (now != then && Slab::capacity(now) != Slab::capacity(then)) {
+    const size_t new_bytes = kHeaderBytes + sizes.key + record.size();
+    if (now != new_bytes && Slab::capacity(now) != Slab::capacity(new_bytes)) {
       return false;
     }
     fill(at, sizes.key, record);
@@ -283,7 +283,7 @@ class SlabEntries {
     return {at + kHeaderBytes + sizes.key, sizes.record};
   }
   void prefetch(Ref ref) const { slab_.prefetch(ref); }
-  void prefetch_room() const { slab_.prefetch_room(); }
+  void prefetch_next_chunk() const { slab_.prefetch_next_chunk(); }
   void prefetch_block() const { slab_.prefetch_block(); }
   [[nodiscard]] size_t memory_bytes() const { return slab_.memory_bytes(); }
   [[nodiscard]] size_t unused_bytes() const { return slab_.unused_bytes(); }

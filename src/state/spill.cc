@@ -38,7 +38,7 @@ void free_bytes(std::string& bytes) { std::string().swap(bytes); }
 
 }  // namespace
 
-SpillHandle SpillStore::place(std::string_view bytes, uint64_t& end) const {
+SpillHandle SpillStore::assign_address(std::string_view bytes, uint64_t& end) const {
   if (end % block_bytes_ + bytes.size() > block_bytes_) {
     end = rounded_up(end, block_bytes_);
   }
@@ -50,13 +50,13 @@ SpillHandle SpillStore::place(std::string_view bytes, uint64_t& end) const {
   return item;
 }
 
-bool SpillStore::is_place(const SpillHandle& item, uint64_t end) const {
+bool SpillStore::is_valid_address(const SpillHandle& item, uint64_t end) const {
   const uint64_t offset = offset_of(item);
   const bool is_in_block = offset == 0 || offset + item.bytes <= block_bytes_;
   return !item.none() && is_in_block && item.address <= end && item.bytes <= end - item.address;
 }
 
-void SpillStore::use(SpillDisk& disk) {
+void SpillStore::attach_disk(SpillDisk& disk) {
   ASSERT(blocks_.empty());
   area_ = disk.open_area();
   budget_ = &disk.budget();
@@ -72,28 +72,28 @@ void SpillStore::charge(size_t before, size_t after) {
 void SpillStore::charge_file(uint64_t before, uint64_t after) {
   file_bytes_ += after - before;
   if (budget_ != nullptr) {
-    budget_->in_files += after - before;
+    budget_->file_bytes += after - before;
   }
 }
 
 // ---- changes ------------------------------------------------------------------------------------
 
-void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTiming when) {
+void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTiming timing) {
   ASSERT(item.bytes == bytes.size() && !bytes.empty());
   const uint64_t number = number_of(item);
   Block& block = blocks_[number];
-  ASSERT(block.where == BlockLocation::kMemory || when == SpillTiming::kRestoring,
+  ASSERT(block.location == BlockLocation::kMemory || timing == SpillTiming::kRestoring,
          "only a restore may add to a block that is not in memory");
   // Items of a snapshot arrive in any order, so the item's block may already be in a file.
   const bool is_in_file =
-      block.where == BlockLocation::kFile && area_->write_now(item.address, bytes);
+      block.location == BlockLocation::kFile && area_->write_now(item.address, bytes);
   if (is_in_file) {
     if (window_number_ == number) {
       window_number_ = UINT64_MAX;
     }
     charge_file(0, item.bytes);
-  } else if (block.where == BlockLocation::kFile) {
-    recall(number, block);
+  } else if (block.location == BlockLocation::kFile) {
+    load_into_memory(number, block);
   }
   if (!is_in_file) {
     put_in_memory(block, offset_of(item), bytes);
@@ -101,11 +101,11 @@ void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTimin
   }
   ++block.items;
   ++block.items_max;
-  block.living += item.bytes;
+  block.live_bytes += item.bytes;
   block.end = std::max(block.end, offset_of(item) + item.bytes);
   (void)count_pages(block, item, 1);
   if (!is_in_file) {
-    make_room(number, when);
+    make_room(number, timing);
   }
 }
 
@@ -130,13 +130,13 @@ void SpillStore::put_in_memory(Block& block, uint64_t begin, std::string_view by
 
 void SpillStore::end_restore(uint64_t end) {
   const auto newest = blocks_.find(end / block_bytes_);
-  if (newest != blocks_.end() && newest->second.where == BlockLocation::kFile) {
-    recall(newest->first, newest->second);
+  if (newest != blocks_.end() && newest->second.location == BlockLocation::kFile) {
+    load_into_memory(newest->first, newest->second);
   }
 }
 
 // Reads a whole block back into memory.
-void SpillStore::recall(uint64_t number, Block& block) {
+void SpillStore::load_into_memory(uint64_t number, Block& block) {
   if (window_number_ == number) {
     window_number_ = UINT64_MAX;
   }
@@ -147,10 +147,10 @@ void SpillStore::recall(uint64_t number, Block& block) {
     area_->on_damage(address_of(number));
   }
   charge(0, heap_bytes(block.bytes));
-  block.where = BlockLocation::kMemory;
+  block.location = BlockLocation::kMemory;
   in_memory_.insert(number);
-  charge_file(block.living, 0);
-  (void)leave_file(number);  // the range may be written again, so do not discard it
+  charge_file(block.live_bytes, 0);
+  (void)remove_from_file(number);  // the range may be written again, so do not discard it
 }
 
 // Each page counts the items that overlap it, so that unused pages can be freed on disk. Adds
@@ -174,23 +174,23 @@ void SpillStore::remove(const SpillHandle& item) {
   ASSERT(found != blocks_.end());
   Block& block = found->second;
   --block.items;
-  block.living -= item.bytes;
+  block.live_bytes -= item.bytes;
   const bool has_unused_page = count_pages(block, item, -1);
-  if (block.where == BlockLocation::kFile) {
+  if (block.location == BlockLocation::kFile) {
     charge_file(item.bytes, 0);
   }
-  const uint32_t sparse = block.items_max / kSparse;
-  const bool is_emptier =
-      block.items == 0 || block.items == sparse || (block.items < sparse && has_unused_page);
-  if (is_emptier && is_held_) {
+  const uint32_t sparse_threshold = block.items_max / kSparse;
+  const bool is_emptier = block.items == 0 || block.items == sparse_threshold ||
+                          (block.items < sparse_threshold && has_unused_page);
+  if (is_emptier && is_pinned_) {
     removed_.push_back(item);
   } else if (is_emptier) {
     remove_now(item);
   }
 }
 
-void SpillStore::release() {
-  is_held_ = false;
+void SpillStore::unpin() {
+  is_pinned_ = false;
   for (const SpillHandle& item : std::exchange(removed_, {})) {
     remove_now(item);
   }
@@ -203,17 +203,17 @@ void SpillStore::remove_now(const SpillHandle& item) {
   if (found == blocks_.end()) {
     return;  // the block was already dropped
   }
-  if (found->second.items == 0 && found->second.where != BlockLocation::kWriting) {
+  if (found->second.items == 0 && found->second.location != BlockLocation::kWriting) {
     drop(found);
-  } else if (found->second.where == BlockLocation::kFile) {
+  } else if (found->second.location == BlockLocation::kFile) {
     discard_unused(found->first, found->second);
   }
 }
 
 void SpillStore::drop(Blocks::iterator found) {
   const auto& [number, block] = *found;
-  if (block.where == BlockLocation::kFile) {
-    if (!leave_file(number)) {
+  if (block.location == BlockLocation::kFile) {
+    if (!remove_from_file(number)) {
       area_->discard(address_of(number), rounded_up(block.end, SpillArea::kPageBytes));
     }
     if (window_number_ == number) {
@@ -227,7 +227,7 @@ void SpillStore::drop(Blocks::iterator found) {
 }
 
 // Removes a block from its file. Returns true if the file became empty and was deleted.
-bool SpillStore::leave_file(uint64_t number) {
+bool SpillStore::remove_from_file(uint64_t number) {
   const auto file = files_.find(file_of(number));
   if (--file->second != 0) {
     return false;
@@ -252,10 +252,10 @@ void SpillStore::discard_unused(uint64_t number, const Block& block) {
 }
 
 void SpillStore::clear() {
-  ASSERT(!is_held_, "cannot clear spilled data while a snapshot is in progress");
+  ASSERT(!is_pinned_, "cannot clear spilled data while a snapshot is in progress");
   for (const auto& [number, block] : blocks_) {
-    if (block.where == BlockLocation::kWriting) {
-      budget_->writing -= block.bytes.size();
+    if (block.location == BlockLocation::kWriting) {
+      budget_->writing_bytes -= block.bytes.size();
     }
   }
   charge(memory_bytes_, 0);
@@ -268,7 +268,7 @@ void SpillStore::clear() {
   charge_file(file_bytes_, 0);
   window_number_ = UINT64_MAX;
   free_bytes(window_);
-  read_.clear();
+  read_buffers_.clear();
 }
 
 // ---- into files ---------------------------------------------------------------------------------
@@ -276,55 +276,55 @@ void SpillStore::clear() {
 // Writes blocks to files until the memory budget is met, oldest first. The block `newest` stays in
 // memory, because items are still being added to it. The blocks of a busy queue are consumed before
 // they become the oldest, so mostly cold data goes to disk.
-void SpillStore::make_room(uint64_t newest, SpillTiming when) {
-  while (budget_ != nullptr && budget_->bytes - budget_->writing > budget_->bytes_max &&
+void SpillStore::make_room(uint64_t newest, SpillTiming timing) {
+  while (budget_ != nullptr && budget_->bytes - budget_->writing_bytes > budget_->bytes_max &&
          budget_->bytes >= retry_at_ && !in_memory_.empty()) {
     auto oldest = in_memory_.begin();
     if (*oldest == newest && ++oldest == in_memory_.end()) {
       return;
     }
-    write(*oldest, blocks_.at(*oldest), when);
+    write(*oldest, blocks_.at(*oldest), timing);
   }
 }
 
-void SpillStore::write(uint64_t number, Block& block, SpillTiming when) {
+void SpillStore::write(uint64_t number, Block& block, SpillTiming timing) {
   const size_t before = heap_bytes(block.bytes);
   block.bytes.insert(0, std::exchange(block.begin, 0), '\0');
   block.bytes.resize(rounded_up(block.bytes.size(), SpillArea::kPageBytes));
   charge(before, heap_bytes(block.bytes));
   in_memory_.erase(number);
-  block.where = BlockLocation::kWriting;
+  block.location = BlockLocation::kWriting;
   ++files_[file_of(number)];  // keeps the file alive during the write
-  budget_->writing += block.bytes.size();
-  if (when == SpillTiming::kRestoring || budget_->writing > kWritingBytesMax) {
-    return written(number, area_->write_now(address_of(number), block.bytes));
+  budget_->writing_bytes += block.bytes.size();
+  if (timing == SpillTiming::kRestoring || budget_->writing_bytes > kWritingBytesMax) {
+    return on_written(number, area_->write_now(address_of(number), block.bytes));
   }
   area_->write(address_of(number), block.bytes,
-               [this, number](bool is_written) { written(number, is_written); });
+               [this, number](bool is_written) { on_written(number, is_written); });
 }
 
-void SpillStore::written(uint64_t number, bool is_written) {
+void SpillStore::on_written(uint64_t number, bool is_written) {
   const auto found = blocks_.find(number);
-  ASSERT(found != blocks_.end() && found->second.where == BlockLocation::kWriting);
+  ASSERT(found != blocks_.end() && found->second.location == BlockLocation::kWriting);
   Block& block = found->second;
-  budget_->writing -= block.bytes.size();
+  budget_->writing_bytes -= block.bytes.size();
   if (!is_written) {
     retry_at_ = budget_->bytes + kRetryBytes;
-    block.where = BlockLocation::kMemory;
+    block.location = BlockLocation::kMemory;
     in_memory_.insert(number);
-    (void)leave_file(number);
+    (void)remove_from_file(number);
   } else {
     retry_at_ = 0;
     charge(heap_bytes(block.bytes), 0);
     free_bytes(block.bytes);
-    block.where = BlockLocation::kFile;
-    charge_file(0, block.living);
+    block.location = BlockLocation::kFile;
+    charge_file(0, block.live_bytes);
   }
-  if (block.items == 0 && !is_held_) {
+  if (block.items == 0 && !is_pinned_) {
     drop(found);
   } else if (block.items == 0) {
-    // An empty block cannot be dropped while a snapshot is in progress, so release() must drop it
-    // when the snapshot ends. release() visits only the blocks that have an item in removed_. A
+    // An empty block cannot be dropped while a snapshot is in progress, so unpin() must drop it
+    // when the snapshot ends. unpin() visits only the blocks that have an item in removed_. A
     // block that became empty before the snapshot began has no such item, so add a dummy item.
     removed_.push_back({.address = address_of(number), .bytes = 1});
   }
@@ -336,10 +336,10 @@ std::string_view SpillStore::read(const SpillHandle& item) const {
   constexpr uint64_t kReadSteps = 16;
   steps_ += kReadSteps + Table::steps_for(item.bytes);
   const Block& block = blocks_.at(number_of(item));
-  if (block.where != BlockLocation::kFile) {
+  if (block.location != BlockLocation::kFile) {
     return std::string_view(block.bytes).substr(offset_of(item) - block.begin, item.bytes);
   }
-  std::string& bytes = read_.emplace_back();
+  std::string& bytes = read_buffers_.emplace_back();
   if (!append(item, bytes)) {
     return {};
   }
@@ -350,18 +350,18 @@ bool SpillStore::append(const SpillHandle& item, std::string& out) const {
   const uint64_t number = number_of(item);
   const Block& block = blocks_.at(number);
   const size_t before = out.size();
-  if (block.where != BlockLocation::kFile) {
+  if (block.location != BlockLocation::kFile) {
     out.append(block.bytes, offset_of(item) - block.begin, item.bytes);
     return true;
   }
   const bool is_read = read_from_file(number, block, item, out);
   out.resize(before + item.bytes);
-  const bool is_good = is_read && crc32c(std::string_view(out).substr(before)) == item.checksum;
-  if (!is_good) {
+  const bool is_valid = is_read && crc32c(std::string_view(out).substr(before)) == item.checksum;
+  if (!is_valid) {
     is_damaged_ = true;
     area_->on_damage(item.address);
   }
-  return is_good;
+  return is_valid;
 }
 
 bool SpillStore::read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
@@ -393,16 +393,16 @@ void SpillStore::check_invariants() const {
   size_t in_memory = 0;
   std::map<uint64_t, uint32_t> files;
   for (const auto& [number, block] : blocks_) {
-    ASSERT(block.items > 0 || block.where == BlockLocation::kWriting || is_held_);
-    ASSERT((block.where == BlockLocation::kFile) == block.bytes.empty());
+    ASSERT(block.items > 0 || block.location == BlockLocation::kWriting || is_pinned_);
+    ASSERT((block.location == BlockLocation::kFile) == block.bytes.empty());
     memory += heap_bytes(block.bytes);
-    if (block.where == BlockLocation::kFile) {
-      file += block.living;
+    if (block.location == BlockLocation::kFile) {
+      file += block.live_bytes;
     }
-    if (block.where == BlockLocation::kMemory) {
+    if (block.location == BlockLocation::kMemory) {
       ++in_memory;
     }
-    if (block.where != BlockLocation::kMemory) {
+    if (block.location != BlockLocation::kMemory) {
       ++files[file_of(number)];
     }
   }

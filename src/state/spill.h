@@ -8,12 +8,12 @@
 //
 //   addresses   | block of 128 KiB | block | large item, alone in blocks of its own | block | ...
 //
-// Addresses are part of the state and the same on every replica: place() assigns them in order.
-// Each node decides itself which blocks are in memory.
+// Addresses are part of the state and the same on every replica: assign_address() assigns them in
+// order. Each node decides itself which blocks are in memory.
 //
 //   1. An item never spans blocks. An item larger than a block gets an oversized block to itself.
 //   2. A block is in memory until it is completely in a file.
-//   3. Between hold() and release(), removed items stay readable, because a snapshot may need them.
+//   3. Between pin() and unpin(), removed items stay readable, because a snapshot may need them.
 #pragma once
 
 #include <array>
@@ -53,21 +53,21 @@ class SpillStore {
 
   // Enables spilling to `disk`. Without this call everything stays in memory. REQUIRES: the spill
   // is empty, and `disk` outlives it.
-  void use(SpillDisk& disk);
+  void attach_disk(SpillDisk& disk);
 
   // Assigns the address of the next item. `end` is the end of the previous item, and is advanced.
   // REQUIRES: !bytes.empty().
-  [[nodiscard]] SpillHandle place(std::string_view bytes, uint64_t& end) const;
+  [[nodiscard]] SpillHandle assign_address(std::string_view bytes, uint64_t& end) const;
 
   // Validates an item's address and size after they were read from a snapshot. Returns true if
-  // place() could have produced them, and the item ends at or before `end`.
-  [[nodiscard]] bool is_place(const SpillHandle& item, uint64_t end) const;
+  // assign_address() could have produced them, and the item ends at or before `end`.
+  [[nodiscard]] bool is_valid_address(const SpillHandle& item, uint64_t end) const;
 
-  // put() stores an item at the address that place() has assigned, which must be unused. Pass
-  // kRestoring while a snapshot is restored: items then arrive in any order, and file writes are
-  // synchronous because the event loop does not run.
+  // put() stores an item at the address that assign_address() has assigned, which must be unused.
+  // Pass kRestoring while a snapshot is restored: items then arrive in any order, and file writes
+  // are synchronous because the event loop does not run.
   enum class SpillTiming : uint8_t { kNow, kRestoring };
-  void put(const SpillHandle& item, std::string_view bytes, SpillTiming when = SpillTiming::kNow);
+  void put(const SpillHandle& item, std::string_view bytes, SpillTiming timing = SpillTiming::kNow);
   // Must be called after the last put() of a restore. `end` is the address of the next item. If the
   // block at that address is in a file, this function reads it back into memory so that items can
   // be added. They cannot be added in the file: unused file ranges are freed by punching holes, and
@@ -88,12 +88,12 @@ class SpillStore {
   // an item was in memory or on disk, because that differs between replicas.
   [[nodiscard]] uint64_t steps() const { return steps_; }
   // Frees the copies that read() has made.
-  void end_reads() const { read_.clear(); }
+  void end_reads() const { read_buffers_.clear(); }
 
-  // Keeps removed items readable until release(), because a snapshot in progress may still need
+  // Keeps removed items readable until unpin(), because a snapshot in progress may still need
   // them. clear() must not be called in between.
-  void hold() { is_held_ = true; }
-  void release();
+  void pin() { is_pinned_ = true; }
+  void unpin();
 
   [[nodiscard]] size_t memory_bytes() const;
   // The size of the data that is on disk and not in memory.
@@ -109,21 +109,21 @@ class SpillStore {
     uint64_t end = 0;        // end of the last item, including removed ones
     uint32_t items = 0;
     uint32_t items_max = 0;
-    uint64_t living = 0;  // total size of the live items
-    BlockLocation where = BlockLocation::kMemory;
+    uint64_t live_bytes = 0;  // total size of the live items
+    BlockLocation location = BlockLocation::kMemory;
     std::array<uint16_t, kPages> pages = {};  // live items per page; unused for a large item
   };
   using Blocks = std::map<uint64_t, Block>;
 
   void put_in_memory(Block& block, uint64_t begin, std::string_view bytes);
-  void recall(uint64_t number, Block& block);
+  void load_into_memory(uint64_t number, Block& block);
   bool count_pages(Block& block, const SpillHandle& item, int change) const;
   void remove_now(const SpillHandle& item);
   void drop(Blocks::iterator block);
-  bool leave_file(uint64_t number);
-  void make_room(uint64_t newest, SpillTiming when);
-  void write(uint64_t number, Block& block, SpillTiming when);
-  void written(uint64_t number, bool is_written);
+  bool remove_from_file(uint64_t number);
+  void make_room(uint64_t newest, SpillTiming timing);
+  void write(uint64_t number, Block& block, SpillTiming timing);
+  void on_written(uint64_t number, bool is_written);
   void discard_unused(uint64_t number, const Block& block);
   [[nodiscard]] bool read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
                                     std::string& out) const;
@@ -154,15 +154,15 @@ class SpillStore {
   // After a failed file write, spilling pauses until the memory in use (SpillBudget::bytes) has
   // grown to this many bytes.
   uint64_t retry_at_ = 0;
-  bool is_held_ = false;
-  std::vector<SpillHandle> removed_;  // removals deferred until release()
+  bool is_pinned_ = false;
+  std::vector<SpillHandle> removed_;  // removals deferred until unpin()
   // A cached copy of the block that was last read from a file. Items are mostly read in order, so
   // the next one is usually in the same block.
   mutable uint64_t window_number_ = UINT64_MAX;
   mutable std::string window_;
   mutable bool is_damaged_ = false;
   mutable uint64_t steps_ = 0;
-  mutable std::deque<std::string> read_;  // backs the views returned by read()
+  mutable std::deque<std::string> read_buffers_;  // backs the views returned by read()
 };
 
 }  // namespace quorate::state

@@ -22,9 +22,9 @@ namespace quorate::state {
 // such data is moved to files.
 struct SpillBudget {
   uint64_t bytes_max = 0;
-  uint64_t bytes = 0;    // in memory
-  uint64_t writing = 0;  // the part of `bytes` that is being written to files
-  uint64_t in_files = 0;
+  uint64_t bytes = 0;          // in memory
+  uint64_t writing_bytes = 0;  // the part of `bytes` that is being written to files
+  uint64_t file_bytes = 0;
 };
 
 // The files that hold the data of one SpillStore (spill.h), addressed as a single range of bytes.

@@ -26,11 +26,11 @@ std::string text_of(uint64_t number, size_t size) {
 // Adds items, and keeps their expected contents.
 struct Filled {
   explicit Filled(SpillStore& to) : spill(to) {}
-  SpillHandle put(size_t size, SpillStore::SpillTiming when = SpillStore::SpillTiming::kNow) {
+  SpillHandle put(size_t size, SpillStore::SpillTiming timing = SpillStore::SpillTiming::kNow) {
     const std::string text = text_of(items.size(), size);
-    const SpillHandle item = spill.place(text, end);
-    EXPECT_TRUE(spill.is_place(item, end));
-    spill.put(item, text, when);
+    const SpillHandle item = spill.assign_address(text, end);
+    EXPECT_TRUE(spill.is_valid_address(item, end));
+    spill.put(item, text, timing);
     items.emplace_back(item, text);
     return item;
   }
@@ -65,7 +65,7 @@ TEST(spill, memory_stays_within_its_bound_and_all_items_can_be_read) {
   constexpr uint64_t kMemory = 512 * 1024;
   StringDisk disk(kMemory);
   SpillStore spill;
-  spill.use(disk);
+  spill.attach_disk(disk);
   Filled filled(spill);
   for (int item = 0; item < 4'000; ++item) {
     (void)filled.put(item % 500 == 0 ? 3 * SpillStore::kBlockBytes + 7 : 1'000);
@@ -85,7 +85,7 @@ TEST(spill, memory_stays_within_its_bound_and_all_items_can_be_read) {
 TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_stay) {
   StringDisk disk(0);
   SpillStore spill;
-  spill.use(disk);
+  spill.attach_disk(disk);
   Filled filled(spill);
   for (int item = 0; item < 5'000; ++item) {
     (void)filled.put(1'000);
@@ -108,18 +108,18 @@ TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_st
 TEST(spill, a_snapshot_can_read_items_that_are_removed_meanwhile) {
   StringDisk disk(0);
   SpillStore spill;
-  spill.use(disk);
+  spill.attach_disk(disk);
   Filled filled(spill);
   for (int item = 0; item < 500; ++item) {
     (void)filled.put(1'000);
     disk.work();
   }
-  spill.hold();
+  spill.pin();
   for (const auto& [item, text] : filled.items) {
     spill.remove(item);
   }
   filled.check();
-  spill.release();
+  spill.unpin();
   EXPECT_EQ(disk.bytes(), 0u);
   spill.check_invariants();
 }
@@ -127,14 +127,14 @@ TEST(spill, a_snapshot_can_read_items_that_are_removed_meanwhile) {
 TEST(spill, a_block_that_is_emptied_during_its_write_is_freed_after_the_snapshot) {
   StringDisk disk(0);
   SpillStore spill;
-  spill.use(disk);
+  spill.attach_disk(disk);
   Filled filled(spill);
   const SpillHandle first = filled.put(SpillStore::kBlockBytes - 100);
   const SpillHandle second = filled.put(1'000);  // the first item's block is being written
   spill.remove(first);
-  spill.hold();
+  spill.pin();
   disk.work();
-  spill.release();
+  spill.unpin();
   spill.check_invariants();
   spill.remove(second);
   EXPECT_EQ(disk.bytes(), 0u);
@@ -143,7 +143,7 @@ TEST(spill, a_block_that_is_emptied_during_its_write_is_freed_after_the_snapshot
 TEST(spill, a_write_to_a_full_disk_loses_nothing_and_is_retried) {
   StringDisk disk(0);
   SpillStore spill;
-  spill.use(disk);
+  spill.attach_disk(disk);
   Filled filled(spill);
   for (int item = 0; item < 10'000; ++item) {
     disk.is_full = item > 2'000 && item < 6'000;
@@ -165,7 +165,7 @@ TEST(spill, items_can_be_restored_in_any_order) {
     (void)filled.put(100 + static_cast<size_t>(item) % 900);
   }
   SpillStore second;
-  second.use(disk);
+  second.attach_disk(disk);
   for (const size_t rest : {2, 0, 1}) {
     for (size_t item = rest; item < filled.items.size(); item += 3) {
       second.put(filled.items[item].first, filled.items[item].second,
@@ -193,7 +193,7 @@ TEST(spill, items_added_after_a_restore_are_readable_although_the_newest_block_w
     (void)filled.put(1'000);
   }
   SpillStore second;
-  second.use(disk);
+  second.attach_disk(disk);
   for (size_t item = filled.items.size(); item-- > 0;) {  // the newest block is written first
     second.put(filled.items[item].first, filled.items[item].second,
                SpillStore::SpillTiming::kRestoring);
@@ -215,7 +215,7 @@ TEST(spill, items_added_after_a_restore_are_readable_although_the_newest_block_w
 TEST(spill, damaged_bytes_are_detected_and_never_returned) {
   StringDisk disk(0);
   SpillStore spill;
-  spill.use(disk);
+  spill.attach_disk(disk);
   Filled filled(spill);
   for (int item = 0; item < 300; ++item) {
     (void)filled.put(1'000);
@@ -232,7 +232,7 @@ TEST(spill, random_puts_and_removals_leave_the_expected_items) {
     Prng prng(testing::seed(seed));
     StringDisk disk(prng.below(3) * 200'000);
     SpillStore spill(seed % 2 == 0 ? SpillStore::kBlockBytes : 4 * SpillArea::kPageBytes);
-    spill.use(disk);
+    spill.attach_disk(disk);
     Filled filled(spill);
     for (int step = 0; step < 3'000; ++step) {
       if (prng.bernoulli(1, 2) && !filled.items.empty()) {

@@ -48,7 +48,7 @@ class Table::TableSnapshotSource final : public SnapshotSource {
  public:
   TableSnapshotSource(Table& table, std::string header)
       : table_(table), header_(std::move(header)) {}
-  ~TableSnapshotSource() override { table_.freeze_.reset(); }
+  ~TableSnapshotSource() override { table_.snapshot_.reset(); }
 
   bool next(size_t bytes_target, std::string& out) override {
     if (ended_) {
@@ -56,27 +56,27 @@ class Table::TableSnapshotSource final : public SnapshotSource {
     }
     out.append(std::exchange(header_, {}));
     const size_t end = out.size() + bytes_target;
-    SnapshotState& freeze = *table_.freeze_;
-    Cursor live = table_.at_or_after(freeze.cursor);
-    if (freeze.has_cursor && live.valid() && live.key() == freeze.cursor) {
+    SnapshotState& snapshot = *table_.snapshot_;
+    Cursor live = table_.at_or_after(snapshot.cursor);
+    if (snapshot.has_cursor && live.valid() && live.key() == snapshot.cursor) {
       live.next();
     }
-    Cursor aside = freeze.aside->first();
+    Cursor old_version = snapshot.old_versions->first();
     for (size_t steps = 0; steps < kStepsMax && out.size() < end; ++steps) {
       skip_new_keys(live);
-      if (!live.valid() && !aside.valid()) {
+      if (!live.valid() && !old_version.valid()) {
         finish(out);
         break;
       }
-      step(live, aside, out);
+      step(live, old_version, out);
     }
-    drop_written(freeze);
+    drop_written(snapshot);
     return !ended_;
   }
 
  private:
   void skip_new_keys(Cursor& live) const {
-    while (live.valid() && !table_.freeze_->may_contain(live.key())) {
+    while (live.valid() && !table_.snapshot_->may_contain(live.key())) {
       const auto next_byte = static_cast<char>(live.key().front() + 1);
       if (next_byte == 0) {
         live = Cursor();
@@ -87,23 +87,24 @@ class Table::TableSnapshotSource final : public SnapshotSource {
   }
 
   // Writes one key to the snapshot. If the key has changed since freeze(), its old state is read
-  // from `aside`.
-  void step(Cursor& live, Cursor& aside, std::string& out) {
-    SnapshotState& freeze = *table_.freeze_;
-    const bool from_aside = aside.valid() && (!live.valid() || aside.key() <= live.key());
-    const std::string_view key = from_aside ? aside.key() : live.key();
-    if (!from_aside) {
+  // from `old_version`.
+  void step(Cursor& live, Cursor& old_version, std::string& out) {
+    SnapshotState& snapshot = *table_.snapshot_;
+    const bool is_old_version =
+        old_version.valid() && (!live.valid() || old_version.key() <= live.key());
+    const std::string_view key = is_old_version ? old_version.key() : live.key();
+    if (!is_old_version) {
       write(key, live.record(), out);
-    } else if (aside.record().front() == kPresent) {
-      write(key, aside.record().substr(1), out);
+    } else if (old_version.record().front() == kPresent) {
+      write(key, old_version.record().substr(1), out);
     }
-    freeze.cursor.assign(key);
-    freeze.has_cursor = true;
+    snapshot.cursor.assign(key);
+    snapshot.has_cursor = true;
     if (live.valid() && live.key() == key) {
       live.next();
     }
-    if (from_aside) {
-      aside.next();
+    if (is_old_version) {
+      old_version.next();
     }
   }
 
@@ -118,9 +119,9 @@ class Table::TableSnapshotSource final : public SnapshotSource {
   }
 
   void finish(std::string& out) {
-    const SnapshotState& freeze = *table_.freeze_;
+    const SnapshotState& snapshot = *table_.snapshot_;
     if (!MUTANT(snapshot_misses_changed_entry)) {
-      ASSERT(written_ == freeze.count && digest_ == freeze.digest,
+      ASSERT(written_ == snapshot.count && digest_ == snapshot.digest,
              "the snapshot must match the table as it was at freeze()");
     }
     Writer writer(out);
@@ -130,11 +131,11 @@ class Table::TableSnapshotSource final : public SnapshotSource {
     ended_ = true;
   }
 
-  static void drop_written(SnapshotState& freeze) {
-    for (Cursor first = freeze.aside->first();
-         first.valid() && freeze.has_cursor && first.key() <= freeze.cursor;
-         first = freeze.aside->first()) {
-      freeze.aside->erase(std::string(first.key()));
+  static void drop_written(SnapshotState& snapshot) {
+    for (Cursor first = snapshot.old_versions->first();
+         first.valid() && snapshot.has_cursor && first.key() <= snapshot.cursor;
+         first = snapshot.old_versions->first()) {
+      snapshot.old_versions->erase(std::string(first.key()));
     }
   }
 
@@ -145,10 +146,10 @@ class Table::TableSnapshotSource final : public SnapshotSource {
   bool ended_ = false;
 };
 
-Table::Table(std::optional<char> unhashed)
-    : unhashed_(unhashed), hash_(entries_), order_(entries_) {}
+Table::Table(std::optional<char> unhashed_prefix)
+    : unhashed_prefix_(unhashed_prefix), hash_(entries_), order_(entries_) {}
 
-Table::~Table() { ASSERT(freeze_ == nullptr, "a snapshot source outlives its table"); }
+Table::~Table() { ASSERT(snapshot_ == nullptr, "a snapshot source outlives its table"); }
 
 uint64_t Table::digest_of(std::string_view key, std::string_view record) {
   return digest_of_blocks(hash64(key), record);
@@ -164,88 +165,88 @@ uint64_t Table::digest() const {
 Table::LookupHint Table::locate(std::string_view key) const {
   ++work_;
   ASSERT(key.size() <= kKeyBytesMax);
-  LookupHint place;
-  place.key_ = key;
+  LookupHint hint;
+  hint.key_ = key;
   if (is_hashed(key)) {
-    place.version_ = hashed_version_;
-    place.hash_ = hash_.hash(key);
-    place.path_.found = hash_.find(place.hash_, key);
+    hint.version_ = hashed_version_;
+    hint.hash_ = hash_.hash(key);
+    hint.path_.found = hash_.find(hint.hash_, key);
   } else {
-    place.path_ = order_.find(key);
+    hint.path_ = order_.find(key);
   }
-  return place;
+  return hint;
 }
 
-std::string_view Table::record(const LookupHint& place) const {
-  ASSERT(place.found());
-  return record_at(place.path_.found);
+std::string_view Table::record(const LookupHint& hint) const {
+  ASSERT(hint.found());
+  return record_at(hint.path_.found);
 }
 
 std::optional<std::string_view> Table::find(std::string_view key) const {
-  const LookupHint place = locate(key);
-  if (!place.found()) {
+  const LookupHint hint = locate(key);
+  if (!hint.found()) {
     return std::nullopt;
   }
-  const std::string_view record = record_at(place.path_.found);
+  const std::string_view record = record_at(hint.path_.found);
   record_steps_ += steps_for(record.size());
   return record;
 }
 
-Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
-                                 uint64_t random) const {
+Table::Cursor Table::random_between(std::string_view begin, std::string_view end,
+                                    uint64_t random) const {
   const size_t first = rank(begin);
-  const size_t behind = rank(end);
-  return at_rank(first < behind ? first + mix64(random) % (behind - first) : size());
+  const size_t end_rank = rank(end);
+  return at_rank(first < end_rank ? first + mix64(random) % (end_rank - first) : size());
 }
 
 Table::LookupHint Table::hint_of(std::string_view key, Ref found) const {
-  LookupHint place;
-  place.key_ = key;
-  place.hash_ = is_hashed(key) ? hash_.hash(key) : 0;
-  place.path_.found = found;
-  return place;
+  LookupHint hint;
+  hint.key_ = key;
+  hint.hash_ = is_hashed(key) ? hash_.hash(key) : 0;
+  hint.path_.found = found;
+  return hint;
 }
 
 // Counts the cost of a change, and saves the old record for the snapshot and the journal.
-void Table::begin_change(const LookupHint& place, size_t record_bytes) {
+void Table::begin_change(const LookupHint& hint, size_t record_bytes) {
   ASSERT(record_bytes <= kRecordBytesMax, "the record exceeds the table's size limit");
-  record_steps_ += kChangeSteps + steps_for(place.key_.size() + record_bytes);
-  if (is_hashed(place.key_)) {
+  record_steps_ += kChangeSteps + steps_for(hint.key_.size() + record_bytes);
+  if (is_hashed(hint.key_)) {
     ++hashed_version_;
   }
-  if (freeze_ != nullptr) {
-    keep_old(place);
+  if (snapshot_ != nullptr) {
+    preserve_for_snapshot(hint);
   }
   if (journal_ != nullptr) {
-    journal_->add(place.key_, place.found() ? std::optional(record(place)) : std::nullopt);
+    journal_->add(hint.key_, hint.found() ? std::optional(record(hint)) : std::nullopt);
   }
 }
 
-void Table::put(const LookupHint& place, const RecordParts& record) {
-  begin_change(place, record.size());
-  if (place.found()) {
-    replace(place, record);
+void Table::put(const LookupHint& hint, const RecordParts& record) {
+  begin_change(hint, record.size());
+  if (hint.found()) {
+    replace(hint, record);
   } else {
-    order_.insert(add_entry(place, record), place.path_);
+    order_.insert(add_entry(hint, record), hint.path_);
   }
 }
 
-void Table::put_buffered(const LookupHint& place, const RecordParts& record) {
-  ASSERT(is_hashed(place.key_));
-  if (!place.found() || record.size() > Slab::kSmallBytesMax) {
-    return put(place, record);
+void Table::put_buffered(const LookupHint& hint, const RecordParts& record) {
+  ASSERT(is_hashed(hint.key_));
+  if (!hint.found() || record.size() > Slab::kSmallBytesMax) {
+    return put(hint, record);
   }
-  begin_change(place, record.size());
-  const Ref ref = place.path_.found;
+  begin_change(hint, record.size());
+  const Ref ref = hint.path_.found;
   if (ref == open_) {
     bytes_ -= open_record_.size();
   } else {
-    close_record();
+    flush_open_record();
     if (ref != last_buffered_) {
-      last_buffered_ = replace(place, record);
+      last_buffered_ = replace(hint, record);
       return;
     }
-    discard_record(ref, hash64(place.key_));
+    discard_record(ref, hash64(hint.key_));
     open_ = ref;
   }
   open_record_.clear();
@@ -254,7 +255,7 @@ void Table::put_buffered(const LookupHint& place, const RecordParts& record) {
 }
 
 // Writes the open record, if there is one, to its entry. Hints for other keys stay valid.
-Ref Table::close_record() {
+Ref Table::flush_open_record() {
   if (open_ == Slab::kNone) {
     return Slab::kNone;
   }
@@ -276,63 +277,63 @@ void Table::insert_all(std::span<const Entry> entries) {
   refs.reserve(entries.size());
   for (const auto& [key, record] : entries) {
     ASSERT(refs.empty() || entries[refs.size() - 1].key < key, "the keys must ascend");
-    const LookupHint place = hint_of(key, Slab::kNone);
-    begin_change(place, record.size());
-    refs.push_back(add_entry(place, {record, {}}));
+    const LookupHint hint = hint_of(key, Slab::kNone);
+    begin_change(hint, record.size());
+    refs.push_back(add_entry(hint, {record, {}}));
   }
   work_ += refs.size();
   order_.insert_all(refs);
 }
 
-Ref Table::add_entry(const LookupHint& place, const RecordParts& record) {
-  const Ref ref = entries_.make(place.key_, record);
-  if (is_hashed(place.key_)) {
-    hash_.insert(place.hash_, ref);
+Ref Table::add_entry(const LookupHint& hint, const RecordParts& record) {
+  const Ref ref = entries_.make(hint.key_, record);
+  if (is_hashed(hint.key_)) {
+    hash_.insert(hint.hash_, ref);
   }
-  digest_ += digest_of(place.key_, entries_.record(ref));
-  bytes_ += place.key_.size() + record.size();
+  digest_ += digest_of(hint.key_, entries_.record(ref));
+  bytes_ += hint.key_.size() + record.size();
   return ref;
 }
 
-Ref Table::replace(const LookupHint& place, const RecordParts& record) {
-  const uint64_t key_hash = hash64(place.key_);
-  Ref ref = place.path_.found;
+Ref Table::replace(const LookupHint& hint, const RecordParts& record) {
+  const uint64_t key_hash = hash64(hint.key_);
+  Ref ref = hint.path_.found;
   discard_record(ref, key_hash);
   if (!entries_.assign(ref, record)) {
-    ref = entries_.make(place.key_, record);
-    move_entry(place, ref);
+    ref = entries_.make(hint.key_, record);
+    move_entry(hint, ref);
   }
   digest_ += digest_of_blocks(key_hash, entries_.record(ref));
   bytes_ += record.size();
   return ref;
 }
 
-void Table::patch(LookupHint& place, const RecordPatch& change) {
+void Table::patch(LookupHint& hint, const RecordPatch& change) {
   ++hashed_version_;
-  if (place.path_.found == open_) {
-    place.path_.found = close_record();
+  if (hint.path_.found == open_) {
+    hint.path_.found = flush_open_record();
   }
-  const std::string_view old = record(place);
+  const std::string_view old = record(hint);
   const size_t end = change.offset + change.bytes.size();
   ASSERT(end <= change.record_bytes && change.record_bytes <= kRecordBytesMax);
   const bool resizes = change.record_bytes != old.size();
   const size_t first = std::min(change.offset, old.size());
   const size_t last = resizes ? std::max(old.size(), change.record_bytes) : end;
-  record_steps_ += kChangeSteps + steps_for(place.key_.size() + last - first);
-  if (freeze_ != nullptr) {
-    keep_old(place);
+  record_steps_ += kChangeSteps + steps_for(hint.key_.size() + last - first);
+  if (snapshot_ != nullptr) {
+    preserve_for_snapshot(hint);
   }
   if (journal_ != nullptr) {
     ASSERT(change.record_bytes >= old.size());
-    journal_->add_patch(place.key_, {first, old.substr(first, end - first), old.size()});
+    journal_->add_patch(hint.key_, {first, old.substr(first, end - first), old.size()});
   }
-  const uint64_t key_hash = hash64(place.key_);
+  const uint64_t key_hash = hash64(hint.key_);
   digest_ -= digest_of_blocks(key_hash, old, first, last);
   bytes_ += change.record_bytes - old.size();
-  Ref& ref = place.path_.found;
+  Ref& ref = hint.path_.found;
   if (const Ref resized = resizes ? entries_.resize(ref, change.record_bytes) : ref;
       resized != ref) {
-    move_entry(place, resized);
+    move_entry(hint, resized);
     ref = resized;
   }
   entries_.overwrite(ref, change.offset, change.bytes);
@@ -340,18 +341,18 @@ void Table::patch(LookupHint& place, const RecordPatch& change) {
 }
 
 // Points the indexes to a new entry with the same key, and frees the old entry.
-void Table::move_entry(const LookupHint& place, Ref target) {
-  if (is_hashed(place.key_)) {
-    hash_.replace(place.hash_, place.path_.found, target);
+void Table::move_entry(const LookupHint& hint, Ref target) {
+  if (is_hashed(hint.key_)) {
+    hash_.replace(hint.hash_, hint.path_.found, target);
   }
-  order_.replace(place.path_.found, target);
-  entries_.free(place.path_.found);
+  order_.replace(hint.path_.found, target);
+  entries_.free(hint.path_.found);
 }
 
-void Table::erase(const LookupHint& place) {
-  remove_entry(place);
-  order_.erase(place.path_.found, place.path_);
-  entries_.free(place.path_.found);
+void Table::erase(const LookupHint& hint) {
+  remove_entry(hint);
+  order_.erase(hint.path_.found, hint.path_);
+  entries_.free(hint.path_.found);
 }
 
 // This is flattened because, for small entries, the calls would cost as much as the work.
@@ -367,40 +368,41 @@ void Table::erase(const LookupHint& place) {
   }
 }
 
-void Table::remove_entry(const LookupHint& place) {
-  begin_change(place, record(place).size());
-  discard_record(place.path_.found, hash64(place.key_));
-  bytes_ -= place.key_.size();
-  if (is_hashed(place.key_)) {
-    hash_.erase(place.hash_, place.path_.found);
+void Table::remove_entry(const LookupHint& hint) {
+  begin_change(hint, record(hint).size());
+  discard_record(hint.path_.found, hash64(hint.key_));
+  bytes_ -= hint.key_.size();
+  if (is_hashed(hint.key_)) {
+    hash_.erase(hint.hash_, hint.path_.found);
   }
 }
 
 bool Table::erase(std::string_view key) {
-  const LookupHint place = locate(key);
-  if (place.found()) {
-    erase(place);
+  const LookupHint hint = locate(key);
+  if (hint.found()) {
+    erase(hint);
   }
-  return place.found();
+  return hint.found();
 }
 
 // Copy-on-write for a snapshot in progress: saves a key's old record before its first change,
-// unless the snapshot has already passed that key. REQUIRES: freeze_ is set.
-[[gnu::noinline]] void Table::keep_old(const LookupHint& place) {
-  if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || !freeze_->may_contain(place.key_) ||
-      MUTANT(snapshot_misses_changed_entry)) {
+// unless the snapshot has already passed that key. REQUIRES: snapshot_ is set.
+[[gnu::noinline]] void Table::preserve_for_snapshot(const LookupHint& hint) {
+  if ((snapshot_->has_cursor && hint.key_ <= snapshot_->cursor) ||
+      !snapshot_->may_contain(hint.key_) || MUTANT(snapshot_misses_changed_entry)) {
     return;
   }
-  const LookupHint aside = freeze_->aside->locate(place.key_);
-  if (aside.found()) {
+  const LookupHint old_version = snapshot_->old_versions->locate(hint.key_);
+  if (old_version.found()) {
     return;
   }
-  const std::string_view mark(place.found() ? &kPresent : &kAbsent, 1);
-  freeze_->aside->put(aside, {mark, place.found() ? record(place) : std::string_view()});
+  const std::string_view presence_tag(hint.found() ? &kPresent : &kAbsent, 1);
+  snapshot_->old_versions->put(old_version,
+                               {presence_tag, hint.found() ? record(hint) : std::string_view()});
 }
 
 void Table::clear() {
-  ASSERT(freeze_ == nullptr, "cannot clear the table while a snapshot is in progress");
+  ASSERT(snapshot_ == nullptr, "cannot clear the table while a snapshot is in progress");
   order_.clear();
   hash_.clear();
   entries_.clear();
@@ -412,7 +414,7 @@ void Table::clear() {
 
 void Table::compact() {
   ++hashed_version_;
-  close_record();
+  flush_open_record();
   entries_.compact([this](Ref from, Ref to) {
     const std::string_view key = entries_.key(to);
     if (order_.replace(from, to) && is_hashed(key)) {
@@ -423,7 +425,7 @@ void Table::compact() {
 
 size_t Table::memory_bytes() const {
   return used_bytes() + entries_.unused_bytes() +
-         (freeze_ == nullptr ? 0 : freeze_->aside->memory_bytes());
+         (snapshot_ == nullptr ? 0 : snapshot_->old_versions->memory_bytes());
 }
 
 size_t Table::used_bytes() const {
@@ -432,13 +434,13 @@ size_t Table::used_bytes() const {
 }
 
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
-  ASSERT(freeze_ == nullptr, "a snapshot of this table is already in progress");
-  freeze_ = std::make_unique<SnapshotState>();
-  freeze_->aside = std::make_unique<Table>(unhashed_);
-  freeze_->count = size();
-  freeze_->digest = digest();
+  ASSERT(snapshot_ == nullptr, "a snapshot of this table is already in progress");
+  snapshot_ = std::make_unique<SnapshotState>();
+  snapshot_->old_versions = std::make_unique<Table>(unhashed_prefix_);
+  snapshot_->count = size();
+  snapshot_->digest = digest();
   for (Cursor at = last(); at.valid() && !at.key().empty(); at = before(at.key().substr(0, 1))) {
-    freeze_->last_keys[static_cast<uint8_t>(at.key().front())] = at.key();
+    snapshot_->last_keys[static_cast<uint8_t>(at.key().front())] = at.key();
   }
   return std::make_unique<TableSnapshotSource>(*this, std::move(header));
 }
@@ -482,7 +484,7 @@ Status Table::restore_entries() {
   size_t used = 0;
   Status failure;
   while (restore_one(reader, failure)) {
-    used = restore_.pending.size() - reader.left();
+    used = restore_.pending.size() - reader.remaining();
   }
   if (!failure.ok()) {
     return failure;
@@ -494,19 +496,19 @@ Status Table::restore_entries() {
 // Reads the next item of a snapshot: restores a table entry, or verifies the end marker. Returns
 // false if more bytes are needed, or if the item is invalid, in which case `failure` is set.
 bool Table::restore_one(Reader& reader, Status& failure) {
-  if (reader.left() == 0) {
+  if (reader.remaining() == 0) {
     return false;
   }
-  const size_t left = reader.left();
-  const uint64_t key_bytes_and_one = reader.varint();
-  if (key_bytes_and_one == 0) {
+  const size_t left = reader.remaining();
+  const uint64_t key_bytes_plus_one = reader.varint();
+  if (key_bytes_plus_one == 0) {
     const uint64_t count = reader.varint();
     const uint64_t digest = reader.u64();
     if (!reader.ok()) {
       return false;
     }
     restore_.ended = true;
-    if (count != restore_.count || digest != digest_ || reader.left() != 0) {
+    if (count != restore_.count || digest != digest_ || reader.remaining() != 0) {
       failure = restore_fail("a table does not match its digest");
     }
     return failure.ok();
@@ -518,11 +520,11 @@ bool Table::restore_one(Reader& reader, Status& failure) {
     }
     return false;
   }
-  if (key_bytes_and_one > kKeyBytesMax + 1 || record_bytes > kRecordBytesMax) {
+  if (key_bytes_plus_one > kKeyBytesMax + 1 || record_bytes > kRecordBytesMax) {
     failure = restore_fail("a table entry is over its limit");
     return false;
   }
-  const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_and_one - 1));
+  const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_plus_one - 1));
   const std::string_view record = reader.raw(static_cast<size_t>(record_bytes));
   if (!reader.ok()) {
     return false;
@@ -596,12 +598,13 @@ void UndoJournal::add_patch(std::string_view key, const RecordPatch& patch) {
 UndoJournal::UndoRecord UndoJournal::last() const {
   const EntrySizes sizes = sizes_.back();
   const std::string_view block = blocks_.back();
-  const std::string_view both = block.substr(block.size() - sizes.bytes());
-  UndoRecord undo{both.substr(0, sizes.key)};
+  const std::string_view key_and_record = block.substr(block.size() - sizes.bytes());
+  UndoRecord undo{key_and_record.substr(0, sizes.key)};
   if (sizes.patch_offset != kAbsent) {
-    undo.patch = RecordPatch{sizes.patch_offset, both.substr(sizes.key), sizes.patch_record_bytes};
+    undo.patch =
+        RecordPatch{sizes.patch_offset, key_and_record.substr(sizes.key), sizes.patch_record_bytes};
   } else if (sizes.record != kAbsent) {
-    undo.record = both.substr(sizes.key);
+    undo.record = key_and_record.substr(sizes.key);
   }
   return undo;
 }

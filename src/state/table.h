@@ -91,9 +91,9 @@ class Table {
  public:
   static constexpr size_t kKeyBytesMax = SlabEntries::kKeyBytesMax;
 
-  // Keys whose first byte equals `unhashed` are left out of the hash index. That saves memory and
-  // makes inserts faster, but looking up such a key requires a search of the B+-tree.
-  explicit Table(std::optional<char> unhashed = std::nullopt);
+  // Keys whose first byte equals `unhashed_prefix` are left out of the hash index. That saves
+  // memory and makes inserts faster, but looking up such a key requires a search of the B+-tree.
+  explicit Table(std::optional<char> unhashed_prefix = std::nullopt);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
   // REQUIRES: the SnapshotSource returned by freeze(), if any, has been destroyed.
@@ -115,10 +115,10 @@ class Table {
   };
 
   [[nodiscard]] LookupHint locate(std::string_view key) const;
-  // True if `place` and the view of its record are certain to be still valid. For a key in the hash
+  // True if `hint` and the view of its record are certain to be still valid. For a key in the hash
   // index, they outlast the changes of all keys that are not.
-  [[nodiscard]] bool is_current(const LookupHint& place) const {
-    return place.version_ == hashed_version_;
+  [[nodiscard]] bool is_current(const LookupHint& hint) const {
+    return hint.version_ == hashed_version_;
   }
   // Prefetches the hash bucket of `key` for a later locate(). Returns a hint that can be passed to
   // prefetch_entry() a little later, to fetch the entry itself.
@@ -131,7 +131,7 @@ class Table {
   // for the top-level structures of the allocator and the indexes. Call prefetch_ends() a little
   // later, for the free block and the B+-tree leaf that those structures point to.
   void prefetch_roots() const {
-    entries_.prefetch_room();
+    entries_.prefetch_next_chunk();
     hash_.prefetch_root();
     order_.prefetch();
   }
@@ -144,22 +144,22 @@ class Table {
     order_.prefetch_first();
   }
   // REQUIRES: place.found(). The result is valid until the table changes.
-  [[nodiscard]] std::string_view record(const LookupHint& place) const;
+  [[nodiscard]] std::string_view record(const LookupHint& hint) const;
   [[nodiscard]] std::optional<std::string_view> find(std::string_view key) const;
 
   // Inserts or replaces a record. `record` must not point into the table.
-  void put(const LookupHint& place, const RecordParts& record);
+  void put(const LookupHint& hint, const RecordParts& record);
   void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
   // Like put(), for a small record that is often rewritten with a new size, such as the header of a
   // list. From the second call in a row for one key, the record is "open": it stays in a buffer
   // until a call for another key. No reader can tell the difference. REQUIRES: the key is hashed.
-  void put_buffered(const LookupHint& place, const RecordParts& record);
-  // Changes part of a record in place, and keeps `place` valid. Only the first change that a
+  void put_buffered(const LookupHint& hint, const RecordParts& record);
+  // Changes part of a record in place, and keeps `hint` valid. Only the first change that a
   // snapshot in progress must not see copies the whole record. REQUIRES: place.found(), the bytes
   // do not point into the table, and the record does not shrink while a journal is set.
-  void patch(LookupHint& place, const RecordPatch& change);
+  void patch(LookupHint& hint, const RecordPatch& change);
   // REQUIRES: place.found().
-  void erase(const LookupHint& place);
+  void erase(const LookupHint& hint);
   // Returns true if the key existed.
   bool erase(std::string_view key);
   // REQUIRES: no snapshot is in progress (see freeze()).
@@ -218,8 +218,8 @@ class Table {
   // Picks an entry with begin <= key < end uniformly at random, or returns an invalid cursor if
   // there is none. The choice depends only on the table's content and on `random`, which may be any
   // number, so all replicas pick the same entry.
-  [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
-                                   uint64_t random) const;
+  [[nodiscard]] Cursor random_between(std::string_view begin, std::string_view end,
+                                      uint64_t random) const;
 
   // Turns on undo logging: from now on, each change first saves the old record in `journal`. Pass
   // null to turn undo logging off.
@@ -274,8 +274,8 @@ class Table {
 
   class TableSnapshotSource;
   // The state of a snapshot in progress. The snapshot must show the table as it was at freeze(). So
-  // if a key changes before the snapshot has reached it, `aside` saves its old state: the byte 1
-  // followed by the old record, or the byte 0 if the key did not exist.
+  // if a key changes before the snapshot has reached it, `old_versions` saves its old state: the
+  // byte 1 followed by the old record, or the byte 0 if the key did not exist.
   struct SnapshotState {
     // Returns false if the key is certainly newer than the snapshot.
     [[nodiscard]] bool may_contain(std::string_view key) const {
@@ -287,7 +287,7 @@ class Table {
     // For each first byte, the largest key at the time of freeze(). The first byte usually says
     // what kind of record it is, and several kinds grow at their end.
     std::array<std::string, 256> last_keys;
-    std::unique_ptr<Table> aside;
+    std::unique_ptr<Table> old_versions;
     uint64_t count = 0;
     uint64_t digest = 0;
   };
@@ -302,7 +302,7 @@ class Table {
 
   static uint64_t digest_of(std::string_view key, std::string_view record);
   [[nodiscard]] bool is_hashed(std::string_view key) const {
-    return key.empty() || key.front() != unhashed_;
+    return key.empty() || key.front() != unhashed_prefix_;
   }
   [[nodiscard]] std::string_view record_at(Ref ref) const {
     if (ref == open_) {
@@ -310,24 +310,24 @@ class Table {
     }
     return entries_.record(ref);
   }
-  void keep_old(const LookupHint& place);
+  void preserve_for_snapshot(const LookupHint& hint);
   [[nodiscard]] LookupHint hint_of(std::string_view key, Ref found) const;
-  void begin_change(const LookupHint& place, size_t record_bytes);
+  void begin_change(const LookupHint& hint, size_t record_bytes);
   // These two leave the ordered index to their caller, which must also free a removed entry.
-  [[nodiscard]] Ref add_entry(const LookupHint& place, const RecordParts& record);
-  void remove_entry(const LookupHint& place);
+  [[nodiscard]] Ref add_entry(const LookupHint& hint, const RecordParts& record);
+  void remove_entry(const LookupHint& hint);
   // Subtracts a record that is about to be replaced or erased from the size and the digest.
   void discard_record(Ref ref, uint64_t key_hash);
   // These two return the entry, which may have moved.
-  Ref replace(const LookupHint& place, const RecordParts& record);
-  Ref close_record();
-  void move_entry(const LookupHint& place, Ref target);
+  Ref replace(const LookupHint& hint, const RecordParts& record);
+  Ref flush_open_record();
+  void move_entry(const LookupHint& hint, Ref target);
   [[nodiscard]] Status restore_header();
   [[nodiscard]] Status restore_entries();
   [[nodiscard]] bool restore_one(Reader& reader, Status& failure);
   [[nodiscard]] Status restore_fail(std::string message);
 
-  const std::optional<char> unhashed_;
+  const std::optional<char> unhashed_prefix_;
   SlabEntries entries_;
   HashIndex hash_;
   OrderedIndex order_;
@@ -339,7 +339,7 @@ class Table {
   std::string open_record_;
   mutable uint64_t work_ = 0;
   mutable uint64_t record_steps_ = 0;  // for the records that find() returned, and for changes
-  std::unique_ptr<SnapshotState> freeze_;
+  std::unique_ptr<SnapshotState> snapshot_;
   UndoJournal* journal_ = nullptr;
   RestoreState restore_;
 };

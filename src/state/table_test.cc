@@ -214,16 +214,16 @@ TEST(table, inserts_and_erases_with_stale_lookup_hints_match_a_reference_map) {
   std::map<std::string, std::string> model;
   for (int step = 0; step < 100'000; ++step) {
     const std::string key = "u" + std::to_string(prng.below(30'000) * 7'919);
-    const Table::LookupHint place = table.locate(key);
-    ASSERT_EQ(place.found(), model.contains(key));
+    const Table::LookupHint hint = table.locate(key);
+    ASSERT_EQ(hint.found(), model.contains(key));
     if (const std::string before = key.substr(0, key.size() - 1) + "-"; prng.bernoulli(1, 8)) {
       table.put(before, model[before]);
     }
-    if (place.found()) {
-      table.erase(place);
+    if (hint.found()) {
+      table.erase(hint);
       model.erase(key);
     } else if (step < 50'000) {
-      table.put(place, {model[key], {}});
+      table.put(hint, {model[key], {}});
     }
   }
   table.check_invariants();
@@ -330,7 +330,7 @@ std::map<std::string, int> draw(const Table& table, const std::string& begin,
                                 const std::string& end, int draws) {
   std::map<std::string, int> seen;
   for (int i = 1; i <= draws; ++i) {
-    const Table::Cursor any = table.any_between(begin, end, static_cast<uint64_t>(i));
+    const Table::Cursor any = table.random_between(begin, end, static_cast<uint64_t>(i));
     EXPECT_TRUE(any.valid());
     ++seen[std::string(any.key())];
   }
@@ -339,12 +339,12 @@ std::map<std::string, int> draw(const Table& table, const std::string& begin,
 
 TEST(table, a_random_key_is_drawn_uniformly_from_a_range) {
   Table table;
-  EXPECT_FALSE(table.any_between("a", "b", 1).valid());
+  EXPECT_FALSE(table.random_between("a", "b", 1).valid());
   for (int i = 0; i < 5'000; ++i) {
     table.put("a" + std::to_string(i), "");
     table.put("c" + std::to_string(i), "");
   }
-  EXPECT_FALSE(table.any_between("b", "c", 1).valid());
+  EXPECT_FALSE(table.random_between("b", "c", 1).valid());
   for (int i = 0; i < 10; ++i) {
     table.put("b" + std::to_string(i), "");
   }
@@ -647,20 +647,20 @@ TEST(table, buffered_puts_are_indistinguishable_from_plain_puts) {
                              static_cast<char>(step));
     const uint64_t choice = prng.below(12);
     for (Table* const table : {&plain, &buffered}) {
-      Table::LookupHint place = table->locate(key);
-      ASSERT_TRUE(table->is_current(place));
-      if (choice == 0 && place.found()) {
-        table->erase(place);
-      } else if (choice == 1 && place.found()) {
-        table->patch(place, {0, "p", record.size()});
+      Table::LookupHint hint = table->locate(key);
+      ASSERT_TRUE(table->is_current(hint));
+      if (choice == 0 && hint.found()) {
+        table->erase(hint);
+      } else if (choice == 1 && hint.found()) {
+        table->patch(hint, {0, "p", record.size()});
       } else if (choice == 2) {
         table->compact();
       } else if (choice == 3 || table == &plain) {
-        table->put(place, {"head", record});
+        table->put(hint, {"head", record});
       } else {
-        table->put_buffered(place, {"head", record});
+        table->put_buffered(hint, {"head", record});
       }
-      ASSERT_FALSE(table->is_current(place));
+      ASSERT_FALSE(table->is_current(hint));
     }
     buffered.check_invariants();
     ASSERT_EQ(buffered.find(key), plain.find(key));

@@ -35,16 +35,16 @@ struct VerbInfo {
                    AnyAnswerCallback done) = nullptr;
   // Reads every argument from `source`, but does not execute the operation. schema.h uses this to
   // discover the arguments, by passing a source that records which fields are read.
-  void (*ask)(FieldSource& source) = nullptr;
+  void (*read_fields)(FieldSource& source) = nullptr;
   // Writes an example response to `sink`.
-  void (*show)(FieldSink& sink) = nullptr;
+  void (*write_example)(FieldSink& sink) = nullptr;
 
   // True if the verb changes settings or removes an object. The audit log records such calls.
-  [[nodiscard]] bool administers() const {
+  [[nodiscard]] bool is_administrative() const {
     return !is_query && (verb.rights & rights::kAdmin) != 0;
   }
   // True if the verb deletes a whole range of data. The audit log records such calls.
-  [[nodiscard]] bool destroys() const {
+  [[nodiscard]] bool is_destructive() const {
     return !is_query && (verb.rights & rights::kDangerous) != 0;
   }
 };
@@ -83,13 +83,13 @@ uint64_t call_verb(PolledApi& api, FieldSource& source, const CallOptions& optio
 }
 
 template <class V>
-void ask_fields(FieldSource& source) {
+void read_verb_fields(FieldSource& source) {
   V verb;
   RequestFieldReader(source).visit("", mutable_value_of(verb), kAnyValue);
 }
 
 template <class Answer>
-void show_answer(FieldSink& sink) {
+void write_example_answer(FieldSink& sink) {
   if constexpr (requires { Answer::example(); }) {
     AnyAnswerRef(Answer::example()).print(sink);
   } else {
@@ -98,7 +98,7 @@ void show_answer(FieldSink& sink) {
 }
 
 template <class M>
-constexpr bool scopes_live_together() {
+constexpr bool are_scopes_colocated() {
   return requires { M::kScopesLiveTogether; };
 }
 
@@ -111,10 +111,10 @@ constexpr VerbInfo verb_info_of() {
             .is_query = ApiOf<M>::template kIsQuery<V>,
             .may_wait = MayBlock<V>,
             .can_be_fenced = ApiOf<M>::template can_be_fenced<V>(),
-            .is_ordered_by_scope = scopes_live_together<M>(),
+            .is_ordered_by_scope = are_scopes_colocated<M>(),
             .call = call_verb<M, V>,
-            .ask = ask_fields<V>,
-            .show = show_answer<typename V::Answer>};
+            .read_fields = read_verb_fields<V>,
+            .write_example = write_example_answer<typename V::Answer>};
   } else {
     return {};
   }
@@ -163,8 +163,8 @@ class AnyApi {
                 AnyAnswerCallback done) const {
     return verb.call(*api_, source, options, std::move(done));
   }
-  void give_up(uint64_t call) const { api_->give_up(call); }
-  [[nodiscard]] PolledApi& calls() const { return *api_; }
+  void cancel(uint64_t call) const { api_->give_up(call); }
+  [[nodiscard]] PolledApi& polled_api() const { return *api_; }
   // Returns the Api with its concrete type. REQUIRES: M is the state machine of this service.
   template <class M>
   [[nodiscard]] ApiOf<M>& typed() const {

@@ -77,12 +77,12 @@ void ApiBase::send_heartbeat(GroupId group, Encodable query, const CallOptions& 
   proposer_.heartbeat(encode_query(group, query, options, body), std::move(done));
 }
 
-void ApiBase::send_to_all(Encodable query, const CallOptions& options, const Gather& all) {
+void ApiBase::send_to_all(Encodable query, const CallOptions& options, const Gather& gathered) {
   std::string body;
   Query request = encode_query({}, query, options, body);
-  for (size_t at = 0; at < all->answers.size(); ++at) {
+  for (size_t at = 0; at < gathered->answers.size(); ++at) {
     request.group = GroupId(static_cast<uint32_t>(at + 1));
-    gather(proposer_, request, all, at);
+    gather(proposer_, request, gathered, at);
   }
 }
 

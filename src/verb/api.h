@@ -62,7 +62,7 @@ class ApiBase : public PolledApi {
   // Returns the group that stores the object with this name. It is chosen by hash slot, as for a
   // key.
   [[nodiscard]] GroupId group_of(std::string_view name) const;
-  void give_up(uint64_t call) override { waiters_.give_up(call); }
+  void give_up(uint64_t call) override { waiters_.cancel(call); }
   void poll(Instant now) override { waiters_.poll(now); }
   [[nodiscard]] Instant next_poll() const override { return waiters_.next_poll(); }
   void on_wait(UniqueFunction<void()> wake) override { waiters_.on_wait(std::move(wake)); }
@@ -92,8 +92,8 @@ class ApiBase : public PolledApi {
   void send_command(GroupId group, Encodable command, const CallOptions& options, Done&& done);
   void send_query(GroupId group, Encodable query, const CallOptions& options, Done&& done);
   void send_heartbeat(GroupId group, Encodable query, const CallOptions& options, Done&& done);
-  // Sends the query to every group, and collects the answers in `all`.
-  void send_to_all(Encodable query, const CallOptions& options, const Gather& all);
+  // Sends the query to every group, and collects the answers in `gathered`.
+  void send_to_all(Encodable query, const CallOptions& options, const Gather& gathered);
 
  private:
   template <class Variant, class V>
@@ -119,7 +119,7 @@ class Api : public ApiBase {
  public:
   using Machine = M;
 
-  explicit Api(Proposer& proposer) : ApiBase(proposer, M::kService), spread_(*this, proposer) {}
+  explicit Api(Proposer& proposer) : ApiBase(proposer, M::kService), router_(*this, proposer) {}
 
   // Sends a command or query. If it is a blocking call (waiters.h), returns an id with which
   // give_up() can cancel it.
@@ -139,15 +139,16 @@ class Api : public ApiBase {
   template <class V>
   struct RetainedCall;
   template <class V>
-  [[nodiscard]] std::shared_ptr<RetainedCall<V>> keep(const V& verb, const CallOptions& options,
-                                                      DoneOf<V> done);
+  [[nodiscard]] std::shared_ptr<RetainedCall<V>> retain_call(const V& verb,
+                                                             const CallOptions& options,
+                                                             DoneOf<V> done);
   // Builds the Wait (waiters.h) for a call that blocks in `group`. Each attempt is made through
   // `send(verb, options, on_answer)`. If an attempt succeeds after the client has disconnected, the
   // command from the verb's undo() is sent in the same way, to give back what the attempt took. For
   // example, a Consume is undone by a Nack.
   template <class V, class Send>
-  [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<RetainedCall<V>> kept,
-                                      Send send);
+  [[nodiscard]] Waiters::Wait make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> retained,
+                                        Send send);
 
   template <class V>
   static constexpr bool kIsQuery = kIsAlternative<V, typename M::Query>;
@@ -167,12 +168,12 @@ class Api : public ApiBase {
   // Decodes the bytes of an answer. Fails if `status` or the answer is an error, or if the answer
   // is not of the type `Answer`.
   template <class Answer>
-  [[nodiscard]] static Result<Answer> decoded(const Status& status, std::string_view answer) {
+  [[nodiscard]] static Result<Answer> decode_answer(const Status& status, std::string_view answer) {
     if (!status.ok()) {
       return status;
     }
     typename M::Answer response = read_answer<typename M::Answer>(answer);
-    return chosen<Answer>(response);
+    return extract_answer<Answer>(response);
   }
 
  private:
@@ -189,12 +190,12 @@ class Api : public ApiBase {
   template <class V>
   struct StepwiseCall;
   template <class V>
-  void step(std::shared_ptr<StepwiseCall<V>> steps, const CallOptions& options);
+  void run_step(std::shared_ptr<StepwiseCall<V>> stepwise_call, const CallOptions& options);
   template <class V>
   uint64_t wait(const V& verb, const CallOptions& options, DoneOf<V> done);
 
   template <class Answer>
-  [[nodiscard]] static Result<Answer> chosen(typename M::Answer& response) {
+  [[nodiscard]] static Result<Answer> extract_answer(typename M::Answer& response) {
     if (auto* const fields = std::get_if<Answer>(&response)) {
       return std::move(*fields);
     }
@@ -223,11 +224,11 @@ class Api : public ApiBase {
 
   // Wraps `done` in a callback that decodes the answer. If the group answers that the request
   // belongs to another partition (M::Misplaced), the callback also reports this to the partition
-  // router (spread_), which then corrects its routing.
+  // router (router_), which then corrects its routing.
   template <class Answer>
   [[nodiscard, gnu::noinline]] Done reader(OnAnswer<Answer>& done);
 
-  [[no_unique_address]] PartitionRouterOf<M, Api> spread_;
+  [[no_unique_address]] PartitionRouterOf<M, Api> router_;
 };
 
 template <class M>
@@ -245,9 +246,9 @@ template <class M>
 template <class V>
 uint64_t Api<M>::route(Validated<V> checked, const CallOptions& options, DoneOf<V> done) {
   if constexpr (IsPartitioned<M>) {
-    uint64_t waiting = 0;
-    if (spread_.try_route(checked, options, done, waiting)) {
-      return waiting;
+    uint64_t wait_id = 0;
+    if (router_.try_route(checked, options, done, wait_id)) {
+      return wait_id;
     }
   }
   const V& verb = *checked;
@@ -260,8 +261,9 @@ uint64_t Api<M>::route(Validated<V> checked, const CallOptions& options, DoneOf<
       read(verb, options, std::move(done));
     }
   } else if constexpr (RunsInSteps<V>) {
-    step(std::make_shared<StepwiseCall<V>>(StepwiseCall<V>{OwnedVerb<V>(verb), std::move(done)}),
-         options);
+    run_step(
+        std::make_shared<StepwiseCall<V>>(StepwiseCall<V>{OwnedVerb<V>(verb), std::move(done)}),
+        options);
   } else {
     propose(verb, options, std::move(done));
   }
@@ -302,15 +304,16 @@ Done Api<M>::reader(OnAnswer<Answer>& done) {
         return fail_call(done, status, origin);
       }
       typename M::Answer response = read_answer<typename M::Answer>(answer);
-      if (const auto* const wrong = std::get_if<typename M::Misplaced>(&response); wrong && alive) {
-        spread_.learn(*wrong, origin.group);
+      if (const auto* const misplaced = std::get_if<typename M::Misplaced>(&response);
+          misplaced && alive) {
+        router_.update_partition_count(*misplaced, origin.group);
       }
-      done(chosen<Answer>(response), origin);
+      done(extract_answer<Answer>(response), origin);
     };
   } else {
     return [done = std::move(done)](const Status& status, std::string_view answer,
                                     const AnswerOrigin& origin) mutable {
-      done(decoded<Answer>(status, answer), origin);
+      done(decode_answer<Answer>(status, answer), origin);
     };
   }
 }
@@ -325,9 +328,9 @@ void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions
     // from the first attempt. The group would then reject it permanently, for reusing an
     // idempotency key with a different request. With a separate key for each epoch, the retry gets
     // a retryable routing error instead.
-    const CallOptions keyed = {.timeout = options.timeout,
-                               .key = options.key.in_epoch(command.epoch())};
-    send_command(group, encodable<typename M::Command>(command), keyed, reader(done));
+    const CallOptions keyed_options = {.timeout = options.timeout,
+                                       .key = options.key.for_epoch(command.epoch())};
+    send_command(group, encodable<typename M::Command>(command), keyed_options, reader(done));
   } else {
     send_command(group, encodable<typename M::Command>(command), options, reader(done));
   }
@@ -347,10 +350,10 @@ void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options,
   if constexpr (requires { V::kIsHeartbeat; }) {
     send_heartbeat(group, encodable<typename M::Query>(verb), options, reader(done));
   } else {
-    const LocalReadView here = proposer().read_here(group, M::kService, options.mode);
-    if (const M* const machine = typed<M>(here.machine)) {
-      typename M::Answer response = machine->query(typename M::Query(verb), here.now);
-      done(chosen<typename V::Answer>(response), here.origin);
+    const LocalReadView view = proposer().read_here(group, M::kService, options.mode);
+    if (const M* const machine = machine_cast<M>(view.machine)) {
+      typename M::Answer response = machine->query(typename M::Query(verb), view.now);
+      done(extract_answer<typename V::Answer>(response), view.origin);
     } else {
       send_query(group, encodable<typename M::Query>(verb), options, reader(done));
     }
@@ -373,20 +376,20 @@ struct Api<M>::StepwiseCall {
 // instead of starting a new one that would also cover data added in the meantime.
 template <class M>
 template <class V>
-void Api<M>::step(std::shared_ptr<StepwiseCall<V>> steps, const CallOptions& options) {
+void Api<M>::run_step(std::shared_ptr<StepwiseCall<V>> stepwise_call, const CallOptions& options) {
   const Duration timeout = options.timeout;
-  propose(*steps->verb, {.timeout = timeout, .key = options.key},
-          [this, steps, timeout, alive = waiters().alive()](
+  propose(*stepwise_call->verb, {.timeout = timeout, .key = options.key},
+          [this, stepwise_call, timeout, alive = waiters().alive()](
               const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
             if (!alive) {
               return;
             }
             if (!answer.ok()) {
-              steps->done(answer, origin);
-            } else if (steps->verb->advance(*answer, steps->total)) {
-              step(steps, {.timeout = timeout});
+              stepwise_call->done(answer, origin);
+            } else if (stepwise_call->verb->advance(*answer, stepwise_call->total)) {
+              run_step(stepwise_call, {.timeout = timeout});
             } else {
-              steps->done(Result<typename V::Answer>(steps->total), origin);
+              stepwise_call->done(Result<typename V::Answer>(stepwise_call->total), origin);
             }
           });
 }
@@ -405,7 +408,7 @@ template <class V>
 struct Api<M>::RetainedCall {
   OwnedVerb<V> verb;
   // Owns the bytes of options.fence.lock.
-  std::string lock;
+  std::string lock_name;
   CallOptions options;
   DoneOf<V> done;
   uint64_t partitions = 1;  // the object's number of partitions when the call began to wait
@@ -413,20 +416,20 @@ struct Api<M>::RetainedCall {
 
 template <class M>
 template <class V>
-std::shared_ptr<typename Api<M>::template RetainedCall<V>> Api<M>::keep(const V& verb,
-                                                                        const CallOptions& options,
-                                                                        DoneOf<V> done) {
-  const auto kept = std::make_shared<RetainedCall<V>>(RetainedCall<V>{
+std::shared_ptr<typename Api<M>::template RetainedCall<V>> Api<M>::retain_call(
+    const V& verb, const CallOptions& options, DoneOf<V> done) {
+  const auto retained = std::make_shared<RetainedCall<V>>(RetainedCall<V>{
       OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
-  kept->options.fence.lock = kept->lock;
+  retained->options.fence.lock = retained->lock_name;
   // A blocking call is repeated until it has a result, so it must not have an idempotency key:
   // every repetition would get the stored, empty answer of the first attempt. The pointer to the
   // caller is cleared because it may dangle before the call ends. The caller's rights have already
   // been checked.
-  kept->options.key = MayBlock<V> && options.until != Instant() ? IdempotencyKey() : options.key;
-  kept->options.caller = nullptr;
-  kept->options.kept_user = options.user();
-  return kept;
+  retained->options.key =
+      MayBlock<V> && options.wait_until != Instant() ? IdempotencyKey() : options.key;
+  retained->options.caller = nullptr;
+  retained->options.retained_user = options.user();
+  return retained;
 }
 
 template <class M>
@@ -436,71 +439,75 @@ uint64_t Api<M>::wait(const V& verb, const CallOptions& options, DoneOf<V> done)
     fail_call(done, Status(Code::kResourceExhausted, "too many clients are waiting at this node"));
     return 0;
   }
-  return waiters().add(wait_at(home_of(verb), keep(verb, options, std::move(done)),
-                               [this](const auto& each, const CallOptions& how, auto on_answer) {
-                                 if constexpr (kIsQuery<std::decay_t<decltype(each)>>) {
-                                   read(each, how, std::move(on_answer));
-                                 } else {
-                                   propose(each, how, std::move(on_answer));
-                                 }
-                               }));
+  return waiters().add(
+      make_wait(home_of(verb), retain_call(verb, options, std::move(done)),
+                [this](const auto& each, const CallOptions& call_options, auto on_answer) {
+                  if constexpr (kIsQuery<std::decay_t<decltype(each)>>) {
+                    read(each, call_options, std::move(on_answer));
+                  } else {
+                    propose(each, call_options, std::move(on_answer));
+                  }
+                }));
 }
 
 template <class M>
 template <class V, class Send>
-Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<RetainedCall<V>> kept, Send send) {
-  const auto heard = [this, kept, send, alive = waiters().alive()](
-                         uint64_t id, const Result<typename V::Answer>& answer,
-                         const AnswerOrigin& origin) {
+Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> retained,
+                                Send send) {
+  const auto on_attempt_answer = [this, retained, send, alive = waiters().alive()](
+                                     uint64_t id, const Result<typename V::Answer>& answer,
+                                     const AnswerOrigin& origin) {
     if (!alive) {
       return;
     }
     if constexpr (IsPartitioned<M>) {
-      if (!answer.ok() && spread_.change(id, kept)) {
+      if (!answer.ok() && router_.rewait_if_repartitioned(id, retained)) {
         return;
       }
     }
     const bool is_empty = answer.ok() && V::is_empty(*answer);
-    const bool has_failed = !answer.ok() && may_retry(*kept->verb, answer.status().code());
+    const bool has_failed = !answer.ok() && may_retry(*retained->verb, answer.status().code());
     Waiters::Outcome outcome = Waiters::Outcome::kServed;
     if (is_empty) {
       outcome = Waiters::Outcome::kEmpty;
-      if constexpr (requires { kept->verb->on_empty(); }) {
-        kept->verb->on_empty();
+      if constexpr (requires { retained->verb->on_empty(); }) {
+        retained->verb->on_empty();
       }
     } else if (has_failed) {
       outcome = Waiters::Outcome::kFailed;
     }
     const Waiters::NextAction next = waiters().end_attempt(id, outcome, origin.index);
     if (next == Waiters::NextAction::kAnswer) {
-      kept->done(answer, origin);
+      retained->done(answer, origin);
     }
     if constexpr (HasUndo<V>) {
       if (next == Waiters::NextAction::kUndo && answer.ok() && !is_empty) {
-        send(kept->verb->undo(*answer),
-             CallOptions{.fence = kept->options.fence, .is_internal = true},
+        send(retained->verb->undo(*answer),
+             CallOptions{.fence = retained->options.fence, .is_internal = true},
              [](const auto&, const AnswerOrigin&) {});
       }
     }
   };
   uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query takes no items, so it reserves none
-  if constexpr (requires { kept->verb->demand(); }) {
-    demand = kept->verb->demand();
+  if constexpr (requires { retained->verb->demand(); }) {
+    demand = retained->verb->demand();
   }
-  return {
-      .group = group,
-      .subject = subject_of_wait(*kept->verb),
-      .demand = demand,
-      .until = kept->options.until,
-      .attempt =
-          [kept, heard, send](uint64_t id) {
-            send(*kept->verb, kept->options,
-                 [heard, id](const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
-                   heard(id, answer, origin);
-                 });
-          },
-      .expire =
-          [kept] { kept->done(Result<typename V::Answer>(typename V::Answer()), AnswerOrigin{}); }};
+  return {.group = group,
+          .subject = subject_of_wait(*retained->verb),
+          .demand = demand,
+          .deadline = retained->options.wait_until,
+          .attempt =
+              [retained, on_attempt_answer, send](uint64_t id) {
+                send(*retained->verb, retained->options,
+                     [on_attempt_answer, id](const Result<typename V::Answer>& answer,
+                                             const AnswerOrigin& origin) {
+                       on_attempt_answer(id, answer, origin);
+                     });
+              },
+          .expire =
+              [retained] {
+                retained->done(Result<typename V::Answer>(typename V::Answer()), AnswerOrigin{});
+              }};
 }
 
 // ---- all groups ---------------------------------------------------------------------------------
@@ -512,7 +519,7 @@ template <class V>
 struct Api<M>::PageCodec {
   using Page = typename V::Answer;
   void decode(const std::string& bytes, Page& page, Status& failure) const {
-    Result<Page> answer = decoded<Page>({}, bytes);
+    Result<Page> answer = decode_answer<Page>({}, bytes);
     if (answer.ok()) {
       page = std::move(*answer);
     } else {
@@ -530,14 +537,15 @@ struct Api<M>::PageCodec {
 template <class M>
 template <class V>
 void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  const auto all = std::make_shared<GatheredAnswers>(proposer().groups());
-  auto answer = [done = std::move(done)](const Status& failure, const typename V::Answer& whole,
+  const auto gathered = std::make_shared<GatheredAnswers>(proposer().groups());
+  auto answer = [done = std::move(done)](const Status& failure, const typename V::Answer& merged,
                                          const AnswerOrigin& origin) mutable {
-    done(failure.ok() ? Result<typename V::Answer>(whole) : Result<typename V::Answer>(failure),
+    done(failure.ok() ? Result<typename V::Answer>(merged) : Result<typename V::Answer>(failure),
          origin);
   };
-  gather_pages(PageCodec<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(answer), *all);
-  send_to_all(encodable<typename M::Query>(verb), options, all);
+  gather_pages(PageCodec<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(answer),
+               *gathered);
+  send_to_all(encodable<typename M::Query>(verb), options, gathered);
 }
 
 // Selects the Api class of a state machine: M::Api if the machine declares one, and otherwise

@@ -112,7 +112,7 @@ class FieldEncoder {
 
   // Writes the tag and the fields of one alternative of the variant.
   template <class Variant, class T>
-  void alternative(const T& value) {
+  void put_alternative(const T& value) {
     static_assert(std::variant_size_v<Variant> <= verb_tag::kPositionMask);
     const uint8_t before = std::exchange(version_, version_of(value));
     level_ = std::max(level_, verb_of<T>().levels[version_]);
@@ -156,25 +156,25 @@ class FieldEncoder {
         put(item);
       }
     } else if constexpr (kIsVariant<T>) {
-      std::visit([this](const auto& chosen) { this->put_chosen<T>(chosen); }, value);
+      std::visit([this](const auto& active) { this->put_active_alternative<T>(active); }, value);
     } else {
       T::fields(value, *this);
     }
   }
 
   template <class Variant, class T>
-  void put_chosen(const T& chosen) {
+  void put_active_alternative(const T& active) {
     if constexpr (std::same_as<T, Status>) {
-      ASSERT(!chosen.ok(), "a Status in a result must be an error");
-      encode_status(words_ != nullptr ? chosen.saying({}) : chosen, writer_.out());
+      ASSERT(!active.ok(), "a Status in a result must be an error");
+      encode_status(words_ != nullptr ? active.with_message({}) : active, writer_.out());
       if (words_ != nullptr) {
-        Writer(*words_).bytes(chosen.message());
+        Writer(*words_).bytes(active.message());
       }
     } else {
       if constexpr (kIsAlternative<Status, Variant>) {
         encode_status(Status(), writer_.out());
       }
-      alternative<Variant>(chosen);
+      put_alternative<Variant>(active);
     }
   }
 
@@ -189,7 +189,7 @@ class FieldEncoder {
 class RecordEncoder {
  public:
   template <class Record>
-  RecordEncoder(const Record& record, std::string& out) : to_(out) {
+  RecordEncoder(const Record& record, std::string& out) : encoder_(out) {
     AppendedFields appended;
     Record::fields(record, appended);
     left_ = appended.used;
@@ -199,9 +199,9 @@ class RecordEncoder {
   [[gnu::always_inline]] void operator()(std::string_view name, const T& value,
                                          const Rule& rule = kAnyValue) {
     if (rule.since == 0) {
-      to_(name, value);
+      encoder_(name, value);
     } else if (left_ > 0) {
-      to_(name, value);
+      encoder_(name, value);
       --left_;
     }
   }
@@ -222,14 +222,14 @@ class RecordEncoder {
     size_t used = 0;
   };
 
-  FieldEncoder to_;
+  FieldEncoder encoder_;
   size_t left_ = 0;
 };
 
 class FieldDecoder {
  public:
   // If fields of a response hold errors, their messages are encoded at the start of the response,
-  // where they are easy to strip. Pass those messages as `words`; see words_of().
+  // where they are easy to strip. Pass those messages as `words`; see error_messages_of().
   explicit FieldDecoder(Reader& reader, std::string_view words = {}, uint8_t version = 0)
       : reader_(reader), words_(words), version_(version) {}
 
@@ -247,7 +247,7 @@ class FieldDecoder {
     } else if constexpr (std::same_as<T, bool>) {
       value = reader_.boolean();
     } else if constexpr (std::is_enum_v<T>) {
-      take_enum(value);
+      read_enum_field(value);
     } else if constexpr (NumberValue<T>) {
       const uint64_t number = reader_.varint();
       value = static_cast<T>(value_within(number, static_cast<T>(-1)));
@@ -265,15 +265,15 @@ class FieldDecoder {
         decode_into(value.emplace());
       }
     } else if constexpr (kIsList<T>) {
-      take_list(value);
+      read_list(value);
     } else if constexpr (kIsVariant<T>) {
       if constexpr (kIsAlternative<Status, T>) {
         if (Status status = decode_status(reader_); !status.ok()) {
-          value = with_words(std::move(status));
+          value = with_error_message(std::move(status));
           return;
         }
       }
-      take_variant(value);
+      read_variant(value);
     } else {
       T::fields(value, *this);
     }
@@ -281,10 +281,10 @@ class FieldDecoder {
 
   // Reads a variant: the tag byte that selects the alternative, and then that alternative's fields.
   template <class Variant>
-  void take_variant(Variant& variant) {
+  void read_variant(Variant& variant) {
     const uint8_t tag = reader_.u8();
     const uint8_t before = std::exchange(version_, tag >> verb_tag::kPositionBits);
-    take_alternative(variant, tag & verb_tag::kPositionMask,
+    read_alternative(variant, tag & verb_tag::kPositionMask,
                      std::make_index_sequence<std::variant_size_v<Variant>>());
     version_ = before;
   }
@@ -292,12 +292,12 @@ class FieldDecoder {
  private:
   static constexpr uint64_t kMicrosMax = INT64_MAX / 1'000;
 
-  [[nodiscard]] Status with_words(Status refusal) {
+  [[nodiscard]] Status with_error_message(Status refusal) {
     const std::string_view words = words_.bytes();
     if (words.empty()) {
       return refusal;
     }
-    return refusal.saying(std::string(words));
+    return refusal.with_message(std::string(words));
   }
 
   [[nodiscard]] uint64_t value_within(uint64_t value, uint64_t max) {
@@ -308,7 +308,7 @@ class FieldDecoder {
   }
 
   template <class T>
-  void take_enum(T& value) {
+  void read_enum_field(T& value) {
     static_assert(!kNamesOf<T>.empty(), "an enumeration needs its names (kNamesOf)");
     const uint64_t number = value_within(reader_.u8(), kNamesOf<T>.size() - 1);
     value = static_cast<T>(kNamesOf<T>[number].empty() ? reader_.fail() : number);
@@ -317,16 +317,16 @@ class FieldDecoder {
   // Reads a list without reserving memory for its declared length. One byte of input can decode to
   // a large struct, so a forged length could otherwise cause a huge allocation.
   template <class T>
-  void take_list(std::vector<T>& list) {
+  void read_list(std::vector<T>& list) {
     for (uint64_t left = reader_.count(1); left > 0 && reader_.ok(); --left) {
       decode_into(list.emplace_back());
     }
   }
 
   template <class Variant, size_t... kAt>
-  void take_alternative(Variant& variant, size_t position, std::index_sequence<kAt...>) {
+  void read_alternative(Variant& variant, size_t position, std::index_sequence<kAt...>) {
     const bool is_known = ((position == kAt + kFirstTag<Variant> &&
-                            (take_chosen(variant.template emplace<kAt>()), true)) ||
+                            (read_active_alternative(variant.template emplace<kAt>()), true)) ||
                            ...);
     if (!is_known) {
       reader_.fail();
@@ -334,7 +334,7 @@ class FieldDecoder {
   }
 
   template <class T>
-  void take_chosen(T& value) {
+  void read_active_alternative(T& value) {
     if constexpr (std::same_as<T, Status>) {
       reader_.fail();  // an error is encoded as a status, never with a tag
     } else {
@@ -355,14 +355,14 @@ class FieldDecoder {
 // added (Rule::since); those fields are then left unchanged.
 class RecordDecoder {
  public:
-  explicit RecordDecoder(Reader& reader) : reader_(reader), from_(reader) {}
+  explicit RecordDecoder(Reader& reader) : reader_(reader), decoder_(reader) {}
 
   template <class T>
   [[gnu::always_inline]] void operator()(std::string_view, T& value, const Rule& rule = kAnyValue) {
     if (rule.since == 0) {
-      from_.decode_into(value);
-    } else if (reader_.left() > 0) {
-      from_.decode_into(value);
+      decoder_.decode_into(value);
+    } else if (reader_.remaining() > 0) {
+      decoder_.decode_into(value);
       ends_unset_ = value == T();
     }
   }
@@ -374,7 +374,7 @@ class RecordDecoder {
 
  private:
   Reader& reader_;
-  FieldDecoder from_;
+  FieldDecoder decoder_;
   bool ends_unset_ = false;
 };
 
@@ -383,13 +383,13 @@ class RecordDecoder {
 // queries. `verb` may be that variant or one of its alternatives.
 template <class Variant, class T>
 uint8_t write_verb(const T& verb, std::string& out) {
-  FieldEncoder to(out);
+  FieldEncoder encoder(out);
   if constexpr (std::same_as<Variant, T>) {
-    std::visit([&to](const auto& chosen) { to.alternative<Variant>(chosen); }, verb);
+    std::visit([&encoder](const auto& active) { encoder.put_alternative<Variant>(active); }, verb);
   } else {
-    to.alternative<Variant>(verb);
+    encoder.put_alternative<Variant>(verb);
   }
-  return to.level();
+  return encoder.level();
 }
 
 // Returns the format level (the cluster-wide data format version) needed to decode a command or
@@ -407,11 +407,11 @@ template <class... V>
 template <class T>
 void write_value(const T& value, std::string& out) {
   if constexpr (StructWithFields<T>) {
-    RecordEncoder to(value, out);
-    T::fields(value, to);
+    RecordEncoder encoder(value, out);
+    T::fields(value, encoder);
   } else {
-    FieldEncoder to(out);
-    to("", value);
+    FieldEncoder encoder(out);
+    encoder("", value);
   }
 }
 
@@ -420,9 +420,9 @@ template <class T>
 [[nodiscard]] bool read_value(std::string_view bytes, T& value) {
   Reader reader(bytes);
   if constexpr (StructWithFields<T>) {
-    RecordDecoder from(reader);
-    T::fields(value, from);
-    return from.done();
+    RecordDecoder decoder(reader);
+    T::fields(value, decoder);
+    return decoder.done();
   } else {
     FieldDecoder(reader).decode_into(value);
     return reader.done();
@@ -430,18 +430,18 @@ template <class T>
 }
 
 template <class Record>
-[[nodiscard]] std::string encoded(const Record& record) {
+[[nodiscard]] std::string encode_record(const Record& record) {
   std::string bytes;
   write_value(record, bytes);
   return bytes;
 }
 
-// Decodes a record. REQUIRES: the bytes were produced by encoded(); anything else aborts.
+// Decodes a record. REQUIRES: the bytes were produced by encode_record(); anything else aborts.
 template <class Record>
-[[nodiscard]] Record parsed(std::string_view bytes) {
+[[nodiscard]] Record decode_record(std::string_view bytes) {
   Record record;
-  const bool is_whole = read_value(bytes, record);
-  ASSERT(is_whole);
+  const bool is_complete = read_value(bytes, record);
+  ASSERT(is_complete);
   return record;
 }
 
@@ -452,8 +452,8 @@ template <class V>
 class OwnedVerb {
  public:
   explicit OwnedVerb(const V& verb) : bytes_(std::make_unique<std::string>()) {
-    FieldEncoder to(*bytes_, nullptr, kEveryVersion);
-    to("", verb);
+    FieldEncoder encoder(*bytes_, nullptr, kEveryVersion);
+    encoder("", verb);
     Reader reader(*bytes_);
     FieldDecoder(reader, {}, kEveryVersion).decode_into(verb_);
     ASSERT(reader.done());
@@ -472,9 +472,9 @@ class OwnedVerb {
 // returns the failure as a plain Status. This function returns that Status, or success for any
 // other struct. The Status is encoded first, so groups and clients see an ordinary failure.
 template <class T>
-[[nodiscard]] Status refusal_of(const T& chosen) {
-  if constexpr (requires { chosen.refusal(); }) {
-    return chosen.refusal();
+[[nodiscard]] Status refusal_of(const T& active) {
+  if constexpr (requires { active.refusal(); }) {
+    return active.refusal();
   } else {
     return Status();
   }
@@ -482,12 +482,12 @@ template <class T>
 
 // A successful response may contain errors in its fields, and their messages (`words`) are stored
 // at its start; see encode_ok(). This inserts them into the response at offset `begin` of `out`.
-inline void put_words_first(std::string_view words, size_t begin, std::string& out) {
+inline void prepend_error_messages(std::string_view words, size_t begin, std::string& out) {
   ASSERT(code_of(std::string_view(out).substr(begin)) == Code::kOk,
          "only a successful result may contain nested errors");
-  std::string opening;
-  encode_ok(words, opening);
-  out.replace(begin, 1, opening);
+  std::string prefix;
+  encode_ok(words, prefix);
+  out.replace(begin, 1, prefix);
 }
 
 // Appends the encoding of a result. `Answer` is a variant of a service's result types and, for
@@ -500,15 +500,15 @@ void write_answer(const Answer& answer, std::string& out) {
     return;
   }
   std::visit(
-      [&out](const auto& chosen) {
-        if constexpr (!std::same_as<std::decay_t<decltype(chosen)>, Status>) {
+      [&out](const auto& active) {
+        if constexpr (!std::same_as<std::decay_t<decltype(active)>, Status>) {
           const size_t begin = out.size();
-          encode_status(refusal_of(chosen), out);
+          encode_status(refusal_of(active), out);
           std::string words;
-          FieldEncoder to(out, &words);
-          to.alternative<Answer>(chosen);
+          FieldEncoder encoder(out, &words);
+          encoder.put_alternative<Answer>(active);
           if (!words.empty()) {
-            put_words_first(words, begin, out);
+            prepend_error_messages(words, begin, out);
           }
         }
       },
@@ -524,8 +524,8 @@ template <class Answer>
     return status;
   }
   Answer answer;
-  FieldDecoder(reader, words_of(bytes)).take_variant(answer);
-  const auto code_of = [](const auto& chosen) { return refusal_of(chosen).code(); };
+  FieldDecoder(reader, error_messages_of(bytes)).read_variant(answer);
+  const auto code_of = [](const auto& active) { return refusal_of(active).code(); };
   if (!reader.done() || std::visit(code_of, answer) != status.code()) {
     return Status(Code::kCorrupted, "cannot decode the response");
   }

@@ -150,9 +150,9 @@ TEST(verb_records, the_old_encoding_is_written_until_a_new_field_is_set) {
       {{{5, 6}, "w", 0}, "05017706"},
       {{{5, 0}, "w", 7}, "0501770007"},
   };
-  EXPECT_EQ(encoded(OldWall{{5, 0}, "w"}), encoded(kRows[0].wall));
+  EXPECT_EQ(encode_record(OldWall{{5, 0}, "w"}), encode_record(kRows[0].wall));
   for (const auto& row : kRows) {
-    EXPECT_EQ(hex(encoded(row.wall)), row.bytes);
+    EXPECT_EQ(hex(encode_record(row.wall)), row.bytes);
     const std::string bytes = from_hex(row.bytes);
     Wall back;  // holds views into `bytes`
     EXPECT_TRUE(read_value(bytes, back));
@@ -178,7 +178,7 @@ TEST(verb_check, an_error_names_the_field_and_its_allowed_values) {
       {{.min = 1, .max = 9}, LimitUnit::kNumber, 0, "'x' must be from 1 to 9"},
       {{.min = 2}, LimitUnit::kNumber, 0, "'x' must be at least 2"},
       {{.min = 1'500, .max = 7'200'000}, LimitUnit::kMillis, 1, "'x' must be from 1500ms to 2h"},
-      {{.max = 60'000, .or_zero = true},
+      {{.max = 60'000, .allows_zero = true},
        LimitUnit::kMillis,
        70'000,
        "'x' must be at most 1m, or 0"},

@@ -43,14 +43,14 @@ struct CallOptions {
   // The consistency level. It applies only to queries.
   ReadMode mode = {};
   // For blocking operations: the time at which to stop waiting. Zero makes the call non-blocking.
-  Instant until = {};
-  uint32_t kept_user = 0;    // takes the place of `caller` in a copy that outlives call()
-  bool is_internal = false;  // see state::Command::is_internal
+  Instant wait_until = {};
+  uint32_t retained_user = 0;  // takes the place of `caller` in a copy that outlives call()
+  bool is_internal = false;    // see state::Command::is_internal
 
   // Returns the value for Query::user.
   [[nodiscard]] uint32_t user() const {
     if (caller == nullptr) {
-      return kept_user;
+      return retained_user;
     }
     return user_hash_of(caller);
   }
@@ -88,7 +88,7 @@ template <class V>
       return false;
     }
   }
-  return row_of(code).retry != RetrySafety::kNo;
+  return info_of(code).retry != RetrySafety::kNo;
 }
 
 template <class V>

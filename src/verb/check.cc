@@ -18,7 +18,7 @@ constexpr std::array<DisplayUnit, 3> kSizes = {
 
 // Formats the value in the largest unit that needs no fraction.
 template <size_t kCount>
-std::string in_units(uint64_t value, const std::array<DisplayUnit, kCount>& units) {
+std::string format_in_units(uint64_t value, const std::array<DisplayUnit, kCount>& units) {
   for (const DisplayUnit& unit : units) {
     if (value >= unit.size && value % unit.size == 0) {
       return std::to_string(value / unit.size) + std::string(unit.name);
@@ -27,12 +27,12 @@ std::string in_units(uint64_t value, const std::array<DisplayUnit, kCount>& unit
   return std::to_string(value) + std::string(units.back().name);
 }
 
-std::string shown_amount(uint64_t value, LimitUnit measure) {
-  switch (measure) {
+std::string format_amount(uint64_t value, LimitUnit unit) {
+  switch (unit) {
     case LimitUnit::kNumber: return std::to_string(value);
-    case LimitUnit::kBytes: return in_units(value, kSizes);
+    case LimitUnit::kBytes: return format_in_units(value, kSizes);
     case LimitUnit::kItems: return std::to_string(value) + (value == 1 ? " item" : " items");
-    case LimitUnit::kMillis: return in_units(value, kSpans);
+    case LimitUnit::kMillis: return format_in_units(value, kSpans);
   }
   return {};
 }
@@ -42,10 +42,10 @@ std::string shown_amount(uint64_t value, LimitUnit measure) {
 class Validator final : public ConstVisitor {
  public:
   void visit(std::string_view name, ConstValueRef value, const Rule& rule) override {
-    const size_t outer = path_.size();
+    const size_t parent_path_size = path_.size();
     path_.append(path_.empty() || name.empty() ? "" : ".").append(name);
     check_value(value, rule);
-    path_.resize(outer);
+    path_.resize(parent_path_size);
   }
 
   [[nodiscard]] const Status& status() const { return status_; }
@@ -55,9 +55,9 @@ class Validator final : public ConstVisitor {
   void check_struct(ConstValueRef value);
   void check_list(ConstValueSpan items, const Rule& rule);
   template <class T>
-  void check_size(const T& value, const Rule& rule, LimitUnit measure) {
+  void check_size(const T& value, const Rule& rule, LimitUnit unit) {
     if (!is_within(value, rule)) {
-      status_ = refusal_of(path_, size_of(value), rule, measure);
+      status_ = refusal_of(path_, size_of(value), rule, unit);
     }
   }
 
@@ -103,17 +103,17 @@ void Validator::check_struct(ConstValueRef value) {
 
 void Validator::check_list(ConstValueSpan items, const Rule& rule) {
   check_size(uint64_t{items.size}, rule, LimitUnit::kItems);
-  const size_t outer = path_.size();
+  const size_t parent_path_size = path_.size();
   for (size_t at = 0; at < items.size && status_.ok(); ++at) {
     path_.append("[").append(std::to_string(at)).append("]");
     check_value(items[at], item_rule_of(rule));
-    path_.resize(outer);
+    path_.resize(parent_path_size);
   }
 }
 
 }  // namespace
 
-bool is_same_word(std::string_view left, std::string_view right) {
+bool equals_ignoring_case(std::string_view left, std::string_view right) {
   const auto lower = [](char c) {
     return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
   };
@@ -121,32 +121,33 @@ bool is_same_word(std::string_view left, std::string_view right) {
                     [lower](char one, char other) { return lower(one) == lower(other); });
 }
 
-Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, LimitUnit measure) {
-  const bool has_size = measure == LimitUnit::kBytes || measure == LimitUnit::kItems;
-  const std::string must = "'" + std::string(field) + "' must ";
+Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, LimitUnit unit) {
+  const bool has_size = unit == LimitUnit::kBytes || unit == LimitUnit::kItems;
+  const std::string message_prefix = "'" + std::string(field) + "' must ";
   if (has_size) {
     if (value > rule.max) {
-      return Status(Code::kTooLarge, must + "have at most " + shown_amount(rule.max, measure));
+      return Status(Code::kTooLarge,
+                    message_prefix + "have at most " + format_amount(rule.max, unit));
     }
-    return Status(Code::kInvalidArgument,
-                  must + (rule.min == 1 ? "not be empty"
-                                        : "have at least " + shown_amount(rule.min, measure)));
+    return Status(
+        Code::kInvalidArgument,
+        message_prefix +
+            (rule.min == 1 ? "not be empty" : "have at least " + format_amount(rule.min, unit)));
   }
-  const uint64_t max = measure == LimitUnit::kMillis
-                           ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax)
-                           : rule.max;
+  const uint64_t max =
+      unit == LimitUnit::kMillis ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax) : rule.max;
   std::string range;
   if (max == UINT64_MAX) {
-    range = "at least " + shown_amount(rule.min, measure);
-  } else if (rule.min == 0 && measure == LimitUnit::kMillis) {
-    range = "at most " + shown_amount(max, measure);
+    range = "at least " + format_amount(rule.min, unit);
+  } else if (rule.min == 0 && unit == LimitUnit::kMillis) {
+    range = "at most " + format_amount(max, unit);
   } else {
-    range = "from " + shown_amount(rule.min, measure) + " to " + shown_amount(max, measure);
+    range = "from " + format_amount(rule.min, unit) + " to " + format_amount(max, unit);
   }
-  if (rule.or_zero) {
+  if (rule.allows_zero) {
     range += ", or 0";
   }
-  return Status(Code::kInvalidArgument, must + "be " + range);
+  return Status(Code::kInvalidArgument, message_prefix + "be " + range);
 }
 
 Status explain_violation(ConstValueRef verb) {

@@ -26,10 +26,10 @@ enum class LimitUnit : uint8_t { kNumber, kBytes, kItems, kMillis };
 
 // Returns the error for a value outside its rule, such as "'priority' must be from 0 to 9".
 [[nodiscard]] Status refusal_of(std::string_view field, uint64_t value, const Rule& rule,
-                                LimitUnit measure);
+                                LimitUnit unit);
 
 // Compares two strings, ignoring the case of ASCII letters.
-[[nodiscard]] bool is_same_word(std::string_view left, std::string_view right);
+[[nodiscard]] bool equals_ignoring_case(std::string_view left, std::string_view right);
 
 // Returns the number to compare with Rule::min and Rule::max, such as the length of a string. For a
 // duration that is negative or longer than kTtlMillisMax, the result exceeds every limit.
@@ -38,8 +38,9 @@ template <class T>
   if constexpr (std::same_as<T, std::string_view> || kIsList<T>) {
     return value.size();
   } else if constexpr (std::same_as<T, Duration>) {
-    const bool is_sane = value >= Duration() && value <= Duration::millis(limits::kTtlMillisMax);
-    if (is_sane) {
+    const bool is_in_range =
+        value >= Duration() && value <= Duration::millis(limits::kTtlMillisMax);
+    if (is_in_range) {
       return static_cast<uint64_t>(value.millis());
     }
     return UINT64_MAX;
@@ -63,7 +64,7 @@ template <class T>
     return true;
   } else {
     const uint64_t size = size_of(value);
-    return (size >= rule.min && size <= upper_limit<T>(rule)) || (rule.or_zero && value == T());
+    return (size >= rule.min && size <= upper_limit<T>(rule)) || (rule.allows_zero && value == T());
   }
 }
 
@@ -92,7 +93,7 @@ class LimitChecker {
       }
       return true;
     } else if constexpr (kIsVariant<T>) {
-      return std::visit([](const auto& chosen) { return fits(chosen, kAnyValue); }, value);
+      return std::visit([](const auto& active) { return fits(active, kAnyValue); }, value);
     } else if constexpr (requires(LimitChecker & io) { T::fields(value, io); }) {
       LimitChecker inner;
       T::fields(value, inner);

@@ -14,7 +14,7 @@ namespace {
 // record.
 constexpr Duration kEndStep = kFenceKept / 8;
 
-std::string shown(std::string_view lock) {
+std::string printable_lock_name(std::string_view lock) {
   constexpr size_t kShownBytes = 128;
   if (lock.size() <= kShownBytes) {
     return std::string(lock);
@@ -24,7 +24,7 @@ std::string shown(std::string_view lock) {
 
 }  // namespace
 
-std::string mark_name(const Fence& fence) {
+std::string watermark_name(const Fence& fence) {
   std::string name;
   Writer writer(name);
   writer.id(fence.domain);
@@ -32,42 +32,42 @@ std::string mark_name(const Fence& fence) {
   return name;
 }
 
-std::string encode_mark(const FenceWatermark& mark) {
+std::string encode_watermark(const FenceWatermark& watermark) {
   std::string bytes;
   Writer writer(bytes);
-  writer.id(mark.largest);
-  writer.stamp(mark.end);
+  writer.id(watermark.largest);
+  writer.stamp(watermark.end);
   return bytes;
 }
 
-bool parse_mark(std::string_view record, FenceWatermark& mark) {
+bool parse_watermark(std::string_view record, FenceWatermark& watermark) {
   Reader reader(record);
-  mark.largest = reader.id<Token>();
-  mark.end = reader.stamp();
-  return reader.done() && !mark.largest.none();
+  watermark.largest = reader.id<Token>();
+  watermark.end = reader.stamp();
+  return reader.done() && !watermark.largest.none();
 }
 
-FenceWatermark mark_of(std::string_view record) {
-  FenceWatermark mark;
-  const bool is_mark = parse_mark(record, mark);
-  ASSERT(is_mark);
-  return mark;
+FenceWatermark watermark_of(std::string_view record) {
+  FenceWatermark watermark;
+  const bool is_watermark = parse_watermark(record, watermark);
+  ASSERT(is_watermark);
+  return watermark;
 }
 
-Result<FenceWatermark> pass(const Fence& fence, const FenceWatermark& before, Stamp at) {
-  const bool is_kept = !before.largest.none() && before.end > at;
-  if (is_kept && fence.token < before.largest && !MUTANT(fences_are_ignored)) {
+Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& previous, Stamp at) {
+  const bool is_live = !previous.largest.none() && previous.end > at;
+  if (is_live && fence.token < previous.largest && !MUTANT(fences_are_ignored)) {
     return Status(Code::kPreconditionFailed,
                   "fenced off: the token " + std::to_string(fence.token.value()) +
-                      " of the lock '" + shown(fence.lock) + "' is older than " +
-                      std::to_string(before.largest.value()) +
+                      " of the lock '" + printable_lock_name(fence.lock) + "' is older than " +
+                      std::to_string(previous.largest.value()) +
                       ", which a later holder has already used");
   }
   const Stamp end = at + kFenceKept;
-  if (is_kept && fence.token == before.largest && end - before.end < kEndStep) {
-    return before;
+  if (is_live && fence.token == previous.largest && end - previous.end < kEndStep) {
+    return previous;
   }
-  return FenceWatermark{fence.token, is_kept ? std::max(before.end, end) : end};
+  return FenceWatermark{fence.token, is_live ? std::max(previous.end, end) : end};
 }
 
 }  // namespace quorate::verb

@@ -75,19 +75,19 @@ struct FenceWatermark {
   bool operator==(const FenceWatermark&) const = default;
 };
 
-[[nodiscard]] std::string mark_name(const Fence& fence);
-[[nodiscard]] std::string encode_mark(const FenceWatermark& mark);
+[[nodiscard]] std::string watermark_name(const Fence& fence);
+[[nodiscard]] std::string encode_watermark(const FenceWatermark& watermark);
 // Parses a FenceWatermark from untrusted bytes. Returns false if they are malformed.
-[[nodiscard]] bool parse_mark(std::string_view record, FenceWatermark& mark);
+[[nodiscard]] bool parse_watermark(std::string_view record, FenceWatermark& watermark);
 
-// REQUIRES: `record` was made by encode_mark().
-[[nodiscard]] FenceWatermark mark_of(std::string_view record);
+// REQUIRES: `record` was made by encode_watermark().
+[[nodiscard]] FenceWatermark watermark_of(std::string_view record);
 
-// Checks a write's fencing token against `before`, the record of the largest token seen so far.
-// Fails with kPreconditionFailed if `before` has a larger token and has not expired. Otherwise
-// returns the updated record, which often equals `before`. If there is no record yet, pass one with
-// token zero.
-[[nodiscard]] Result<FenceWatermark> pass(const Fence& fence, const FenceWatermark& before,
-                                          Stamp at);
+// Checks a write's fencing token against `previous`, the record of the largest token seen so far.
+// Fails with kPreconditionFailed if `previous` has a larger token and has not expired. Otherwise
+// returns the updated record, which often equals `previous`. If there is no record yet, pass one
+// with token zero.
+[[nodiscard]] Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& previous,
+                                                 Stamp at);
 
 }  // namespace quorate::verb

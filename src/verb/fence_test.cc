@@ -18,7 +18,7 @@ constexpr Duration kWeek = kFenceKept;
 Fence with(uint64_t token) { return {DomainId(), "report", Token(token)}; }
 
 TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
-  const FenceWatermark mark{Token(7), kNow + kWeek};
+  const FenceWatermark watermark{Token(7), kNow + kWeek};
   const struct {
     const char* what;
     uint64_t token;
@@ -27,9 +27,9 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
     FenceWatermark after;
   } kRows[] = {
       {"the first", 5, {}, true, {Token(5), kNow + kWeek}},
-      {"an older one", 6, mark, false, {}},
-      {"the same again", 7, mark, true, mark},
-      {"a newer one", 8, mark, true, {Token(8), kNow + kWeek}},
+      {"an older one", 6, watermark, false, {}},
+      {"the same again", 7, watermark, true, watermark},
+      {"a newer one", 8, watermark, true, {Token(8), kNow + kWeek}},
       {"an older one, at the end", 1, {Token(7), kNow}, true, {Token(1), kNow + kWeek}},
       {"an older one, just before", 1, {Token(7), kNow + Duration::micros(1)}, false, {}},
       {"the same, long after", 7, {Token(7), kNow + kWeek / 2}, true, {Token(7), kNow + kWeek}},
@@ -40,7 +40,7 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
        {Token(8), kNow + kWeek * 2}},
   };
   for (const auto& row : kRows) {
-    const Result<FenceWatermark> after = pass(with(row.token), row.before, kNow);
+    const Result<FenceWatermark> after = check_fence(with(row.token), row.before, kNow);
     ASSERT_EQ(after.ok(), row.passes) << row.what;
     if (row.passes) {
       EXPECT_EQ(*after, row.after) << row.what;
@@ -51,7 +51,7 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
 }
 
 TEST(fence, the_error_names_both_tokens) {
-  const Status refusal = pass(with(6), {Token(7), kNow + kWeek}, kNow).status();
+  const Status refusal = check_fence(with(6), {Token(7), kNow + kWeek}, kNow).status();
   EXPECT_EQ(refusal.message(),
             "fenced off: the token 6 of the lock 'report' is older than 7, which a later holder "
             "has already used");
@@ -76,20 +76,22 @@ TEST(fence, round_trips_and_truncation_is_detected) {
   EXPECT_TRUE(read_value(bytes, back));
   EXPECT_EQ(back, fence);
 
-  const FenceWatermark mark{Token(300), kNow};
-  const std::string record = encode_mark(mark);
+  const FenceWatermark watermark{Token(300), kNow};
+  const std::string record = encode_watermark(watermark);
   FenceWatermark parsed;
-  ASSERT_TRUE(parse_mark(record, parsed));
-  EXPECT_EQ(parsed, mark);
+  ASSERT_TRUE(parse_watermark(record, parsed));
+  EXPECT_EQ(parsed, watermark);
   for (size_t cut = 0; cut < record.size(); ++cut) {
-    EXPECT_FALSE(parse_mark(std::string_view(record).substr(0, cut), parsed)) << cut;
+    EXPECT_FALSE(parse_watermark(std::string_view(record).substr(0, cut), parsed)) << cut;
   }
-  EXPECT_FALSE(parse_mark(record + "x", parsed));
+  EXPECT_FALSE(parse_watermark(record + "x", parsed));
 }
 
 TEST(fence, the_same_lock_name_in_two_domains_is_fenced_separately) {
-  EXPECT_NE(mark_name({DomainId(1), "x", Token(1)}), mark_name({DomainId(2), "x", Token(1)}));
-  EXPECT_EQ(mark_name({DomainId(1), "x", Token(1)}), mark_name({DomainId(1), "x", Token(2)}));
+  EXPECT_NE(watermark_name({DomainId(1), "x", Token(1)}),
+            watermark_name({DomainId(2), "x", Token(1)}));
+  EXPECT_EQ(watermark_name({DomainId(1), "x", Token(1)}),
+            watermark_name({DomainId(1), "x", Token(2)}));
 }
 
 }  // namespace

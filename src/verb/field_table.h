@@ -75,7 +75,7 @@ consteval ValueKind value_kind_of() {
 
 // The rule for the items of a list.
 [[nodiscard]] constexpr const Rule& item_rule_of(const Rule& list) {
-  return list.each == nullptr ? kAnyValue : *list.each;
+  return list.item_rule == nullptr ? kAnyValue : *list.item_rule;
 }
 
 // ---- reading a struct ---------------------------------------------------------------------------
@@ -162,11 +162,11 @@ namespace detail {
 
 template <class... T>
 ConstValueRef alternative_of(const std::variant<T...>& variant) {
-  ConstValueRef chosen = {};
+  ConstValueRef active = {};
   ((std::holds_alternative<T>(variant) &&
-    (chosen = {std::get_if<T>(&variant), &kConstTypeOf<T>}, true)) ||
+    (active = {std::get_if<T>(&variant), &kConstTypeOf<T>}, true)) ||
    ...);
-  return chosen;
+  return active;
 }
 
 template <class T>

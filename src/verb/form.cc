@@ -9,13 +9,13 @@ namespace {
 
 // Returns true if the client must supply the field. That is the case if the field's default value,
 // which `value` holds, violates its rule.
-bool must_be_given(MutableValueRef value, const Rule& rule) {
+bool missing_field_error(MutableValueRef value, const Rule& rule) {
   switch (value.type->kind) {
     case ValueKind::kText: return !is_within(value.as<std::string_view>(), rule);
     case ValueKind::kNumber: return !is_within(value.number(), rule);
     case ValueKind::kDuration: return !is_within(value.as<Duration>(), rule);
     case ValueKind::kList:
-    case ValueKind::kPairs: return rule.min > 0 && !rule.or_zero;
+    case ValueKind::kPairs: return rule.min > 0 && !rule.allows_zero;
     case ValueKind::kWord: return !is_valid(value.type->view(value.address), rule);
     default: return false;
   }
@@ -51,12 +51,12 @@ void RequestFieldReader::visit(std::string_view name, MutableValueRef value, con
   if (rule.internal) {
     return;
   }
-  if (value.type->kind == ValueKind::kDuration && rule.preset != 0) {
-    value.as<Duration>() = Duration::millis(static_cast<int64_t>(rule.preset));
+  if (value.type->kind == ValueKind::kDuration && rule.default_value != 0) {
+    value.as<Duration>() = Duration::millis(static_cast<int64_t>(rule.default_value));
   }
   const bool is_optional = value.type->kind == ValueKind::kOptional;
   const MutableTypeInfo& type = is_optional ? *value.type->item : *value.type;
-  const Field field = {name, rule, must_be_given(value, rule), is_optional, type.names};
+  const Field field = {name, rule, missing_field_error(value, rule), is_optional, type.names};
   switch (type.kind) {
     case ValueKind::kText:
     case ValueKind::kEnum:
@@ -88,8 +88,8 @@ void RequestFieldReader::read_text(const Field& field, MutableValueRef value,
   if (type.kind == ValueKind::kText) {
     target.as<std::string_view>() = *text;
   } else if (type.kind == ValueKind::kWord) {
-    source_.note(type.parse(*text, target.address));
-  } else if (const std::optional<size_t> position = choose(field, *text)) {
+    source_.record_error(type.parse(*text, target.address));
+  } else if (const std::optional<size_t> position = parse_choice(field, *text)) {
     target.set_number(*position);
   }
 }
@@ -104,11 +104,11 @@ void RequestFieldReader::read_number(const Field& field, MutableValueRef value) 
   // Detect a number that overflows the field's type. The later validation in check() cannot,
   // because it sees only the truncated value.
   if (target.number() != *number) {
-    source_.note(Status(Code::kInvalidArgument,
-                        "'" + std::string(field.name) + "' must be a smaller number"));
+    source_.record_error(Status(Code::kInvalidArgument,
+                                "'" + std::string(field.name) + "' must be a smaller number"));
   }
-  if (*number == 0 && !field.rule.no_zero.empty()) {
-    source_.note(Status(Code::kInvalidArgument, std::string(field.rule.no_zero)));
+  if (*number == 0 && !field.rule.zero_error.empty()) {
+    source_.record_error(Status(Code::kInvalidArgument, std::string(field.rule.zero_error)));
   }
 }
 
@@ -125,18 +125,18 @@ void RequestFieldReader::read_list(const Field& field, MutableValueRef value,
   }
 }
 
-std::optional<size_t> RequestFieldReader::choose(const Field& field, std::string_view word) {
+std::optional<size_t> RequestFieldReader::parse_choice(const Field& field, std::string_view word) {
   for (size_t at = 0; at < field.choices.size(); ++at) {
-    if (is_same_word(word, field.choices[at])) {
+    if (equals_ignoring_case(word, field.choices[at])) {
       return at;
     }
   }
-  std::string known;
+  std::string choices_text;
   for (const std::string_view choice : field.choices) {
-    known.append(known.empty() ? "" : ", ").append(choice);
+    choices_text.append(choices_text.empty() ? "" : ", ").append(choice);
   }
-  source_.note(
-      Status(Code::kInvalidArgument, "'" + std::string(field.name) + "' must be one of " + known));
+  source_.record_error(Status(Code::kInvalidArgument,
+                              "'" + std::string(field.name) + "' must be one of " + choices_text));
   return std::nullopt;
 }
 

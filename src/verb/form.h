@@ -42,28 +42,29 @@ class FieldSource {
 
   virtual ~FieldSource() = default;
   // These read one field. They return nothing if the field is missing or invalid; if it is invalid,
-  // they also record the error with note().
+  // they also record the error with record_error().
   virtual std::optional<std::string_view> text(const Field& field) = 0;
   virtual std::optional<uint64_t> number(const Field& field) = 0;
   virtual std::optional<Duration> duration(const Field& field) = 0;
   virtual std::optional<bool> flag(const Field& field) = 0;
-  // Reads a list: calls `each` once per item, with a FieldSource for that item. From that source,
-  // read the fields of a struct by name, and any other value as a single field with an empty name.
-  virtual void list(const Field& field, UniqueFunction<void(FieldSource&)> each) = 0;
+  // Reads a list: calls `visit_item` once per item, with a FieldSource for that item. From that
+  // source, read the fields of a struct by name, and any other value as a single field with an
+  // empty name.
+  virtual void list(const Field& field, UniqueFunction<void(FieldSource&)> visit_item) = 0;
   virtual void pairs(const Field& field, Pairs each) = 0;
   // Call this after reading all fields. Returns the first error, if any. An unknown field, that is,
   // one that the client sent but that was never read, is an error too.
   [[nodiscard]] virtual Status finish() = 0;
 
   // Records an error for finish(). Only the first one is kept.
-  void note(Status status) {
+  void record_error(Status status) {
     if (first_error_.ok()) {
       first_error_ = std::move(status);
     }
   }
 
  protected:
-  [[nodiscard]] const Status& noted() const { return first_error_; }
+  [[nodiscard]] const Status& first_error() const { return first_error_; }
 
  private:
   Status first_error_;
@@ -128,7 +129,7 @@ class RequestFieldReader final : public MutableVisitor {
   void read_text(const Field& field, MutableValueRef value, const MutableTypeInfo& type);
   void read_number(const Field& field, MutableValueRef value);
   void read_list(const Field& field, MutableValueRef value, const MutableTypeInfo& type);
-  [[nodiscard]] std::optional<size_t> choose(const Field& field, std::string_view word);
+  [[nodiscard]] std::optional<size_t> parse_choice(const Field& field, std::string_view word);
 
   FieldSource& source_;
 };

@@ -52,7 +52,7 @@ struct Order {
   Coat primer = {};
   uint64_t secret = 0;
   static constexpr Rule kCans = {.min = 1};
-  static constexpr Rule kDrying = {.preset = 500};
+  static constexpr Rule kDrying = {.default_value = 500};
   static constexpr Rule kUnlessDefault = {.omit_default = true};
   static constexpr Rule kSecret = {.internal = true};
   static void fields(auto& self, auto& io) {
@@ -92,7 +92,7 @@ class MapSource final : public FieldSource {
     }
   }
   void pairs(const Field&, Pairs) override {}
-  Status finish() override { return noted(); }
+  Status finish() override { return first_error(); }
 
  private:
   Values values_;

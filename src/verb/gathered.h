@@ -21,9 +21,9 @@ namespace quorate::verb {
 inline constexpr size_t kGatheredBytesMax = 2 * limits::kRequestBytesMax;
 
 struct GatheredAnswers {
-  explicit GatheredAnswers(size_t groups) : left(groups), answers(groups) {}
+  explicit GatheredAnswers(size_t groups) : groups_left(groups), answers(groups) {}
   // The number of groups that have not answered yet.
-  size_t left;
+  size_t groups_left;
   Status failure;
   AnswerOrigin origin;  // after a failure, that of the group that has failed
   // The encoded answer of each group; empty if it has not arrived, or was merged into another
@@ -39,19 +39,19 @@ struct GatheredAnswers {
 using Gather = std::shared_ptr<GatheredAnswers>;
 
 // Merges the metadata of one group's answer (`part`) into the metadata of the combined answer
-// (`whole`). The combined answer is as stale as its stalest part.
-inline void merge_origin(const AnswerOrigin& part, AnswerOrigin& whole) {
-  whole.group = part.group;
-  whole.index = part.index;
-  whole.node = part.node;
-  whole.staleness = std::max(whole.staleness, part.staleness);
+// (`combined`). The combined answer is as stale as its stalest part.
+inline void merge_origin(const AnswerOrigin& part, AnswerOrigin& combined) {
+  combined.group = part.group;
+  combined.index = part.index;
+  combined.node = part.node;
+  combined.staleness = std::max(combined.staleness, part.staleness);
 }
 
-// Sets up `all` to merge answers that are pages of one list, such as a listing of queues from each
-// group. `pages` must provide the type Page and the methods decode(bytes, page, failure),
+// Sets up `gathered` to merge answers that are pages of one list, such as a listing of queues from
+// each group. `pages` must provide the type Page and the methods decode(bytes, page, failure),
 // merge(pages) and encode(page, bytes). `done` gets the merged page once all groups have answered.
 template <class Pages, class Done>
-void gather_pages(Pages pages, Done done, GatheredAnswers& all) {
+void gather_pages(Pages pages, Done done, GatheredAnswers& gathered) {
   const auto merged = [pages](GatheredAnswers& it) {
     std::vector<typename Pages::Page> parts;
     for (const std::string& answer : it.answers) {
@@ -61,43 +61,43 @@ void gather_pages(Pages pages, Done done, GatheredAnswers& all) {
     }
     return it.failure.ok() ? pages.merge(std::move(parts)) : typename Pages::Page{};
   };
-  all.merge = [merged, pages](GatheredAnswers& it) {
-    std::string whole;
-    pages.encode(merged(it), whole);
-    const auto is_there = [](const std::string& answer) { return !answer.empty(); };
-    const auto first = std::find_if(it.answers.begin(), it.answers.end(), is_there);
+  gathered.merge = [merged, pages](GatheredAnswers& it) {
+    std::string combined;
+    pages.encode(merged(it), combined);
+    const auto has_answer = [](const std::string& answer) { return !answer.empty(); };
+    const auto first = std::find_if(it.answers.begin(), it.answers.end(), has_answer);
     // Free the memory by swapping; assigning an empty string would keep the capacity.
     std::for_each(first, it.answers.end(), [](std::string& answer) { std::string().swap(answer); });
-    it.bytes = whole.size();
-    *first = std::move(whole);
+    it.bytes = combined.size();
+    *first = std::move(combined);
   };
-  all.finish = [merged, done = std::move(done)](GatheredAnswers& it) mutable {
-    const typename Pages::Page whole = merged(it);
-    done(it.failure, whole, it.origin);
+  gathered.finish = [merged, done = std::move(done)](GatheredAnswers& it) mutable {
+    const typename Pages::Page combined = merged(it);
+    done(it.failure, combined, it.origin);
   };
 }
 
 // Sends the query to one group, and stores its answer in all->answers[at]. The last answer to
 // arrive calls all->finish.
-inline void gather(Proposer& proposer, const Query& query, const Gather& all, size_t at) {
-  proposer.query(
-      query, [all, at](const Status& status, std::string_view answer, const AnswerOrigin& origin) {
-        if (!status.ok()) {
-          all->failure = status;
-          all->origin = origin;
-        }
-        if (all->failure.ok()) {
-          merge_origin(origin, all->origin);
-          all->answers[at] = answer;
-          all->bytes += answer.size();
-        }
-        if (all->bytes > kGatheredBytesMax && all->merge) {
-          all->merge(*all);
-        }
-        if (--all->left == 0) {
-          all->finish(*all);
-        }
-      });
+inline void gather(Proposer& proposer, const Query& query, const Gather& gathered, size_t at) {
+  proposer.query(query, [gathered, at](const Status& status, std::string_view answer,
+                                       const AnswerOrigin& origin) {
+    if (!status.ok()) {
+      gathered->failure = status;
+      gathered->origin = origin;
+    }
+    if (gathered->failure.ok()) {
+      merge_origin(origin, gathered->origin);
+      gathered->answers[at] = answer;
+      gathered->bytes += answer.size();
+    }
+    if (gathered->bytes > kGatheredBytesMax && gathered->merge) {
+      gathered->merge(*gathered);
+    }
+    if (--gathered->groups_left == 0) {
+      gathered->finish(*gathered);
+    }
+  });
 }
 
 }  // namespace quorate::verb

@@ -87,7 +87,7 @@ class MachineScript : public testing::TranscriptInterpreter, public HeartbeatVie
   [[nodiscard]] Stamp now() const { return now_; }
 
  private:
-  static std::unique_ptr<AnyMachine> make() { return host<State>(); }
+  static std::unique_ptr<AnyMachine> make() { return make_machine_adapter<State>(); }
   Answer apply_bytes(const std::string& bytes) {
     ++index_;
     EXPECT_TRUE(apply_with_twin(*machine_, *make(), [&](AnyMachine& replica) {

@@ -19,15 +19,15 @@ template <class Page, class Item, class Before>
 [[nodiscard]] Page merge_pages(const std::vector<Page>& pages, std::vector<Item> Page::*items,
                                Before before, size_t max = SIZE_MAX) {
   Page merged;
-  std::vector<Item>& all = merged.*items;
+  std::vector<Item>& all_items = merged.*items;
   for (const Page& page : pages) {
-    all.insert(all.end(), (page.*items).begin(), (page.*items).end());
+    all_items.insert(all_items.end(), (page.*items).begin(), (page.*items).end());
   }
-  std::stable_sort(all.begin(), all.end(), before);
+  std::stable_sort(all_items.begin(), all_items.end(), before);
   if constexpr (requires { merged.more; }) {
-    merged.more = all.size() > max || std::any_of(pages.begin(), pages.end(),
-                                                  [](const Page& page) { return page.more; });
-    all.resize(std::min(all.size(), max));
+    merged.more = all_items.size() > max || std::any_of(pages.begin(), pages.end(),
+                                                        [](const Page& page) { return page.more; });
+    all_items.resize(std::min(all_items.size(), max));
   }
   return merged;
 }

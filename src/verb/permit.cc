@@ -5,7 +5,7 @@
 
 namespace quorate::verb {
 
-Status not_permitted(const Caller& caller, std::string_view verb, std::string_view name) {
+Status permission_error(const Caller& caller, std::string_view verb, std::string_view name) {
   std::string text = (caller.name().empty() ? "this client" : caller.name()) + " may not call " +
                      std::string(verb);
   if (!name.empty() && is_plain_text(name)) {
@@ -18,8 +18,8 @@ Status permit_fence(const Caller* caller, const Fence& fence) {
   if (caller == nullptr || fence.none()) {
     return Status::success();
   }
-  const Caller::AccessScope place{static_cast<uint8_t>(kFenceIssuer), fence.domain.value()};
-  if (!caller->may(rights::kWrite, place, fence.lock)) {
+  const Caller::AccessScope scope{static_cast<uint8_t>(kFenceIssuer), fence.domain.value()};
+  if (!caller->is_allowed(rights::kWrite, scope, fence.lock)) {
     return Status(Code::kPermissionDenied, caller->name() + " may not use this lock as a fence");
   }
   return Status::success();

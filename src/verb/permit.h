@@ -97,8 +97,8 @@ template <class V>
 }
 
 // Returns an error such as "ada may not call extend on 'jobs'".
-[[nodiscard]] Status not_permitted(const Caller& caller, std::string_view verb,
-                                   std::string_view name);
+[[nodiscard]] Status permission_error(const Caller& caller, std::string_view verb,
+                                      std::string_view name);
 
 // Determines at compile time whether a request has a field that names an access-controlled object
 // (see Rule::resource).
@@ -139,18 +139,18 @@ struct RequiredRightsVisitor {
 // a method `void need(auto& needs) const`, for example to require rights on a range of names.
 // Requiring no rights at all is a compile error, because every caller could then use the operation.
 template <class V, class Sink>
-void state_needs(const V& verb, Sink& needs) {
+void report_required_rights(const V& verb, Sink& needs) {
   if constexpr (requires { verb.need(needs); }) {
     verb.need(needs);
   } else {
     static_assert(has_resource<V>(), "mark a field as Resource::kName, or declare need()");
-    uint8_t wanted = V::kVerb.rights;
+    uint8_t required = V::kVerb.rights;
     if constexpr (requires { verb.rights(); }) {
-      wanted = verb.rights();
+      required = verb.rights();
     } else {
       static_assert(V::kVerb.rights != 0, "kVerb must name the rights that the verb needs");
     }
-    RequiredRightsVisitor<Sink> visit = {needs, wanted};
+    RequiredRightsVisitor<Sink> visit = {needs, required};
     ResourceVisitor io(visit);
     V::fields(verb, io);
   }
@@ -170,37 +170,39 @@ class PermissionCheck {
       refuse("");
     } else {
       verb_ = V::kVerb.name;
-      state_needs(verb, *this);
+      report_required_rights(verb, *this);
     }
   }
 
   template <class Scope>
-  void name(int wanted, Scope scope, std::string_view name) {
-    may(static_cast<uint8_t>(wanted), scope.value(), name);
+  void name(int required, Scope scope, std::string_view name) {
+    require_rights(static_cast<uint8_t>(required), scope.value(), name);
   }
   // Requires the rights on `name`. Use this overload if the service does not divide its names into
   // scopes, such as keyspaces or lock domains.
-  void name(int wanted, std::string_view name) { may(static_cast<uint8_t>(wanted), 0, name); }
+  void name(int required, std::string_view name) {
+    require_rights(static_cast<uint8_t>(required), 0, name);
+  }
   // Requires the rights for every name n with begin <= n < end. An empty end means no upper bound.
   template <class Scope>
-  void range(uint8_t wanted, Scope scope, std::string_view begin, std::string_view end) {
-    if (!caller_.may_range(wanted, place(scope.value()), begin, end)) {
+  void range(uint8_t required, Scope scope, std::string_view begin, std::string_view end) {
+    if (!caller_.is_range_allowed(required, access_scope(scope.value()), begin, end)) {
       refuse(begin);
     }
   }
 
  private:
-  [[nodiscard]] Caller::AccessScope place(uint64_t scope) const {
+  [[nodiscard]] Caller::AccessScope access_scope(uint64_t scope) const {
     return {static_cast<uint8_t>(service_), scope};
   }
-  void may(uint8_t wanted, uint64_t scope, std::string_view name) {
-    if (!caller_.may(wanted, place(scope), name)) {
+  void require_rights(uint8_t required, uint64_t scope, std::string_view name) {
+    if (!caller_.is_allowed(required, access_scope(scope), name)) {
       refuse(name);
     }
   }
   void refuse(std::string_view name) {
     if (status_.ok()) {
-      status_ = not_permitted(caller_, verb_, name);
+      status_ = permission_error(caller_, verb_, name);
     }
   }
 
@@ -226,7 +228,7 @@ template <class V>
 template <class... V>
 [[nodiscard]] Status permit(const Caller* caller, ServiceId service,
                             const std::variant<V...>& verb) {
-  return std::visit([&](const auto& chosen) { return permit(caller, service, chosen); }, verb);
+  return std::visit([&](const auto& active) { return permit(caller, service, active); }, verb);
 }
 
 // Checks that the caller may use a fencing token. After a write with a high token, the Raft group

@@ -67,14 +67,14 @@ void expect_record(const std::vector<std::string_view>& releases) {
   Record whole;
   SetFields set;
   Record::fields(whole, set);
-  const std::string bytes = encoded(whole);
+  const std::string bytes = encode_record(whole);
   EXPECT_EQ(hex(bytes), releases.back())
       << "the bytes of a record that users have on their disks have changed";
   for (const std::string_view& release : releases) {
     const std::string past = from_hex(release);
     Record back;
     ASSERT_TRUE(read_value(past, back)) << release;
-    EXPECT_EQ(hex(encoded(back)), release) << "replicas of two releases would differ";
+    EXPECT_EQ(hex(encode_record(back)), release) << "replicas of two releases would differ";
     EXPECT_EQ(back == whole, &release == &releases.back())
         << "a field is not stored: the record must name what its structs were given";
     EXPECT_FALSE(read_value(past + '\0', back)) << "bytes that no release writes are damage";

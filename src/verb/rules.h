@@ -69,36 +69,37 @@ struct Rule {
   std::string_view word = {};     // the name in Redis commands, if it differs
   // For a boolean: the words for false and true in Redis commands, such as "refuse|drop".
   std::string_view choice = {};
-  // For a timestamp: the names of extra response fields that show it relative to now. `left` names
-  // the field for the remaining time, and `age` the field for the elapsed time.
-  std::string_view left = {};
-  std::string_view age = {};
+  // For a timestamp: the names of extra response fields that show it relative to now.
+  // `remaining_field` names the field for the remaining time, and `age_field` the field for the
+  // elapsed time.
+  std::string_view remaining_field = {};
+  std::string_view age_field = {};
   // The version of the command or query (Verb::version) in which this field was added. In a record
   // of the stored state, any value above 0 marks a new field that older records may lack.
   uint8_t since = 0;
-  bool or_zero = false;  // zero is allowed even below `min`, and means "use the default"
+  bool allows_zero = false;  // zero is allowed even below `min`, and means "use the default"
   // The value to use if a client omits the field; for a duration, in milliseconds.
-  uint64_t preset = 0;
+  uint64_t default_value = 0;
   // If not empty, an explicit 0 from a client is rejected with this error message. Use it for a
   // field in which 0 means "omitted".
-  std::string_view no_zero = {};
+  std::string_view zero_error = {};
   // If true, the field is an option for the node that receives the request. Clients may send it,
   // but it is not part of the encoded command or query.
   bool is_local = false;
   // If set, the field is exported as the metric of this name, such as quorate_queue_dead_messages.
   std::string_view metric = {};
-  std::string_view view = {};  // the console shows the sum over all groups under this name
-  bool counter = false;        // the metric is a counter, not a gauge
-  bool omit_default = false;   // omit the field from a response if it has its default value
-  bool internal = false;       // encoded, but neither read from clients nor shown to them
+  std::string_view console_name = {};  // the console shows the sum over all groups under this name
+  bool is_counter = false;             // the metric is a counter, not a gauge
+  bool omit_default = false;           // omit the field from a response if it has its default value
+  bool internal = false;               // encoded, but neither read from clients nor shown to them
   ResourceRole resource = ResourceRole::kNone;
-  const Rule* each = nullptr;  // for a list, the rule that each item must satisfy
+  const Rule* item_rule = nullptr;  // for a list, the rule that each item must satisfy
 };
 inline constexpr Rule kAnyValue = {};
 
-// Returns `asked`, limited to `max`; 0 asks for the maximum.
-[[nodiscard]] constexpr uint64_t bounded(uint64_t asked, uint64_t max) {
-  return asked == 0 || asked > max ? max : asked;
+// Returns `requested`, limited to `max`; 0 asks for the maximum.
+[[nodiscard]] constexpr uint64_t bounded(uint64_t requested, uint64_t max) {
+  return requested == 0 || requested > max ? max : requested;
 }
 
 struct Verb {
@@ -120,7 +121,7 @@ struct Verb {
   std::string_view cli_text = {};  // what the command line prints, such as "removed {count}"
   // The name of the answer's field that lists the items that could not be processed. The
   // command-line tool reports a failure if that list is not empty.
-  std::string_view undone = {};
+  std::string_view unprocessed_field = {};
   uint8_t version = 0;  // the newest version; raise it for each appended field
   // Old nodes cannot decode a new version of an operation. levels[v] is the format level (see
   // kFormatLevel) to which the cluster must be upgraded before version v may be used.
@@ -132,11 +133,11 @@ struct Verb {
 
 // The names of a service. Its state machine declares them in the constant kName.
 struct ServiceName {
-  std::string_view one;         // the singular, such as "queue"
-  std::string_view many;        // the plural, such as "queues"; used in HTTP paths
+  std::string_view singular;    // the singular, such as "queue"
+  std::string_view plural;      // the plural, such as "queues"; used in HTTP paths
   std::string_view text;        // heading of the documentation
   std::string_view about = {};  // a few words for the help of the command line
-  std::string_view view = {};   // the name in the console's URLs, if it is not `many`
+  std::string_view view = {};   // the name in the console's URLs, if it is not `plural`
 };
 
 // The result of a struct's error() method, which checks conditions that involve several fields. The

@@ -33,7 +33,7 @@ class SchemaRecorder final : public FieldSource {
     each(items);
   }
   void pairs(const Field& field, Pairs) override { add(field, FieldType::kPairs); }
-  Status finish() override { return noted(); }
+  Status finish() override { return first_error(); }
 
  private:
   FieldInfo& add(const Field& field, FieldType type) {
@@ -49,15 +49,15 @@ class SchemaRecorder final : public FieldSource {
 
 }  // namespace
 
-std::vector<FieldInfo> fields_asked_by(void (*ask)(FieldSource& source)) {
+std::vector<FieldInfo> fields_read_by(void (*read_fields)(FieldSource& source)) {
   std::vector<FieldInfo> fields;
   SchemaRecorder recorder(fields);
-  ask(recorder);
+  read_fields(recorder);
   return fields;
 }
 
 std::vector<FieldInfo> fields_of(const VerbInfo& verb) {
-  std::vector<FieldInfo> fields = fields_asked_by(verb.ask);
+  std::vector<FieldInfo> fields = fields_read_by(verb.read_fields);
   const HttpRoute path = {.pattern = std::string(verb.verb.http)};
   std::stable_partition(fields.begin(), fields.end(),
                         [&path](const FieldInfo& field) { return path.names(field.name); });
@@ -88,7 +88,7 @@ HttpRoute http_route_of(const ServiceName& service, const VerbInfo& verb) {
   }
   const std::vector<FieldInfo> fields = fields_of(verb);
   const FieldInfo* const resource = resource_of(fields);
-  std::string pattern = "/v1/" + std::string(service.many);
+  std::string pattern = "/v1/" + std::string(service.plural);
   if (resource != nullptr) {
     pattern += "/{" + std::string(resource->name) + "...}";
   }

@@ -27,11 +27,11 @@ struct FieldInfo {
 // Returns the verb's fields. Those in the path of its HTTP route come first, so that the arguments
 // have the same order in every protocol: "release" takes the lock before the owner.
 [[nodiscard]] std::vector<FieldInfo> fields_of(const VerbInfo& verb);
-[[nodiscard]] std::vector<FieldInfo> fields_asked_by(void (*ask)(FieldSource& source));
+[[nodiscard]] std::vector<FieldInfo> fields_read_by(void (*read_fields)(FieldSource& source));
 // Returns the fields of any struct, such as the options of a Redis command that is not a verb.
 template <class T>
 [[nodiscard]] std::vector<FieldInfo> fields_of_struct() {
-  return fields_asked_by([](FieldSource& source) {
+  return fields_read_by([](FieldSource& source) {
     T value;
     RequestFieldReader input(source);
     T::fields(value, input);
@@ -44,9 +44,9 @@ template <class T>
 // Returns true if the verb is available as a Redis command and on the command line. A verb that
 // sets Verb::word to "-" is available only over HTTP. This suits verbs that take lists of structs,
 // which are hard to write as command arguments.
-[[nodiscard]] constexpr bool has_word(const Verb& verb) { return verb.word != "-"; }
+[[nodiscard]] constexpr bool has_command_name(const Verb& verb) { return verb.word != "-"; }
 // Returns the verb's name as a Redis command and on the command line.
-[[nodiscard]] constexpr std::string_view word_of(const Verb& verb) {
+[[nodiscard]] constexpr std::string_view command_name_of(const Verb& verb) {
   return verb.word.empty() ? verb.name : verb.word;
 }
 
@@ -60,7 +60,7 @@ struct HttpRoute {
   [[nodiscard]] bool names(std::string_view field) const;
   // Returns true if the field is passed in the query string. A field that names the scope, such as
   // a lock domain, is passed there even if the request has a body.
-  [[nodiscard]] bool asks(const FieldInfo& field) const {
+  [[nodiscard]] bool is_query_parameter(const FieldInfo& field) const {
     return !names(field.name) && (!has_body() || field.rule->resource == ResourceRole::kScope);
   }
 };

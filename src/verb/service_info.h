@@ -39,15 +39,15 @@ struct IncidentCount {
   std::string detail = {};
 };
 
-// Message templates for reporting incidents in the web console: `one` for a single new incident,
-// and `many` for several. "{count}" stands for the number of new incidents, and "{name}" for the
-// affected queue or job.
+// Message templates for reporting incidents in the web console: `singular` for a single new
+// incident, and `plural` for several. "{count}" stands for the number of new incidents, and
+// "{name}" for the affected queue or job.
 struct IncidentTemplates {
   std::string_view kind = {};  // a machine-readable name
   bool is_failure = false;     // an operator must act
-  std::string_view one = {};
-  std::string_view many = {};
-  Duration pause = {};  // the minimum time between two reports for a group
+  std::string_view singular = {};
+  std::string_view plural = {};
+  Duration report_interval = {};  // the minimum time between two reports for a group
 };
 
 }  // namespace quorate::verb
@@ -78,7 +78,7 @@ struct ServiceInfo {
   AnyApi (*make_api)(Proposer& proposer) = nullptr;
   // Creates the service's background task that runs on every node (see BackgroundTask), or returns
   // null if it has none.
-  std::unique_ptr<BackgroundTask> (*make_companion)(Proposer& proposer) = [](Proposer&) {
+  std::unique_ptr<BackgroundTask> (*make_background_task)(Proposer& proposer) = [](Proposer&) {
     return std::unique_ptr<BackgroundTask>();
   };
 
@@ -90,12 +90,11 @@ struct ServiceInfo {
   void (*report_objects)(const LedMachines& led, Metrics& metrics) = [](const LedMachines&,
                                                                         Metrics&) {};
   // Returns the counts that the web console shows for one state machine.
-  ConsoleSummary (*live)(const AnyMachine& machine, Stamp now) = [](const AnyMachine&, Stamp) {
-    return ConsoleSummary();
-  };
+  ConsoleSummary (*console_summary)(const AnyMachine& machine, Stamp now) =
+      [](const AnyMachine&, Stamp) { return ConsoleSummary(); };
   // Returns the console's counts for a service that keeps its data in each node's memory instead of
   // in Raft groups, such as the cache.
-  ConsoleSummary (*live_in_memory)(const coherence::CacheFront& memory) = nullptr;
+  ConsoleSummary (*cache_console_summary)(const coherence::CacheFront& cache) = nullptr;
   // Lists the incidents in a state machine, such as failed jobs. This is expensive.
   std::vector<IncidentCount> (*incidents)(const AnyMachine& machine, Stamp now) =
       [](const AnyMachine&, Stamp) { return std::vector<IncidentCount>(); };
@@ -108,20 +107,21 @@ struct ServiceInfo {
 
 template <class M>
 [[nodiscard]] typename M::Stats::Answer stats_of(const AnyMachine& machine, Stamp now) {
-  return std::get<typename M::Stats::Answer>(typed<M>(&machine)->query(typename M::Stats(), now));
+  return std::get<typename M::Stats::Answer>(
+      machine_cast<M>(&machine)->query(typename M::Stats(), now));
 }
 
 template <class M>
 [[nodiscard]] std::unique_ptr<AnyMachine> make_machine(SpillDisk* disk) {
   if constexpr (requires(typename M::Options options) { options.disk = disk; }) {
-    return host<M>(typename M::Options{.disk = disk});
+    return make_machine_adapter<M>(typename M::Options{.disk = disk});
   } else {
-    return host<M>();
+    return make_machine_adapter<M>();
   }
 }
 
 template <class M>
-[[nodiscard]] std::unique_ptr<BackgroundTask> make_companion(Proposer& proposer) {
+[[nodiscard]] std::unique_ptr<BackgroundTask> make_background_task(Proposer& proposer) {
   if constexpr (requires { typename M::BackgroundTask; }) {
     return std::make_unique<typename M::BackgroundTask>(proposer);
   } else {
@@ -137,7 +137,7 @@ template <class M>
           .name = M::kName,
           .verbs = verbs_of<M>,
           .make_api = AnyApi::make<M>,
-          .make_companion = make_companion<M>};
+          .make_background_task = make_background_task<M>};
 }
 
 template <class M>

@@ -39,8 +39,8 @@ class Waiters final : public Polled, private AppliedListener {
   struct Wait {
     GroupId group = {};
     std::string subject = {};
-    uint64_t demand = 1;  // the number of ready items that an attempt may take
-    Instant until = {};   // the deadline; zero means one attempt and no waiting
+    uint64_t demand = 1;    // the number of ready items that an attempt may take
+    Instant deadline = {};  // the deadline; zero means one attempt and no waiting
     // Sends the client's command or query once. The handler of the response must call end_attempt()
     // with `id`, unless alive() has become false.
     UniqueFunction<void(uint64_t id)> attempt = {};
@@ -65,7 +65,7 @@ class Waiters final : public Polled, private AppliedListener {
 
   [[nodiscard]] bool is_full() const { return waits_.size() >= size_max_; }
   // Adds a blocked client, and sends its command at once. Each such sending is an "attempt".
-  // Returns the id for give_up().
+  // Returns the id for cancel().
   // REQUIRES: !is_full().
   uint64_t add(Wait wait);
   // Adds a client that can be served by any of several groups, for example by any partition of a
@@ -75,20 +75,20 @@ class Waiters final : public Polled, private AppliedListener {
   uint64_t add_any(std::vector<Wait> waits);
   // Call this instead of end_attempt() if the client must now wait for other subjects (such as
   // queues) or in other groups. Ends the attempt `id`, and replaces all waits of its client with
-  // `waits`. The client's id for give_up() stays the same.
-  void change(uint64_t id, std::vector<Wait> waits);
+  // `waits`. The client's id for cancel() stays the same.
+  void replace_waits(uint64_t id, std::vector<Wait> waits);
   // Call this when the response to a command that Wait::attempt has sent arrives. Returns what the
   // caller must do with it. `index` is the log index of the state that produced the response.
   [[nodiscard]] NextAction end_attempt(uint64_t id, Outcome outcome, Index index);
   // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
-  void give_up(uint64_t id);
+  void cancel(uint64_t id);
   void poll(Instant now) override;
   // Returns when poll() must next be called, or Instant::never() if nothing is scheduled.
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   // Returns the number of clients in a blocking call, including those whose command was just sent
   // for the first time.
-  [[nodiscard]] size_t waiting() const { return ends_.size() - more_ends_; }
+  [[nodiscard]] size_t waiting() const { return deadlines_.size() - extra_deadlines_; }
   // Becomes false when this object is destroyed. Responses may arrive after that.
   [[nodiscard]] ObjectLifetime::AliveToken alive() const { return lifetime_.observe(); }
 
@@ -98,7 +98,7 @@ class Waiters final : public Polled, private AppliedListener {
   struct WaitAlternatives {
     uint64_t client = 0;  // the id that add_any() returned, which is also that of the first wait
     std::vector<uint64_t> waits = {};
-    bool is_asked = false;  // an attempt for one of `waits` is in flight
+    bool is_attempt_in_flight = false;  // an attempt for one of `waits` is in flight
 
     // These two fields are for a non-blocking client, which tries its groups one after another.
     // `attempted` is the index in `waits` of the next group to try.
@@ -107,15 +107,16 @@ class Waiters final : public Polled, private AppliedListener {
   };
   struct BlockedClient {
     Wait wait;
-    std::shared_ptr<WaitAlternatives> choice = {};  // null if the client has only this wait
+    std::shared_ptr<WaitAlternatives> alternatives = {};  // null if the client has only this wait
     // The log index at which the last attempt found nothing. There is no point in retrying until
     // the local replica has applied at least this index.
     Index index = {};
-    bool is_second = false;  // the last two attempts were made at the same log index; see serve()
-    bool is_asked = false;   // an attempt is in flight
-    bool has_left = false;
-    bool has_failed = false;  // the last attempt failed; the next poll sets `again`
-    Instant again = {};       // the earliest time of the retry
+    bool is_repeat_attempt =
+        false;  // the last two attempts were made at the same log index; see serve()
+    bool is_attempt_in_flight = false;  // an attempt is in flight
+    bool is_cancelled = false;
+    bool has_failed = false;  // the last attempt failed; the next poll sets `retry_at`
+    Instant retry_at = {};    // the earliest time of the retry
   };
   // The waits for one subject, such as one queue.
   struct WaitQueue {
@@ -123,43 +124,43 @@ class Waiters final : public Polled, private AppliedListener {
     uint64_t reserved = 0;         // the total demand of the attempts in flight
   };
   struct Group {
-    std::map<std::string, WaitQueue, std::less<>> lines = {};
-    bool is_remote = false;  // this node has no replica
-    bool is_asked = false;   // a query to the leader is in flight
-    Instant asked_at = {};
+    std::map<std::string, WaitQueue, std::less<>> queues = {};
+    bool is_remote = false;           // this node has no replica
+    bool is_query_in_flight = false;  // a query to the leader is in flight
+    Instant queried_at = {};
     // After new log entries, the subjects (such as queues) are scanned for items that clients wait
     // for. There may be thousands of subjects, so each scan checks only some of them.
     std::string next_subject = {};  // where the next scan begins
-    size_t unseen = 0;              // subjects that were not checked since the last entry
+    size_t unchecked_subjects = 0;  // subjects that were not checked since the last entry
     // After a failed request, the group may have no leader, so clients that can use other groups
     // (add_any()) avoid it for a while. The failure sets this countdown, and each new client
     // decrements it. While it is above zero, the clients try their other groups first, and retry in
     // this group only if it has no attempt in flight.
-    uint32_t passes = 0;
+    uint32_t skips_left = 0;
     size_t attempts = 0;  // number of attempts in flight
   };
 
   void on_applied(GroupId group) override;
   void begin(uint64_t client, std::vector<Wait> waits);
   void attempt(uint64_t id);
-  [[nodiscard]] bool may_attempt(const BlockedClient& waiting) const;
-  [[nodiscard]] bool passes_over(GroupId group);
-  [[nodiscard]] static bool goes_on(const BlockedClient& waiting, Outcome outcome);
-  void release(BlockedClient& waiting);
+  [[nodiscard]] bool may_attempt(const BlockedClient& blocked) const;
+  [[nodiscard]] bool should_skip(GroupId group);
+  [[nodiscard]] static bool keeps_waiting(const BlockedClient& blocked, Outcome outcome);
+  void release(BlockedClient& blocked);
   void end(uint64_t id);
-  void forget_end(uint64_t id, const BlockedClient& waiting);
-  void poll_choice(const WaitAlternatives& choice);
+  void erase_deadline(uint64_t id, const BlockedClient& blocked);
+  void poll_alternatives(const WaitAlternatives& alternatives);
   void poll_subject(GroupId group, const std::string& subject);
   void poll_group(GroupId group);
   [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t max);
   // The `machine` of the result is null if this node has no replica of the group.
   [[nodiscard]] LocalReadView replica_of(GroupId group);
   void serve(GroupId group, const std::string& subject, uint64_t ready, Index index);
-  void ask_soon(Group& group);
-  [[nodiscard]] static Instant next_question(const Group& group);
-  void ask_leader(GroupId group);
+  void schedule_query(Group& group);
+  [[nodiscard]] static Instant next_query_time(const Group& group);
+  void query_leader(GroupId group);
   [[nodiscard]] uint64_t next_id();
-  void forget_if_unused(GroupId group, const std::string& subject);
+  void erase_if_unused(GroupId group, const std::string& subject);
   void wake();
 
   Proposer& proposer_;
@@ -167,12 +168,12 @@ class Waiters final : public Polled, private AppliedListener {
   const size_t size_max_;
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<BlockedClient>> waits_;
-  std::set<std::pair<Instant, uint64_t>> ends_;  // the deadlines, with the ids of their waits
+  std::set<std::pair<Instant, uint64_t>> deadlines_;  // the deadlines, with the ids of their waits
   std::map<GroupId, Group> groups_;
-  size_t failed_ = 0;  // waits whose last attempt failed
-  // A client that waits in several groups has several elements in ends_; this counts the extra
+  size_t failed_count_ = 0;  // waits whose last attempt failed
+  // A client that waits in several groups has several elements in deadlines_; this counts the extra
   // ones, so that waiting() counts each client once.
-  size_t more_ends_ = 0;
+  size_t extra_deadlines_ = 0;
   ObjectLifetime lifetime_;
   // The most recently assigned wait id. It is zero until the first wait, at which this object
   // starts to listen for applied log entries (see next_id()).

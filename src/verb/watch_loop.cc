@@ -24,7 +24,7 @@ constexpr size_t kTurnBytes = 64;
 Watch::Watch(const std::vector<GroupId>& groups, std::shared_ptr<WatchClient> client)
     : client_(std::move(client)) {
   for (const GroupId group : groups) {
-    places_.push_back({.group = group});
+    schedules_.push_back({.group = group});
   }
 }
 
@@ -40,7 +40,8 @@ WatchLoop::~WatchLoop() {
 Status WatchLoop::admit() const {
   // Disconnected clients are removed only once a second, so they may still be in the map.
   const auto is_in_use = [](const auto& each) {
-    return each.second->phase_ == Watch::Phase::kStarting || !each.second->client_->has_left();
+    return each.second->phase_ == Watch::Phase::kStarting ||
+           !each.second->client_->is_disconnected();
   };
   const auto in_use = [&] {
     return static_cast<size_t>(std::ranges::count_if(watches_, is_in_use));
@@ -64,14 +65,15 @@ uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
 // applied entries while the watch was starting.
 void WatchLoop::begin(Watch& watch) {
   watch.phase_ = Watch::Phase::kRunning;
-  for (size_t place = 0; place < watch.places_.size(); ++place) {
-    followers_[watch.places_[place].group].push_back({watch.weak_from_this(), place});
+  for (size_t group_index = 0; group_index < watch.schedules_.size(); ++group_index) {
+    followers_[watch.schedules_[group_index].group].push_back(
+        {watch.weak_from_this(), group_index});
   }
   resume_all(watch);
 }
 
 // Only marks the watch as ended. A large event may be partly written to the connection, so
-// take_turn() removes the watch later, after the rest of that event has been sent.
+// poll_group() removes the watch later, after the rest of that event has been sent.
 void WatchLoop::end(Watch& watch, const Status& status) {
   if (std::exchange(watch.phase_, Watch::Phase::kOver) != Watch::Phase::kOver) {
     resume(watch, 0);
@@ -95,38 +97,38 @@ void WatchLoop::on_applied(GroupId group) {
   }
 }
 
-void WatchLoop::resume(Watch& watch, size_t place) {
-  if (!std::exchange(watch.places_.at(place).is_ready, true)) {
-    ready_.push_back({watch.weak_from_this(), place});
+void WatchLoop::resume(Watch& watch, size_t group_index) {
+  if (!std::exchange(watch.schedules_.at(group_index).is_ready, true)) {
+    ready_.push_back({watch.weak_from_this(), group_index});
     wake();
   }
 }
 
 void WatchLoop::resume_all(Watch& watch) {
-  for (size_t place = 0; place < watch.places_.size(); ++place) {
-    resume(watch, place);
+  for (size_t group_index = 0; group_index < watch.schedules_.size(); ++group_index) {
+    resume(watch, group_index);
   }
 }
 
-void WatchLoop::resume_at(Watch& watch, size_t place, Instant when) {
-  if (when < watch.places_[place].at) {
-    watch.places_[place].at = when;
-    planned_.emplace(when, WatchGroupKey{watch.weak_from_this(), place});
+void WatchLoop::resume_at(Watch& watch, size_t group_index, Instant when) {
+  if (when < watch.schedules_[group_index].at) {
+    watch.schedules_[group_index].at = when;
+    timers_.emplace(when, WatchGroupKey{watch.weak_from_this(), group_index});
   }
 }
 
-void WatchLoop::await_room(Watch& watch, size_t place) {
-  if (watch.awaits_room_) {
+void WatchLoop::await_room(Watch& watch, size_t group_index) {
+  if (watch.awaits_writable_) {
     return;
   }
-  watch.awaits_room_ = watch.client_->notify_on_room([this, weak = watch.weak_from_this()] {
-    if (const std::shared_ptr<Watch> held = weak.lock()) {
-      held->awaits_room_ = false;
-      resume_all(*held);
+  watch.awaits_writable_ = watch.client_->notify_on_room([this, weak = watch.weak_from_this()] {
+    if (const std::shared_ptr<Watch> locked_watch = weak.lock()) {
+      locked_watch->awaits_writable_ = false;
+      resume_all(*locked_watch);
     }
   });
-  if (!watch.awaits_room_) {
-    resume_at(watch, place, now_ + kShortagePause);
+  if (!watch.awaits_writable_) {
+    resume_at(watch, group_index, now_ + kShortagePause);
   }
 }
 
@@ -140,10 +142,10 @@ Instant WatchLoop::next_poll() const {
   if (!ready_.empty() || !changed_.empty()) {
     return now_;
   }
-  if (planned_.empty()) {
+  if (timers_.empty()) {
     return check_at_;
   }
-  return std::min(check_at_, planned_.begin()->first);
+  return std::min(check_at_, timers_.begin()->first);
 }
 
 // ---- sending changes ----------------------------------------------------------------------------
@@ -159,34 +161,34 @@ void WatchLoop::poll(Instant now) {
     check_all();
   }
   for (const GroupId group : std::exchange(changed_, {})) {
-    std::erase_if(followers_[group], [this](const WatchGroupKey& place) {
-      const std::shared_ptr<Watch> watch = place.watch.lock();
+    std::erase_if(followers_[group], [this](const WatchGroupKey& key) {
+      const std::shared_ptr<Watch> watch = key.watch.lock();
       if (watch != nullptr) {
-        watch->set_stale(place.number, true);
-        resume(*watch, place.number);
+        watch->set_stale(key.number, true);
+        resume(*watch, key.number);
       }
       return watch == nullptr;
     });
   }
-  while (!planned_.empty() && planned_.begin()->first <= now) {
-    const WatchGroupKey place = std::move(planned_.extract(planned_.begin()).mapped());
-    if (const std::shared_ptr<Watch> watch = place.watch.lock()) {
-      watch->places_[place.number].at = Instant::never();
-      resume(*watch, place.number);
+  while (!timers_.empty() && timers_.begin()->first <= now) {
+    const WatchGroupKey key = std::move(timers_.extract(timers_.begin()).mapped());
+    if (const std::shared_ptr<Watch> watch = key.watch.lock()) {
+      watch->schedules_[key.number].at = Instant::never();
+      resume(*watch, key.number);
     }
   }
   // Only serve what is queued now. A watch that queues itself again waits for the next poll.
   for (size_t left = ready_.size(); left > 0 && bytes_left_ > 0; --left) {
-    const WatchGroupKey place = std::move(ready_.front());
+    const WatchGroupKey key = std::move(ready_.front());
     ready_.pop_front();
-    if (const std::shared_ptr<Watch> watch = place.watch.lock()) {
-      watch->places_[place.number].is_ready = false;
-      take_turn(*watch, place.number);
+    if (const std::shared_ptr<Watch> watch = key.watch.lock()) {
+      watch->schedules_[key.number].is_ready = false;
+      poll_group(*watch, key.number);
     }
   }
   if (watches_.empty()) {
     followers_.clear();
-    planned_.clear();
+    timers_.clear();
     check_at_ = heartbeat_at_ = Instant::never();
   }
 }
@@ -202,18 +204,18 @@ void WatchLoop::check_all() {
   }
   // The loop iterates over a copy, because it removes watches.
   for (const auto& [id, watch] : std::map(watches_)) {
-    if (watch->phase_ != Watch::Phase::kStarting && watch->client_->has_left()) {
+    if (watch->phase_ != Watch::Phase::kStarting && watch->client_->is_disconnected()) {
       stop(id);
     } else if (may_send(*watch) && is_heartbeat) {
       watch->client_->on_heartbeat();
     }
   }
-  for (const auto& [group, places] : followers_) {
+  for (const auto& [group, keys] : followers_) {
     changed_.insert(group);
   }
 }
 
-void WatchLoop::take_turn(Watch& watch, size_t place) {
+void WatchLoop::poll_group(Watch& watch, size_t group_index) {
   WatchClient& client = *watch.client_;
   charge(kTurnBytes);
   if (client.has_backlog()) {
@@ -224,26 +226,26 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
       return resume_all(watch);
     }
     if (bytes_left_ == 0) {
-      return resume(watch, place);
+      return resume(watch, group_index);
     }
-    return await_room(watch, place);
+    return await_room(watch, group_index);
   }
   if (watch.phase_ == Watch::Phase::kOver) {
     return stop(watch.id_);
   }
-  const LocalReadView& here = replica_of(watch.places_[place].group);
-  if (!watch.has_changes(place, here) || !may_send(watch)) {
+  const LocalReadView& view = replica_of(watch.schedules_[group_index].group);
+  if (!watch.has_changes(group_index, view) || !may_send(watch)) {
     return;
   }
   if (!client.has_room()) {
-    if (client.has_left()) {
+    if (client.is_disconnected()) {
       return stop(watch.id_);
     }
-    return await_room(watch, place);
+    return await_room(watch, group_index);
   }
-  resume_at(watch, place, watch.advance(place, here, now_));
+  resume_at(watch, group_index, watch.advance(group_index, view, now_));
   if (client.has_backlog()) {
-    resume(watch, place);
+    resume(watch, group_index);
   }
 }
 

@@ -17,7 +17,7 @@
 //   1. The current rights of the client are checked before a change is sent.
 //   2. No changes are read for a client whose output buffer is full.
 //   3. One poll() sends a bounded amount. The next one continues with the places not yet served.
-//   4. A watch ends by stop(), end() or has_left(). Its client gets no events afterwards.
+//   4. A watch ends by stop(), end() or is_disconnected(). Its client gets no events afterwards.
 //
 // Everything runs on the loop of the Proposer, which must outlive this object.
 #pragma once
@@ -46,7 +46,7 @@ class WatchClient {
   static constexpr size_t kRoomBytes = 256 * 1024;
 
   virtual ~WatchClient() = default;
-  [[nodiscard]] virtual bool has_left() const = 0;
+  [[nodiscard]] virtual bool is_disconnected() const = 0;
   [[nodiscard]] virtual bool has_room() const = 0;
   // Arranges for `wake` to be called once, when the connection has room for more output. Returns
   // false if no such notification is possible, for example if the whole server is short of memory.
@@ -66,25 +66,26 @@ class WatchClient {
 };
 
 // Watch: the service's side of a watch. It keeps a position in each watched group. The argument
-// `place` of its methods is the index of that group in `groups`.
+// `group_index` of its methods is the index of that group in `groups`.
 class Watch : public std::enable_shared_from_this<Watch> {
  public:
   Watch(const std::vector<GroupId>& groups, std::shared_ptr<WatchClient> client);
   virtual ~Watch() = default;
 
   [[nodiscard]] virtual Status permit(const Caller* caller) const = 0;
-  // Returns true if the group may have changes that the client has not received. `here.machine` is
+  // Returns true if the group may have changes that the client has not received. `view.machine` is
   // null if this node cannot read a replica of the group.
-  [[nodiscard]] virtual bool has_changes(size_t place, const LocalReadView& here) const = 0;
+  [[nodiscard]] virtual bool has_changes(size_t group_index, const LocalReadView& view) const = 0;
   // Sends some of the group's changes to the client, or asks the leader for them. Returns the time
   // for the next call, or Instant::never() to wait for an event such as a new log entry.
-  [[nodiscard]] virtual Instant advance(size_t place, const LocalReadView& here, Instant now) = 0;
+  [[nodiscard]] virtual Instant advance(size_t group_index, const LocalReadView& view,
+                                        Instant now) = 0;
 
  protected:
   // For a group without a local replica: returns true if the group may have changed since the last
   // set_stale(place, false), so that the leader must be asked again.
-  [[nodiscard]] bool is_stale(size_t place) const { return places_[place].is_stale; }
-  void set_stale(size_t place, bool is_stale) { places_[place].is_stale = is_stale; }
+  [[nodiscard]] bool is_stale(size_t group_index) const { return schedules_[group_index].is_stale; }
+  void set_stale(size_t group_index, bool is_stale) { schedules_[group_index].is_stale = is_stale; }
 
  private:
   friend class WatchLoop;
@@ -97,10 +98,10 @@ class Watch : public std::enable_shared_from_this<Watch> {
   };
 
   const std::shared_ptr<WatchClient> client_;
-  std::vector<Schedule> places_;
+  std::vector<Schedule> schedules_;
   uint64_t id_ = 0;
   Phase phase_ = Phase::kStarting;
-  bool awaits_room_ = false;  // notify_on_room() was called, and its callback has not run yet
+  bool awaits_writable_ = false;  // notify_on_room() was called, and its callback has not run yet
 };
 
 class WatchLoop final : public Polled, private AppliedListener {
@@ -116,9 +117,9 @@ class WatchLoop final : public Polled, private AppliedListener {
   uint64_t add(std::shared_ptr<Watch> watch);
   // Starts the watch. From now on, it is asked for changes and its client gets heartbeats.
   void begin(Watch& watch);
-  // Makes the next poll() check one of the watch's groups for changes. `place` is the index of that
-  // group within the watch.
-  void resume(Watch& watch, size_t place);
+  // Makes the next poll() check one of the watch's groups for changes. `group_index` is the index
+  // of that group within the watch.
+  void resume(Watch& watch, size_t group_index);
   // Checks the client's access rights again. If they are gone, ends the watch and returns false.
   // Call this before sending changes fetched from another node, as rights may change meanwhile.
   [[nodiscard]] bool may_send(Watch& watch);
@@ -147,9 +148,9 @@ class WatchLoop final : public Polled, private AppliedListener {
   void on_applied(GroupId group) override;
   void check_all();
   void resume_all(Watch& watch);
-  void resume_at(Watch& watch, size_t place, Instant when);
-  void take_turn(Watch& watch, size_t place);
-  void await_room(Watch& watch, size_t place);
+  void resume_at(Watch& watch, size_t group_index, Instant when);
+  void poll_group(Watch& watch, size_t group_index);
+  void await_room(Watch& watch, size_t group_index);
   [[nodiscard]] const LocalReadView& replica_of(GroupId group);
   void wake();
 
@@ -161,7 +162,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   std::map<GroupId, std::vector<WatchGroupKey>> followers_;
   std::set<GroupId> changed_;  // the groups that have applied entries since the last poll
   std::deque<WatchGroupKey> ready_;
-  std::multimap<Instant, WatchGroupKey> planned_;
+  std::multimap<Instant, WatchGroupKey> timers_;
   std::map<GroupId, LocalReadView> replicas_;  // cached during one poll
   // The most recently assigned watch id. It is zero until the first watch, at which this object
   // starts to listen for applied log entries.

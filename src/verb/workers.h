@@ -55,19 +55,19 @@ struct RunDueResult {
 };
 
 // Computes when the workers' renewed leases expire. Only the leader receives heartbeats, so it
-// lists the live workers in the expiry command (`heard`). Every replica uses this class while
-// applying that command.
+// lists the live workers in the expiry command (`live_workers`). Every replica uses this class
+// while applying that command.
 class RenewedLeases {
  public:
-  explicit RenewedLeases(const std::vector<LiveWorker>& heard) {
-    for (const LiveWorker& one : heard) {
-      silences_.emplace(one.subject, one.silence);
+  explicit RenewedLeases(const std::vector<LiveWorker>& live_workers) {
+    for (const LiveWorker& worker : live_workers) {
+      silences_.emplace(worker.subject, worker.silence);
     }
   }
   // Returns when a worker's renewed lease expires: `lease` after the worker's last heartbeat.
   // Returns nothing if the worker is not listed in `heard`, or has been silent for `lease` or more.
-  [[nodiscard]] std::optional<Stamp> end_of(std::string_view subject, Duration lease,
-                                            Stamp at) const {
+  [[nodiscard]] std::optional<Stamp> expiry_of(std::string_view subject, Duration lease,
+                                               Stamp at) const {
     const auto found = silences_.find(subject);
     if (found == silences_.end() || found->second >= lease) {
       return std::nullopt;
@@ -90,15 +90,15 @@ class RenewedLeases {
 //
 // `lease_of(item)` returns the lease duration, or nothing if the item is not a worker's deadline.
 template <class Command, class RunDue, class LeaseOf>
-[[nodiscard]] ExpiryDecision step_beside_workers(const DeadlineQueue& due, RunDue command,
-                                                 ServiceId service, const HeartbeatView& heard,
-                                                 LeaseOf lease_of) {
+[[nodiscard]] ExpiryDecision decide_expiry(const DeadlineQueue& deadlines, RunDue command,
+                                           ServiceId service, const HeartbeatView& heartbeats,
+                                           LeaseOf lease_of) {
   const Stamp now = command.through;
   Duration pause = Duration::seconds(3'600);
   bool is_due = false;
   size_t seen = 0;
   Stamp last;
-  const Stamp next = due.walk(now, [&](Stamp at, std::string_view item) {
+  const Stamp next = deadlines.for_each_due(now, [&](Stamp at, std::string_view item) {
     if (seen >= limits::kExpireItemsMax && at != last) {
       command.through = last;
       return false;
@@ -110,7 +110,7 @@ template <class Command, class RunDue, class LeaseOf>
     }
     Duration silence;
     if (lease.has_value()) {
-      silence = heard.silence_of(service, item);
+      silence = heartbeats.silence_of(service, item);
     }
     if (lease.has_value() && silence < *lease) {
       command.heard.push_back({item, silence});

@@ -319,7 +319,7 @@ TEST(wal_crash, the_data_loss_flag_of_a_log_persists_until_the_caller_clears_it)
   ASSERT_TRUE(other.flush().ok());
   other.restart();
   EXPECT_TRUE(other.group(2)->tail_suspect) << "more entries prove nothing";
-  other.wal->trust(GroupId(2));
+  other.wal->clear_tail_suspect(GroupId(2));
   ASSERT_TRUE(other.flush().ok());
   other.restart();
   EXPECT_FALSE(other.group(2)->tail_suspect);
@@ -506,7 +506,9 @@ TEST(wal_crash, an_unreadable_sector_of_an_unreplicated_group_fails_the_open_and
       log.mark();
     }
     log.crash(CrashEffect::kKeep);
-    log.options.is_alone = [](GroupId, const RecoveredGroup* found) { return found != nullptr; };
+    log.options.is_sole_replica = [](GroupId, const RecoveredGroup* found) {
+      return found != nullptr;
+    };
     const auto before = log.disk.image();
     log.disk.node(log.path).bad_sectors = {3};
     log.open();

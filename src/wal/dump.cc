@@ -34,8 +34,8 @@ class IfstreamFile final : public env::File {
   void write(uint64_t, std::vector<std::string_view>, env::SyncMode, WriteDone done) override {
     done(read_only());
   }
-  Status write_now(uint64_t, std::string_view) override { return read_only(); }
-  Status sync_now() override { return read_only(); }
+  Status write_blocking(uint64_t, std::string_view) override { return read_only(); }
+  Status sync_blocking() override { return read_only(); }
   Status truncate(uint64_t) override { return read_only(); }
 
  private:
@@ -56,11 +56,11 @@ std::string hex(std::string_view bytes) {
 // One output record: a line of text ("word key=value ...") or a JSON object.
 class DumpRecord {
  public:
-  DumpRecord(bool json, int depth, std::string_view what) : json_(json) {
+  DumpRecord(bool json, int depth, std::string_view label) : json_(json) {
     if (json) {
-      out_ = "{\"what\":\"" + std::string(what) + "\"";
+      out_ = "{\"what\":\"" + std::string(label) + "\"";
     } else {
-      out_ = std::string(static_cast<size_t>(depth) * 2, ' ') + std::string(what);
+      out_ = std::string(static_cast<size_t>(depth) * 2, ' ') + std::string(label);
     }
   }
   DumpRecord& number(std::string_view key, uint64_t value) {
@@ -73,11 +73,11 @@ class DumpRecord {
   DumpRecord& word(std::string_view key, std::string_view value) {
     return raw(key, json_ ? "\"" + std::string(value) + "\"" : std::string(value));
   }
-  DumpRecord& damage(std::string_view sentence) {
+  DumpRecord& damage(std::string_view message) {
     if (json_) {
-      out_ += ",\"damage\":\"" + std::string(sentence) + "\"";
+      out_ += ",\"damage\":\"" + std::string(message) + "\"";
     } else {
-      out_ += "  DAMAGED: " + std::string(sentence);
+      out_ += "  DAMAGED: " + std::string(message);
     }
     return *this;
   }
@@ -105,75 +105,77 @@ class SegmentDumper {
     DumpRecord head = row(0, "segment");
     head.number("number", segment_.number).number("bytes", segment_.bytes.size());
     if (segment_.unreadable_bytes > 0) {
-      damaged(head, std::to_string(segment_.unreadable_bytes) + " bytes cannot be read");
+      report_damage(head, std::to_string(segment_.unreadable_bytes) + " bytes cannot be read");
     }
     dump_.text += head.end();
     uint64_t at = 0;
     while (const auto found = next_batch(segment_, 0, at)) {
-      if (found->at > at) {
-        gap(at, found->at, true);
+      if (found->offset > at) {
+        dump_gap(at, found->offset, true);
       }
-      batch(*found);
+      dump_batch(*found);
       at = found->end();
     }
     if (at < segment_.bytes.size()) {
-      gap(at, segment_.bytes.size(), false);
+      dump_gap(at, segment_.bytes.size(), false);
     }
     return std::move(dump_);
   }
 
  private:
-  DumpRecord row(int depth, std::string_view what) { return {options_.json, depth, what}; }
-  void damaged(DumpRecord& row, std::string_view sentence) {
-    row.damage(sentence);
-    ++dump_.damages;
+  DumpRecord row(int depth, std::string_view label) { return {options_.json, depth, label}; }
+  void report_damage(DumpRecord& row, std::string_view message) {
+    row.damage(message);
+    ++dump_.corruption_count;
   }
 
   // Reports bytes that belong to no batch. Between two batches they are damage. After the last
   // batch they are normal: zeros, old contents of a recycled file, or a torn write.
-  void gap(uint64_t begin, uint64_t end, bool between) {
+  void dump_gap(uint64_t begin, uint64_t end, bool is_between_batches) {
     const std::string_view bytes = std::string_view(segment_.bytes).substr(begin, end - begin);
-    const bool zeros = bytes.find_first_not_of('\0') == std::string_view::npos;
-    DumpRecord out = row(1, between ? "gap" : "rest");
-    out.number("at", begin).number("bytes", end - begin).word("holds", zeros ? "zeros" : "others");
-    if (between) {
-      damaged(out, "no batch can be read here");
+    const bool is_all_zeros = bytes.find_first_not_of('\0') == std::string_view::npos;
+    DumpRecord out = row(1, is_between_batches ? "gap" : "rest");
+    out.number("at", begin)
+        .number("bytes", end - begin)
+        .word("holds", is_all_zeros ? "zeros" : "others");
+    if (is_between_batches) {
+      report_damage(out, "no batch can be read here");
     }
     dump_.text += out.end();
   }
 
-  void batch(const FoundBatch& found) {
+  void dump_batch(const FoundBatch& found) {
     const BatchHeader& header = found.header;
     DumpRecord out = row(1, "batch");
     out.number("number", header.number)
-        .number("at", found.at)
+        .number("at", found.offset)
         .number("bytes", header.total_bytes())
         .number("items", header.items)
-        .number("durable", header.durable)
-        .number("oldest_segment", header.oldest)
-        .number("oldest_batch", header.needed_from());
+        .number("durable", header.durable_batch)
+        .number("oldest_segment", header.oldest_segment)
+        .number("oldest_batch", header.first_needed_batch());
     if (found.head_damaged) {
-      damaged(out, "its first header");
+      report_damage(out, "its first header");
     }
     if (found.tail_damaged) {
-      damaged(out, "its last header");
+      report_damage(out, "its last header");
     }
     dump_.text += out.end();
-    BatchItemIterator scan(segment_, found);
+    BatchItemIterator items(segment_, found);
     DirectoryItem item;
-    while (scan.next(item)) {
+    while (items.next(item)) {
       if (!options_.group || *options_.group == item.group) {
-        one_item(item, scan);
+        dump_item(item, items);
       }
     }
-    if (scan.repaired() || scan.lost_items()) {
+    if (items.repaired() || items.has_lost_items()) {
       DumpRecord note = row(2, "directory");
-      damaged(note, scan.lost_items() ? "the rest of both copies" : "one of its copies");
+      report_damage(note, items.has_lost_items() ? "the rest of both copies" : "one of its copies");
       dump_.text += note.end();
     }
   }
 
-  void one_item(const DirectoryItem& item, const BatchItemIterator& scan) {
+  void dump_item(const DirectoryItem& item, const BatchItemIterator& items) {
     DumpRecord out = row(2, name_of(item.kind));
     out.number("group", item.group.value());
     if (item.suspect) {
@@ -196,23 +198,23 @@ class SegmentDumper {
     }
     dump_.text += out.end();
     for (size_t i = 0; i < item.records.size(); ++i) {
-      entry(item, i, scan);
+      entry(item, i, items);
     }
   }
 
-  void entry(const DirectoryItem& item, size_t i, const BatchItemIterator& scan) {
+  void entry(const DirectoryItem& item, size_t i, const BatchItemIterator& items) {
     const EntryDescriptor& record = item.records[i];
     DumpRecord out = row(3, "entry");
     out.number("index", (item.first + i).value())
         .number("term", record.term.value())
         .number("kind", record.kind)
-        .signed_number("stamp", record.at.micros())
+        .signed_number("stamp", record.timestamp.micros())
         .number("bytes", record.bytes);
     if (options_.payloads) {
-      out.word("payload", hex(scan.payload(record)));
+      out.word("payload", hex(items.payload(record)));
     }
-    if (!scan.payload_good(record)) {
-      damaged(out, "its payload");
+    if (!items.is_payload_intact(record)) {
+      report_damage(out, "its payload");
     }
     dump_.text += out.end();
   }
@@ -263,13 +265,13 @@ DumpResult dump_snapshot(const std::string& name, env::File& file, const DumpOpt
   }
   // A snapshot that is still being received has no footer, which does not count as damage.
   if (head.ok() && name.ends_with(".part")) {
-    const auto good = read_good_part(file, *head);
-    out.number("received", good.ok() ? good->bytes : 0);
-  } else if (const auto whole = verify_snapshot(file); whole.ok()) {
-    out.number("body_bytes", whole->bytes);
+    const auto valid_prefix = read_valid_prefix(file, *head);
+    out.number("received", valid_prefix.ok() ? valid_prefix->bytes : 0);
+  } else if (const auto verified = verify_snapshot(file); verified.ok()) {
+    out.number("body_bytes", verified->bytes);
   } else {
-    out.damage(whole.status().message());
-    dump.damages = 1;
+    out.damage(verified.status().message());
+    dump.corruption_count = 1;
   }
   dump.text = out.end();
   return dump;
@@ -285,14 +287,14 @@ Result<DumpResult> dump_path(const std::string& path, const DumpOptions& options
     files.push_back(entry.path());
   }
   std::sort(files.begin(), files.end());
-  DumpResult all;
+  DumpResult combined;
   for (const auto& file : files) {
-    const auto one = dump_file(file, options);
-    RETURN_IF_ERROR(one);
-    all.text += one->text;
-    all.damages += one->damages;
+    const auto file_dump = dump_file(file, options);
+    RETURN_IF_ERROR(file_dump);
+    combined.text += file_dump->text;
+    combined.corruption_count += file_dump->corruption_count;
   }
-  return all;
+  return combined;
 }
 
 }  // namespace quorate::wal

@@ -23,7 +23,7 @@ struct DumpOptions {
 
 struct DumpResult {
   std::string text;
-  size_t damages = 0;
+  size_t corruption_count = 0;
 };
 
 // Describes the batches of one segment file.

@@ -35,7 +35,7 @@ void expect_file(const std::string& name, const std::string& text) {
 TEST(wal_dump, shows_the_golden_log) {
   const auto dump = dump_path(kGolden, {.json = false, .payloads = true, .group = {}});
   ASSERT_TRUE(dump.ok());
-  EXPECT_EQ(dump->damages, 0u);
+  EXPECT_EQ(dump->corruption_count, 0u);
   expect_file("golden_v1.out", dump->text);
 }
 
@@ -66,7 +66,7 @@ TEST(wal_dump, reports_the_damage_wherever_a_bit_flips) {
     SegmentContents flipped = segment;
     flipped.bytes[byte] = static_cast<char>(flipped.bytes[byte] ^ 4);
     const DumpResult dump = dump_segment(flipped, {});
-    EXPECT_GT(dump.damages, 0u) << "byte " << byte;
+    EXPECT_GT(dump.corruption_count, 0u) << "byte " << byte;
     EXPECT_NE(dump.text.find("DAMAGED"), std::string::npos);
   }
 }

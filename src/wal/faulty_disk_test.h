@@ -265,7 +265,7 @@ class FaultyFile final : public env::File {
     for (const std::string_view piece : pieces) {
       bytes.append(piece);
     }
-    Status status = write_now(offset, bytes);
+    Status status = write_blocking(offset, bytes);
     if (status.ok() && sync == env::SyncMode::kData) {
       status = disk_.count("sync");
     }
@@ -281,12 +281,12 @@ class FaultyFile final : public env::File {
           done(std::move(status));
         }));
   }
-  void write_aside(uint64_t offset, std::string bytes, env::SyncMode sync,
-                   WriteDone done) override {
+  void write_background(uint64_t offset, std::string bytes, env::SyncMode sync,
+                        WriteDone done) override {
     ASSERT(offset % kBlockBytes == 0 && bytes.size() % kBlockBytes == 0, "whole blocks");
-    env::File::write_aside(offset, std::move(bytes), sync, std::move(done));
+    env::File::write_background(offset, std::move(bytes), sync, std::move(done));
   }
-  Status write_now(uint64_t offset, std::string_view bytes) override {
+  Status write_blocking(uint64_t offset, std::string_view bytes) override {
     Status status = disk_.count("write");
     if (!status.ok()) {
       bytes = bytes.substr(0, bytes.size() / 2);  // a failed write may be partly done
@@ -295,7 +295,7 @@ class FaultyFile final : public env::File {
     node_->unsynced.push_back({offset, std::string(bytes)});
     return status;
   }
-  Status sync_now() override {
+  Status sync_blocking() override {
     RETURN_IF_ERROR(disk_.count("sync"));
     FaultyDisk::sync(*node_);
     return Status::success();

@@ -29,7 +29,7 @@ using Fields = FixedBufferWriter<128>;
 
 void write_records(const DirectoryItem& item, Fields& out, std::string& directory) {
   out.id(item.first);
-  out.id(item.before_term);
+  out.id(item.previous_term);
   out.varint(item.records.size());
   // The payloads of these records are contiguous, so only the first record's offset is stored.
   out.varint(item.records.empty() ? 0 : item.records.front().offset);
@@ -39,9 +39,9 @@ void write_records(const DirectoryItem& item, Fields& out, std::string& director
     out.u8(record.kind);
     // Store the timestamp as the difference from the previous one. The subtraction is unsigned, so
     // that extreme values wrap instead of overflowing.
-    out.varint(zigzag(static_cast<int64_t>(static_cast<uint64_t>(record.at.micros()) -
+    out.varint(zigzag(static_cast<int64_t>(static_cast<uint64_t>(record.timestamp.micros()) -
                                            static_cast<uint64_t>(at))));
-    at = record.at.micros();
+    at = record.timestamp.micros();
     out.varint(record.bytes);
     out.u32(record.crc);
     out.move_to(directory);
@@ -50,7 +50,7 @@ void write_records(const DirectoryItem& item, Fields& out, std::string& director
 
 void read_records(Reader& in, DirectoryItem& item) {
   item.first = in.id<Index>();
-  item.before_term = in.id<Term>();
+  item.previous_term = in.id<Term>();
   // A record takes at least 8 bytes: four fields of one byte, and its checksum.
   const uint64_t count = in.count(8);
   uint64_t offset = in.varint();
@@ -66,7 +66,7 @@ void read_records(Reader& in, DirectoryItem& item) {
     record.kind = in.u8();
     at = static_cast<int64_t>(static_cast<uint64_t>(at) +
                               static_cast<uint64_t>(unzigzag(in.varint())));
-    record.at = Stamp::from_micros(at);
+    record.timestamp = Stamp::from_micros(at);
     const uint64_t bytes = in.varint();
     record.crc = in.u32();
     if (bytes > UINT32_MAX || offset + bytes > UINT32_MAX) {
@@ -97,8 +97,8 @@ void read_item_body(Reader& in, DirectoryItem& item) {
   item.kind = static_cast<ItemKind>(in.u8());
   item.suspect = (in.u8() & kFlagSuspect) != 0;
   item.group = in.id<GroupId>();
-  item.life = in.u16();
-  item.back = in.varint();
+  item.incarnation = in.u16();
+  item.previous_item_distance = in.varint();
   if (item.has_state()) {
     item.state = read_state(in);
   }
@@ -125,36 +125,36 @@ void read_item_body(Reader& in, DirectoryItem& item) {
 
 }  // namespace
 
-std::string_view magic_of(HeaderCopy side) {
-  return side == HeaderCopy::kHead ? kHeadMagic : kTailMagic;
+std::string_view magic_of(HeaderCopy header_copy) {
+  return header_copy == HeaderCopy::kHead ? kHeadMagic : kTailMagic;
 }
 
 // The header starts with the magic number and a checksum of the remaining fields. Both are filled
 // in last.
-std::string encode_header(const BatchHeader& header, HeaderCopy side) {
+std::string encode_header(const BatchHeader& header, HeaderCopy header_copy) {
   FixedBufferWriter<kHeaderBytes> out;
   out.u64(0);
   out.u32(kFormatVersion);
   out.u32(header.segment);
-  out.u64(header.log);
+  out.u64(header.log_id);
   out.u64(header.number);
-  out.u64(header.durable);
-  out.u32(header.oldest);
-  out.u32(header.ahead);
+  out.u64(header.durable_batch);
+  out.u32(header.oldest_segment);
+  out.u32(header.segment_file_bytes);
   out.u32(header.directory_bytes);
   out.u32(header.payload_bytes);
   out.u32(header.items);
-  out.u32(header.depth);
+  out.u32(header.live_batch_count);
   std::string bytes(out.view());
   ASSERT(bytes.size() == kHeaderBytes);
-  magic_of(side).copy(bytes.data(), 4);
+  magic_of(header_copy).copy(bytes.data(), 4);
   const uint32_t crc = crc32c(std::string_view(bytes).substr(8));
   std::memcpy(bytes.data() + 4, &crc, sizeof(crc));
   return bytes;
 }
 
-std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderCopy side) {
-  if (bytes.size() < kHeaderBytes || bytes.substr(0, 4) != magic_of(side)) {
+std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderCopy header_copy) {
+  if (bytes.size() < kHeaderBytes || bytes.substr(0, 4) != magic_of(header_copy)) {
     return std::nullopt;
   }
   Reader in(bytes.substr(4, kHeaderBytes - 4));
@@ -164,18 +164,18 @@ std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderCopy side
   }
   BatchHeader header;
   header.segment = in.u32();
-  header.log = in.u64();
+  header.log_id = in.u64();
   header.number = in.u64();
-  header.durable = in.u64();
-  header.oldest = in.u32();
-  header.ahead = in.u32();
+  header.durable_batch = in.u64();
+  header.oldest_segment = in.u32();
+  header.segment_file_bytes = in.u32();
   header.directory_bytes = in.u32();
   header.payload_bytes = in.u32();
   header.items = in.u32();
-  header.depth = in.u32();
+  header.live_batch_count = in.u32();
   // Reject values that the writer never produces, even though the checksum is correct.
-  if (header.number == 0 || header.segment == 0 || header.durable >= header.number ||
-      header.depth > header.number) {
+  if (header.number == 0 || header.segment == 0 || header.durable_batch >= header.number ||
+      header.live_batch_count > header.number) {
     return std::nullopt;
   }
   return header;
@@ -195,9 +195,9 @@ std::string_view name_of(ItemKind kind) {
 
 // Item checksums are seeded with the log id and the batch number. So a stale item, left in a reused
 // file by an older batch or another log, fails its checksum.
-uint32_t seed_of(uint64_t log, uint64_t number) {
+uint32_t checksum_seed(uint64_t log_id, uint64_t number) {
   char bytes[16];
-  std::memcpy(bytes, &log, 8);
+  std::memcpy(bytes, &log_id, 8);
   std::memcpy(bytes + 8, &number, 8);
   return crc32c(std::string_view(bytes, sizeof(bytes)));
 }
@@ -211,8 +211,8 @@ void encode_item(const DirectoryItem& item, uint32_t seed, std::string& director
   out.u8(static_cast<uint8_t>(item.kind));
   out.u8(item.suspect ? kFlagSuspect : 0);
   out.id(item.group);
-  out.u16(item.life);
-  out.varint(item.back);
+  out.u16(item.incarnation);
+  out.varint(item.previous_item_distance);
   if (item.has_state()) {
     write_state(item.state, out);
   }
@@ -244,7 +244,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, DirectoryItem& item) {
   Reader prefix(bytes);
   const uint32_t crc = prefix.u32();
   const size_t size = prefix.u16();
-  if (!prefix.ok() || size > prefix.left() || crc != crc32c(bytes.substr(4, 2 + size), seed)) {
+  if (!prefix.ok() || size > prefix.remaining() || crc != crc32c(bytes.substr(4, 2 + size), seed)) {
     return 0;
   }
   std::vector<EntryDescriptor> records = std::move(item.records);  // reuse its capacity
@@ -282,7 +282,7 @@ constexpr size_t kReadBytes = 1024 * 1024;
 // sectors are lost.
 constexpr size_t kSectorBytes = 4096;
 
-std::string_view part(std::string_view bytes, uint64_t at, uint64_t size) {
+std::string_view clamped_substr(std::string_view bytes, uint64_t at, uint64_t size) {
   if (at >= bytes.size()) {
     return {};
   }
@@ -290,28 +290,30 @@ std::string_view part(std::string_view bytes, uint64_t at, uint64_t size) {
 }
 
 bool matches(const std::optional<BatchHeader>& header, const SegmentContents& segment,
-             uint64_t log) {
+             uint64_t log_id) {
   return header.has_value() && header->segment == segment.number &&
-         (log == 0 || header->log == log);
+         (log_id == 0 || header->log_id == log_id);
 }
 
-std::optional<FoundBatch> head_at(const SegmentContents& segment, uint64_t log, uint64_t at) {
+std::optional<FoundBatch> find_batch_by_head(const SegmentContents& segment, uint64_t log_id,
+                                             uint64_t at) {
   const std::string_view bytes(segment.bytes);
-  const auto header = decode_header(part(bytes, at, kHeaderBytes), HeaderCopy::kHead);
-  if (!matches(header, segment, log)) {
+  const auto header = decode_header(clamped_substr(bytes, at, kHeaderBytes), HeaderCopy::kHead);
+  if (!matches(header, segment, log_id)) {
     return std::nullopt;
   }
   FoundBatch found{*header, at, false, true};
-  const auto tail =
-      decode_header(part(bytes, found.end() - kHeaderBytes, kHeaderBytes), HeaderCopy::kTail);
+  const auto tail = decode_header(clamped_substr(bytes, found.end() - kHeaderBytes, kHeaderBytes),
+                                  HeaderCopy::kTail);
   found.tail_damaged = tail != header;
   return found;
 }
 
-std::optional<FoundBatch> tail_at(const SegmentContents& segment, uint64_t log, uint64_t at,
-                                  uint64_t from) {
-  const auto header = decode_header(part(segment.bytes, at, kHeaderBytes), HeaderCopy::kTail);
-  if (!matches(header, segment, log) || header->total_bytes() > at + kHeaderBytes ||
+std::optional<FoundBatch> find_batch_by_tail(const SegmentContents& segment, uint64_t log_id,
+                                             uint64_t at, uint64_t from) {
+  const auto header =
+      decode_header(clamped_substr(segment.bytes, at, kHeaderBytes), HeaderCopy::kTail);
+  if (!matches(header, segment, log_id) || header->total_bytes() > at + kHeaderBytes ||
       at + kHeaderBytes - header->total_bytes() < from) {
     return std::nullopt;
   }
@@ -322,8 +324,8 @@ std::optional<FoundBatch> tail_at(const SegmentContents& segment, uint64_t log, 
 void read_by_sector(env::File& file, uint64_t offset, std::span<char> out, size_t& unreadable) {
   for (size_t at = 0; at < out.size(); at += kSectorBytes) {
     const size_t size = std::min(kSectorBytes, out.size() - at);
-    const auto got = file.read(offset + at, out.subspan(at, size));
-    if (!got.ok() || *got < size) {
+    const auto bytes_read = file.read(offset + at, out.subspan(at, size));
+    if (!bytes_read.ok() || *bytes_read < size) {
       std::fill_n(out.begin() + static_cast<ptrdiff_t>(at), size, '\0');
       unreadable += size;
     }
@@ -332,36 +334,37 @@ void read_by_sector(env::File& file, uint64_t offset, std::span<char> out, size_
 
 }  // namespace
 
-Result<SegmentContents> load_segment(env::File& file, uint32_t number, std::string memory) {
+Result<SegmentContents> load_segment(env::File& file, uint32_t number, std::string buffer) {
   const auto size = file.size();
   RETURN_IF_ERROR(size);
   SegmentContents segment;
   segment.number = number;
-  segment.bytes = std::move(memory);
+  segment.bytes = std::move(buffer);
   segment.bytes.resize(*size);
   const std::span<char> all(segment.bytes);
   for (uint64_t at = 0; at < *size; at += kReadBytes) {
     const auto piece = all.subspan(at, std::min<uint64_t>(kReadBytes, *size - at));
-    const auto got = file.read(at, piece);
-    if (!got.ok() || *got < piece.size()) {
+    const auto bytes_read = file.read(at, piece);
+    if (!bytes_read.ok() || *bytes_read < piece.size()) {
       read_by_sector(file, at, piece, segment.unreadable_bytes);
     }
   }
   return segment;
 }
 
-std::optional<FoundBatch> next_batch(const SegmentContents& segment, uint64_t log, uint64_t from) {
+std::optional<FoundBatch> next_batch(const SegmentContents& segment, uint64_t log_id,
+                                     uint64_t from) {
   const std::string_view bytes(segment.bytes);
-  const std::string_view common = magic_of(HeaderCopy::kHead).substr(0, 2);
+  const std::string_view magic_prefix = magic_of(HeaderCopy::kHead).substr(0, 2);
   for (size_t at = from; at < bytes.size(); ++at) {
-    at = bytes.find(common, at);
+    at = bytes.find(magic_prefix, at);
     if (at == std::string_view::npos) {
       break;
     }
-    if (auto found = head_at(segment, log, at)) {
+    if (auto found = find_batch_by_head(segment, log_id, at)) {
       return found;
     }
-    if (auto found = tail_at(segment, log, at, from)) {
+    if (auto found = find_batch_by_tail(segment, log_id, at, from)) {
       return found;
     }
   }
@@ -370,47 +373,49 @@ std::optional<FoundBatch> next_batch(const SegmentContents& segment, uint64_t lo
 
 BatchItemIterator::BatchItemIterator(const SegmentContents& segment, const FoundBatch& batch)
     : directory_bytes_(batch.header.directory_bytes),
-      seed_(seed_of(batch.header.log, batch.header.number)) {
+      seed_(checksum_seed(batch.header.log_id, batch.header.number)) {
   const std::string_view bytes(segment.bytes);
   const BatchHeader& header = batch.header;
-  copies_[0] = part(bytes, batch.at + kHeaderBytes, header.directory_bytes);
-  copies_[1] = part(bytes, batch.at + header.directory_again_at(), header.directory_bytes);
-  payloads_ = part(bytes, batch.at + header.payloads_at(), header.payload_bytes);
+  copies_[0] = clamped_substr(bytes, batch.offset + kHeaderBytes, header.directory_bytes);
+  copies_[1] =
+      clamped_substr(bytes, batch.offset + header.directory_copy_offset(), header.directory_bytes);
+  payloads_ = clamped_substr(bytes, batch.offset + header.payloads_offset(), header.payload_bytes);
 }
 
 bool BatchItemIterator::next(DirectoryItem& item) {
-  item_at_ = next_at_;
-  const size_t size = decode_item(copies_, next_at_, seed_, item);
+  item_offset_ = next_offset_;
+  const size_t size = decode_item(copies_, next_offset_, seed_, item);
   if (size == 0) {
     ended_ = true;
     return false;
   }
-  next_at_ += static_cast<uint32_t>(size);
-  repaired_ = repaired_ || part(copies_[0], item_at_, size) != part(copies_[1], item_at_, size);
+  next_offset_ += static_cast<uint32_t>(size);
+  repaired_ = repaired_ || clamped_substr(copies_[0], item_offset_, size) !=
+                               clamped_substr(copies_[1], item_offset_, size);
   return true;
 }
 
 std::string_view BatchItemIterator::payload(const EntryDescriptor& record) const {
-  return part(payloads_, record.offset, record.bytes);
+  return clamped_substr(payloads_, record.offset, record.bytes);
 }
 
-bool BatchItemIterator::payload_good(const EntryDescriptor& record) const {
+bool BatchItemIterator::is_payload_intact(const EntryDescriptor& record) const {
   const std::string_view bytes = payload(record);
   return bytes.size() == record.bytes && crc32c(bytes) == record.crc;
 }
 
-bool one_bit_off(std::string_view bytes, uint32_t crc) {
+bool is_single_bit_error(std::string_view bytes, uint32_t crc) {
   // Look for a single flipped bit that would explain the checksum mismatch. A CRC is linear:
   // flipping one data bit changes the CRC by a pattern that depends only on the bit's distance from
   // the end of the data. The loop computes that pattern for each distance, by advancing the CRC
   // register one bit at a time, and compares the pattern with the XOR of the stored and the
   // computed CRC.
   constexpr uint32_t kPolynomialReversed = 0x82f63b78;
-  const uint32_t change = crc32c(bytes) ^ crc;
+  const uint32_t crc_difference = crc32c(bytes) ^ crc;
   uint32_t pattern = 1;
   for (uint64_t bit = 0; bit < uint64_t{bytes.size()} * 8; ++bit) {
     pattern = (pattern >> 1) ^ ((pattern & 1) != 0 ? kPolynomialReversed : 0);
-    if (pattern == change) {
+    if (pattern == crc_difference) {
       return true;
     }
   }

@@ -42,36 +42,42 @@ static_assert(kItemFixedBytesMax + kItemRecordsMax * kItemRecordBytesMax < 65'53
 enum class HeaderCopy : uint8_t { kHead, kTail };
 
 struct BatchHeader {
-  uint64_t log = 0;      // a random id that all batches of one log share
-  uint64_t number = 0;   // 1, 2, 3, ... without a gap
-  uint64_t durable = 0;  // all batches through this number were synced when this batch was written
+  uint64_t log_id = 0;  // a random id that all batches of one log share
+  uint64_t number = 0;  // 1, 2, 3, ... without a gap
+  uint64_t durable_batch =
+      0;  // all batches through this number were synced when this batch was written
   uint32_t segment = 0;
-  uint32_t oldest = 0;  // segments before this one are not needed any more
+  uint32_t oldest_segment = 0;  // segments before this one are not needed any more
   // The size of the segment file. A crash cannot shrink the file, so recovery treats a file that is
   // shorter than this as damaged.
-  uint32_t ahead = 0;
+  uint32_t segment_file_bytes = 0;
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
   uint32_t items = 0;
-  // The number of batches that recovery must read, counted from the first batch of segment `oldest`
-  // through this batch. 0 means unknown.
-  uint32_t depth = 0;
+  // The number of batches that recovery must read, counted from the first batch of segment
+  // `oldest_segment` through this batch. 0 means unknown.
+  uint32_t live_batch_count = 0;
 
   // Returns the number of the first batch that recovery must read, or 0 if it is unknown.
-  [[nodiscard]] uint64_t needed_from() const { return depth == 0 ? 0 : number - depth + 1; }
+  [[nodiscard]] uint64_t first_needed_batch() const {
+    return live_batch_count == 0 ? 0 : number - live_batch_count + 1;
+  }
   [[nodiscard]] uint64_t total_bytes() const {
     return 2 * (kHeaderBytes + uint64_t{directory_bytes}) + payload_bytes;
   }
-  [[nodiscard]] uint64_t payloads_at() const { return kHeaderBytes + uint64_t{directory_bytes}; }
-  [[nodiscard]] uint64_t directory_again_at() const { return payloads_at() + payload_bytes; }
+  [[nodiscard]] uint64_t payloads_offset() const {
+    return kHeaderBytes + uint64_t{directory_bytes};
+  }
+  [[nodiscard]] uint64_t directory_copy_offset() const { return payloads_offset() + payload_bytes; }
   bool operator==(const BatchHeader&) const = default;
 };
 
-[[nodiscard]] std::string encode_header(const BatchHeader& header, HeaderCopy side);
+[[nodiscard]] std::string encode_header(const BatchHeader& header, HeaderCopy header_copy);
 // Returns nothing if the magic, version or checksum is wrong, or the fields are inconsistent.
-[[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderCopy side);
+[[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes,
+                                                       HeaderCopy header_copy);
 // Returns the first four bytes of a header, by which recovery finds headers in a damaged segment.
-[[nodiscard]] std::string_view magic_of(HeaderCopy side);
+[[nodiscard]] std::string_view magic_of(HeaderCopy header_copy);
 
 // These values are stored on disk. Add new ones at the end, and never change existing ones.
 enum class ItemKind : uint8_t {
@@ -87,7 +93,7 @@ enum class ItemKind : uint8_t {
 struct EntryDescriptor {
   Term term;
   uint8_t kind = 0;
-  Stamp at;
+  Stamp timestamp;
   uint32_t bytes = 0;
   uint32_t crc = 0;
   uint32_t offset = 0;  // relative to the start of the batch's payloads
@@ -100,17 +106,17 @@ struct DirectoryItem {
   ItemKind kind = ItemKind::kState;
   bool suspect = false;  // this group's log may lack entries at its end
   GroupId group;
-  uint16_t life = 0;  // the group's incarnation: a removed group may be created again
+  uint16_t incarnation = 0;  // the group's incarnation: a removed group may be created again
   // The distance to the batch with the group's previous item: 1 for the same batch, 2 for the batch
   // before, and so on; 0 if there is none. Recovery uses it to detect a lost item.
-  uint64_t back = 0;
+  uint64_t previous_item_distance = 0;
   StoredHardState state;  // used by kAppend, kState and kBounds
   Index last;             // the index of the group's last entry; used by kState and kBounds
   Term last_term;
   Index compacted;  // the last compacted index; used by kBounds
   Term compacted_term;
   Index first;         // the index of the item's first entry; used by kAppend, kPut and kMissing
-  Term before_term;    // the term of the entry before `first`; used by kAppend
+  Term previous_term;  // the term of the entry before `first`; used by kAppend
   uint64_t count = 0;  // the number of lost entries for kMissing, otherwise records.size()
   std::vector<EntryDescriptor> records;
 
@@ -124,7 +130,7 @@ struct DirectoryItem {
 };
 
 // Returns the seed for the checksums of the items in batch `number`.
-[[nodiscard]] uint32_t seed_of(uint64_t log, uint64_t number);
+[[nodiscard]] uint32_t checksum_seed(uint64_t log_id, uint64_t number);
 
 // Appends the encoded item to `directory`, the table of contents of a batch.
 void encode_item(const DirectoryItem& item, uint32_t seed, std::string& directory);
@@ -146,23 +152,23 @@ struct SegmentContents {
   size_t unreadable_bytes = 0;  // bytes with read errors, replaced by zeros
 };
 
-// Reads a whole segment. Sectors that cannot be read are replaced by zeros. `memory` is reused as
+// Reads a whole segment. Sectors that cannot be read are replaced by zeros. `buffer` is reused as
 // the buffer, because faulting in fresh pages costs more than reading into old ones.
 [[nodiscard]] Result<SegmentContents> load_segment(env::File& file, uint32_t number,
-                                                   std::string memory = {});
+                                                   std::string buffer = {});
 
 struct FoundBatch {
   BatchHeader header;
-  uint64_t at = 0;
+  uint64_t offset = 0;
   bool head_damaged = false;
   bool tail_damaged = false;
-  [[nodiscard]] uint64_t end() const { return at + header.total_bytes(); }
+  [[nodiscard]] uint64_t end() const { return offset + header.total_bytes(); }
 };
 
 // Returns the first batch that begins at or after offset `from`. A batch has a copy of its header
 // at each end, and is found if either copy is intact. Stale batches of other segments or logs are
-// skipped. A `log` of 0 accepts any log.
-[[nodiscard]] std::optional<FoundBatch> next_batch(const SegmentContents& segment, uint64_t log,
+// skipped. A `log_id` of 0 accepts any log.
+[[nodiscard]] std::optional<FoundBatch> next_batch(const SegmentContents& segment, uint64_t log_id,
                                                    uint64_t from);
 
 // Iterates over the directory items of a batch that next_batch() has found.
@@ -171,15 +177,15 @@ class BatchItemIterator {
   BatchItemIterator(const SegmentContents& segment, const FoundBatch& batch);
 
   // Reads the next item. Returns false at the end of the directory, or earlier if an item is
-  // damaged in both stored copies of the directory; see lost_items().
+  // damaged in both stored copies of the directory; see has_lost_items().
   bool next(DirectoryItem& item);
   // Returns the offset in the directory of the item that next() has just read.
-  [[nodiscard]] uint32_t item_at() const { return item_at_; }
-  [[nodiscard]] uint32_t item_bytes() const { return next_at_ - item_at_; }
-  [[nodiscard]] bool payload_good(const EntryDescriptor& record) const;
+  [[nodiscard]] uint32_t item_offset() const { return item_offset_; }
+  [[nodiscard]] uint32_t item_bytes() const { return next_offset_ - item_offset_; }
+  [[nodiscard]] bool is_payload_intact(const EntryDescriptor& record) const;
   [[nodiscard]] std::string_view payload(const EntryDescriptor& record) const;
   // True if the scan ended early, because an item is damaged in both copies of the directory.
-  [[nodiscard]] bool lost_items() const { return ended_ && next_at_ < directory_bytes_; }
+  [[nodiscard]] bool has_lost_items() const { return ended_ && next_offset_ < directory_bytes_; }
   // True if an item was damaged in one copy of the directory and had to be read from the other.
   [[nodiscard]] bool repaired() const { return repaired_; }
 
@@ -188,14 +194,14 @@ class BatchItemIterator {
   std::string_view payloads_;
   uint32_t directory_bytes_;
   uint32_t seed_;
-  uint32_t item_at_ = 0;
-  uint32_t next_at_ = 0;
+  uint32_t item_offset_ = 0;
+  uint32_t next_offset_ = 0;
   bool ended_ = false;
   bool repaired_ = false;
 };
 
 // True if flipping one bit of `bytes` would give them this checksum. That indicates bit rot after a
 // complete write, because a torn write differs by whole sectors.
-[[nodiscard]] bool one_bit_off(std::string_view bytes, uint32_t crc);
+[[nodiscard]] bool is_single_bit_error(std::string_view bytes, uint32_t crc);
 
 }  // namespace quorate::wal

@@ -21,16 +21,16 @@ namespace {
 
 BatchHeader some_header() {
   BatchHeader header;
-  header.log = 0x1122334455667788;
+  header.log_id = 0x1122334455667788;
   header.number = 42;
-  header.durable = 41;
+  header.durable_batch = 41;
   header.segment = 7;
-  header.oldest = 5;
-  header.ahead = 65536;
+  header.oldest_segment = 5;
+  header.segment_file_bytes = 65536;
   header.directory_bytes = 100;
   header.payload_bytes = 1000;
   header.items = 3;
-  header.depth = 17;
+  header.live_batch_count = 17;
   return header;
 }
 
@@ -39,8 +39,8 @@ DirectoryItem some_item(Prng& prng, ItemKind kind) {
   item.kind = kind;
   item.suspect = prng.bernoulli(1, 2);
   item.group = GroupId(static_cast<uint32_t>(prng.next()));
-  item.life = static_cast<uint16_t>(prng.next());
-  item.back = prng.next() >> prng.below(64);
+  item.incarnation = static_cast<uint16_t>(prng.next());
+  item.previous_item_distance = prng.next() >> prng.below(64);
   if (item.has_state()) {
     item.state = {Term(prng.next()), NodeId(static_cast<uint32_t>(prng.next())),
                   Index(prng.next())};
@@ -61,7 +61,7 @@ DirectoryItem some_item(Prng& prng, ItemKind kind) {
   }
   if (item.has_records()) {
     item.first = Index(prng.next());
-    item.before_term = Term(prng.next());
+    item.previous_term = Term(prng.next());
     auto offset = static_cast<uint32_t>(prng.below(1000));
     item.count = 1 + prng.below(kItemRecordsMax);
     for (uint64_t i = 0; i < item.count; ++i) {
@@ -149,15 +149,15 @@ TEST(wal_format, arbitrary_bytes_are_handled_safely) {
 TEST(wal_format, one_flipped_bit_is_distinguished_from_a_torn_write) {
   std::string bytes(5000, 'x');
   const uint32_t crc = crc32c(bytes);
-  EXPECT_FALSE(one_bit_off(bytes, crc));
+  EXPECT_FALSE(is_single_bit_error(bytes, crc));
   for (const size_t bit : {size_t{0}, size_t{7}, size_t{20'000}, size_t{39'999}}) {
     std::string flipped = bytes;
     flipped[bit / 8] = static_cast<char>(flipped[bit / 8] ^ (1 << (bit % 8)));
-    EXPECT_TRUE(one_bit_off(flipped, crc)) << bit;
+    EXPECT_TRUE(is_single_bit_error(flipped, crc)) << bit;
   }
   std::string torn = bytes;
   torn.replace(4096, 904, 904, '\0');
-  EXPECT_FALSE(one_bit_off(torn, crc));
+  EXPECT_FALSE(is_single_bit_error(torn, crc));
 }
 
 // ---- the golden files --------------------------------------------------------------------------
@@ -223,9 +223,9 @@ TEST(wal_format, the_encoding_of_a_snapshot_is_stable) {
   SnapshotInfo info{GroupId(1), Index(10), Term(2), "config", 0};
   std::string bytes = encode_snapshot_head(info);
   const std::string body = "the state of a machine";
-  encode_block(body, 0, seed_of(info), bytes);
+  encode_block(body, 0, checksum_seed(info), bytes);
   info.bytes = body.size();
-  bytes += encode_snapshot_foot(info, crc32c(body));
+  bytes += encode_snapshot_footer(info, crc32c(body));
   EXPECT_TRUE(bytes == golden("snapshot-1-10-2", bytes));
 }
 

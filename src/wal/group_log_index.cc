@@ -12,7 +12,7 @@ namespace {
 // `runs_` and `terms_` are both sorted lists of index ranges ("parts"), in which each range ends
 // where the next begins. Returns the position of the range that contains `index`.
 template <class Part>
-size_t part_of(const std::vector<Part>& parts, Index index) {
+size_t find_part(const std::vector<Part>& parts, Index index) {
   auto next = std::upper_bound(parts.begin(), parts.end(), index,
                                [](Index at, const Part& part) { return at < part.first; });
   ASSERT(next != parts.begin());
@@ -21,7 +21,7 @@ size_t part_of(const std::vector<Part>& parts, Index index) {
 
 // Removes the index ranges that begin at or after `index`.
 template <class Part>
-void cut_from(std::vector<Part>& parts, Index index) {
+void truncate_from(std::vector<Part>& parts, Index index) {
   while (!parts.empty() && parts.back().first >= index) {
     parts.pop_back();
   }
@@ -39,8 +39,8 @@ void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
                                       [](const Part& p, Index at) { return p.first < at; });
   const auto end = std::upper_bound(begin, parts.end(), last,
                                     [](Index at, const Part& p) { return at < p.first; });
-  const bool cuts = last < log_last && (end == parts.end() || end->first > last.next());
-  if (!cuts) {
+  const bool splits_part = last < log_last && (end == parts.end() || end->first > last.next());
+  if (!splits_part) {
     if (begin == end) {
       parts.insert(begin, part);
     } else {
@@ -60,7 +60,7 @@ void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
 // last range extends beyond `index`.
 template <class Part>
 void drop_through(std::vector<Part>& parts, Index index) {
-  const auto keep = static_cast<ptrdiff_t>(part_of(parts, index.next()));
+  const auto keep = static_cast<ptrdiff_t>(find_part(parts, index.next()));
   parts.erase(parts.begin(), parts.begin() + keep);
   parts.front().first = std::max(parts.front().first, index.next());
   if (parts.capacity() > 64 && parts.capacity() > 4 * parts.size()) {
@@ -105,21 +105,21 @@ void GroupLogIndex::replace_runs(Index last, EntryRun run) {
   // run may cover only part of an old run, whose size (`bytes`) must still be counted exactly once.
   // If a remainder of the old run precedes the new run, that remainder keeps the whole size. If
   // not, the remainder after the new run gets it.
-  const size_t over = run_of(last);
-  const EntryRun cut = runs_[over];
-  for (size_t i = over; runs_[i].first >= run.first; --i) {
+  const size_t last_overlapped = find_run(last);
+  const EntryRun cut = runs_[last_overlapped];
+  for (size_t i = last_overlapped; runs_[i].first >= run.first; --i) {
     bytes_ -= runs_[i].bytes;
     if (i == 0) {
       break;
     }
   }
-  const bool rest = last < end_of(over);
+  const bool rest = last < end_of(last_overlapped);
   assign(runs_, last, last_, run);
   bytes_ += run.bytes;
   if (rest) {
-    EntryRun& remains = runs_[run_of(last.next())];
-    remains.bytes = cut.first >= run.first ? cut.bytes : 0;
-    bytes_ += remains.bytes;
+    EntryRun& tail_run = runs_[find_run(last.next())];
+    tail_run.bytes = cut.first >= run.first ? cut.bytes : 0;
+    bytes_ += tail_run.bytes;
   }
 }
 
@@ -139,10 +139,10 @@ void GroupLogIndex::set_term(Index first, Index last, Term term) {
   if (terms_.back().first <= first && terms_.back().term == term) {
     return;  // the common case: more entries of the newest term
   }
-  const size_t at = part_of(terms_, first);
-  const bool known =
+  const size_t at = find_part(terms_, first);
+  const bool is_already_set =
       terms_[at].term == term && (at + 1 == terms_.size() || terms_[at + 1].first > last);
-  if (!known) {
+  if (!is_already_set) {
     assign(terms_, last, last_, TermRun{first, term});
     const auto end = std::unique(terms_.begin(), terms_.end(),
                                  [](const auto& a, const auto& b) { return a.term == b.term; });
@@ -155,14 +155,14 @@ void GroupLogIndex::set_last(Index last, Term term) {
     truncate(compacted_.next());
     return;
   }
-  const Index known = std::min(last.previous(), last_);
+  const Index last_known = std::min(last.previous(), last_);
   if (last < last_) {
     truncate(last.next());
   }
   if (last > last_ || runs_.back().is_term_unknown()) {
     put(last, last, EntryRun{});
   }
-  set_term(known.next(), last, term);
+  set_term(last_known.next(), last, term);
 }
 
 void GroupLogIndex::compact(Index index, Term term) {
@@ -190,7 +190,7 @@ void GroupLogIndex::truncate(Index index) {
     bytes_ -= runs_.back().bytes;
     runs_.pop_back();
   }
-  cut_from(terms_, index);
+  truncate_from(terms_, index);
   last_ = std::min(last_, index.previous());
 }
 
@@ -201,12 +201,12 @@ Term GroupLogIndex::term_at(Index index) const {
   if (terms_.back().first <= index) {
     return terms_.back().term;
   }
-  return terms_[part_of(terms_, index)].term;
+  return terms_[find_part(terms_, index)].term;
 }
 
-size_t GroupLogIndex::run_of(Index index) const {
+size_t GroupLogIndex::find_run(Index index) const {
   ASSERT(index > compacted_ && index <= last_);
-  return part_of(runs_, index);
+  return find_part(runs_, index);
 }
 
 Index GroupLogIndex::end_of(size_t run) const {
@@ -219,7 +219,7 @@ Index GroupLogIndex::end_of(size_t run) const {
 std::vector<LogHole> GroupLogIndex::holes() const {
   std::vector<LogHole> holes;
   for (size_t i = 0; i < runs_.size(); ++i) {
-    if (!runs_[i].hole()) {
+    if (!runs_[i].is_hole()) {
       continue;
     }
     if (!holes.empty() && holes.back().last.next() == runs_[i].first) {
@@ -241,7 +241,7 @@ std::vector<TermRun> GroupLogIndex::terms() const {
   return terms;
 }
 
-void GroupLogIndex::check() const {
+void GroupLogIndex::check_invariants() const {
   ASSERT(compacted_ <= last_);
   ASSERT(runs_.empty() == (compacted_ == last_));
   ASSERT(terms_.empty() == runs_.empty());

@@ -6,7 +6,7 @@
 // has one element (an EntryRun) per item, not per entry. To locate a single entry, the reader
 // decodes its item. An idle group costs about 300 bytes.
 //
-// Invariants (check() verifies them; the tests call it after each step):
+// Invariants (check_invariants() verifies them; the tests call it after each step):
 //   1. compacted <= last.
 //   2. runs cover compacted+1 .. last without gap or overlap; so do terms, from compacted on.
 //   3. a run without a batch (batch 0) is a hole: entries that were durable and cannot be read.
@@ -28,8 +28,8 @@ struct EntryRun {
   uint64_t batch = 0;  // the number of the batch with these entries; 0 if they are lost (a hole)
   uint32_t item = 0;   // the item's offset in the directory of the batch
   uint32_t bytes = 0;  // disk space of its entries, including their headers
-  [[nodiscard]] bool hole() const { return batch == 0; }
-  [[nodiscard]] bool is_term_unknown() const { return hole() && item != 0; }
+  [[nodiscard]] bool is_hole() const { return batch == 0; }
+  [[nodiscard]] bool is_term_unknown() const { return is_hole() && item != 0; }
 };
 
 class GroupLogIndex {
@@ -60,13 +60,13 @@ class GroupLogIndex {
   [[nodiscard]] const std::vector<EntryRun>& runs() const { return runs_; }
   // Returns the position in runs() of the range that contains this entry. REQUIRES: compacted <
   // index <= last.
-  [[nodiscard]] size_t run_of(Index index) const;
+  [[nodiscard]] size_t find_run(Index index) const;
   [[nodiscard]] Index end_of(size_t run) const;
-  [[nodiscard]] bool hole_at(Index index) const { return runs_[run_of(index)].hole(); }
+  [[nodiscard]] bool is_hole_at(Index index) const { return runs_[find_run(index)].is_hole(); }
   [[nodiscard]] std::vector<LogHole> holes() const;
   [[nodiscard]] std::vector<TermRun> terms() const;
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
-  void check() const;
+  void check_invariants() const;
 
  private:
   void truncate(Index index);

@@ -18,12 +18,12 @@ struct Expected {
 };
 
 void expect_same(const GroupLogIndex& log, const Expected& expected) {
-  log.check();
+  log.check_invariants();
   ASSERT_EQ(log.compacted().value(), expected.compacted);
   ASSERT_EQ(log.last().value(), expected.last);
   for (uint64_t i = expected.compacted + 1; i <= expected.last; ++i) {
     const auto& [batch, term] = expected.entries.at(i);
-    ASSERT_EQ(log.runs()[log.run_of(Index(i))].batch, batch) << "entry " << i;
+    ASSERT_EQ(log.runs()[log.find_run(Index(i))].batch, batch) << "entry " << i;
     ASSERT_EQ(log.term_at(Index(i)).value(), term) << "entry " << i;
   }
   uint64_t holes = 0;
@@ -120,7 +120,7 @@ TEST(group_log, the_byte_count_covers_only_the_remaining_entry_ranges) {
 TEST(group_log, skipped_indexes_are_reported_as_missing_entries) {
   GroupLogIndex log(GroupId(1));
   log.put(Index(5), Index(6), {Index(5), 1, 0, 10});
-  log.check();
+  log.check_invariants();
   ASSERT_EQ(log.holes().size(), 1u);
   EXPECT_EQ(log.holes()[0].first, Index(1));
   EXPECT_EQ(log.holes()[0].last, Index(4));

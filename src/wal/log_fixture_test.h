@@ -38,7 +38,7 @@ inline std::vector<BatchSpan> batches_of(FaultyDisk& disk, const std::string& pa
   std::vector<BatchSpan> spans;
   uint64_t at = 0;
   while (const auto found = next_batch(segment, 0, at)) {
-    spans.push_back({found->header.number, found->at, found->end()});
+    spans.push_back({found->header.number, found->offset, found->end()});
     at = found->end();
   }
   return spans;
@@ -69,8 +69,8 @@ struct LogFixture {
       wal = std::move(result->wal);
       groups = std::move(result->groups);
       groups_unknown = result->groups_unknown;
-      damages = result->damages;
-      for (const std::string& note : result->notes) {
+      damages = result->corruption_count;
+      for (const std::string& note : result->messages) {
         notes += note + "\n";
       }
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// read_persistently: retries a read after an I/O error. Errors of network storage are often
+// read_with_retries: retries a read after an I/O error. Errors of network storage are often
 // transient, and the data may exist only on this node.
 #pragma once
 
@@ -9,7 +9,7 @@ namespace quorate::wal {
 
 // Calls `read`, which must return a Result, and retries a few times if it fails with kUnavailable.
 template <class Read>
-auto read_persistently(Read read) {
+auto read_with_retries(Read read) {
   constexpr int kTries = 5;
   auto result = read();
   for (int attempted = 1; attempted < kTries && result.status().code() == Code::kUnavailable;

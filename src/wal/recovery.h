@@ -29,38 +29,43 @@ struct RebuiltGroup {
 
   GroupLogIndex log;
   // Distinguishes this group from an earlier, removed group with the same id.
-  uint16_t life = 0;
-  uint64_t last_batch = 0;    // the last batch with an item of this group
-  uint64_t state_batch = 0;   // the batch with its newest state
-  uint64_t bounds_batch = 0;  // the batch with its newest compaction point
-  std::vector<Index> marked;  // entries whose kind is in Options::kinds_kept
-  bool suspect = false;       // an item records that the group may have lost its last entries
+  uint16_t incarnation = 0;
+  uint64_t last_batch = 0;               // the last batch with an item of this group
+  uint64_t state_batch = 0;              // the batch with its newest state
+  uint64_t bounds_batch = 0;             // the batch with its newest compaction point
+  std::vector<Index> preloaded_indexes;  // entries whose kind is in Options::preloaded_kinds
+  bool suspect = false;  // an item records that the group may have lost its last entries
   // All groups share the WAL. True if whole WAL batches were lost after this group's last readable
   // record. Recovery cannot tell whether those batches held more records of this group.
-  bool uncertain = false;
+  bool may_have_lost_batches = false;
   // True if a WAL record of this group is known to be lost. The loss no longer counts once a later
   // record gives the group's state and last entry.
-  bool missed = false;
-  [[nodiscard]] bool tail_suspect() const { return suspect || uncertain || missed; }
+  bool has_lost_item = false;
+  [[nodiscard]] bool tail_suspect() const {
+    return suspect || may_have_lost_batches || has_lost_item;
+  }
 };
 
 struct RecoveredLog {
-  uint64_t log = 0;  // the id of the log; 0 if the directory has no log
+  uint64_t log_id = 0;  // the id of the log; 0 if the directory has no log
   uint64_t next_batch = 1;
-  uint64_t durable = 0;  // the last batch known to be durable; later ones must be synced again
+  uint64_t durable_batch =
+      0;  // the last batch known to be durable; later ones must be synced again
   uint32_t next_segment = 1;
-  uint32_t oldest = 1;
-  uint32_t newest = 0;       // the segment that the marker file "newest-N" names; 0: no such file
-  uint64_t needed_from = 0;  // the first batch of segment `oldest`; 0: unknown
+  uint32_t oldest_segment = 1;
+  uint32_t newest_segment =
+      0;  // the segment that the marker file "newest-N" names; 0: no such file
+  uint64_t first_needed_batch = 0;  // the first batch of segment `oldest_segment`; 0: unknown
   std::vector<Segment> segments;
-  std::vector<std::string> garbage;  // files to remove: already freed, or after the end of the log
+  std::vector<std::string>
+      obsolete_files;  // files to remove: already freed, or after the end of the log
   std::vector<std::string> spares;
   std::map<GroupId, RebuiltGroup> groups;
-  std::vector<std::string> notes;
-  size_t damages = 0;
+  std::vector<std::string> messages;
+  size_t corruption_count = 0;
   bool groups_unknown = false;
-  bool unreadable = false;  // there was a read error
-  bool cut = false;         // the log was truncated before an incomplete batch
+  bool had_read_error = false;  // there was a read error
+  bool was_truncated = false;   // the log was truncated before an incomplete batch
 };
 
 [[nodiscard]] Result<RecoveredLog> recover(env::Disk& disk, const Options& options);

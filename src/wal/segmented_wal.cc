@@ -20,25 +20,26 @@ namespace {
 // permanently lost, although the errors may be temporary.
 bool may_have_hidden_entries(const RecoveredLog& recovered, const Options& options,
                              std::span<const RecoveredGroup> groups) {
-  return recovered.unreadable && options.is_alone != nullptr &&
+  return recovered.had_read_error && options.is_sole_replica != nullptr &&
          std::any_of(groups.begin(), groups.end(), [&](const RecoveredGroup& group) {
-           const bool doubtful = recovered.cut || recovered.groups_unknown || group.tail_suspect ||
-                                 !group.holes.empty();
-           return doubtful && options.is_alone(group.group, &group);
+           const bool may_have_lost_data = recovered.was_truncated || recovered.groups_unknown ||
+                                           group.tail_suspect || !group.holes.empty();
+           return may_have_lost_data && options.is_sole_replica(group.group, &group);
          });
 }
 
 // open() returns entries of some kinds, such as membership changes, with their payloads
-// (Options::kinds_kept). Loads these entries into `group.marked`. `marked` lists their indexes.
-// Skips damaged entries, and fails on an I/O error.
-Status read_marked(Wal& log, const std::vector<Index>& marked, RecoveredGroup& group) {
-  for (const Index index : marked) {
+// (Options::preloaded_kinds). Loads these entries into `group.marked`. `preloaded_indexes` lists
+// their indexes. Skips damaged entries, and fails on an I/O error.
+Status read_preloaded(Wal& log, const std::vector<Index>& preloaded_indexes,
+                      RecoveredGroup& group) {
+  for (const Index index : preloaded_indexes) {
     if (index <= group.compacted || index > group.last) {
       continue;
     }
     auto records = log.read(group.group, index, index, SIZE_MAX);
     if (records.ok()) {
-      group.marked.push_back(std::move(records->front()));
+      group.preloaded.push_back(std::move(records->front()));
     } else if (records.status().code() == Code::kUnavailable) {
       return records.status();
     }
@@ -79,7 +80,7 @@ void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t
   constexpr size_t kBlock = env::File::kBlockBytes;
   static constexpr char kZeros[kBlock] = {};
   const uint64_t left = (kBlock - end % kBlock) % kBlock;
-  if (left > 0 && end + left <= segment.ahead) {
+  if (left > 0 && end + left <= segment.preallocated_bytes) {
     pieces.emplace_back(kZeros, left);
   }
 }
@@ -99,22 +100,22 @@ size_t item_size(std::string_view bytes) {
 // Reads and decodes the item at file offset `at`, which lies in either copy of a batch's directory
 // (its list of items).
 Status read_item(env::File& file, uint64_t at, uint32_t seed, DirectoryItem& item) {
-  const Status bad = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
+  const Status error = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   std::string bytes(kItemGuessBytes, '\0');
   const auto read = [&] { return file.read(at, bytes); };
-  auto got = read_persistently(read);
-  RETURN_IF_ERROR(got);
-  if (*got < kItemPrefixBytes) {
-    return bad;
+  auto bytes_read = read_with_retries(read);
+  RETURN_IF_ERROR(bytes_read);
+  if (*bytes_read < kItemPrefixBytes) {
+    return error;
   }
-  if (const size_t size = item_size(bytes); size > *got) {
+  if (const size_t size = item_size(bytes); size > *bytes_read) {
     bytes.resize(size);
-    got = read_persistently(read);
-    RETURN_IF_ERROR(got);
+    bytes_read = read_with_retries(read);
+    RETURN_IF_ERROR(bytes_read);
   }
-  bytes.resize(std::min(*got, bytes.size()));
+  bytes.resize(std::min(*bytes_read, bytes.size()));
   if (decode_item(bytes, seed, item) == 0) {
-    return bad;
+    return error;
   }
   return Status::success();
 }
@@ -145,21 +146,21 @@ Result<Wal::OpenResult> Wal::open(env::Disk& disk, env::Clock& clock, env::Timer
   auto recovered = recover(disk, options);
   RETURN_IF_ERROR(recovered);
   OpenResult opened;
-  opened.notes = recovered->notes;
-  opened.damages = recovered->damages;
+  opened.messages = recovered->messages;
+  opened.corruption_count = recovered->corruption_count;
   opened.groups_unknown = recovered->groups_unknown;
   auto log = std::make_unique<SegmentedWal>(disk, clock, timer, options);
   log->adopt(*recovered);
   for (const auto& [id, group] : recovered->groups) {
     opened.groups.push_back(describe(group));
-    RETURN_IF_ERROR(read_marked(*log, group.marked, opened.groups.back()));
+    RETURN_IF_ERROR(read_preloaded(*log, group.preloaded_indexes, opened.groups.back()));
   }
   if (may_have_hidden_entries(*recovered, options, opened.groups)) {
-    std::string why = "the disk cannot read a part of the log that no other node has:";
-    for (const std::string& note : opened.notes) {
-      why += " " + note + ";";
+    std::string cause = "the disk cannot read a part of the log that no other node has:";
+    for (const std::string& note : opened.messages) {
+      cause += " " + note + ";";
     }
-    return Status{Code::kUnavailable, why + " the files were left as they are"};
+    return Status{Code::kUnavailable, cause + " the files were left as they are"};
   }
   RETURN_IF_ERROR(log->begin(*recovered));
   opened.wal = std::move(log);
@@ -183,9 +184,10 @@ SegmentedWal::~SegmentedWal() {
 // Rewrites the segment's batches after number `durable`, so that the next sync really stores them.
 // If a sync failed before the restart, the page cache may still return bytes that never reached the
 // disk. The kernel considers those pages clean, so a sync alone would not write them.
-static Status write_again(Segment& segment, uint64_t durable) {
-  for (size_t i = segment.places.size(); i > 0 && segment.first_batch + i > durable + 1; --i) {
-    const BatchLayout& layout = segment.places[i - 1];
+static Status rewrite_unsynced(Segment& segment, uint64_t durable) {
+  for (size_t i = segment.batch_layouts.size(); i > 0 && segment.first_batch + i > durable + 1;
+       --i) {
+    const BatchLayout& layout = segment.batch_layouts[i - 1];
     if (layout.directory_bytes == 0) {
       continue;  // recovery could not read this batch
     }
@@ -193,33 +195,33 @@ static Status write_again(Segment& segment, uint64_t durable) {
     header.directory_bytes = layout.directory_bytes;
     header.payload_bytes = layout.payload_bytes;
     std::string bytes(header.total_bytes(), '\0');
-    const Result<size_t> got = segment.file->read(layout.at, bytes);
-    RETURN_IF_ERROR(got);
-    bytes.resize(*got);
-    RETURN_IF_ERROR(segment.file->write_now(layout.at, bytes));
+    const Result<size_t> bytes_read = segment.file->read(layout.offset, bytes);
+    RETURN_IF_ERROR(bytes_read);
+    bytes.resize(*bytes_read);
+    RETURN_IF_ERROR(segment.file->write_blocking(layout.offset, bytes));
   }
   return Status::success();
 }
 
 void SegmentedWal::adopt(RecoveredLog& recovered) {
   const auto wall = static_cast<uint64_t>(clock_.wall().micros());
-  if (recovered.log != 0) {
-    log_ = recovered.log;
+  if (recovered.log_id != 0) {
+    log_id_ = recovered.log_id;
   } else {
-    log_ = mix64(wall ^ mix64(static_cast<uint64_t>(clock_.now().nanos()))) | 1;
+    log_id_ = mix64(wall ^ mix64(static_cast<uint64_t>(clock_.now().nanos()))) | 1;
   }
   for (Segment& segment : recovered.segments) {
     segments_.adopt(std::move(segment));
   }
   next_batch_ = recovered.next_batch;
-  written_ = durable_ = next_batch_ - 1;
-  oldest_ = durable_oldest_ = std::max(recovered.oldest, 1u);
+  written_batch_ = durable_batch_ = next_batch_ - 1;
+  oldest_segment_ = durable_oldest_ = std::max(recovered.oldest_segment, 1u);
   take_open_batch();
   for (auto& [id, rebuilt] : recovered.groups) {
-    std::unique_ptr<GroupEntry>& place = place_of(id);
-    place = std::make_unique<GroupEntry>(rebuilt.log);
-    GroupEntry& group = *place;
-    group.life = rebuilt.life;
+    std::unique_ptr<GroupEntry>& slot = slot_of(id);
+    slot = std::make_unique<GroupEntry>(rebuilt.log);
+    GroupEntry& group = *slot;
+    group.incarnation = rebuilt.incarnation;
     group.last_batch = rebuilt.last_batch;
     group.state_batch = rebuilt.state_batch;
     group.bounds_batch = rebuilt.bounds_batch;
@@ -234,7 +236,7 @@ void SegmentedWal::adopt(RecoveredLog& recovered) {
 }
 
 Status SegmentedWal::begin(const RecoveredLog& recovered) {
-  for (const std::string& name : recovered.garbage) {
+  for (const std::string& name : recovered.obsolete_files) {
     RETURN_IF_ERROR(disk_.remove(options_.directory + "/" + name));
   }
   RETURN_IF_ERROR(disk_.sync_directory(options_.directory));
@@ -242,19 +244,19 @@ Status SegmentedWal::begin(const RecoveredLog& recovered) {
     // The batches that recovery has read may exist only in the page cache. The node is about to
     // rely on them, so they must be made durable.
     Segment& segment = segments_.at(i);
-    if (segment.first_batch + segment.places.size() > recovered.durable + 1) {
-      RETURN_IF_ERROR(write_again(segment, recovered.durable));
-      RETURN_IF_ERROR(segment.file->sync_now());
+    if (segment.first_batch + segment.batch_layouts.size() > recovered.durable_batch + 1) {
+      RETURN_IF_ERROR(rewrite_unsynced(segment, recovered.durable_batch));
+      RETURN_IF_ERROR(segment.file->sync_blocking());
     }
   }
   segments_.adopt_spares(recovered.spares);
-  segments_.adopt_newest(recovered.newest);
+  segments_.adopt_newest(recovered.newest_segment);
   RETURN_IF_ERROR(segments_.begin(recovered.next_segment, recovered.next_batch));
   begun_ = true;
   // Write a batch into the new segment at once. The number of this batch tells a later recovery
   // where the previous segment ends, so that incomplete batches at the end of the previous segment
   // are ignored.
-  return write_opening();
+  return write_initial_batches();
 }
 
 GroupEntry* SegmentedWal::find(GroupId id) const {
@@ -264,7 +266,7 @@ GroupEntry* SegmentedWal::find(GroupId id) const {
   return groups_[id.value()].get();
 }
 
-std::unique_ptr<GroupEntry>& SegmentedWal::place_of(GroupId id) {
+std::unique_ptr<GroupEntry>& SegmentedWal::slot_of(GroupId id) {
   ASSERT(id.value() <= limits::kGroupsMax);
   if (id.value() >= groups_.size()) {
     groups_.resize(id.value() + size_t{1});
@@ -273,10 +275,10 @@ std::unique_ptr<GroupEntry>& SegmentedWal::place_of(GroupId id) {
 }
 
 GroupEntry& SegmentedWal::group_of(GroupId id) {
-  std::unique_ptr<GroupEntry>& group = place_of(id);
+  std::unique_ptr<GroupEntry>& group = slot_of(id);
   if (group == nullptr) {
     group = std::make_unique<GroupEntry>(GroupLogIndex(id));
-    group->life = static_cast<uint16_t>(open_->batch.number());
+    group->incarnation = static_cast<uint16_t>(open_->batch.number());
   }
   return *group;
 }
@@ -288,8 +290,8 @@ DirectoryItem& SegmentedWal::start_item(GroupEntry& group, ItemKind kind) {
   item_.kind = kind;
   item_.suspect = group.suspect;
   item_.group = group.log.group();
-  item_.life = group.life;
-  item_.back = 0;
+  item_.incarnation = group.incarnation;
+  item_.previous_item_distance = 0;
   item_.state = group.log.state();
   item_.last = group.log.last();
   item_.last_term = group.log.last_term();
@@ -302,16 +304,16 @@ DirectoryItem& SegmentedWal::start_item(GroupEntry& group, ItemKind kind) {
 
 uint32_t SegmentedWal::add_item(GroupEntry& group) {
   Batch& batch = open_->batch;
-  // The items (change records) of a group form a chain: `back` encodes how many batches ago the
-  // previous one was written. start_item() cannot set it, because the item's batch is not yet known
-  // there.
+  // The items (change records) of a group form a chain: `previous_item_distance` encodes how many
+  // batches ago the previous one was written. start_item() cannot set it, because the item's batch
+  // is not yet known there.
   if (group.last_batch == 0) {
-    item_.back = 0;
+    item_.previous_item_distance = 0;
   } else {
-    item_.back = batch.number() - group.last_batch + 1;
+    item_.previous_item_distance = batch.number() - group.last_batch + 1;
   }
   if (group.last_batch != batch.number()) {
-    open_->touched.push_back(&group);
+    open_->touched_groups.push_back(&group);
     group.last_batch = batch.number();
   }
   if (item_.has_state()) {
@@ -325,7 +327,7 @@ uint32_t SegmentedWal::add_item(GroupEntry& group) {
 }
 
 // Seals the open batch if `bytes` more would exceed its limit. Sealed batches are written in order.
-void SegmentedWal::make_room(uint64_t bytes) {
+void SegmentedWal::reserve_batch_space(uint64_t bytes) {
   if (open_->batch.empty() || open_->batch.bytes() + bytes <= batch_bytes_max_) {
     return;
   }
@@ -335,7 +337,7 @@ void SegmentedWal::make_room(uint64_t bytes) {
 
 void SegmentedWal::append(GroupId id, const StoredHardState* state,
                           std::span<const Record> records) {
-  if (!failed_.ok()) {
+  if (!error_.ok()) {
     return;  // the log has failed; the next flush() reports the error
   }
   GroupEntry& group = group_of(id);
@@ -351,15 +353,15 @@ void SegmentedWal::append(GroupId id, const StoredHardState* state,
   ASSERT(records.front().index > group.log.compacted(), "cannot append at a compacted index");
   ASSERT(records.front().index <= group.log.last().next(),
          "the append would leave a gap in the group's log");
-  const size_t filled = append_into_holes(group, records);
-  if (filled < records.size()) {
-    append_records(group, ItemKind::kAppend, records.subspan(filled));
+  const size_t repaired_count = append_into_holes(group, records);
+  if (repaired_count < records.size()) {
+    append_records(group, ItemKind::kAppend, records.subspan(repaired_count));
   } else if (state != nullptr) {
     append_state(group);
   }
 }
 
-void SegmentedWal::fetch_ahead(GroupId id) const {
+void SegmentedWal::prefetch(GroupId id) const {
   constexpr size_t kLineBytes = 64;
   const auto* const begin = static_cast<const char*>(static_cast<const void*>(find(id)));
   for (size_t at = 0; begin != nullptr && at < sizeof(GroupEntry); at += kLineBytes) {
@@ -373,16 +375,17 @@ void SegmentedWal::fetch_ahead(GroupId id) const {
 // Unlike an ordinary append, a repair does not truncate the later entries.
 size_t SegmentedWal::append_into_holes(GroupEntry& group, std::span<const Record> records) {
   const GroupLogIndex& log = group.log;
-  const auto known = [&](const Record& record) {
+  const auto matches_log = [&](const Record& record) {
     return record.index <= log.last() && log.term_at(record.index) == record.term;
   };
-  if (records.front().index > log.last() || !log.hole_at(records.front().index)) {
+  if (records.front().index > log.last() || !log.is_hole_at(records.front().index)) {
     return 0;
   }
   size_t done = 0;
-  while (done < records.size() && known(records[done])) {
+  while (done < records.size() && matches_log(records[done])) {
     size_t end = done;
-    while (end < records.size() && known(records[end]) && log.hole_at(records[end].index)) {
+    while (end < records.size() && matches_log(records[end]) &&
+           log.is_hole_at(records[end].index)) {
       ++end;
     }
     if (end == done) {
@@ -396,7 +399,7 @@ size_t SegmentedWal::append_into_holes(GroupEntry& group, std::span<const Record
 }
 
 void SegmentedWal::append_state(GroupEntry& group) {
-  make_room(kItemFixedBytesMax);
+  reserve_batch_space(kItemFixedBytesMax);
   start_item(group, ItemKind::kState);
   add_item(group);
 }
@@ -413,15 +416,15 @@ void SegmentedWal::append_records(GroupEntry& group, ItemKind kind,
       bytes += records[count].payload.size() + 2 * kItemRecordBytesMax;
       ++count;
     }
-    make_room(bytes + 2 * kItemFixedBytesMax);
+    reserve_batch_space(bytes + 2 * kItemFixedBytesMax);
     DirectoryItem& item = start_item(group, kind);
     item.first = records.front().index;
-    item.before_term = group.log.term_at(
+    item.previous_term = group.log.term_at(
         std::max(group.log.compacted(), std::min(item.first.previous(), group.log.last())));
     for (const Record& record : records.first(count)) {
       ASSERT(record.index == item.first + item.records.size(), "entry indexes must be contiguous");
       const uint32_t offset = open_->batch.add_payload(record.payload);
-      item.records.push_back({record.term, record.kind, record.at,
+      item.records.push_back({record.term, record.kind, record.timestamp,
                               static_cast<uint32_t>(record.payload.size()),
                               crc32c(record.payload.view()), offset});
     }
@@ -440,15 +443,15 @@ void SegmentedWal::append_records(GroupEntry& group, ItemKind kind,
 
 void SegmentedWal::compact(GroupId id, Index index, Term term) {
   GroupEntry& group = group_of(id);
-  if (!failed_.ok() || (index <= group.log.compacted() && group.last_batch != 0)) {
+  if (!error_.ok() || (index <= group.log.compacted() && group.last_batch != 0)) {
     return;
   }
   if (index < group.log.last() && group.log.term_at(index) != term) {
     group.log.set_last(index, term);
   }
   group.log.compact(index, term);
-  group.stuck = false;
-  make_room(kItemFixedBytesMax);
+  group.rewrite_failed = false;
+  reserve_batch_space(kItemFixedBytesMax);
   start_item(group, ItemKind::kBounds);
   add_item(group);
   pin(group);
@@ -456,15 +459,15 @@ void SegmentedWal::compact(GroupId id, Index index, Term term) {
 
 void SegmentedWal::remove_group(GroupId id) {
   GroupEntry* group = find(id);
-  if (group == nullptr || !failed_.ok()) {
+  if (group == nullptr || !error_.ok()) {
     return;
   }
-  make_room(kItemFixedBytesMax);
+  reserve_batch_space(kItemFixedBytesMax);
   start_item(*group, ItemKind::kRemove);
   add_item(*group);
   unpin(*group);
   const auto forget = [&](OpenBatch& batch) {
-    std::replace(batch.touched.begin(), batch.touched.end(), group,
+    std::replace(batch.touched_groups.begin(), batch.touched_groups.end(), group,
                  static_cast<GroupEntry*>(nullptr));
   };
   forget(*open_);
@@ -474,9 +477,9 @@ void SegmentedWal::remove_group(GroupId id) {
   groups_[id.value()].reset();
 }
 
-void SegmentedWal::trust(GroupId id) {
+void SegmentedWal::clear_tail_suspect(GroupId id) {
   GroupEntry* group = find(id);
-  if (group != nullptr && group->suspect && failed_.ok()) {
+  if (group != nullptr && group->suspect && error_.ok()) {
     group->suspect = false;
     append_state(*group);
   }
@@ -485,7 +488,7 @@ void SegmentedWal::trust(GroupId id) {
 // Writes a group's hard state, compaction point and ranges of lost entries (holes) into the open
 // batch again, so that older segments are no longer needed for them.
 void SegmentedWal::rewrite_group_state(GroupEntry& group) {
-  make_room(kItemFixedBytesMax);
+  reserve_batch_space(kItemFixedBytesMax);
   start_item(group, ItemKind::kBounds);
   add_item(group);
   for (const LogHole& hole : group.log.holes()) {
@@ -496,7 +499,7 @@ void SegmentedWal::rewrite_group_state(GroupEntry& group) {
       while (last < hole.last && group.log.term_at(last.next()) == term) {
         ++last;
       }
-      make_room(kItemFixedBytesMax);
+      reserve_batch_space(kItemFixedBytesMax);
       DirectoryItem& item = start_item(group, ItemKind::kMissing);
       item.first = first;
       item.last_term = term;
@@ -512,7 +515,7 @@ uint64_t SegmentedWal::bytes_of(GroupId id) const {
   if (group == nullptr) {
     return 0;
   }
-  if (group->stuck) {
+  if (group->rewrite_failed) {
     return UINT64_MAX;
   }
   return group->log.bytes();
@@ -565,8 +568,8 @@ bool SegmentedWal::dirty() const { return !open_->batch.empty() || !sealed_.empt
 
 void SegmentedWal::flush(FlushDone done) {
   const uint64_t number = open_->batch.empty() ? next_batch_ - 2 : open_->batch.number();
-  if (failed_.ok() && number > written_) {
-    waiting_.push_back({number, std::move(done)});
+  if (error_.ok() && number > written_batch_) {
+    flush_waiters_.push_back({number, std::move(done)});
     flush_through_ = std::max(flush_through_, number);
     start_write();
     return;
@@ -575,33 +578,33 @@ void SegmentedWal::flush(FlushDone done) {
   // anyway, because it must never run before this function returns.
   deferred_.push_back(std::move(done));
   if (deferred_.size() == 1) {
-    timer_.defer(lifetime_.guard([this] { call(std::exchange(deferred_, {}), failed_); }));
+    timer_.defer(lifetime_.guard([this] { run_callbacks(std::exchange(deferred_, {}), error_); }));
   }
 }
 
-bool SegmentedWal::wants_write() const {
+bool SegmentedWal::needs_write() const {
   const Batch& next = sealed_.empty() ? open_->batch : sealed_.front()->batch;
-  return next.number() <= flush_through_ || mark_due_ || sync_due_;
+  return next.number() <= flush_through_ || durable_marker_due_ || sync_due_;
 }
 
 void SegmentedWal::take_open_batch() {
-  if (idle_ != nullptr) {
-    open_ = std::move(idle_);
+  if (spare_batch_ != nullptr) {
+    open_ = std::move(spare_batch_);
   } else {
-    open_ = std::make_unique<OpenBatch>(log_, next_batch_);
+    open_ = std::make_unique<OpenBatch>(log_id_, next_batch_);
   }
-  open_->batch.reset(log_, next_batch_++);
-  open_->oldest = oldest_;
-  open_->touched.clear();
+  open_->batch.reset(log_id_, next_batch_++);
+  open_->oldest_segment = oldest_segment_;
+  open_->touched_groups.clear();
 }
 
 void SegmentedWal::start_write() {
-  if (inflight_ != nullptr || retry_timer_ != env::TimerId::kNone || !failed_.ok() ||
-      !wants_write()) {
+  if (inflight_ != nullptr || retry_timer_ != env::TimerId::kNone || !error_.ok() ||
+      !needs_write()) {
     return;
   }
   if (sealed_.empty()) {
-    maintain();
+    collect_garbage();
   }
   auto pieces = start_batch_write();
   if (pieces.status().reason() == Reason::kOutOfDescriptors) {
@@ -614,24 +617,24 @@ void SegmentedWal::start_write() {
   }
   const bool sync =
       sync_due_ || (options_.sync == SyncPolicy::kAlways && !inflight_->batch.empty());
-  mark_due_ = sync_due_ = false;
-  const auto how =
+  durable_marker_due_ = sync_due_ = false;
+  const auto sync_mode =
       sync && !MUTANT(flush_answers_before_sync) ? env::SyncMode::kData : env::SyncMode::kNone;
   Segment& segment = segments_.newest();
-  segment.file->write(segment.places.back().at, std::move(pieces).value(), how,
+  segment.file->write(segment.batch_layouts.back().offset, std::move(pieces).value(), sync_mode,
                       [this, sync](Status status) { on_written(std::move(status), sync); });
 }
 
 // Called if the next segment cannot be opened. No byte of the batch in flight has been written, so
 // it returns to the front of the queue. To the caller of flush(), this looks like a slow disk.
-void SegmentedWal::postpone_write(const Status& why) {
+void SegmentedWal::postpone_write(const Status& status) {
   sealed_.push_front(std::move(inflight_));
   retry_timer_ = timer_.start(clock_.now() + env::kOpenRetryPause, [this] {
     retry_timer_ = env::TimerId::kNone;
     start_write();
   });
   if (options_.on_postponed) {
-    options_.on_postponed(why);
+    options_.on_postponed(status);
   }
 }
 
@@ -646,40 +649,41 @@ Result<std::vector<std::string_view>> SegmentedWal::start_batch_write() {
     take_open_batch();
   }
   const uint64_t bytes = inflight_->batch.bytes();
-  RETURN_IF_ERROR(make_place(bytes));
+  RETURN_IF_ERROR(reserve_segment_space(bytes));
   Segment& segment = segments_.newest();
   RETURN_IF_ERROR(segments_.extend_newest(std::max(options_.segment_bytes, segment.end + bytes)));
-  ASSERT(segment.first_batch + segment.places.size() == inflight_->batch.number());
+  ASSERT(segment.first_batch + segment.batch_layouts.size() == inflight_->batch.number());
   BatchHeader header;
-  header.log = log_;
-  header.durable = durable_;
+  header.log_id = log_id_;
+  header.durable_batch = durable_batch_;
   header.segment = segment.number;
-  header.oldest = inflight_->oldest;
-  header.ahead = segment.size;
-  header.depth = depth(*inflight_);
+  header.oldest_segment = inflight_->oldest_segment;
+  header.segment_file_bytes = segment.size;
+  header.live_batch_count = live_batch_count(*inflight_);
   auto pieces = inflight_->batch.seal(header);
-  segment.places.push_back(
+  segment.batch_layouts.push_back(
       {static_cast<uint32_t>(segment.end), header.directory_bytes, header.payload_bytes});
   segment.end += bytes;
   pad(pieces, segment, segment.end);
-  for (GroupEntry* group : inflight_->touched) {
-    if (group != nullptr && group->pin == 0) {
+  for (GroupEntry* group : inflight_->touched_groups) {
+    if (group != nullptr && group->pinned_segment == 0) {
       pin(*group);
     }
   }
-  inflight_->touched.clear();
-  recorded_durable_ = durable_;
+  inflight_->touched_groups.clear();
+  recorded_durable_ = durable_batch_;
   inflight_durable_oldest_ = durable_oldest_;
   last_write_ = clock_.now();
   stats_.bytes += bytes;
   return pieces;
 }
 
-// Returns the value for BatchHeader::depth, which tells recovery how many batches it must read: the
-// number of batches from the start of the oldest segment that is still needed through `batch`.
-uint32_t SegmentedWal::depth(const OpenBatch& batch) {
+// Returns the value for BatchHeader::live_batch_count, which tells recovery how many batches it
+// must read: the number of batches from the start of the oldest segment that is still needed
+// through `batch`.
+uint32_t SegmentedWal::live_batch_count(const OpenBatch& batch) {
   size_t i = 0;
-  while (segments_.at(i).number < batch.oldest) {
+  while (segments_.at(i).number < batch.oldest_segment) {
     ++i;
   }
   const uint64_t needed = batch.batch.number() - segments_.at(i).first_batch + 1;
@@ -692,26 +696,26 @@ uint32_t SegmentedWal::depth(const OpenBatch& batch) {
 // Starts a new segment unless the newest one has room for `bytes`. An oversized batch gets a
 // segment of its own. A segment that is not preallocated is abandoned as soon as a preallocated
 // spare exists, because syncing a growing file costs up to twice as much.
-Status SegmentedWal::make_place(uint64_t bytes) {
+Status SegmentedWal::reserve_segment_space(uint64_t bytes) {
   Segment& segment = segments_.newest();
   const bool fits = segment.end + bytes <= options_.segment_bytes;
-  const bool grows = segment.end + bytes > segment.ahead;
+  const bool grows = segment.end + bytes > segment.preallocated_bytes;
   if (segment.end == 0 || (fits && !(grows && segments_.has_spare()))) {
     return Status::success();
   }
-  if (durable_ < written_) {
-    RETURN_IF_ERROR(segment.file->sync_now());
+  if (durable_batch_ < written_batch_) {
+    RETURN_IF_ERROR(segment.file->sync_blocking());
     ++stats_.syncs;
-    durable_ = written_;
+    durable_batch_ = written_batch_;
     durable_oldest_ = written_oldest_;
-    segments_.free_before(written_known_);
+    segments_.free_before(freeable_before_);
   }
   const uint32_t next = segments_.newest().number + 1;
   return segments_.begin(next, inflight_->batch.number());
 }
 
 // Writes the first batches after recovery. Blocks.
-Status SegmentedWal::write_opening() {
+Status SegmentedWal::write_initial_batches() {
   do {
     const auto pieces = start_batch_write();
     RETURN_IF_ERROR(pieces);
@@ -720,12 +724,12 @@ Status SegmentedWal::write_opening() {
       bytes.append(piece);
     }
     Segment& segment = segments_.newest();
-    RETURN_IF_ERROR(segment.file->write_now(segment.places.back().at, bytes));
-    written_ = inflight_->batch.number();
-    idle_ = std::move(inflight_);
+    RETURN_IF_ERROR(segment.file->write_blocking(segment.batch_layouts.back().offset, bytes));
+    written_batch_ = inflight_->batch.number();
+    spare_batch_ = std::move(inflight_);
   } while (dirty());
-  RETURN_IF_ERROR(segments_.newest().file->sync_now());
-  durable_ = written_;
+  RETURN_IF_ERROR(segments_.newest().file->sync_blocking());
+  durable_batch_ = written_batch_;
   return segments_.record_newest();
 }
 
@@ -737,31 +741,31 @@ void SegmentedWal::on_written(Status status, bool synced) {
     fail(std::move(status));
     return;
   }
-  written_ = inflight_->batch.number();
-  written_oldest_ = inflight_->oldest;
-  written_known_ = inflight_durable_oldest_;
+  written_batch_ = inflight_->batch.number();
+  written_oldest_ = inflight_->oldest_segment;
+  freeable_before_ = inflight_durable_oldest_;
   if (synced) {
-    durable_ = written_;
+    durable_batch_ = written_batch_;
     durable_oldest_ = written_oldest_;
-    segments_.free_before(written_known_);
+    segments_.free_before(freeable_before_);
     ++stats_.syncs;
   }
   if (!inflight_->batch.empty()) {
     ++stats_.flushes;
   }
-  idle_ = std::move(inflight_);
+  spare_batch_ = std::move(inflight_);
   arm_timer();
-  finish_waiting();
+  complete_flushes();
 }
 
-void SegmentedWal::finish_waiting() {
+void SegmentedWal::complete_flushes() {
   std::vector<FlushDone> done;
-  while (!waiting_.empty() && waiting_.front().number <= written_) {
-    done.push_back(std::move(waiting_.front().done));
-    waiting_.pop_front();
+  while (!flush_waiters_.empty() && flush_waiters_.front().number <= written_batch_) {
+    done.push_back(std::move(flush_waiters_.front().done));
+    flush_waiters_.pop_front();
   }
   const ObjectLifetime::AliveToken alive = lifetime_.observe();
-  call(std::move(done), Status::success());
+  run_callbacks(std::move(done), Status::success());
   if (alive) {
     start_write();
   }
@@ -771,23 +775,23 @@ void SegmentedWal::finish_waiting() {
 // retried. The kernel has dropped the pages that it could not write, so a second sync could succeed
 // although the data is not on disk.
 void SegmentedWal::fail(Status status) {
-  failed_ = std::move(status);
+  error_ = std::move(status);
   std::vector<FlushDone> done;
-  for (FlushWaiter& waiting : waiting_) {
+  for (FlushWaiter& waiting : flush_waiters_) {
     done.push_back(std::move(waiting.done));
   }
-  waiting_.clear();
+  flush_waiters_.clear();
   for (FlushDone& each : done) {
     deferred_.push_back(std::move(each));
   }
-  timer_.defer(lifetime_.guard([this] { call(std::exchange(deferred_, {}), failed_); }));
+  timer_.defer(lifetime_.guard([this] { run_callbacks(std::exchange(deferred_, {}), error_); }));
 }
 
-void SegmentedWal::call(std::vector<FlushDone> callbacks, const Status& status) {
-  const Status answer = status;
+void SegmentedWal::run_callbacks(std::vector<FlushDone> callbacks, const Status& status) {
+  const Status result = status;
   const ObjectLifetime::AliveToken alive = lifetime_.observe();
   for (FlushDone& done : callbacks) {
-    done(answer);
+    done(result);
     if (!alive) {
       return;  // the callback has destroyed the log
     }
@@ -795,9 +799,10 @@ void SegmentedWal::call(std::vector<FlushDone> callbacks, const Status& status) 
 }
 
 void SegmentedWal::arm_timer() {
-  const bool idle_mark = options_.sync == SyncPolicy::kAlways && recorded_durable_ < durable_;
-  const bool interval = options_.sync == SyncPolicy::kInterval && durable_ < written_;
-  if (timer_id_ != env::TimerId::kNone || !(idle_mark || interval)) {
+  const bool needs_durable_marker =
+      options_.sync == SyncPolicy::kAlways && recorded_durable_ < durable_batch_;
+  const bool interval = options_.sync == SyncPolicy::kInterval && durable_batch_ < written_batch_;
+  if (timer_id_ != env::TimerId::kNone || !(needs_durable_marker || interval)) {
     return;
   }
   const Duration after = interval ? options_.sync_interval : kMarkAfter;
@@ -809,7 +814,7 @@ void SegmentedWal::on_timer() {
   if (options_.sync == SyncPolicy::kInterval) {
     sync_due_ = true;
   } else if (inflight_ == nullptr && clock_.now() >= last_write_ + kMarkAfter) {
-    mark_due_ = true;
+    durable_marker_due_ = true;
   } else {
     arm_timer();
   }
@@ -821,39 +826,40 @@ void SegmentedWal::on_timer() {
 // Entries are read from their batch if it is still in memory. Otherwise they are read from the
 // segment file, and their checksums are verified.
 
-SegmentedWal::BatchAddress SegmentedWal::where_is(uint64_t batch) {
-  BatchAddress where;
+SegmentedWal::BatchAddress SegmentedWal::locate_batch(uint64_t batch) {
+  BatchAddress address;
   if (open_->batch.number() == batch) {
-    where.batch = &open_->batch;
+    address.batch = &open_->batch;
   } else if (inflight_ != nullptr && inflight_->batch.number() == batch) {
-    where.batch = &inflight_->batch;
+    address.batch = &inflight_->batch;
   } else {
     for (const auto& sealed : sealed_) {
       if (sealed->batch.number() == batch) {
-        where.batch = &sealed->batch;
+        address.batch = &sealed->batch;
       }
     }
   }
-  where.segment = where.batch == nullptr ? segments_.of_batch(batch) : nullptr;
-  return where;
+  address.segment = address.batch == nullptr ? segments_.find_by_batch(batch) : nullptr;
+  return address;
 }
 
-Status SegmentedWal::load_item(const BatchAddress& where, const EntryRun& run,
+Status SegmentedWal::load_item(const BatchAddress& address, const EntryRun& run,
                                DirectoryItem& item) {
-  const Status bad = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
-  if (where.batch != nullptr) {
-    if (where.batch->read_item(run.item, item) == 0) {
-      return bad;
+  const Status error = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
+  if (address.batch != nullptr) {
+    if (address.batch->read_item(run.item, item) == 0) {
+      return error;
     }
     return Status::success();
   }
-  if (where.segment == nullptr) {
-    return bad;
+  if (address.segment == nullptr) {
+    return error;
   }
-  env::File& file = *where.segment->file;
-  const BatchLayout& layout = where.segment->places[run.batch - where.segment->first_batch];
-  const uint32_t seed = seed_of(log_, run.batch);
-  const uint64_t first_copy = uint64_t{layout.at} + kHeaderBytes + run.item;
+  env::File& file = *address.segment->file;
+  const BatchLayout& layout =
+      address.segment->batch_layouts[run.batch - address.segment->first_batch];
+  const uint32_t seed = checksum_seed(log_id_, run.batch);
+  const uint64_t first_copy = uint64_t{layout.offset} + kHeaderBytes + run.item;
   const uint64_t other_copy = first_copy + layout.directory_bytes + layout.payload_bytes;
   const Status first = read_item(file, first_copy, seed, item);
   if (first.ok()) {
@@ -867,47 +873,49 @@ Status SegmentedWal::load_item(const BatchAddress& where, const EntryRun& run,
 }
 
 // Reads payload bytes of a batch without verifying their checksums. May return fewer than `bytes`.
-Result<Buffer> SegmentedWal::load_payloads(const BatchAddress& where, uint64_t batch,
+Result<Buffer> SegmentedWal::load_payloads(const BatchAddress& address, uint64_t batch,
                                            uint32_t offset, uint32_t bytes) {
   std::string out(bytes, '\0');
   if (bytes > 0) {
-    const BatchLayout& layout = where.segment->places[batch - where.segment->first_batch];
-    const uint64_t at = uint64_t{layout.at} + kHeaderBytes + layout.directory_bytes + offset;
-    const auto got = read_persistently([&] { return where.segment->file->read(at, out); });
-    RETURN_IF_ERROR(got);
-    out.resize(*got);
+    const BatchLayout& layout =
+        address.segment->batch_layouts[batch - address.segment->first_batch];
+    const uint64_t at = uint64_t{layout.offset} + kHeaderBytes + layout.directory_bytes + offset;
+    const auto bytes_read = read_with_retries([&] { return address.segment->file->read(at, out); });
+    RETURN_IF_ERROR(bytes_read);
+    out.resize(*bytes_read);
   }
   return Buffer::adopt(std::move(out));
 }
 
 // Reads the records of `item` in the half-open `range`, with one read for all payloads. If that
 // fails, each is read separately, so that a bad sector only loses the entry in it.
-Status SegmentedWal::load_records(const BatchAddress& where, uint64_t batch,
+Status SegmentedWal::load_records(const BatchAddress& address, uint64_t batch,
                                   const DirectoryItem& item, std::pair<size_t, size_t> range,
                                   std::vector<Record>& out) {
   const auto add = [&](size_t i, Buffer payload) {
     const EntryDescriptor& record = item.records[i];
-    out.push_back({item.first + i, record.term, record.kind, record.at, std::move(payload)});
+    out.push_back({item.first + i, record.term, record.kind, record.timestamp, std::move(payload)});
   };
-  if (where.batch != nullptr) {
+  if (address.batch != nullptr) {
     for (size_t i = range.first; i < range.second; ++i) {
-      add(i, where.batch->read_payload(item.records[i].offset, item.records[i].bytes));
+      add(i, address.batch->read_payload(item.records[i].offset, item.records[i].bytes));
     }
     return Status::success();
   }
   const EntryDescriptor& front = item.records[range.first];
   const EntryDescriptor& back = item.records[range.second - 1];
-  const auto whole =
-      load_payloads(where, batch, front.offset, back.offset + back.bytes - front.offset);
+  const auto all_payloads =
+      load_payloads(address, batch, front.offset, back.offset + back.bytes - front.offset);
   for (size_t i = range.first; i < range.second; ++i) {
     const EntryDescriptor& record = item.records[i];
-    const auto alone =
-        whole.ok() ? whole : load_payloads(where, batch, record.offset, record.bytes);
-    if (alone.status().code() == Code::kUnavailable) {
-      return alone.status();
+    const auto single_payload = all_payloads.ok()
+                                    ? all_payloads
+                                    : load_payloads(address, batch, record.offset, record.bytes);
+    if (single_payload.status().code() == Code::kUnavailable) {
+      return single_payload.status();
     }
-    const Buffer bytes = alone.ok() ? *alone : Buffer();
-    const size_t skip = whole.ok() ? record.offset - front.offset : 0;
+    const Buffer bytes = single_payload.ok() ? *single_payload : Buffer();
+    const size_t skip = all_payloads.ok() ? record.offset - front.offset : 0;
     if (skip + record.bytes > bytes.size() ||
         crc32c(bytes.view().substr(skip, record.bytes)) != record.crc) {
       return {Code::kCorrupted, "the payload of an entry fails its checksum"};
@@ -919,15 +927,15 @@ Status SegmentedWal::load_records(const BatchAddress& where, uint64_t batch,
 
 Status SegmentedWal::read_run(GroupEntry& group, std::pair<Index, Index> range, size_t& bytes_left,
                               std::vector<Record>& out) {
-  const EntryRun run = group.log.runs()[group.log.run_of(range.first)];
-  if (run.hole()) {
+  const EntryRun run = group.log.runs()[group.log.find_run(range.first)];
+  if (run.is_hole()) {
     return {Code::kCorrupted, "the entry is in a damaged part of the log"};
   }
-  const BatchAddress where = where_is(run.batch);
+  const BatchAddress address = locate_batch(run.batch);
   DirectoryItem item;
-  Status status = load_item(where, run, item);
+  Status status = load_item(address, run, item);
   if (!status.ok()) {
-    return lose_entry(group, range.first, std::move(status));
+    return mark_entry_lost(group, range.first, std::move(status));
   }
   ASSERT(item.group == group.log.group() && item.first <= range.first &&
              range.first - item.first < item.records.size(),
@@ -936,8 +944,8 @@ Status SegmentedWal::read_run(GroupEntry& group, std::pair<Index, Index> range, 
   const size_t end_max = std::min<size_t>(range.second - item.first + 1, item.records.size());
   size_t end = begin;
   while (end < end_max) {
-    const bool alone = out.empty() && end == begin;  // return at least one entry
-    if (!alone && item.records[end].bytes > bytes_left) {
+    const bool is_first = out.empty() && end == begin;  // return at least one entry
+    if (!is_first && item.records[end].bytes > bytes_left) {
       break;
     }
     bytes_left -= std::min<size_t>(bytes_left, item.records[end].bytes);
@@ -948,9 +956,9 @@ Status SegmentedWal::read_run(GroupEntry& group, std::pair<Index, Index> range, 
     return Status::success();
   }
   const size_t before = out.size();
-  status = load_records(where, run.batch, item, {begin, end}, out);
+  status = load_records(address, run.batch, item, {begin, end}, out);
   if (!status.ok()) {
-    return lose_entry(group, item.first + (begin + out.size() - before), std::move(status));
+    return mark_entry_lost(group, item.first + (begin + out.size() - before), std::move(status));
   }
   return status;
 }
@@ -959,18 +967,19 @@ Status SegmentedWal::read_run(GroupEntry& group, std::pair<Index, Index> range, 
 // unlike a bad checksum, may be temporary. So after an I/O error, the entry is marked only if the
 // group is known to have another replica to fetch it from. While the log is being opened, the
 // replicas are unknown, so an I/O error marks nothing.
-Status SegmentedWal::lose_entry(GroupEntry& group, Index index, Status why) {
-  const auto is_alone = [&] {
-    return options_.is_alone != nullptr && options_.is_alone(group.log.group(), nullptr);
+Status SegmentedWal::mark_entry_lost(GroupEntry& group, Index index, Status status) {
+  const auto is_sole_replica = [&] {
+    return options_.is_sole_replica != nullptr &&
+           options_.is_sole_replica(group.log.group(), nullptr);
   };
-  if (why.code() == Code::kUnavailable && (!begun_ || is_alone())) {
-    return why;
+  if (status.code() == Code::kUnavailable && (!begun_ || is_sole_replica())) {
+    return status;
   }
   group.log.put(index, index, EntryRun{});
-  if (failed_.ok()) {
+  if (error_.ok()) {
     rewrite_group_state(group);
   }
-  return {Code::kCorrupted, why.message()};
+  return {Code::kCorrupted, status.message()};
 }
 
 Result<std::vector<Record>> SegmentedWal::read(GroupId id, Index first, Index last,
@@ -987,7 +996,7 @@ Result<std::vector<Record>> SegmentedWal::read(GroupId id, Index first, Index la
   size_t bytes_left = bytes_max;
   const Instant end = clock_.now() + kReadTime;
   for (Index at = first; at <= last; at = first + records.size()) {
-    const Index run_end = group->log.end_of(group->log.run_of(at));
+    const Index run_end = group->log.end_of(group->log.find_run(at));
     const Status status = read_run(*group, {at, std::min(last, run_end)}, bytes_left, records);
     if (!status.ok()) {
       if (records.empty()) {
@@ -1009,72 +1018,73 @@ Result<std::vector<Record>> SegmentedWal::read(GroupId id, Index first, Index la
 // start_batch_write() pins the segment when it assigns one to the batch.
 void SegmentedWal::pin(GroupEntry& group) {
   constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
-  uint64_t by_entries = kNone;
+  uint64_t oldest_entry_batch = kNone;
   for (const EntryRun& run : group.log.runs()) {
-    if (!run.hole()) {
-      by_entries = std::min(by_entries, run.batch);
+    if (!run.is_hole()) {
+      oldest_entry_batch = std::min(oldest_entry_batch, run.batch);
     }
   }
-  uint64_t by_state = group.state_batch == 0 ? kNone : group.state_batch;
+  uint64_t oldest_state_batch = group.state_batch == 0 ? kNone : group.state_batch;
   if (group.bounds_batch != 0) {
-    by_state = std::min(by_state, group.bounds_batch);
+    oldest_state_batch = std::min(oldest_state_batch, group.bounds_batch);
   }
-  Segment* segment = segments_.of_batch(std::min(by_entries, by_state));
+  Segment* segment = segments_.find_by_batch(std::min(oldest_entry_batch, oldest_state_batch));
   const uint32_t number = segment == nullptr ? 0 : segment->number;
-  const bool entries = segment != nullptr && segments_.of_batch(by_entries) == segment;
-  if (number == group.pin && entries == group.by_entries) {
+  const bool is_pinned_by_entries =
+      segment != nullptr && segments_.find_by_batch(oldest_entry_batch) == segment;
+  if (number == group.pinned_segment && is_pinned_by_entries == group.is_pinned_by_entries) {
     return;
   }
   unpin(group);
   if (segment == nullptr) {
     return;
   }
-  group.pin = number;
-  group.by_entries = entries;
-  group.after = segment->pinned;
-  if (group.after != nullptr) {
-    group.after->before = &group;
+  group.pinned_segment = number;
+  group.is_pinned_by_entries = is_pinned_by_entries;
+  group.next = segment->pinning_groups;
+  if (group.next != nullptr) {
+    group.next->prev = &group;
   }
-  segment->pinned = &group;
-  if (entries) {
+  segment->pinning_groups = &group;
+  if (is_pinned_by_entries) {
     ++segment->pinned_by_entries;
   }
 }
 
 void SegmentedWal::unpin(GroupEntry& group) {
-  Segment* segment = segments_.of_number(group.pin);
+  Segment* segment = segments_.find_by_number(group.pinned_segment);
   if (segment == nullptr) {
     return;
   }
-  (group.before != nullptr ? group.before->after : segment->pinned) = group.after;
-  if (group.after != nullptr) {
-    group.after->before = group.before;
+  (group.prev != nullptr ? group.prev->next : segment->pinning_groups) = group.next;
+  if (group.next != nullptr) {
+    group.next->prev = group.prev;
   }
-  if (group.by_entries) {
+  if (group.is_pinned_by_entries) {
     --segment->pinned_by_entries;
   }
-  group.before = group.after = nullptr;
-  group.pin = 0;
-  group.by_entries = false;
+  group.prev = group.next = nullptr;
+  group.pinned_segment = 0;
+  group.is_pinned_by_entries = false;
 }
 
 // Releases old segments by copying what is still needed from them into the open batch, at most
 // about kWalMaintenanceBytesMax per call. It runs just before that batch is written, so that the
 // copies need no flush of their own.
-void SegmentedWal::maintain() {
+void SegmentedWal::collect_garbage() {
   uint64_t budget = limits::kWalMaintenanceBytesMax;
   const Instant deadline = clock_.now() + kReadTime;
   for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
     Segment& segment = segments_.at(i);
-    if (segment.number < oldest_) {
+    if (segment.number < oldest_segment_) {
       continue;  // already released; the file is freed once that decision is durable
     }
-    if (!maintain_oldest(segment, deadline, budget)) {
+    if (!collect_oldest(segment, deadline, budget)) {
       return;
     }
     // Everything needed from this segment is now in the open batch or an earlier one, so the header
     // of the open batch can tell recovery to begin after this segment.
-    open_->oldest = oldest_ = segment.number + 1;
+    open_->oldest_segment = oldest_segment_ = segment.number + 1;
   }
 }
 
@@ -1082,41 +1092,41 @@ void SegmentedWal::maintain() {
 // Copying keeps one lagging group from holding on to segments that other groups no longer need. But
 // if the segments are full of live entries, copying frees nothing and would never end. So the
 // result is at least twice the number of segments that all live entries would fill.
-uint64_t SegmentedWal::window() {
-  if (window_of_ != segments_.newest().number) {
-    window_of_ = segments_.newest().number;
+uint64_t SegmentedWal::rewrite_window() {
+  if (window_segment_ != segments_.newest().number) {
+    window_segment_ = segments_.newest().number;
     uint64_t needed = 0;
     for (const auto& group : groups_) {
       if (group != nullptr) {
         needed += group->log.bytes();
       }
     }
-    window_ = std::max<uint64_t>(options_.rewrite_after_segments,
-                                 2 * needed / options_.segment_bytes + 2);
+    rewrite_window_ = std::max<uint64_t>(options_.rewrite_after_segments,
+                                         2 * needed / options_.segment_bytes + 2);
   }
-  return window_;
+  return rewrite_window_;
 }
 
 // Copies what groups still need from `segment` into the open batch, as far as `budget` (in bytes)
 // and `deadline` allow. Returns true if no group needs the segment any more.
-bool SegmentedWal::maintain_oldest(Segment& segment, Instant deadline, uint64_t& budget) {
-  const bool far_back = segments_.newest().number - segment.number >= window();
-  while (segment.pinned != nullptr) {
-    if (budget == 0 || (segment.pinned_by_entries > 0 && !far_back)) {
+bool SegmentedWal::collect_oldest(Segment& segment, Instant deadline, uint64_t& budget) {
+  const bool is_outside_window = segments_.newest().number - segment.number >= rewrite_window();
+  while (segment.pinning_groups != nullptr) {
+    if (budget == 0 || (segment.pinned_by_entries > 0 && !is_outside_window)) {
       return false;
     }
-    GroupEntry& group = *segment.pinned;
+    GroupEntry& group = *segment.pinning_groups;
     pin(group);
-    if (group.pin != segment.number) {
+    if (group.pinned_segment != segment.number) {
       // The group no longer needs this segment. Nothing was copied, but deduct a little from the
       // budget anyway, to limit the number of groups that one call visits.
       budget -= std::min<uint64_t>(budget, 16);
       continue;
     }
-    if (group.by_entries) {
+    if (group.is_pinned_by_entries) {
       // Each retry of a stuck group may block for long, so wait until a snapshot compacts the entry
       // that could not be read.
-      if (!far_back || group.stuck) {
+      if (!is_outside_window || group.rewrite_failed) {
         return false;
       }
       rewrite(group, segment, budget);
@@ -1142,8 +1152,8 @@ bool SegmentedWal::maintain_oldest(Segment& segment, Instant deadline, uint64_t&
 // be a million. Each put takes time in proportion to their number, here and again in recovery.
 void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, uint64_t& budget) {
   const auto in_segment = [&segment](const EntryRun& run) {
-    return !run.hole() && run.batch >= segment.first_batch &&
-           run.batch < segment.first_batch + segment.places.size();
+    return !run.is_hole() && run.batch >= segment.first_batch &&
+           run.batch < segment.first_batch + segment.batch_layouts.size();
   };
   const std::vector<EntryRun>& runs = group.log.runs();
   const auto begin = std::ranges::find_if(runs, in_segment);
@@ -1155,7 +1165,7 @@ void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, uint64_t& 
   const Index last = group.log.end_of(static_cast<size_t>(end - runs.begin()) - 1);
   const Result<std::vector<Record>> records = read(group.log.group(), begin->first, last, budget);
   if (!records.ok()) {
-    group.stuck = records.status().code() == Code::kUnavailable;
+    group.rewrite_failed = records.status().code() == Code::kUnavailable;
     return;
   }
   append_records(group, ItemKind::kPut, *records);
@@ -1169,14 +1179,14 @@ void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, uint64_t& 
 
 // ---- the batch that is being collected ----------------------------------------------------------
 
-void Batch::reset(uint64_t log, uint64_t number) {
+void Batch::reset(uint64_t log_id, uint64_t number) {
   number_ = number;
-  seed_ = seed_of(log, number);
+  seed_ = checksum_seed(log_id, number);
   items_ = 0;
   payload_bytes_ = 0;
   clear_and_trim(directory_);
-  clear_and_trim(small_);
-  pieces_.clear();
+  clear_and_trim(small_payloads_);
+  chunks_.clear();
 }
 
 uint32_t Batch::add_payload(const Buffer& payload) {
@@ -1185,15 +1195,15 @@ uint32_t Batch::add_payload(const Buffer& payload) {
   ASSERT(payload_bytes_ + bytes <= UINT32_MAX, "a batch's payload must be below 4 GiB");
   payload_bytes_ += bytes;
   if (bytes > kSmallPayloadBytes) {
-    pieces_.push_back({offset, bytes, 0, payload});
+    chunks_.push_back({offset, bytes, 0, payload});
     return offset;
   }
   if (bytes > 0) {
-    if (pieces_.empty() || !pieces_.back().buffer.empty()) {
-      pieces_.push_back({offset, 0, small_.size(), Buffer()});
+    if (chunks_.empty() || !chunks_.back().buffer.empty()) {
+      chunks_.push_back({offset, 0, small_payloads_.size(), Buffer()});
     }
-    pieces_.back().bytes += bytes;
-    small_.append(payload.view());
+    chunks_.back().bytes += bytes;
+    small_payloads_.append(payload.view());
   }
   return offset;
 }
@@ -1213,14 +1223,14 @@ std::vector<std::string_view> Batch::seal(BatchHeader& header) {
   head_ = encode_header(header, HeaderCopy::kHead);
   tail_ = encode_header(header, HeaderCopy::kTail);
   std::vector<std::string_view> bytes;
-  bytes.reserve(pieces_.size() + 4);
+  bytes.reserve(chunks_.size() + 4);
   bytes.emplace_back(head_);
   if (!directory_.empty()) {
     bytes.emplace_back(directory_);
   }
-  for (const WriteChunk& piece : pieces_) {
+  for (const WriteChunk& piece : chunks_) {
     if (piece.buffer.empty()) {
-      bytes.push_back(std::string_view(small_).substr(piece.small_at, piece.bytes));
+      bytes.push_back(std::string_view(small_payloads_).substr(piece.small_offset, piece.bytes));
     } else {
       bytes.push_back(piece.buffer.view());
     }
@@ -1240,16 +1250,16 @@ Buffer Batch::read_payload(uint32_t offset, uint32_t bytes) const {
   if (bytes == 0) {
     return {};
   }
-  auto piece = std::upper_bound(pieces_.begin(), pieces_.end(), offset,
+  auto piece = std::upper_bound(chunks_.begin(), chunks_.end(), offset,
                                 [](uint32_t at, const WriteChunk& p) { return at < p.offset; });
-  ASSERT(piece != pieces_.begin());
+  ASSERT(piece != chunks_.begin());
   --piece;
   const size_t skip = offset - piece->offset;
   ASSERT(skip + bytes <= piece->bytes, "a payload must not span two buffers of the batch");
   if (!piece->buffer.empty()) {
     return piece->buffer.slice(skip, bytes);
   }
-  return Buffer::copy(std::string_view(small_).substr(piece->small_at + skip, bytes));
+  return Buffer::copy(std::string_view(small_payloads_).substr(piece->small_offset + skip, bytes));
 }
 
 }  // namespace quorate::wal

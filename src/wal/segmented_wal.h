@@ -8,8 +8,8 @@
 // A group pins a segment, which keeps it from being freed, while the segment holds one of the
 // group's uncompacted entries, its newest hard state or its newest compaction point. Each group is
 // on the list of the oldest segment that it needs. A group may be listed under an older segment
-// than necessary, but never under a newer one; garbage collection (maintain()) corrects the list
-// when it wants to free that segment.
+// than necessary, but never under a newer one; garbage collection (collect_garbage()) corrects the
+// list when it wants to free that segment.
 //
 // If the oldest segment only holds the state of idle groups, that state is written again in the
 // next batches, a few groups at a time. An entry that is too many segments back is copied into the
@@ -42,9 +42,9 @@ namespace quorate::wal {
 // alive until the write is done. Until then, reads are served from the batch.
 class Batch {
  public:
-  Batch(uint64_t log, uint64_t number) { reset(log, number); }
+  Batch(uint64_t log_id, uint64_t number) { reset(log_id, number); }
   // Empties the batch and gives it a new number. Its buffers are reused unless they are oversized.
-  void reset(uint64_t log, uint64_t number);
+  void reset(uint64_t log_id, uint64_t number);
 
   // Adds a payload and returns its offset from the start of the batch's payloads. An item can
   // describe several log entries, whose payloads must be added consecutively.
@@ -72,7 +72,8 @@ class Batch {
   struct WriteChunk {
     uint32_t offset;  // from the start of the batch's payloads
     uint32_t bytes;
-    size_t small_at;  // the offset in small_, if the bytes were copied there (`buffer` is empty)
+    size_t small_offset;  // the offset in small_payloads_, if the bytes were copied there (`buffer`
+                          // is empty)
     Buffer buffer;
   };
 
@@ -81,8 +82,8 @@ class Batch {
   uint32_t items_ = 0;
   uint64_t payload_bytes_ = 0;
   std::string directory_;
-  std::string small_;
-  std::vector<WriteChunk> pieces_;
+  std::string small_payloads_;
+  std::vector<WriteChunk> chunks_;
   std::string head_;
   std::string tail_;
 };
@@ -93,19 +94,20 @@ struct GroupEntry {
   explicit GroupEntry(GroupLogIndex entries) : log(std::move(entries)) {}
 
   GroupLogIndex log;
-  uint16_t life = 0;  // incarnation; changes when the group is removed and created again
+  uint16_t incarnation = 0;  // incarnation; changes when the group is removed and created again
   // Batch numbers. They say which batch holds the group's latest change of any kind, its newest
   // hard state, and its newest compaction point.
   uint64_t last_batch = 0;
   uint64_t state_batch = 0;
   uint64_t bounds_batch = 0;  // 0 if no compaction point has been written
   bool suspect = false;
-  bool by_entries = false;  // the pinned segment holds an entry of the group, not just its state
+  bool is_pinned_by_entries =
+      false;  // the pinned segment holds an entry of the group, not just its state
   // True if a read error kept an entry from being copied forward, so its segment cannot be freed.
-  bool stuck = false;
-  uint32_t pin = 0;  // the number of the oldest segment that the group needs; 0: none
-  GroupEntry* before = nullptr;
-  GroupEntry* after = nullptr;
+  bool rewrite_failed = false;
+  uint32_t pinned_segment = 0;  // the number of the oldest segment that the group needs; 0: none
+  GroupEntry* prev = nullptr;
+  GroupEntry* next = nullptr;
 };
 
 class SegmentedWal final : public Wal {
@@ -121,15 +123,15 @@ class SegmentedWal final : public Wal {
 
   void append(GroupId group, const StoredHardState* state,
               std::span<const Record> records) override;
-  void fetch_ahead(GroupId group) const override;
+  void prefetch(GroupId group) const override;
   void compact(GroupId group, Index index, Term term) override;
   void remove_group(GroupId group) override;
-  void trust(GroupId group) override;
+  void clear_tail_suspect(GroupId group) override;
   [[nodiscard]] bool dirty() const override;
   void flush(FlushDone done) override;
   [[nodiscard]] Result<std::vector<Record>> read(GroupId group, Index first, Index last,
                                                  size_t bytes_max) override;
-  void give_back_spares() override { segments_.give_back_spares(); }
+  void remove_excess_spares() override { segments_.remove_excess_spares(); }
   [[nodiscard]] uint64_t bytes_of(GroupId group) const override;
   [[nodiscard]] uint64_t bytes_through(GroupId group, Index index) const override;
   [[nodiscard]] Index compacted(GroupId group) const override;
@@ -137,12 +139,12 @@ class SegmentedWal final : public Wal {
 
  private:
   struct OpenBatch {
-    OpenBatch(uint64_t log, uint64_t number) : batch(log, number) {}
+    OpenBatch(uint64_t log_id, uint64_t number) : batch(log_id, number) {}
     Batch batch;
     // Segments before this number can be freed once this batch is durable. Everything that is still
     // needed from them was copied into this batch or an earlier one.
-    uint32_t oldest = 1;
-    std::vector<GroupEntry*> touched;  // groups with items in the batch; null if removed
+    uint32_t oldest_segment = 1;
+    std::vector<GroupEntry*> touched_groups;  // groups with items in the batch; null if removed
   };
   struct FlushWaiter {
     uint64_t number;
@@ -154,13 +156,13 @@ class SegmentedWal final : public Wal {
   };
 
   // Opening and appending.
-  [[nodiscard]] Status write_opening();
+  [[nodiscard]] Status write_initial_batches();
   GroupEntry& group_of(GroupId id);
   GroupEntry* find(GroupId id) const;
-  std::unique_ptr<GroupEntry>& place_of(GroupId id);
+  std::unique_ptr<GroupEntry>& slot_of(GroupId id);
   DirectoryItem& start_item(GroupEntry& group, ItemKind kind);
   uint32_t add_item(GroupEntry& group);
-  void make_room(uint64_t bytes);
+  void reserve_batch_space(uint64_t bytes);
   void append_state(GroupEntry& group);
   void append_records(GroupEntry& group, ItemKind kind, std::span<const Record> records);
   size_t append_into_holes(GroupEntry& group, std::span<const Record> records);
@@ -168,40 +170,40 @@ class SegmentedWal final : public Wal {
 
   // Writing.
   void start_write();
-  void postpone_write(const Status& why);
-  [[nodiscard]] bool wants_write() const;
-  [[nodiscard]] Status make_place(uint64_t bytes);
+  void postpone_write(const Status& status);
+  [[nodiscard]] bool needs_write() const;
+  [[nodiscard]] Status reserve_segment_space(uint64_t bytes);
   void take_open_batch();
   [[nodiscard]] Result<std::vector<std::string_view>> start_batch_write();
-  [[nodiscard]] uint32_t depth(const OpenBatch& batch);
+  [[nodiscard]] uint32_t live_batch_count(const OpenBatch& batch);
   void on_written(Status status, bool synced);
-  void finish_waiting();
+  void complete_flushes();
   void fail(Status status);
-  void call(std::vector<FlushDone> callbacks, const Status& status);
+  void run_callbacks(std::vector<FlushDone> callbacks, const Status& status);
   void arm_timer();
   void on_timer();
 
   // Reading back.
-  [[nodiscard]] BatchAddress where_is(uint64_t batch);
-  [[nodiscard]] Status load_item(const BatchAddress& where, const EntryRun& run,
+  [[nodiscard]] BatchAddress locate_batch(uint64_t batch);
+  [[nodiscard]] Status load_item(const BatchAddress& address, const EntryRun& run,
                                  DirectoryItem& item);
-  [[nodiscard]] Result<Buffer> load_payloads(const BatchAddress& where, uint64_t batch,
+  [[nodiscard]] Result<Buffer> load_payloads(const BatchAddress& address, uint64_t batch,
                                              uint32_t offset, uint32_t bytes);
-  [[nodiscard]] Status load_records(const BatchAddress& where, uint64_t batch,
+  [[nodiscard]] Status load_records(const BatchAddress& address, uint64_t batch,
                                     const DirectoryItem& item, std::pair<size_t, size_t> range,
                                     std::vector<Record>& out);
   [[nodiscard]] Status read_run(GroupEntry& group, std::pair<Index, Index> range,
                                 size_t& bytes_left, std::vector<Record>& out);
-  [[nodiscard]] Status lose_entry(GroupEntry& group, Index index, Status why);
+  [[nodiscard]] Status mark_entry_lost(GroupEntry& group, Index index, Status status);
 
   // Garbage collection: tracks which groups need an old segment, and copies their data out of it.
   void pin(GroupEntry& group);
   void unpin(GroupEntry& group);
-  void maintain();
-  [[nodiscard]] bool maintain_oldest(Segment& segment, Instant deadline, uint64_t& budget);
+  void collect_garbage();
+  [[nodiscard]] bool collect_oldest(Segment& segment, Instant deadline, uint64_t& budget);
   // Returns how many segments an entry may fall behind the newest segment. It is then copied
   // forward, so that its old segment can be freed.
-  [[nodiscard]] uint64_t window();
+  [[nodiscard]] uint64_t rewrite_window();
   void rewrite(GroupEntry& group, const Segment& segment, uint64_t& budget);
 
   env::Disk& disk_;
@@ -209,42 +211,43 @@ class SegmentedWal final : public Wal {
   env::Timer& timer_;
   const Options options_;
   uint64_t batch_bytes_max_;
-  uint64_t log_ = 0;
+  uint64_t log_id_ = 0;
   Segments segments_;
-  uint64_t window_ = 0;
-  uint32_t window_of_ = 0;                           // the newest segment when window_ was computed
+  uint64_t rewrite_window_ = 0;
+  uint32_t window_segment_ = 0;  // the newest segment when rewrite_window_ was computed
   std::vector<std::unique_ptr<GroupEntry>> groups_;  // indexed by group id
 
   std::unique_ptr<OpenBatch> open_;
   std::deque<std::unique_ptr<OpenBatch>> sealed_;  // full batches that wait to be written
   // The batch that is being written. There is at most one at a time.
   std::unique_ptr<OpenBatch> inflight_;
-  std::unique_ptr<OpenBatch> idle_;  // a finished batch, kept to reuse its memory
+  std::unique_ptr<OpenBatch> spare_batch_;  // a finished batch, kept to reuse its memory
   uint64_t next_batch_ = 1;
   uint64_t flush_through_ = 0;
-  uint64_t written_ = 0;
-  uint64_t durable_ = 0;
+  uint64_t written_batch_ = 0;
+  uint64_t durable_batch_ = 0;
   uint64_t recorded_durable_ = 0;  // the last batch that a written header reports as durable
-  uint32_t oldest_ = 1;            // the number of the oldest segment that is still needed
+  uint32_t oldest_segment_ = 1;    // the number of the oldest segment that is still needed
   // Recovery must be able to tell a freed segment from a lost one. So a segment is only freed after
-  // two batches are on disk. The first declares the segment unneeded, in the header field `oldest`.
-  // The second records in its header that the first is durable.
-  uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
-  uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
+  // two batches are on disk. The first declares the segment unneeded, in the header field
+  // `oldest_segment`. The second records in its header that the first is durable.
+  uint32_t written_oldest_ = 1;  // `oldest_segment` of the last written batch
+  uint32_t durable_oldest_ = 1;  // `oldest_segment` of the last durable batch
   uint32_t inflight_durable_oldest_ =
       1;  // durable_oldest_ at the time when the batch in flight was sealed
   // inflight_durable_oldest_ of the last written batch. Once that batch is synced, both batches
   // described above are on disk for the segments before this number, so they can be freed.
-  uint32_t written_known_ = 1;
-  std::deque<FlushWaiter> waiting_;
+  uint32_t freeable_before_ = 1;
+  std::deque<FlushWaiter> flush_waiters_;
   std::vector<FlushDone> deferred_;
-  Status failed_;
+  Status error_;
   bool begun_ = false;
 
   env::TimerId timer_id_ = env::TimerId::kNone;
   env::TimerId retry_timer_ = env::TimerId::kNone;  // set while a write is postponed
   Instant last_write_;
-  bool mark_due_ = false;  // write even an empty batch, to record that the previous one is durable
+  bool durable_marker_due_ =
+      false;  // write even an empty batch, to record that the previous one is durable
   bool sync_due_ = false;
   DirectoryItem item_;  // the item being built; reused to avoid allocations
   Stats stats_;

@@ -25,13 +25,13 @@ constexpr size_t kUnsyncedBytesMax = 8 * kPieceBytes;
 // Preallocation waits this long between two writes of zeros, so that it does not saturate the disk
 // and slow down the log's own writes.
 constexpr Duration kPause = Duration::millis(1);
-// How often wait_and_write_ahead() checks whether to resume preallocating a spare segment file.
+// How often schedule_preallocation() checks whether to resume preallocating a spare segment file.
 // Preallocation is suspended while the log is busy, unless the spare will be needed soon.
 constexpr Duration kIdleCheckInterval = Duration::millis(8);
 
 // Parses a file name that consists of `prefix` and a number. Returns the number, or 0 for any other
 // name.
-uint32_t number_in(std::string_view name, std::string_view prefix) {
+uint32_t parse_file_number(std::string_view name, std::string_view prefix) {
   if (!name.starts_with(prefix)) {
     return 0;
   }
@@ -56,24 +56,24 @@ std::string segment_name(uint32_t number) {
   return std::string(kSegmentPrefix) + digits;
 }
 
-uint32_t segment_number(const std::string& name) { return number_in(name, kSegmentPrefix); }
+uint32_t segment_number(const std::string& name) { return parse_file_number(name, kSegmentPrefix); }
 
-uint32_t newest_number(const std::string& name) { return number_in(name, kNewestPrefix); }
+uint32_t newest_number(const std::string& name) { return parse_file_number(name, kNewestPrefix); }
 
 Segments::Segments(env::Disk& disk, env::Clock& clock, env::Timer& timer, const Options& options)
     : disk_(disk), clock_(clock), timer_(timer), options_(options) {}
 
-Segments::~Segments() { timer_.cancel(pause_); }
+Segments::~Segments() { timer_.cancel(prealloc_timer_); }
 
 std::string Segments::path(const std::string& name) const {
   return options_.directory + "/" + name;
 }
 
 void Segments::adopt_spares(const std::vector<std::string>& names) {
-  needed_ = segments_.size() + std::min(names.size(), options_.rewrite_after_segments);
+  target_file_count_ = segments_.size() + std::min(names.size(), options_.rewrite_after_segments);
   for (const std::string& name : names) {
-    const uint32_t number = number_in(name, kSparePrefix);
-    if (number != 0 && spares_.size() < spares_wanted()) {
+    const uint32_t number = parse_file_number(name, kSparePrefix);
+    if (number != 0 && spares_.size() < target_spare_count()) {
       spares_.push_back(number);
       next_spare_ = std::max(next_spare_, number + 1);
     } else if (name.starts_with(kSparePrefix)) {
@@ -100,10 +100,11 @@ Status Segments::begin(uint32_t number, uint64_t first_batch) {
   segment.first_batch = first_batch;
   const auto size = segment.file->size();
   RETURN_IF_ERROR(size);
-  segment.size = segment.ahead = static_cast<uint32_t>(std::min<uint64_t>(*size, UINT32_MAX));
+  segment.size = segment.preallocated_bytes =
+      static_cast<uint32_t>(std::min<uint64_t>(*size, UINT32_MAX));
   RETURN_IF_ERROR(disk_.sync_directory(options_.directory));
   segments_.push_back(std::move(segment));
-  prepare();
+  preallocate_spare();
   return Status::success();
 }
 
@@ -111,7 +112,7 @@ Status Segments::extend_newest(uint64_t bytes) {
   Segment& segment = newest();
   if (segment.size < bytes) {
     RETURN_IF_ERROR(segment.file->truncate(bytes));
-    RETURN_IF_ERROR(segment.file->sync_now());
+    RETURN_IF_ERROR(segment.file->sync_blocking());
     segment.size = static_cast<uint32_t>(bytes);
   }
   return Status::success();
@@ -133,35 +134,36 @@ Status Segments::record_newest() {
   return disk_.sync_directory(options_.directory);
 }
 
-size_t Segments::spares_wanted() const {
+size_t Segments::target_spare_count() const {
   if (options_.spare_segments == 0) {
     return 0;
   }
-  const size_t others = needed_ > segments_.size() ? needed_ - segments_.size() : 0;
-  return std::max(options_.spare_segments, others);
+  const size_t spares_needed =
+      target_file_count_ > segments_.size() ? target_file_count_ - segments_.size() : 0;
+  return std::max(options_.spare_segments, spares_needed);
 }
 
 void Segments::free_before(uint32_t number) {
   // Close the most recently preallocated file, because it may be removed below. To avoid a stall,
   // the Disk frees a removed file's space in small steps, which works only if the file is closed.
-  filled_last_.reset();
+  last_prealloc_file_.reset();
   if (segments_.size() > 1 && segments_.front().number < number) {
-    needed_ = std::max(segments_.size() + 2, needed_) - 1;
+    target_file_count_ = std::max(segments_.size() + 2, target_file_count_) - 1;
   }
   while (segments_.size() > 1 && segments_.front().number < number) {
     Segment segment = std::move(segments_.front());
     segments_.pop_front();
-    ASSERT(segment.pinned == nullptr, "a segment is freed while a group needs it");
+    ASSERT(segment.pinning_groups == nullptr, "a segment is freed while a group needs it");
     const std::string source = path(segment_name(segment.number));
     // Reusing the file for a future segment (as a "spare") saves preallocating one. Do so only if
     // its allocated part has about the normal segment size.
-    const uint64_t size = std::max<uint64_t>(segment.ahead, segment.end);
+    const uint64_t size = std::max<uint64_t>(segment.preallocated_bytes, segment.end);
     const bool usual_size = size <= options_.segment_bytes &&
                             size >= options_.segment_bytes - options_.segment_bytes / 4;
     segment.file.reset();
     // A failure to remove or rename the file only wastes space. Recovery ignores the file, because
     // the log has durably recorded that all segments before `number` are unneeded.
-    if (spares_.size() >= spares_wanted() || !usual_size) {
+    if (spares_.size() >= target_spare_count() || !usual_size) {
       (void)disk_.remove(source);
     } else if (disk_.rename(source, path(spare_name(next_spare_))).ok()) {
       spares_.push_back(next_spare_++);
@@ -169,30 +171,30 @@ void Segments::free_before(uint32_t number) {
   }
 }
 
-void Segments::give_back_spares() {
-  needed_ = 0;
-  while (spares_.size() > spares_wanted()) {
+void Segments::remove_excess_spares() {
+  target_file_count_ = 0;
+  while (spares_.size() > target_spare_count()) {
     (void)disk_.remove(path(spare_name(spares_.back())));
     spares_.pop_back();
   }
 }
 
-void Segments::prepare() {
-  if (filling_ != nullptr || spares_.size() >= options_.spare_segments) {
+void Segments::preallocate_spare() {
+  if (prealloc_file_ != nullptr || spares_.size() >= options_.spare_segments) {
     return;
   }
-  filling_number_ = next_spare_++;
-  const std::string name = path(spare_name(filling_number_)) + std::string(kFillingSuffix);
+  prealloc_number_ = next_spare_++;
+  const std::string name = path(spare_name(prealloc_number_)) + std::string(kFillingSuffix);
   auto file = disk_.open(name, env::OpenMode::kCreate);
   if (!file.ok()) {
     return;  // without a spare, the next segment is a new file, which is only slower
   }
-  filling_ = std::move(file).value();
-  filled_ = 0;
+  prealloc_file_ = std::move(file).value();
+  prealloc_offset_ = 0;
   // Setting the file size first makes the writes three times faster. An error is ignored here,
   // because the writes will report its cause.
-  (void)filling_->truncate(options_.segment_bytes);
-  wait_and_write_ahead();
+  (void)prealloc_file_->truncate(options_.segment_bytes);
+  schedule_preallocation();
 }
 
 // Schedules the next write of zeros into the spare file that is being preallocated. These writes
@@ -201,65 +203,67 @@ void Segments::prepare() {
 //    than 1.25 times the used part of the newest segment.
 // 2. The log is already writing to space that is not preallocated. That slows the log down more
 //    than the writes of zeros do.
-void Segments::wait_and_write_ahead() {
+void Segments::schedule_preallocation() {
   if (spares_.size() >= options_.spare_segments) {
-    give_up_spare();  // enough freed segments have become spares in the meantime
+    abort_spare();  // enough freed segments have become spares in the meantime
     return;
   }
   const Segment& newest = segments_.back();
-  const bool log_is_busy = std::exchange(end_seen_, newest.end) != newest.end;
-  const bool is_ready = !spares_.empty() || filled_ >= newest.end + newest.end / 4;
-  const bool there_is_time = log_is_busy && newest.end <= newest.ahead && is_ready;
-  pause_ = timer_.start(clock_.now() + (there_is_time ? kIdleCheckInterval : kPause),
-                        [this, there_is_time] {
-                          if (there_is_time) {
-                            wait_and_write_ahead();
-                          } else {
-                            write_ahead();
-                          }
-                        });
+  const bool log_is_busy = std::exchange(last_seen_end_, newest.end) != newest.end;
+  const bool is_ready = !spares_.empty() || prealloc_offset_ >= newest.end + newest.end / 4;
+  const bool can_wait = log_is_busy && newest.end <= newest.preallocated_bytes && is_ready;
+  prealloc_timer_ =
+      timer_.start(clock_.now() + (can_wait ? kIdleCheckInterval : kPause), [this, can_wait] {
+        if (can_wait) {
+          schedule_preallocation();
+        } else {
+          preallocate_chunk();
+        }
+      });
 }
 
-void Segments::write_ahead() {
-  const uint64_t left = options_.segment_bytes - filled_;
-  const auto piece = static_cast<size_t>(std::min<uint64_t>(left, kPieceBytes));
-  const bool syncs = piece == left || (filled_ + piece) % kUnsyncedBytesMax == 0;
-  filling_->zero(filled_, piece, syncs ? env::SyncMode::kData : env::SyncMode::kNone,
-                 [this, piece](Status status) {
-                   filled_ += piece;
-                   if (!status.ok()) {
-                     give_up_spare();
-                   } else if (filled_ >= options_.segment_bytes) {
-                     finish_spare();
-                   } else {
-                     wait_and_write_ahead();
-                   }
-                 });
+void Segments::preallocate_chunk() {
+  const uint64_t left = options_.segment_bytes - prealloc_offset_;
+  const auto chunk_bytes = static_cast<size_t>(std::min<uint64_t>(left, kPieceBytes));
+  const bool should_sync =
+      chunk_bytes == left || (prealloc_offset_ + chunk_bytes) % kUnsyncedBytesMax == 0;
+  prealloc_file_->write_zeros(prealloc_offset_, chunk_bytes,
+                              should_sync ? env::SyncMode::kData : env::SyncMode::kNone,
+                              [this, chunk_bytes](Status status) {
+                                prealloc_offset_ += chunk_bytes;
+                                if (!status.ok()) {
+                                  abort_spare();
+                                } else if (prealloc_offset_ >= options_.segment_bytes) {
+                                  finish_spare();
+                                } else {
+                                  schedule_preallocation();
+                                }
+                              });
 }
 
 void Segments::finish_spare() {
-  const std::string ready = path(spare_name(filling_number_));
+  const std::string ready = path(spare_name(prealloc_number_));
   if (spares_.size() >= options_.spare_segments ||
       !disk_.rename(ready + std::string(kFillingSuffix), ready).ok()) {
-    give_up_spare();
+    abort_spare();
     return;
   }
-  filled_last_ = std::move(filling_);
-  spares_.push_back(filling_number_);
-  prepare();
+  last_prealloc_file_ = std::move(prealloc_file_);
+  spares_.push_back(prealloc_number_);
+  preallocate_spare();
 }
 
-void Segments::give_up_spare() {
+void Segments::abort_spare() {
   // Delete the partly preallocated file. A new one is begun when the next segment starts.
-  filled_last_ = std::move(filling_);
-  (void)disk_.remove(path(spare_name(filling_number_)) + std::string(kFillingSuffix));
+  last_prealloc_file_ = std::move(prealloc_file_);
+  (void)disk_.remove(path(spare_name(prealloc_number_)) + std::string(kFillingSuffix));
 }
 
-Segment* Segments::of_batch(uint64_t batch) {
+Segment* Segments::find_by_batch(uint64_t batch) {
   for (size_t i = segments_.size(); i > 0; --i) {
     Segment& segment = segments_[i - 1];
     if (batch >= segment.first_batch) {
-      if (batch - segment.first_batch < segment.places.size()) {
+      if (batch - segment.first_batch < segment.batch_layouts.size()) {
         return &segment;
       }
       return nullptr;
@@ -268,7 +272,7 @@ Segment* Segments::of_batch(uint64_t batch) {
   return nullptr;
 }
 
-Segment* Segments::of_number(uint32_t number) {
+Segment* Segments::find_by_number(uint32_t number) {
   if (segments_.empty() || number < segments_.front().number) {
     return nullptr;
   }

@@ -43,7 +43,7 @@ struct GroupEntry;
 // The offset of a batch in its segment, and the sizes of its parts. With these, the batch's
 // contents can be read without reading its header first.
 struct BatchLayout {
-  uint32_t at = 0;
+  uint32_t offset = 0;
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
 };
@@ -52,12 +52,12 @@ struct Segment {
   uint32_t number = 0;
   std::unique_ptr<env::File> file;
   uint64_t first_batch = 0;
-  std::vector<BatchLayout> places;  // one per batch from first_batch on; zeros if lost
-  uint64_t end = 0;                 // the file offset of the next batch
-  uint32_t size = 0;                // the size of the file in bytes
-  uint32_t ahead = 0;               // the size of the preallocated part of the file
-  GroupEntry* pinned = nullptr;     // list of the groups whose oldest needed record is here
-  size_t pinned_by_entries = 0;     // how many of them need an entry, not just their state
+  std::vector<BatchLayout> batch_layouts;  // one per batch from first_batch on; zeros if lost
+  uint64_t end = 0;                        // the file offset of the next batch
+  uint32_t size = 0;                       // the size of the file in bytes
+  uint32_t preallocated_bytes = 0;         // the size of the preallocated part of the file
+  GroupEntry* pinning_groups = nullptr;    // list of the groups whose oldest needed record is here
+  size_t pinned_by_entries = 0;            // how many of them need an entry, not just their state
 };
 
 [[nodiscard]] std::string segment_name(uint32_t number);
@@ -86,9 +86,9 @@ class Segments {
   // Frees the segments before `number`.
   void free_before(uint32_t number);
   // Deletes the spare files beyond Options::spare_segments, to free disk space.
-  void give_back_spares();
+  void remove_excess_spares();
   // Starts to preallocate a spare segment in the background, if there are too few.
-  void prepare();
+  void preallocate_spare();
 
   [[nodiscard]] bool has_spare() const { return !spares_.empty() || is_spare_taken_; }
   [[nodiscard]] bool empty() const { return segments_.empty(); }
@@ -97,17 +97,17 @@ class Segments {
   [[nodiscard]] Segment& oldest() { return segments_.front(); }
   [[nodiscard]] Segment& newest() { return segments_.back(); }
   // The segment that holds the batch, or nullptr.
-  [[nodiscard]] Segment* of_batch(uint64_t batch);
-  [[nodiscard]] Segment* of_number(uint32_t number);
+  [[nodiscard]] Segment* find_by_batch(uint64_t batch);
+  [[nodiscard]] Segment* find_by_number(uint32_t number);
 
  private:
   [[nodiscard]] std::string path(const std::string& name) const;
   // The maximum number of unused files to keep ready for future segments.
-  [[nodiscard]] size_t spares_wanted() const;
-  void write_ahead();
-  void wait_and_write_ahead();
+  [[nodiscard]] size_t target_spare_count() const;
+  void preallocate_chunk();
+  void schedule_preallocation();
   void finish_spare();
-  void give_up_spare();
+  void abort_spare();
 
   env::Disk& disk_;
   env::Clock& clock_;
@@ -119,18 +119,19 @@ class Segments {
   // The number of files (segments plus spares) to keep: the recent peak number of segments, plus
   // one. A freed segment becomes a spare if there are fewer files than this. The value decreases by
   // one whenever segments are freed, so that an old peak does not occupy disk space for ever.
-  size_t needed_ = 0;
+  size_t target_file_count_ = 0;
   uint32_t next_spare_ = 1;
   uint32_t recorded_newest_ = 0;  // the N of the marker file "newest-N"; 0 if there is none
   // The spare segment that is being preallocated by writing zeros.
-  std::unique_ptr<env::File> filling_;
-  uint32_t filling_number_ = 0;
+  std::unique_ptr<env::File> prealloc_file_;
+  uint32_t prealloc_number_ = 0;
   // The file that was preallocated last. It is kept here because it cannot be closed inside its own
   // write callback.
-  std::unique_ptr<env::File> filled_last_;
-  uint64_t filled_ = 0;
-  uint64_t end_seen_ = 0;  // newest().end at the last check; a change means that the log is busy
-  env::TimerId pause_ = env::TimerId::kNone;
+  std::unique_ptr<env::File> last_prealloc_file_;
+  uint64_t prealloc_offset_ = 0;
+  uint64_t last_seen_end_ =
+      0;  // newest().end at the last check; a change means that the log is busy
+  env::TimerId prealloc_timer_ = env::TimerId::kNone;
 };
 
 }  // namespace quorate::wal

@@ -34,11 +34,11 @@ std::string name_of(const SnapshotInfo& info) {
 // Returns true if the error is caused by the process's environment, such as missing permissions or
 // too many open files, and not by damage to the file. Such an error must abort the startup, because
 // continuing without the snapshot would discard the log after it.
-bool is_of_process(const Status& status) {
+bool is_environment_error(const Status& status) {
   return status.code() == Code::kResourceExhausted || status.code() == Code::kPermissionDenied;
 }
 
-bool same(const SnapshotInfo& a, const SnapshotInfo& b) {
+bool is_same_snapshot(const SnapshotInfo& a, const SnapshotInfo& b) {
   return a.group == b.group && a.index == b.index && a.term == b.term;
 }
 
@@ -63,11 +63,11 @@ class FileSnapshotStore final : public SnapshotStore {
       : disk_(disk), directory_(std::move(directory)) {}
 
   Status load();
-  [[nodiscard]] const std::vector<std::string>& notes() const override { return notes_; }
+  [[nodiscard]] const std::vector<std::string>& messages() const override { return messages_; }
   [[nodiscard]] std::vector<SnapshotInfo> list() const override;
   Result<std::unique_ptr<SnapshotReader>> newest(GroupId group) override;
   Result<std::unique_ptr<SnapshotWriter>> create(SnapshotInfo info) override;
-  [[nodiscard]] uint64_t received(GroupId group, Index index, Term term) const override;
+  [[nodiscard]] uint64_t received_bytes(GroupId group, Index index, Term term) const override;
   void receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes,
                Done done) override;
   void receive_finish(const SnapshotInfo& info, Done done) override;
@@ -77,32 +77,32 @@ class FileSnapshotStore final : public SnapshotStore {
   [[nodiscard]] std::string path(const std::string& name) const { return directory_ + "/" + name; }
   env::Disk& disk() { return disk_; }
   // Renames a complete, synced file from its temporary name (with `suffix`) to its final name, in
-  // the background. `wanted` tracks the caller's lifetime: if the caller is destroyed before the
-  // rename completes, the file is removed.
-  void publish(const SnapshotInfo& info, std::string_view suffix, ObjectLifetime::AliveToken wanted,
-               Done done);
+  // the background. `caller_alive` tracks the caller's lifetime: if the caller is destroyed before
+  // the rename completes, the file is removed.
+  void publish(const SnapshotInfo& info, std::string_view suffix,
+               ObjectLifetime::AliveToken caller_alive, Done done);
 
  private:
   using Wholes = std::vector<std::shared_ptr<CompleteSnapshot>>;  // sorted by index, then term
 
-  Status load_part(const std::string& name);
-  Status load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found);
+  Status load_partial(const std::string& name);
+  Status load_complete(std::map<GroupId, std::vector<SnapshotInfo>>& found);
   Status verify(SnapshotInfo& info);
   void insert(const SnapshotInfo& info);
-  Status start_part(const SnapshotInfo& info);
+  Status start_partial(const SnapshotInfo& info);
   void end_piece(GroupId group, Status status, Done& done);
-  void drop_part(GroupId group);
+  void drop_partial(GroupId group);
   [[nodiscard]] Status publish_now(const SnapshotInfo& info, std::string_view suffix);
-  void settled(const SnapshotInfo& info, std::string_view suffix, bool wanted,
-               const Status& status);
+  void on_published(const SnapshotInfo& info, std::string_view suffix, bool is_caller_alive,
+                    const Status& status);
   [[nodiscard]] bool is_known(const SnapshotInfo& info) const;
 
   env::Disk& disk_;
   std::string directory_;
-  std::vector<std::string> notes_;
-  std::map<GroupId, Wholes> wholes_;
-  std::map<GroupId, PartialSnapshot> parts_;
-  std::multiset<std::string> settling_;  // names with a rename in progress
+  std::vector<std::string> messages_;
+  std::map<GroupId, Wholes> complete_;
+  std::map<GroupId, PartialSnapshot> partial_;
+  std::multiset<std::string> publishing_;  // names with a rename in progress
   ObjectLifetime lifetime_;
 };
 
@@ -124,8 +124,8 @@ class FileSnapshotWriter final : public SnapshotWriter {
   void finish(Done done) override {
     file_->finish([this, done = std::move(done)](const Status& status) mutable {
       if (!status.ok()) {
-        Done answer = std::move(done);
-        answer(status);  // may destroy the writer
+        Done callback = std::move(done);
+        callback(status);  // may destroy the writer
         return;
       }
       finished_ = true;  // the store owns the file from here on
@@ -143,20 +143,20 @@ class FileSnapshotWriter final : public SnapshotWriter {
 
 class FileSnapshotReader final : public SnapshotReader {
  public:
-  FileSnapshotReader(std::shared_ptr<CompleteSnapshot> whole, std::unique_ptr<env::File> file)
-      : whole_(std::move(whole)), file_(std::move(file)) {}
+  FileSnapshotReader(std::shared_ptr<CompleteSnapshot> snapshot, std::unique_ptr<env::File> file)
+      : snapshot_(std::move(snapshot)), file_(std::move(file)) {}
 
-  [[nodiscard]] const SnapshotInfo& info() const override { return whole_->info; }
+  [[nodiscard]] const SnapshotInfo& info() const override { return snapshot_->info; }
   [[nodiscard]] Result<std::string> read(uint64_t offset, size_t bytes_max) override {
-    auto bytes = read_body(*file_, whole_->info, offset, bytes_max);
+    auto bytes = read_body(*file_, snapshot_->info, offset, bytes_max);
     if (bytes.status().code() == Code::kCorrupted) {
-      whole_->damaged = true;  // list() and newest() skip it from now on
+      snapshot_->damaged = true;  // list() and newest() skip it from now on
     }
     return bytes;
   }
 
  private:
-  std::shared_ptr<CompleteSnapshot> whole_;
+  std::shared_ptr<CompleteSnapshot> snapshot_;
   std::unique_ptr<env::File> file_;
 };
 
@@ -174,59 +174,59 @@ Status FileSnapshotStore::load() {
       continue;
     }
     if (name.ends_with(kPartSuffix)) {
-      RETURN_IF_ERROR(load_part(name));
+      RETURN_IF_ERROR(load_partial(name));
       continue;
     }
-    const auto info = read_persistently([&] {
+    const auto info = read_with_retries([&] {
       const auto file = disk_.open(path(name), env::OpenMode::kRead);
       return file.ok() ? read_snapshot_head(**file) : Result<SnapshotInfo>(file.status());
     });
     // An error such as a missing permission or an unknown format version does not mean that the
     // file is damaged. So fail, instead of ignoring the snapshot and starting its group with an
     // empty state.
-    if (is_of_process(info.status()) || info.status().code() == Code::kPreconditionFailed) {
+    if (is_environment_error(info.status()) || info.status().code() == Code::kPreconditionFailed) {
       return info.status();
     }
     if (info.ok() && name_of(*info) == name) {
       found[info->group].push_back(*info);
     } else {
-      notes_.push_back("the head of " + name + " cannot be read");
+      messages_.push_back("the head of " + name + " cannot be read");
     }
   }
-  RETURN_IF_ERROR(load_wholes(found));
+  RETURN_IF_ERROR(load_complete(found));
   return disk_.sync_directory(directory_);
 }
 
 // Keeps the newest valid snapshot of each group. Older ones are not needed, and damaged newer ones
 // are useless, so they are removed. A file that the disk could not read stays, because it may be
 // good. If no snapshot of a group is valid, all stay, so that an operator can examine them.
-Status FileSnapshotStore::load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
+Status FileSnapshotStore::load_complete(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
   for (auto& [group, infos] : found) {
     std::sort(infos.begin(), infos.end(), [](const SnapshotInfo& a, const SnapshotInfo& b) {
       return std::pair(a.index, a.term) > std::pair(b.index, b.term);
     });
-    std::vector<SnapshotInfo> useless;
-    bool kept = false;
+    std::vector<SnapshotInfo> obsolete;
+    bool has_valid = false;
     for (SnapshotInfo& info : infos) {
       Status status;
-      if (!kept) {
+      if (!has_valid) {
         status = verify(info);
       }
-      if (is_of_process(status)) {
+      if (is_environment_error(status)) {
         return status;
       }
       if (!status.ok()) {
-        notes_.push_back(name_of(info) + ": " + status.message());
+        messages_.push_back(name_of(info) + ": " + status.message());
       }
-      if (kept || status.code() == Code::kCorrupted) {
-        useless.push_back(std::move(info));
+      if (has_valid || status.code() == Code::kCorrupted) {
+        obsolete.push_back(std::move(info));
       } else if (status.ok()) {
         insert(info);
-        kept = true;
+        has_valid = true;
       }
     }
-    for (const SnapshotInfo& info : useless) {
-      if (kept) {
+    for (const SnapshotInfo& info : obsolete) {
+      if (has_valid) {
         (void)disk_.remove(path(name_of(info)));
       }
     }
@@ -237,39 +237,40 @@ Status FileSnapshotStore::load_wholes(std::map<GroupId, std::vector<SnapshotInfo
 Status FileSnapshotStore::verify(SnapshotInfo& info) {
   // Retry after a read error. A replica that cannot load its snapshot starts empty, and if that
   // happens to two of three replicas, the group loses its quorum.
-  const auto whole = read_persistently([&] {
+  const auto verified = read_with_retries([&] {
     const auto file = disk_.open(path(name_of(info)), env::OpenMode::kRead);
     return file.ok() ? verify_snapshot(**file) : Result<SnapshotInfo>(file.status());
   });
-  RETURN_IF_ERROR(whole);
-  info.bytes = whole->bytes;
-  info.crc = whole->crc;
+  RETURN_IF_ERROR(verified);
+  info.bytes = verified->bytes;
+  info.crc = verified->crc;
   return Status::success();
 }
 
-Status FileSnapshotStore::load_part(const std::string& name) {
+Status FileSnapshotStore::load_partial(const std::string& name) {
   auto file = disk_.open(path(name), env::OpenMode::kWrite);
   RETURN_IF_ERROR(file);
   auto info = read_snapshot_head(**file);
-  const bool ours = info.ok() && name == name_of(*info) + std::string(kPartSuffix);
-  if (!ours || parts_.contains(info->group)) {
+  const bool is_name_valid = info.ok() && name == name_of(*info) + std::string(kPartSuffix);
+  if (!is_name_valid || partial_.contains(info->group)) {
     return disk_.remove(path(name));
   }
-  const auto good = read_good_part(**file, *info);
-  RETURN_IF_ERROR(good);
+  const auto valid_prefix = read_valid_prefix(**file, *info);
+  RETURN_IF_ERROR(valid_prefix);
   const GroupId group = info->group;
-  PartialSnapshot& part =
-      parts_.try_emplace(group, std::move(*info), std::move(*file)).first->second;
-  return part.file.resume(*good);
+  PartialSnapshot& partial =
+      partial_.try_emplace(group, std::move(*info), std::move(*file)).first->second;
+  return partial.file.resume(*valid_prefix);
 }
 
 void FileSnapshotStore::insert(const SnapshotInfo& info) {
-  Wholes& wholes = wholes_[info.group];
-  std::erase_if(wholes, [&](const auto& whole) { return same(whole->info, info); });
-  const auto at = std::find_if(wholes.begin(), wholes.end(), [&](const auto& whole) {
-    return std::pair(whole->info.index, whole->info.term) > std::pair(info.index, info.term);
+  Wholes& snapshots = complete_[info.group];
+  std::erase_if(snapshots,
+                [&](const auto& snapshot) { return is_same_snapshot(snapshot->info, info); });
+  const auto at = std::find_if(snapshots.begin(), snapshots.end(), [&](const auto& snapshot) {
+    return std::pair(snapshot->info.index, snapshot->info.term) > std::pair(info.index, info.term);
   });
-  wholes.insert(at, std::make_shared<CompleteSnapshot>(CompleteSnapshot{info}));
+  snapshots.insert(at, std::make_shared<CompleteSnapshot>(CompleteSnapshot{info}));
 }
 
 Status FileSnapshotStore::publish_now(const SnapshotInfo& info, std::string_view suffix) {
@@ -280,71 +281,73 @@ Status FileSnapshotStore::publish_now(const SnapshotInfo& info, std::string_view
 }
 
 // The caller may be destroyed during the rename, because its group is removed or a snapshot arrives
-// from the leader. settled() then deletes the renamed file, unless a snapshot with the same index
-// and term, and thus the same file name, is stored or being published.
+// from the leader. on_published() then deletes the renamed file, unless a snapshot with the same
+// index and term, and thus the same file name, is stored or being published.
 void FileSnapshotStore::publish(const SnapshotInfo& info, std::string_view suffix,
-                                ObjectLifetime::AliveToken wanted, Done done) {
+                                ObjectLifetime::AliveToken caller_alive, Done done) {
   if (MUTANT(snapshot_counts_before_rename_sync)) {
     done(publish_now(info, suffix));
     return;
   }
   const std::string name = name_of(info);
-  settling_.insert(name);
+  publishing_.insert(name);
   disk_.rename_durably(path(name + std::string(suffix)), path(name),
-                       [this, alive = lifetime_.observe(), info, suffix, wanted,
+                       [this, alive = lifetime_.observe(), info, suffix, caller_alive,
                         done = std::move(done)](Status status) mutable {
                          if (alive) {
-                           settled(info, suffix, static_cast<bool>(wanted), status);
+                           on_published(info, suffix, static_cast<bool>(caller_alive), status);
                          }
-                         if (wanted) {
+                         if (caller_alive) {
                            done(std::move(status));
                          }
                        });
 }
 
-void FileSnapshotStore::settled(const SnapshotInfo& info, std::string_view suffix, bool wanted,
-                                const Status& status) {
+void FileSnapshotStore::on_published(const SnapshotInfo& info, std::string_view suffix,
+                                     bool is_caller_alive, const Status& status) {
   const std::string name = name_of(info);
-  settling_.erase(settling_.find(name));
+  publishing_.erase(publishing_.find(name));
   if (!status.ok()) {
     (void)disk_.remove(path(name + std::string(suffix)));
-  } else if (wanted) {
+  } else if (is_caller_alive) {
     insert(info);
-  } else if (!is_known(info) && !settling_.contains(name)) {
+  } else if (!is_known(info) && !publishing_.contains(name)) {
     (void)disk_.remove(path(name));
   }
 }
 
 bool FileSnapshotStore::is_known(const SnapshotInfo& info) const {
-  const auto wholes = wholes_.find(info.group);
-  return wholes != wholes_.end() &&
-         std::any_of(wholes->second.begin(), wholes->second.end(),
-                     [&info](const auto& whole) { return same(whole->info, info); });
+  const auto snapshots = complete_.find(info.group);
+  return snapshots != complete_.end() &&
+         std::any_of(
+             snapshots->second.begin(), snapshots->second.end(),
+             [&info](const auto& snapshot) { return is_same_snapshot(snapshot->info, info); });
 }
 
 std::vector<SnapshotInfo> FileSnapshotStore::list() const {
   std::vector<SnapshotInfo> infos;
-  for (const auto& [group, wholes] : wholes_) {
-    const auto good = std::find_if(wholes.rbegin(), wholes.rend(),
-                                   [](const auto& whole) { return !whole->damaged; });
-    if (good != wholes.rend()) {
-      infos.push_back((*good)->info);
+  for (const auto& [group, snapshots] : complete_) {
+    const auto intact = std::find_if(snapshots.rbegin(), snapshots.rend(),
+                                     [](const auto& snapshot) { return !snapshot->damaged; });
+    if (intact != snapshots.rend()) {
+      infos.push_back((*intact)->info);
     }
   }
   return infos;
 }
 
 Result<std::unique_ptr<SnapshotReader>> FileSnapshotStore::newest(GroupId group) {
-  const auto wholes = wholes_.find(group);
-  if (wholes != wholes_.end()) {
-    for (auto whole = wholes->second.rbegin(); whole != wholes->second.rend(); ++whole) {
-      if ((*whole)->damaged) {
+  const auto snapshots = complete_.find(group);
+  if (snapshots != complete_.end()) {
+    for (auto complete = snapshots->second.rbegin(); complete != snapshots->second.rend();
+         ++complete) {
+      if ((*complete)->damaged) {
         continue;
       }
-      auto file = disk_.open(path(name_of((*whole)->info)), env::OpenMode::kRead);
+      auto file = disk_.open(path(name_of((*complete)->info)), env::OpenMode::kRead);
       RETURN_IF_ERROR(file);
       return std::unique_ptr<SnapshotReader>(
-          std::make_unique<FileSnapshotReader>(*whole, std::move(file).value()));
+          std::make_unique<FileSnapshotReader>(*complete, std::move(file).value()));
     }
   }
   return Status{Code::kNotFound, "the group has no snapshot"};
@@ -354,7 +357,7 @@ Result<std::unique_ptr<SnapshotWriter>> FileSnapshotStore::create(SnapshotInfo i
   if (info.header.size() > limits::kSnapshotHeaderBytesMax) {
     return Status{Code::kTooLarge, "the header of the snapshot is too large"};
   }
-  if (settling_.contains(name_of(info))) {
+  if (publishing_.contains(name_of(info))) {
     return Status{Code::kUnavailable, "the same snapshot is already being published"};
   }
   const std::string name = path(name_of(info) + std::string(kNewSuffix));
@@ -365,47 +368,49 @@ Result<std::unique_ptr<SnapshotWriter>> FileSnapshotStore::create(SnapshotInfo i
       std::make_unique<FileSnapshotWriter>(*this, std::move(info), std::move(*file)));
 }
 
-uint64_t FileSnapshotStore::received(GroupId group, Index index, Term term) const {
-  const auto part = parts_.find(group);
-  const bool this_one = part != parts_.end() && part->second.file.info().index == index &&
-                        part->second.file.info().term == term;
-  if (!this_one) {
+uint64_t FileSnapshotStore::received_bytes(GroupId group, Index index, Term term) const {
+  const auto partial = partial_.find(group);
+  const bool is_same_transfer = partial != partial_.end() &&
+                                partial->second.file.info().index == index &&
+                                partial->second.file.info().term == term;
+  if (!is_same_transfer) {
     return 0;
   }
-  return part->second.file.bytes();
+  return partial->second.file.bytes();
 }
 
-Status FileSnapshotStore::start_part(const SnapshotInfo& info) {
+Status FileSnapshotStore::start_partial(const SnapshotInfo& info) {
   if (info.header.size() > limits::kSnapshotHeaderBytesMax) {
     return {Code::kTooLarge, "the header of the snapshot is too large"};
   }
-  drop_part(info.group);
+  drop_partial(info.group);
   const std::string name = path(name_of(info) + std::string(kPartSuffix));
   auto file = disk_.open(name, env::OpenMode::kCreate);
   RETURN_IF_ERROR(file);
   RETURN_IF_ERROR((*file)->truncate(0));
-  parts_.try_emplace(info.group, info, std::move(*file));
+  partial_.try_emplace(info.group, info, std::move(*file));
   return Status::success();
 }
 
-void FileSnapshotStore::drop_part(GroupId group) {
-  const auto part = parts_.find(group);
-  if (part == parts_.end()) {
+void FileSnapshotStore::drop_partial(GroupId group) {
+  const auto partial = partial_.find(group);
+  if (partial == partial_.end()) {
     return;
   }
-  const std::string name = name_of(part->second.file.info()) + std::string(kPartSuffix);
-  parts_.erase(part);
+  const std::string name = name_of(partial->second.file.info()) + std::string(kPartSuffix);
+  partial_.erase(partial);
   (void)disk_.remove(path(name));  // if this fails, the next open() sees the file again
 }
 
 void FileSnapshotStore::receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes,
                                 Done done) {
-  if (const Status begun = offset == 0 ? start_part(info) : Status::success(); !begun.ok()) {
-    done(begun);
+  if (const Status start_status = offset == 0 ? start_partial(info) : Status::success();
+      !start_status.ok()) {
+    done(start_status);
     return;
   }
-  const auto at = parts_.find(info.group);
-  if (at == parts_.end() || !same(at->second.file.info(), info) ||
+  const auto at = partial_.find(info.group);
+  if (at == partial_.end() || !is_same_snapshot(at->second.file.info(), info) ||
       offset != at->second.file.bytes()) {
     done({Code::kPreconditionFailed, "a piece of a snapshot arrived out of order"});
     return;
@@ -416,75 +421,77 @@ void FileSnapshotStore::receive(const SnapshotInfo& info, uint64_t offset, std::
 
 // After a failure the contents of the file are unknown, so the sender starts over.
 void FileSnapshotStore::end_piece(GroupId group, Status status, Done& done) {
-  Done answer = std::move(done);
+  Done callback = std::move(done);
   if (!status.ok()) {
-    drop_part(group);
+    drop_partial(group);
   }
-  answer(std::move(status));
+  callback(std::move(status));
 }
 
 void FileSnapshotStore::receive_finish(const SnapshotInfo& info, Done done) {
-  const auto at = parts_.find(info.group);
-  if (at == parts_.end() || !same(at->second.file.info(), info)) {
+  const auto at = partial_.find(info.group);
+  if (at == partial_.end() || !is_same_snapshot(at->second.file.info(), info)) {
     done({Code::kPreconditionFailed, "no such snapshot was being received"});
     return;
   }
-  PartialSnapshot& part = at->second;
-  if (info.bytes != 0 && info.bytes != part.file.bytes()) {
+  PartialSnapshot& partial = at->second;
+  if (info.bytes != 0 && info.bytes != partial.file.bytes()) {
     done({Code::kPreconditionFailed, "the snapshot is not complete"});
     return;
   }
-  if (info.crc != 0 && info.crc != part.file.crc()) {
+  if (info.crc != 0 && info.crc != partial.file.crc()) {
     end_piece(info.group, {Code::kCorrupted, "the received snapshot does not match its checksum"},
               done);
     return;
   }
-  part.file.finish([this, &part, done = std::move(done)](const Status& status) mutable {
-    const SnapshotInfo whole = part.file.info();
+  partial.file.finish([this, &partial, done = std::move(done)](const Status& status) mutable {
+    const SnapshotInfo verified = partial.file.info();
     if (!status.ok()) {
-      end_piece(whole.group, status, done);
+      end_piece(verified.group, status, done);
       return;
     }
-    publish(whole, kPartSuffix, part.lifetime.observe(),
-            [this, group = whole.group, done = std::move(done)](const Status& published) mutable {
-              Done answer = std::move(done);
-              parts_.erase(group);
-              answer(published);
-            });
+    publish(
+        verified, kPartSuffix, partial.lifetime.observe(),
+        [this, group = verified.group, done = std::move(done)](const Status& published) mutable {
+          Done callback = std::move(done);
+          partial_.erase(group);
+          callback(published);
+        });
   });
 }
 
 void FileSnapshotStore::prune(GroupId group) {
-  const auto at = wholes_.find(group);
-  if (at == wholes_.end()) {
+  const auto at = complete_.find(group);
+  if (at == complete_.end()) {
     return;
   }
-  Wholes& wholes = at->second;
-  const auto newest = std::find_if(wholes.rbegin(), wholes.rend(),
-                                   [](const auto& whole) { return !whole->damaged; });
-  if (newest == wholes.rend()) {
+  Wholes& snapshots = at->second;
+  const auto newest = std::find_if(snapshots.rbegin(), snapshots.rend(),
+                                   [](const auto& snapshot) { return !snapshot->damaged; });
+  if (newest == snapshots.rend()) {
     return;
   }
-  const std::shared_ptr<CompleteSnapshot> kept = *newest;
-  if (const auto part = parts_.find(group);
-      part != parts_.end() && part->second.file.info().index <= kept->info.index) {
-    drop_part(group);
+  const std::shared_ptr<CompleteSnapshot> retained = *newest;
+  if (const auto partial = partial_.find(group);
+      partial != partial_.end() && partial->second.file.info().index <= retained->info.index) {
+    drop_partial(group);
   }
-  std::erase_if(wholes, [&](const std::shared_ptr<CompleteSnapshot>& whole) {
-    return whole != kept && whole.use_count() == 1 && disk_.remove(path(name_of(whole->info))).ok();
+  std::erase_if(snapshots, [&](const std::shared_ptr<CompleteSnapshot>& snapshot) {
+    return snapshot != retained && snapshot.use_count() == 1 &&
+           disk_.remove(path(name_of(snapshot->info))).ok();
   });
 }
 
 void FileSnapshotStore::remove_group(GroupId group) {
-  drop_part(group);
-  const auto wholes = wholes_.find(group);
-  if (wholes == wholes_.end()) {
+  drop_partial(group);
+  const auto snapshots = complete_.find(group);
+  if (snapshots == complete_.end()) {
     return;
   }
-  for (const auto& whole : wholes->second) {
-    (void)disk_.remove(path(name_of(whole->info)));
+  for (const auto& snapshot : snapshots->second) {
+    (void)disk_.remove(path(name_of(snapshot->info)));
   }
-  wholes_.erase(wholes);
+  complete_.erase(snapshots);
 }
 
 }  // namespace
@@ -504,8 +511,8 @@ constexpr uint32_t kSnapshotVersion = 1;
 // The maximum number of blocks that are read from the file in one call.
 constexpr uint64_t kBlocksAtOnce = 16;
 
-Status damaged(const char* what) {
-  return {Code::kCorrupted, std::string("a snapshot's ") + what + " cannot be read"};
+Status corruption_error(const char* part_name) {
+  return {Code::kCorrupted, std::string("a snapshot's ") + part_name + " cannot be read"};
 }
 
 // The block's number is part of its checksum, so an intact block at the wrong offset is rejected.
@@ -517,21 +524,21 @@ uint32_t block_seed(uint64_t block, uint32_t seed) {
 
 // Reads exactly out.size() bytes. An I/O error is passed on unchanged, because it does not prove
 // that the data is damaged.
-Status read_exactly(env::File& file, uint64_t at, std::span<char> out, const char* what) {
-  const auto got = file.read(at, out);
-  RETURN_IF_ERROR(got);
-  if (*got != out.size()) {
-    return damaged(what);
+Status read_exactly(env::File& file, uint64_t at, std::span<char> out, const char* part_name) {
+  const auto bytes_read = file.read(at, out);
+  RETURN_IF_ERROR(bytes_read);
+  if (*bytes_read != out.size()) {
+    return corruption_error(part_name);
   }
   return Status::success();
 }
 
-Result<uint32_t> read_foot(env::File& file, SnapshotInfo& info) {
+Result<uint32_t> read_footer(env::File& file, SnapshotInfo& info) {
   const auto size = file.size();
   RETURN_IF_ERROR(size);
   std::string bytes(kSnapshotFootBytes, '\0');
   if (*size < kSnapshotHeadBytes + kSnapshotFootBytes) {
-    return damaged("foot");
+    return corruption_error("foot");
   }
   RETURN_IF_ERROR(read_exactly(file, *size - kSnapshotFootBytes, bytes, "foot"));
   Reader in(std::string_view(bytes).substr(4));
@@ -539,11 +546,11 @@ Result<uint32_t> read_foot(env::File& file, SnapshotInfo& info) {
   info.bytes = in.u64();
   const uint32_t body_crc = in.u32();
   const SnapshotLayout layout{info.header.size()};
-  // `info.bytes` is compared with the size first, so that foot_at() cannot overflow.
+  // `info.bytes` is compared with the size first, so that footer_offset() cannot overflow.
   if (bytes.substr(0, 4) != kFootMagic ||
-      crc != crc32c(std::string_view(bytes).substr(8), seed_of(info)) || info.bytes > *size ||
-      layout.foot_at(info.bytes) + kSnapshotFootBytes != *size) {
-    return damaged("foot");
+      crc != crc32c(std::string_view(bytes).substr(8), checksum_seed(info)) || info.bytes > *size ||
+      layout.footer_offset(info.bytes) + kSnapshotFootBytes != *size) {
+    return corruption_error("foot");
   }
   return body_crc;
 }
@@ -555,7 +562,7 @@ constexpr size_t kFileBlockBytes = env::File::kBlockBytes;
 
 }  // namespace
 
-uint32_t seed_of(const SnapshotInfo& info) {
+uint32_t checksum_seed(const SnapshotInfo& info) {
   std::string bytes;
   Writer out(bytes);
   out.u32(info.group.value());
@@ -586,13 +593,13 @@ void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::str
   writer.raw(body);
 }
 
-bool block_good(std::string_view framed, uint64_t block, uint32_t seed) {
+bool is_block_intact(std::string_view framed, uint64_t block, uint32_t seed) {
   Reader in(framed);
   const uint32_t crc = in.u32();
   return in.ok() && crc == crc32c(in.rest(), block_seed(block, seed));
 }
 
-std::string encode_snapshot_foot(const SnapshotInfo& info, uint32_t body_crc) {
+std::string encode_snapshot_footer(const SnapshotInfo& info, uint32_t body_crc) {
   std::string bytes(kFootMagic);
   Writer out(bytes);
   out.u32(0);
@@ -600,7 +607,7 @@ std::string encode_snapshot_foot(const SnapshotInfo& info, uint32_t body_crc) {
   out.u32(body_crc);
   out.u32(0);
   out.u64(info.index.value());
-  const uint32_t crc = crc32c(std::string_view(bytes).substr(8), seed_of(info));
+  const uint32_t crc = crc32c(std::string_view(bytes).substr(8), checksum_seed(info));
   std::memcpy(bytes.data() + 4, &crc, sizeof(crc));
   return bytes;
 }
@@ -620,13 +627,13 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   // The checksum can only be verified after reading `header_bytes` more bytes. So check that length
   // first, or a damaged value could cause a huge allocation.
   if (bytes.substr(0, 4) != kSnapshotMagic || header_bytes > limits::kSnapshotHeaderBytesMax) {
-    return damaged("head");
+    return corruption_error("head");
   }
   info.header.resize(header_bytes);
   RETURN_IF_ERROR(read_exactly(file, kSnapshotHeadBytes, info.header, "head"));
   const uint32_t first = crc32c(std::string_view(bytes).substr(8));
   if (crc != crc32c(info.header, first)) {
-    return damaged("head");
+    return corruption_error("head");
   }
   // The version is checked after the checksum, so that damage is not reported as an unknown
   // version.
@@ -638,29 +645,29 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   return info;
 }
 
-Result<ValidPrefix> read_good_part(env::File& file, const SnapshotInfo& info) {
+Result<ValidPrefix> read_valid_prefix(env::File& file, const SnapshotInfo& info) {
   const auto size = file.size();
   RETURN_IF_ERROR(size);
   const SnapshotLayout layout{info.header.size()};
-  const uint32_t seed = seed_of(info);
-  ValidPrefix good;
+  const uint32_t seed = checksum_seed(info);
+  ValidPrefix valid_prefix;
   std::string framed(kBlockHeadBytes + kBlockBytes, '\0');
   // Only full blocks count: a short final block cannot be told from one truncated by a crash.
-  for (uint64_t block = 0; layout.block_at(block + 1) <= *size; ++block) {
-    const Status status = read_exactly(file, layout.block_at(block), framed, "block");
-    if (!status.ok() || !block_good(framed, block, seed)) {
+  for (uint64_t block = 0; layout.block_offset(block + 1) <= *size; ++block) {
+    const Status status = read_exactly(file, layout.block_offset(block), framed, "block");
+    if (!status.ok() || !is_block_intact(framed, block, seed)) {
       break;
     }
-    good.crc = crc32c(std::string_view(framed).substr(kBlockHeadBytes), good.crc);
-    good.bytes += kBlockBytes;
+    valid_prefix.crc = crc32c(std::string_view(framed).substr(kBlockHeadBytes), valid_prefix.crc);
+    valid_prefix.bytes += kBlockBytes;
   }
-  return good;
+  return valid_prefix;
 }
 
 Result<SnapshotInfo> verify_snapshot(env::File& file) {
   auto info = read_snapshot_head(file);
   RETURN_IF_ERROR(info);
-  const auto body_crc = read_foot(file, *info);
+  const auto body_crc = read_footer(file, *info);
   RETURN_IF_ERROR(body_crc);
   uint32_t crc = 0;
   for (uint64_t at = 0; at < info->bytes; at += kBlocksAtOnce * kBlockBytes) {
@@ -669,7 +676,7 @@ Result<SnapshotInfo> verify_snapshot(env::File& file) {
     crc = crc32c(*piece, crc);
   }
   if (crc != *body_crc) {
-    return damaged("body");
+    return corruption_error("body");
   }
   info->crc = crc;
   return info;
@@ -681,7 +688,7 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
     return std::string();
   }
   const SnapshotLayout layout{info.header.size()};
-  const uint32_t seed = seed_of(info);
+  const uint32_t seed = checksum_seed(info);
   const uint64_t end = offset + std::min<uint64_t>(bytes_max, info.bytes - offset);
   std::string out;
   out.reserve(end - offset);
@@ -690,19 +697,19 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
   while (block < block_end) {
     const uint64_t last = std::min(block + kBlocksAtOnce, block_end);
     const uint64_t body_end = std::min(last * kBlockBytes, info.bytes);
-    const uint64_t at = layout.block_at(block);
-    std::string framed(layout.foot_at(body_end) - at, '\0');
+    const uint64_t at = layout.block_offset(block);
+    std::string framed(layout.footer_offset(body_end) - at, '\0');
     RETURN_IF_ERROR(read_exactly(file, at, framed, "body"));
     for (; block < last; ++block) {
-      const std::string_view whole = std::string_view(framed).substr(layout.block_at(block) - at,
-                                                                     kBlockHeadBytes + kBlockBytes);
-      if (!block_good(whole, block, seed)) {
-        return damaged("body");
+      const std::string_view whole = std::string_view(framed).substr(
+          layout.block_offset(block) - at, kBlockHeadBytes + kBlockBytes);
+      if (!is_block_intact(whole, block, seed)) {
+        return corruption_error("body");
       }
       // Copy only the requested bytes: the range may begin or end in the middle of a block.
       const uint64_t begin = std::max(offset, block * kBlockBytes) - block * kBlockBytes;
-      const uint64_t stop = std::min(end - block * kBlockBytes, uint64_t{kBlockBytes});
-      out.append(whole.substr(kBlockHeadBytes + begin, stop - begin));
+      const uint64_t block_stop = std::min(end - block * kBlockBytes, uint64_t{kBlockBytes});
+      out.append(whole.substr(kBlockHeadBytes + begin, block_stop - begin));
     }
   }
   return out;
@@ -710,18 +717,18 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
 
 // ---- writing ------------------------------------------------------------------------------------
 
-Status SnapshotBlockWriter::resume(const ValidPrefix& good) {
-  bytes_ = good.bytes;
-  crc_ = good.crc;
-  block_ = good.bytes / kBlockBytes;
-  unsynced_ = good.bytes;
-  const uint64_t end = SnapshotLayout{info_.header.size()}.block_at(block_);
+Status SnapshotBlockWriter::resume(const ValidPrefix& valid_prefix) {
+  bytes_ = valid_prefix.bytes;
+  crc_ = valid_prefix.crc;
+  block_ = valid_prefix.bytes / kBlockBytes;
+  unsynced_ = valid_prefix.bytes;
+  const uint64_t end = SnapshotLayout{info_.header.size()}.block_offset(block_);
   RETURN_IF_ERROR(file_->truncate(end));
   // Background writes must be whole, aligned disk blocks. So the bytes of the last, partial block
   // are read back, to be written again together with those that follow.
-  at_ = end - end % kFileBlockBytes;
-  pending_.assign(end - at_, '\0');
-  const Result<size_t> read = file_->read(at_, pending_);
+  file_offset_ = end - end % kFileBlockBytes;
+  pending_.assign(end - file_offset_, '\0');
+  const Result<size_t> read = file_->read(file_offset_, pending_);
   RETURN_IF_ERROR(read);
   if (*read != pending_.size()) {
     return Status(Code::kCorrupted, "a partly received snapshot is truncated");
@@ -729,67 +736,68 @@ Status SnapshotBlockWriter::resume(const ValidPrefix& good) {
   return Status::success();
 }
 
-void SnapshotBlockWriter::frame(std::string_view body) {
+void SnapshotBlockWriter::append_to_blocks(std::string_view body) {
   crc_ = crc32c(body, crc_);
   bytes_ += body.size();
-  while (filling_.size() + body.size() >= kBlockBytes) {
-    const size_t take = kBlockBytes - filling_.size();
-    filling_.append(body.substr(0, take));
-    body.remove_prefix(take);
+  while (current_block_.size() + body.size() >= kBlockBytes) {
+    const size_t fill_bytes = kBlockBytes - current_block_.size();
+    current_block_.append(body.substr(0, fill_bytes));
+    body.remove_prefix(fill_bytes);
     end_block();
   }
-  filling_.append(body);
+  current_block_.append(body);
 }
 
 void SnapshotBlockWriter::end_block() {
-  encode_block(filling_, block_++, seed_, pending_);
-  filling_.clear();
+  encode_block(current_block_, block_++, seed_, pending_);
+  current_block_.clear();
 }
 
 void SnapshotBlockWriter::add(std::string_view body, Done done) {
-  frame(body);
+  append_to_blocks(body);
   // Write only whole disk blocks now. The remaining bytes stay in pending_.
   std::string blocks = std::move(pending_);
   pending_ = blocks.substr(blocks.size() - blocks.size() % kFileBlockBytes);
   blocks.resize(blocks.size() - pending_.size());
-  if (rest_ == TailPolicy::kInFile && failed_.ok()) {
-    failed_ = file_->write_now(at_ + blocks.size(), pending_);
+  if (tail_policy_ == TailPolicy::kInFile && error_.ok()) {
+    error_ = file_->write_blocking(file_offset_ + blocks.size(), pending_);
   }
   unsynced_ += blocks.size();
-  const bool syncs = unsynced_ >= kSyncEachBytes;
-  if (syncs) {
+  const bool should_sync = unsynced_ >= kSyncEachBytes;
+  if (should_sync) {
     unsynced_ = 0;
   }
-  write_aside(std::move(blocks), syncs ? env::SyncMode::kData : env::SyncMode::kNone,
-              std::move(done));
+  write_background(std::move(blocks), should_sync ? env::SyncMode::kData : env::SyncMode::kNone,
+                   std::move(done));
 }
 
 void SnapshotBlockWriter::finish(Done done) {
-  if (!filling_.empty()) {
+  if (!current_block_.empty()) {
     end_block();
   }
   info_.bytes = bytes_;
   info_.crc = crc_;
-  // Background writes (write_aside()) must be whole disk blocks. So the final, partial block is
-  // written directly, and write_aside() is only used to sync the file.
-  pending_.append(encode_snapshot_foot(info_, crc_));
-  if (failed_.ok()) {
-    failed_ = file_->write_now(at_, pending_);
+  // Background writes (write_background()) must be whole disk blocks. So the final, partial block
+  // is written directly, and write_background() is only used to sync the file.
+  pending_.append(encode_snapshot_footer(info_, crc_));
+  if (error_.ok()) {
+    error_ = file_->write_blocking(file_offset_, pending_);
   }
-  write_aside({}, MUTANT(snapshot_counts_before_sync) ? env::SyncMode::kNone : env::SyncMode::kData,
-              std::move(done));
+  write_background(
+      {}, MUTANT(snapshot_counts_before_sync) ? env::SyncMode::kNone : env::SyncMode::kData,
+      std::move(done));
 }
 
-void SnapshotBlockWriter::write_aside(std::string blocks, env::SyncMode sync, Done done) {
-  const uint64_t at = std::exchange(at_, at_ + blocks.size());
-  file_->write_aside(at, std::move(blocks), sync,
-                     [this, done = std::move(done)](Status status) mutable {
-                       if (failed_.ok()) {
-                         failed_ = std::move(status);
-                       }
-                       Done heard = std::move(done);
-                       heard(Status(failed_));  // the callback may destroy this object
-                     });
+void SnapshotBlockWriter::write_background(std::string blocks, env::SyncMode sync, Done done) {
+  const uint64_t at = std::exchange(file_offset_, file_offset_ + blocks.size());
+  file_->write_background(at, std::move(blocks), sync,
+                          [this, done = std::move(done)](Status status) mutable {
+                            if (error_.ok()) {
+                              error_ = std::move(status);
+                            }
+                            Done callback = std::move(done);
+                            callback(Status(error_));  // the callback may destroy this object
+                          });
 }
 
 }  // namespace quorate::wal

@@ -55,7 +55,7 @@ class SnapshotStore {
   [[nodiscard]] static Result<std::unique_ptr<SnapshotStore>> open(env::Disk& disk,
                                                                    const std::string& directory);
   // Returns one message for each damaged file that open() found.
-  [[nodiscard]] virtual const std::vector<std::string>& notes() const = 0;
+  [[nodiscard]] virtual const std::vector<std::string>& messages() const = 0;
   // Returns, for each group, the newest snapshot that is complete and has valid checksums.
   [[nodiscard]] virtual std::vector<SnapshotInfo> list() const = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotReader>> newest(GroupId group) = 0;
@@ -63,13 +63,13 @@ class SnapshotStore {
 
   // These functions store a snapshot that arrives from another node.
   // - Pieces must be passed in order, each after the previous `done`. Offset 0 starts over.
-  // - received() returns the offset at which an interrupted transfer can resume.
+  // - received_bytes() returns the offset at which an interrupted transfer can resume.
   // - `done` may run within the call. It never runs if the group is removed or the transfer starts
   //   over.
   // - If `info` has `bytes` and `crc`, the finished file must match them. This catches a transfer
   //   that mixed pieces from two replicas, whose snapshots of the same index may differ.
   using Done = UniqueFunction<void(Status)>;
-  [[nodiscard]] virtual uint64_t received(GroupId group, Index index, Term term) const = 0;
+  [[nodiscard]] virtual uint64_t received_bytes(GroupId group, Index index, Term term) const = 0;
   virtual void receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes,
                        Done done) = 0;
   virtual void receive_finish(const SnapshotInfo& info, Done done) = 0;
@@ -96,25 +96,25 @@ inline constexpr size_t kSnapshotFootBytes = 32;
 // Computes the file offsets of the blocks and the footer from the size of SnapshotInfo::header.
 struct SnapshotLayout {
   uint64_t header_bytes = 0;
-  [[nodiscard]] uint64_t block_at(uint64_t block) const {
+  [[nodiscard]] uint64_t block_offset(uint64_t block) const {
     return kSnapshotHeadBytes + header_bytes + block * (kBlockHeadBytes + kBlockBytes);
   }
   [[nodiscard]] static uint64_t blocks_of(uint64_t body_bytes) {
     return (body_bytes + kBlockBytes - 1) / kBlockBytes;
   }
-  [[nodiscard]] uint64_t foot_at(uint64_t body_bytes) const {
+  [[nodiscard]] uint64_t footer_offset(uint64_t body_bytes) const {
     return kSnapshotHeadBytes + header_bytes + body_bytes + blocks_of(body_bytes) * kBlockHeadBytes;
   }
 };
 
 // Returns the seed for the checksums of this snapshot's blocks and footer. It depends on the group,
 // index and term, so a block of another snapshot fails the check.
-[[nodiscard]] uint32_t seed_of(const SnapshotInfo& info);
+[[nodiscard]] uint32_t checksum_seed(const SnapshotInfo& info);
 [[nodiscard]] std::string encode_snapshot_head(const SnapshotInfo& info);
 void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::string& out);
-[[nodiscard]] bool block_good(std::string_view framed, uint64_t block, uint32_t seed);
+[[nodiscard]] bool is_block_intact(std::string_view framed, uint64_t block, uint32_t seed);
 // `body_crc` is the checksum of the whole body.
-[[nodiscard]] std::string encode_snapshot_foot(const SnapshotInfo& info, uint32_t body_crc);
+[[nodiscard]] std::string encode_snapshot_footer(const SnapshotInfo& info, uint32_t body_crc);
 
 // Reads the header of a snapshot file. `bytes` is 0 in the result, because the size of the body is
 // stored only in the footer.
@@ -125,7 +125,7 @@ struct ValidPrefix {
   uint64_t bytes = 0;
   uint32_t crc = 0;
 };
-[[nodiscard]] Result<ValidPrefix> read_good_part(env::File& file, const SnapshotInfo& info);
+[[nodiscard]] Result<ValidPrefix> read_valid_prefix(env::File& file, const SnapshotInfo& info);
 // Reads and verifies all of a finished file.
 [[nodiscard]] Result<SnapshotInfo> verify_snapshot(env::File& file);
 // Returns verified bytes of the body from `offset` on.
@@ -146,14 +146,14 @@ class SnapshotBlockWriter {
   SnapshotBlockWriter(SnapshotInfo info, std::unique_ptr<env::File> file, TailPolicy rest)
       : info_(std::move(info)),
         file_(std::move(file)),
-        seed_(seed_of(info_)),
-        rest_(rest),
+        seed_(checksum_seed(info_)),
+        tail_policy_(rest),
         pending_(encode_snapshot_head(info_)) {}
   SnapshotBlockWriter(const SnapshotBlockWriter&) = delete;
   SnapshotBlockWriter& operator=(const SnapshotBlockWriter&) = delete;
 
-  // Resumes writing a file that a crash left incomplete, after its intact part `good`.
-  [[nodiscard]] Status resume(const ValidPrefix& good);
+  // Resumes writing a file that a crash left incomplete, after its intact part `valid_prefix`.
+  [[nodiscard]] Status resume(const ValidPrefix& valid_prefix);
 
   // Appends bytes to the body. The next call must wait for `done`, which may destroy this object.
   // After a failure all further calls fail, because a file with a gap must not be finished.
@@ -167,23 +167,23 @@ class SnapshotBlockWriter {
   [[nodiscard]] uint32_t crc() const { return crc_; }      // the checksum of the body so far
 
  private:
-  void frame(std::string_view body);
+  void append_to_blocks(std::string_view body);
   void end_block();
-  void write_aside(std::string blocks, env::SyncMode sync, Done done);
+  void write_background(std::string blocks, env::SyncMode sync, Done done);
 
   SnapshotInfo info_;
   std::unique_ptr<env::File> file_;
   const uint32_t seed_;
-  const TailPolicy rest_;
+  const TailPolicy tail_policy_;
   uint64_t bytes_ = 0;
   uint32_t crc_ = 0;
   uint64_t block_ = 0;
-  std::string filling_;  // the incomplete current block
+  std::string current_block_;  // the incomplete current block
   // Encoded bytes that wait to be written until they fill a whole disk block.
   std::string pending_;
-  uint64_t at_ = 0;  // file offset of pending_
+  uint64_t file_offset_ = 0;  // file offset of pending_
   uint64_t unsynced_ = 0;
-  Status failed_;
+  Status error_;
 };
 
 }  // namespace quorate::wal

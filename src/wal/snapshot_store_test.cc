@@ -297,10 +297,10 @@ TEST(snapshot_store, a_transfer_resumes_at_its_last_offset_after_a_crash) {
   SnapshotInfo info = Fixture::info();
   info.bytes = body.size();
   ASSERT_TRUE(test.receive(info, body, 0, 500'000).ok());
-  EXPECT_EQ(test.store->received(GroupId(1), Index(10), Term(2)), 500'000u);
-  EXPECT_EQ(test.store->received(GroupId(1), Index(11), Term(2)), 0u) << "another snapshot";
+  EXPECT_EQ(test.store->received_bytes(GroupId(1), Index(10), Term(2)), 500'000u);
+  EXPECT_EQ(test.store->received_bytes(GroupId(1), Index(11), Term(2)), 0u) << "another snapshot";
   test.restart(CrashEffect::kKeep);
-  const uint64_t from = test.store->received(GroupId(1), Index(10), Term(2));
+  const uint64_t from = test.store->received_bytes(GroupId(1), Index(10), Term(2));
   EXPECT_EQ(from, 500'000 / kBlockBytes * kBlockBytes);
   EXPECT_FALSE(test.receive(info, from + 1, "x").ok()) << "a gap";
   ASSERT_TRUE(test.receive(info, body, from, body.size()).ok());
@@ -368,7 +368,7 @@ TEST(snapshot_store, halves_of_two_different_snapshots_at_the_same_index_are_not
   ASSERT_TRUE(test.receive(info, other, 0, 50'000).ok());
   ASSERT_TRUE(test.receive(info, body, 50'000, body.size()).ok());
   EXPECT_EQ(test.receive_finish(info).code(), Code::kCorrupted);
-  EXPECT_EQ(test.store->received(GroupId(1), Index(10), Term(2)), 0u) << "it starts over";
+  EXPECT_EQ(test.store->received_bytes(GroupId(1), Index(10), Term(2)), 0u) << "it starts over";
   EXPECT_TRUE(test.disk.names().empty());
   ASSERT_TRUE(test.receive(info, body, 0, body.size()).ok());
   ASSERT_TRUE(test.receive_finish(info).ok());
@@ -412,7 +412,7 @@ TEST(snapshot_store, unsynced_parts_of_a_transfer_are_detected_after_a_crash) {
     ASSERT_TRUE(test.receive(Fixture::info(), body, 0, 400'000).ok());
     (void)test.disk.sync_directory("snapshots");
     test.restart(CrashEffect::kTear);
-    const uint64_t from = test.store->received(GroupId(1), Index(10), Term(2));
+    const uint64_t from = test.store->received_bytes(GroupId(1), Index(10), Term(2));
     ASSERT_LE(from, 400'000u);
     ASSERT_TRUE(test.receive(Fixture::info(), body, from, body.size()).ok());
     ASSERT_TRUE(test.receive_finish(Fixture::info()).ok());

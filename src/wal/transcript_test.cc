@@ -76,7 +76,7 @@ class WalScript final : public testing::TranscriptInterpreter {
     return "";
   }
   std::string trust(const Line& line) {
-    log_.wal->trust(GroupId(group_of(line)));
+    log_.wal->clear_tail_suspect(GroupId(group_of(line)));
     return "";
   }
   std::string flush(const Line&) { return log_.flush().to_string(); }
@@ -113,7 +113,7 @@ class WalScript final : public testing::TranscriptInterpreter {
       while (const auto found = next_batch(segment, 0, at)) {
         at = found->end();
         if (found->header.number == line.arg_number(0)) {
-          std::fill_n(node->bytes.begin() + static_cast<ptrdiff_t>(found->at),
+          std::fill_n(node->bytes.begin() + static_cast<ptrdiff_t>(found->offset),
                       found->header.total_bytes(), '\0');
           node->durable = node->bytes;
         }

@@ -39,7 +39,7 @@ struct Record {
   Index index;
   Term term;
   uint8_t kind = 0;
-  Stamp at;
+  Stamp timestamp;
   Buffer payload;
 };
 
@@ -66,9 +66,9 @@ struct RecoveredGroup {
   StoredHardState state;
   Index compacted;  // entries through here were dropped in favour of a snapshot
   Term compacted_term;
-  Index last;                  // == compacted if the log is empty
-  std::vector<TermRun> terms;  // the first index of each term, starting at `compacted`
-  std::vector<Record> marked;  // records of kinds in Options::kinds_kept, in order
+  Index last;                     // == compacted if the log is empty
+  std::vector<TermRun> terms;     // the first index of each term, starting at `compacted`
+  std::vector<Record> preloaded;  // records of kinds in Options::preloaded_kinds, in order
   std::vector<LogHole> holes;
   // True if entries that were durable may be missing at the end of the log.
   bool tail_suspect = false;
@@ -84,9 +84,9 @@ struct Options {
   size_t spare_segments = 2;
   SyncPolicy sync = SyncPolicy::kAlways;
   Duration sync_interval = Duration::millis(100);
-  // Entries of these kinds are returned with their payloads by open(), in RecoveredGroup::marked.
-  // The node uses this for membership changes.
-  std::vector<uint8_t> kinds_kept;
+  // Entries of these kinds are returned with their payloads by open(), in
+  // RecoveredGroup::preloaded. The node uses this for membership changes.
+  std::vector<uint8_t> preloaded_kinds;
   // An entry that is at least this many segments old is copied into the newest segment, so that the
   // old segment can be freed.
   size_t rewrite_after_segments = 8;
@@ -94,11 +94,11 @@ struct Options {
   // marks entries as lost, so that they are fetched from a peer. If there is no peer, it leaves
   // them unmarked, because a later read may still succeed. During recovery, `found` describes the
   // group; afterwards it is null.
-  std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
+  std::function<bool(GroupId, const RecoveredGroup* found)> is_sole_replica;
   // Called during recovery, before each segment is read. May be empty.
   std::function<void(size_t done, size_t segments)> on_progress;
   // Called each time that a write is postponed for lack of a file descriptor. May be empty.
-  std::function<void(const Status& why)> on_postponed;
+  std::function<void(const Status& status)> on_postponed;
 };
 
 struct Stats {
@@ -116,8 +116,8 @@ class Wal {
   struct OpenResult {
     std::unique_ptr<Wal> wal;
     std::vector<RecoveredGroup> groups;
-    std::vector<std::string> notes;  // one sentence per anomaly that recovery found
-    size_t damages = 0;              // how many notes report damage rather than a crash
+    std::vector<std::string> messages;  // one sentence per anomaly that recovery found
+    size_t corruption_count = 0;        // how many notes report damage rather than a crash
     // True if a synced batch was completely unreadable. It may have held the only records of a
     // group, which is then missing from `groups`. This node may have forgotten its votes and
     // acknowledged entries in such a group, so a new replica of it must not vote until it has
@@ -139,7 +139,7 @@ class Wal {
   virtual void append(GroupId group, const StoredHardState* state,
                       std::span<const Record> records) = 0;
   // Prefetches the memory that append() will use.
-  virtual void fetch_ahead(GroupId group) const = 0;
+  virtual void prefetch(GroupId group) const = 0;
   // Allows the entries through `index` to be dropped, because a durable snapshot covers them. A
   // snapshot from the leader may lie beyond the end of the log, or have a different term than the
   // entry at `index`. In that case the log is emptied, and continues after `index`.
@@ -148,7 +148,7 @@ class Wal {
   // Clears the group's `tail_suspect` flag, which means that entries may be missing at the end of
   // its log. Call this once a leader has brought the replica up to date. Until then, the flag
   // survives restarts. Does nothing if the flag is not set.
-  virtual void trust(GroupId group) = 0;
+  virtual void clear_tail_suspect(GroupId group) = 0;
   // True if something was appended since the last flush.
   [[nodiscard]] virtual bool dirty() const = 0;
   // Writes everything appended so far, syncs it as the policy demands, and calls `done`. After a
@@ -164,7 +164,7 @@ class Wal {
   [[nodiscard]] virtual Result<std::vector<Record>> read(GroupId group, Index first, Index last,
                                                          size_t bytes_max) = 0;
   // Deletes surplus preallocated segment files. Called when the disk is full.
-  virtual void give_back_spares() = 0;
+  virtual void remove_excess_spares() = 0;
   // Returns how many bytes of the log cannot be freed because of this group. Returns UINT64_MAX if
   // a read error prevents one of its entries from being copied out of an old segment; the group
   // must then take a snapshot to free that segment.

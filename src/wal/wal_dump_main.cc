@@ -48,7 +48,7 @@ int main(int argc, char** argv) {
     std::cerr << kUsage;
     return 2;
   }
-  size_t damages = 0;
+  size_t corruption_count = 0;
   for (const std::string& path : paths) {
     const auto dump = quorate::wal::dump_path(path, options);
     if (!dump.ok()) {
@@ -56,7 +56,7 @@ int main(int argc, char** argv) {
       return 2;
     }
     std::cout << dump->text;
-    damages += dump->damages;
+    corruption_count += dump->corruption_count;
   }
-  return damages == 0 ? 0 : 1;
+  return corruption_count == 0 ? 0 : 1;
 }

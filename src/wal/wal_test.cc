@@ -54,7 +54,7 @@ TEST(wal, a_sector_that_cannot_be_read_costs_only_the_entries_in_it) {
 
 TEST(wal, an_unreplicated_entry_is_not_dropped_while_the_disk_cannot_read_it) {
   LogFixture log;
-  log.options.is_alone = [](GroupId, const RecoveredGroup*) { return true; };
+  log.options.is_sole_replica = [](GroupId, const RecoveredGroup*) { return true; };
   log.append(1, 1, {"a", std::string(10'000, 'b')});
   ASSERT_TRUE(log.flush().ok());
   log.restart();
@@ -73,7 +73,7 @@ TEST(wal, an_unreplicated_entry_that_cannot_be_relocated_is_kept_until_a_snapsho
   LogFixture log;
   log.options.segment_bytes = 4096;
   log.options.rewrite_after_segments = 4;
-  log.options.is_alone = [](GroupId, const RecoveredGroup*) { return true; };
+  log.options.is_sole_replica = [](GroupId, const RecoveredGroup*) { return true; };
   log.restart();
   log.append(2, 1, {"old"});
   ASSERT_TRUE(log.flush().ok());
@@ -195,16 +195,16 @@ TEST(wal, a_read_from_a_slow_disk_returns_early_with_fewer_entries) {
 
 TEST(wal, recovery_returns_the_payloads_of_the_configured_entry_kinds) {
   LogFixture log;
-  log.options.kinds_kept = {2};
+  log.options.preloaded_kinds = {2};
   log.restart();
   log.append(1, 1, {"a", "config", "b"}, 1, {0, 2, 0});
   log.append(1, 4, {"gone"}, 1, {2});
   log.append(1, 4, {"stays"}, 2, {2});
   ASSERT_TRUE(log.flush().ok());
   log.restart();
-  ASSERT_EQ(log.groups[0].marked.size(), 2u);
-  EXPECT_EQ(log.groups[0].marked[0].payload.view(), "config");
-  EXPECT_EQ(log.groups[0].marked[1].payload.view(), "stays");
+  ASSERT_EQ(log.groups[0].preloaded.size(), 2u);
+  EXPECT_EQ(log.groups[0].preloaded[0].payload.view(), "config");
+  EXPECT_EQ(log.groups[0].preloaded[1].payload.view(), "stays");
 }
 
 TEST(wal, flushes_that_overlap_share_a_sync_and_complete_in_order) {
@@ -527,7 +527,7 @@ TEST(wal, a_log_that_alternately_grows_and_shrinks_reuses_its_files) {
   shorten();
   log.restart(CrashEffect::kKeep);
   EXPECT_GE(count(log, "/spare-"), spares - 1);
-  log.wal->give_back_spares();
+  log.wal->remove_excess_spares();
   EXPECT_EQ(count(log, "/spare-"), log.options.spare_segments) << "a full disk gets them back";
 }
 

@@ -93,7 +93,7 @@ class AnyVerb {
   void fill_list(List& value, const verb::Rule& rule) {
     using Items = std::vector<std::remove_const_t<typename List::value_type>>;
     const auto items = std::make_shared<Items>();
-    const verb::Rule& each = rule.each == nullptr ? verb::kAnyValue : *rule.each;
+    const verb::Rule& each = rule.item_rule == nullptr ? verb::kAnyValue : *rule.item_rule;
     const uint8_t choice = input_.byte();
     const bool is_long = choice >= 0xf8;
     const size_t count = is_long ? std::min<uint64_t>(rule.max, kLongListMax >> (0xff - choice))

@@ -61,11 +61,11 @@ const std::vector<Words>& examples() {
 }
 
 const redis::Command& row_of(const Words& example) {
-  const redis::Command* const row = redis::find_command(example[0]);
-  ASSERT(row != nullptr, "an example names a command of the machine");
-  const auto inner = std::ranges::find(row->subcommands, example.size() > 1 ? example[1] : "",
+  const redis::Command* const command = redis::find_command(example[0]);
+  ASSERT(command != nullptr, "an example names a command of the machine");
+  const auto inner = std::ranges::find(command->subcommands, example.size() > 1 ? example[1] : "",
                                        &redis::Command::name);
-  return inner == row->subcommands.end() ? *row : *inner;
+  return inner == command->subcommands.end() ? *command : *inner;
 }
 
 // Returns the words of an example whose groups are repeated `count` times.
@@ -303,9 +303,9 @@ class Victim {
     blocked_seconds = yielder.blocked;
     ASSERT(machine_.digest() == digest_, "all changes are undone");
     const kv::Answer decoded = kv::decode_answer(answer);
-    const kv::RedisBatchResult* const ran = std::get_if<kv::RedisBatchResult>(&decoded);
-    return ran != nullptr ? std::string(ran->replies.substr(0, 200))
-                          : "-" + std::get<Status>(decoded).message();
+    const kv::RedisBatchResult* const result = std::get_if<kv::RedisBatchResult>(&decoded);
+    return result != nullptr ? std::string(result->replies.substr(0, 200))
+                             : "-" + std::get<Status>(decoded).message();
   }
 
   void check_invariants() { machine_.check_invariants(); }
@@ -320,7 +320,7 @@ class Victim {
   static constexpr Stamp kNow = Stamp::from_millis(1'700'000'000'000);
 
   [[nodiscard]] int64_t data_bytes() const {
-    return static_cast<int64_t>(state::typed<kv::State>(&machine_)->usage().bytes);
+    return static_cast<int64_t>(state::machine_cast<kv::State>(&machine_)->usage().bytes);
   }
   [[nodiscard]] std::string member_at(size_t number) const {
     const std::string digits = std::to_string(number);
@@ -360,7 +360,7 @@ class Victim {
       words.insert(words.begin(), {"eval", "while true do redis.pcall(unpack(ARGV)) end", "0"});
     }
     std::string commands;
-    kv::RedisBatch run = run_of(words, commands);
+    kv::RedisBatch batch = run_of(words, commands);
     size_t count = 1;
     if (attack.mode == Mode::kTransaction) {
       const size_t fitting =
@@ -369,18 +369,18 @@ class Victim {
            ++count) {
         commands += one;
       }
-      run.kind = kv::RedisBatch::Kind::kAtomic;
-      run.commands = commands;
+      batch.kind = kv::RedisBatch::Kind::kAtomic;
+      batch.commands = commands;
     }
     share_of_largest_request =
         std::max(static_cast<double>(commands.size()) / limits::kRequestBytesMax,
                  static_cast<double>(count * words.size()) / limits::kRespArgumentsMax);
     query_.clear();
     if (attack.mode == Mode::kAlone) {
-      kv::encode(kv::Query(run), query_);
+      kv::encode(kv::Query(batch), query_);
     }
     std::string body;
-    kv::encode(run, body);
+    kv::encode(batch, body);
     return body;
   }
 
@@ -473,9 +473,9 @@ TEST(attacks, every_command_has_an_example_that_succeeds) {
         << Attack{example}.text() << " " << reply;
   }
   for (const redis::Command* const command : redis::commands()) {
-    for (const redis::Command& row :
+    for (const redis::Command& spec :
          command->subcommands.empty() ? std::span(command, 1) : command->subcommands) {
-      EXPECT_TRUE(rows.contains(&row)) << command->name << " " << row.name;
+      EXPECT_TRUE(rows.contains(&spec)) << command->name << " " << spec.name;
     }
   }
 }
@@ -486,7 +486,8 @@ TEST(attacks, every_command_that_can_add_data_is_flagged_in_the_command_table) {
   Victim victim({300, 8});
   for (size_t example = 0; example < examples().size(); ++example) {
     const Words& words = examples()[example];
-    if (const redis::Command& row = row_of(words); redis::may_grow(row) || row.keys.uses_reserve) {
+    if (const redis::Command& command = row_of(words);
+        redis::may_grow(command) || command.keys.uses_reserve) {
       continue;
     }
     for (size_t position = 1; position < words.size(); ++position) {

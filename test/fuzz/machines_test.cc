@@ -26,7 +26,7 @@ using state::ServiceId;
 const state::Registry& all_machines() {
   static const state::Registry kRegistry = [] {
     state::Registry registry;
-    server::add_all(registry, nullptr);
+    server::register_all_machines(registry, nullptr);
     return registry;
   }();
   return kRegistry;
@@ -151,11 +151,12 @@ std::string any_command(Input& input, Stamp now) {
 std::string any_place(Input& input, Stamp) {
   using coherence::RegionEpoch;
   return coherence::State::encode_command(
-      input.flag() ? coherence::State::Command{Duration::millis(input.byte())}
-                   : coherence::State::Command{
-                         .region = input.byte(),
-                         .place = RegionEpoch{input.number(), static_cast<RegionEpoch::RegionStage>(
-                                                                  input.below(3))}});
+      input.flag()
+          ? coherence::State::Command{Duration::millis(input.byte())}
+          : coherence::State::Command{
+                .region = input.byte(),
+                .region_epoch = RegionEpoch{
+                    input.number(), static_cast<RegionEpoch::RegionStage>(input.below(3))}});
 }
 
 template <class State>

@@ -50,21 +50,21 @@ void run_resp(Input& input) {
       "NX",    "XX",   "GET",   "EX",    "PX",     "PXAT",  "KEEPTTL", "COUNT", "MATCH", "GT",
       "LEASE", "WAIT", "OWNER", "TTL",   "PREFIX", "LIMIT", "AFTER",   "MODE",  "KEY",   "DELAY",
       "3",     "ID",   "FORCE", "ASYNC", "TYPE",   "BYTE",  "BIT",     "ON",    "OFF",   "REPLACE"};
-  resp::ServerHarness rig;
+  resp::ServerHarness harness;
   for (int steps = 0; steps < 40 && !input.empty(); ++steps) {
     const size_t step = input.below(16);
-    resp::TestPeer& peer = rig.peer(step % 4 == 3 ? "b" : "a");
+    resp::TestPeer& peer = harness.peer(step % 4 == 3 ? "b" : "a");
     if (step == 14) {
       const std::string_view bytes = input.bytes(255);
       ASSERT(parsed(bytes, 1 + input.below(8)) == parsed(bytes, bytes.size()),
              "it makes no difference how the bytes arrive");
       (void)peer.ask(bytes);
     } else if (step == 15) {
-      rig.clock.advance(Duration::seconds(input.byte()));
-      rig.timer.fire();
+      harness.clock.advance(Duration::seconds(input.byte()));
+      harness.timer.fire();
     } else {
       const resp::CommandTable::Entry* entry =
-          input.one_of(rig.frontend.context().table.commands());
+          input.one_of(harness.frontend.context().table.commands());
       std::vector<std::string> words = {entry->name};
       if (!entry->subcommands.empty()) {
         words.push_back(input.one_of(entry->subcommands)->name.substr(entry->name.size() + 1));
@@ -85,9 +85,9 @@ std::string any_target(const http::Router::Route& route, Input& input) {
     const bool is_parameter = segment.starts_with('{');
     target += "/" + (is_parameter ? percent_encode(input.text()) : std::string(segment));
   }
-  for (size_t left = input.below(4); left > 0 && !route.text.parameters.empty(); --left) {
+  for (size_t left = input.below(4); left > 0 && !route.doc.parameters.empty(); --left) {
     target += target.find('?') == std::string::npos ? "?" : "&";
-    target += std::string(input.one_of(route.text.parameters).name) + "=";
+    target += std::string(input.one_of(route.doc.parameters).name) + "=";
     target += input.below(4) == 3 ? "true" : percent_encode(input.text());
   }
   return target;
@@ -120,19 +120,19 @@ class Callers {
 
 // Sends requests to existing routes, with mutated examples as their bodies.
 void run_json(Input& input) {
-  resp::ServerHarness rig;
-  http::Router& router = rig.router();
+  resp::ServerHarness harness;
+  http::Router& router = harness.router();
   Callers callers;
   for (int steps = 0; steps < 30 && !input.empty(); ++steps) {
     const http::Router::Route& route = input.one_of(router.routes());
     const std::string target = any_target(route, input);
-    std::string example(route.text.body_example);
-    if (!route.text.body_more.empty() && !example.empty() && input.flag()) {
+    std::string example(route.doc.body_example);
+    if (!route.doc.body_extra_fields.empty() && !example.empty() && input.flag()) {
       example.back() = ',';
-      example += route.text.body_more.substr(1);
+      example += route.doc.body_extra_fields.substr(1);
     }
-    callers.add(http::begin(router, route.text.method, target, input.changed(example)));
-    rig.clock.advance(Duration::millis(input.below(4) == 3 ? 100'000 : 1));
+    callers.add(http::begin(router, route.doc.method, target, input.changed(example)));
+    harness.clock.advance(Duration::millis(input.below(4) == 3 ? 100'000 : 1));
   }
 }
 
@@ -143,11 +143,12 @@ void run_http(Input& input) {
       "Quorate-Consistency", "If-Match",        "If-None-Match",   "Accept",
       "Content-Type",        "Last-Event-ID"};
   (void)http::read_credentials(input.changed("Basic YTpi"));
-  (void)http::choose_coding(input.changed("gzip;q=0.5, zstd"));
-  const http::ContentEncoding coding = *http::coding_of(input.flag() ? "gzip" : "zstd");
-  (void)http::unpack(coding, input.bytes(200), 100'000);
-  resp::ServerHarness rig;
-  http::Router& router = rig.router();
+  (void)http::negotiate_encoding(input.changed("gzip;q=0.5, zstd"));
+  const http::ContentEncoding encoding =
+      *http::parse_content_encoding(input.flag() ? "gzip" : "zstd");
+  (void)http::decompress_body(encoding, input.bytes(200), 100'000);
+  resp::ServerHarness harness;
+  http::Router& router = harness.router();
   Callers callers;
   for (int steps = 0; steps < 10 && !input.empty(); ++steps) {
     const http::Router::Route& route = input.one_of(router.routes());
@@ -156,7 +157,7 @@ void run_http(Input& input) {
     const http::TestHeaders headers = {{input.one_of(kHeaders), values[0]},
                                        {input.one_of(kHeaders), values[1]}};
     const std::string body(input.bytes(255));
-    callers.add(http::begin(router, route.text.method, target, body, headers));
+    callers.add(http::begin(router, route.doc.method, target, body, headers));
   }
 }
 
@@ -186,15 +187,15 @@ void run_frames(Input& input) {
   for (rpc::FrameItem item; reader.next(item);) {
     std::string_view bytes = item.bytes.view();
     read_raft_item(item.bytes);
-    node::StateDigest mark;
-    (void)node::decode(bytes, mark);
+    node::StateDigest digest;
+    (void)node::decode(bytes, digest);
     (void)node::decode_request(bytes, Instant::from_nanos(1'000'000'000));
     (void)node::decode_answer(bytes);
     (void)coherence::decode_message(bytes);
     (void)coherence::decode_home_request(bytes);
     (void)coherence::decode_home_answer(bytes);
     (void)server::decode_sample(bytes);
-    (void)coherence::take_fill(bytes);
+    (void)coherence::consume_fill_header(bytes);
   }
 }
 

@@ -28,24 +28,24 @@ struct LimitedYielder : state::Yielder {
 };
 
 void run_lua(Input& input) {
-  redis::Harness rig;
+  redis::Harness harness;
   LimitedYielder yielder;
-  rig.yielder = &yielder;
+  harness.yielder = &yielder;
   while (!input.empty()) {
     yielder.left = 100;
-    rig.is_resp3 = input.flag();
+    harness.is_resp3 = input.flag();
     const std::string source = input.changed(input.one_of(kLuaExamples));
     std::vector<std::string> words = {"eval", source, "0", std::string(input.bytes(60)),
                                       std::string(input.bytes(60))};
     if (source.starts_with("#!lua name")) {
-      rig.run({"function", "load", "replace", source});
+      harness.run({"function", "load", "replace", source});
       words[0] = "fcall";
       words[1] = "f";
     }
-    const std::string reply = rig.run(words);
+    const std::string reply = harness.run(words);
     std::string_view rest = reply;
     int64_t missing = 1;
-    for (redis::ReplyElement element; missing > 0 && take_part(rest, element); --missing) {
+    for (redis::ReplyElement element; missing > 0 && consume_element(rest, element); --missing) {
       missing += element.kind == '%'                          ? 2 * element.number
                  : element.kind == '*' || element.kind == '~' ? element.number
                                                               : 0;

@@ -23,10 +23,10 @@ int main(int count, char** arguments) {
     servers.emplace_back([&, n] {
       Database& database = *cluster[n % cluster.size()];
       for (int request = 0; request < 10; ++request) {
-        const quorate::RateLimitResult rated =
+        const quorate::RateLimitResult result =
             example::must(database.rate_limit(user, limit), "rate limit");
-        ++(rated.allowed ? served : refused);
-        example::check(rated.allowed || rated.retry_after > Duration(),
+        ++(result.allowed ? served : refused);
+        example::check(result.allowed || result.retry_after > Duration(),
                        "a rejected call returns the time to retry");
       }
     });

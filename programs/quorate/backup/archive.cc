@@ -13,7 +13,7 @@ namespace {
 
 constexpr char kArchivedName[] = "/archived";
 
-std::string numbered(std::string_view prefix, uint64_t number, std::string_view suffix) {
+std::string numbered_file_name(std::string_view prefix, uint64_t number, std::string_view suffix) {
   const std::string digits = std::to_string(number);
   return std::string(prefix) + std::string(8 - std::min<size_t>(digits.size(), 8), '0') + digits +
          std::string(suffix);
@@ -21,17 +21,19 @@ std::string numbered(std::string_view prefix, uint64_t number, std::string_view 
 
 // Extracts the sequence number from a file name such as "log-00000003.ql". Returns zero if the name
 // does not match `prefix` and `suffix`.
-uint64_t number_in(std::string_view name, std::string_view prefix, std::string_view suffix) {
+uint64_t parse_file_number(std::string_view name, std::string_view prefix,
+                           std::string_view suffix) {
   uint64_t number = 0;
-  const bool fits =
+  const bool matches =
       name.starts_with(prefix) && name.ends_with(suffix) &&
-      read_whole(name.substr(prefix.size(), name.size() - prefix.size() - suffix.size()), number);
-  return fits ? number : 0;
+      parse_whole_number(name.substr(prefix.size(), name.size() - prefix.size() - suffix.size()),
+                         number);
+  return matches ? number : 0;
 }
 
 // Reads the archive's status file, named `archived`. Returns nullopt if the file is missing or
 // damaged, and an error if its format version is unsupported.
-Result<std::optional<ArchiveStatus>> read_archived(const std::string& path) {
+Result<std::optional<ArchiveStatus>> read_archive_status(const std::string& path) {
   Result<BlockReader> file = BlockReader::open(path);
   if (file.status().code() == Code::kPreconditionFailed) {
     return file.status();
@@ -48,22 +50,22 @@ Result<std::optional<ArchiveStatus>> read_archived(const std::string& path) {
   ArchiveStatus archived{header.cluster,  get_bytes(body, "name"),
                          header.timeline, get_number(body, "gap_ms"),
                          header.position, ClusterLogPosition::from_json(body).indexes};
-  archived.stamps.resize(archived.reached.indexes.size());
+  archived.stamps.resize(archived.position.indexes.size());
   return std::optional(std::move(archived));
 }
 
 }  // namespace
 
 Result<Archive> Archive::open(const std::string& directory) {
-  Result<std::optional<ArchiveStatus>> archived = read_archived(directory + kArchivedName);
+  Result<std::optional<ArchiveStatus>> archived = read_archive_status(directory + kArchivedName);
   RETURN_IF_ERROR(archived);
   Archive archive{directory, std::move(*archived)};
   std::error_code error;
   for (std::filesystem::directory_iterator at(directory, error), end; !error && at != end;
        at.increment(error)) {
     const std::string name = at->path().filename().string();
-    const uint64_t base = number_in(name, "base-", ".qb");
-    const uint64_t log = number_in(name, "log-", ".ql");
+    const uint64_t base = parse_file_number(name, "base-", ".qb");
+    const uint64_t log = parse_file_number(name, "log-", ".ql");
     if (base + log != 0) {
       (base != 0 ? archive.bases : archive.logs)[base + log] = at->path().string();
     }
@@ -76,10 +78,12 @@ Result<Archive> Archive::open(const std::string& directory) {
 }
 
 std::string Archive::new_base_path() {
-  return directory + numbered("/base-", ++last_number, ".qb");
+  return directory + numbered_file_name("/base-", ++last_number, ".qb");
 }
 
-std::string Archive::new_log_path() { return directory + numbered("/log-", ++last_number, ".ql"); }
+std::string Archive::new_log_path() {
+  return directory + numbered_file_name("/log-", ++last_number, ".ql");
+}
 
 Status Archive::save(const ArchiveStatus& now) {
   Result<BlockWriter> file =
@@ -89,7 +93,7 @@ Status Archive::save(const ArchiveStatus& now) {
   body["name"] = now.name;
   body["gap_ms"] = now.gap_ms;
   RETURN_IF_ERROR(file->write_header(
-      {.cluster = now.cluster, .timeline = now.timeline, .position = now.reached}));
+      {.cluster = now.cluster, .timeline = now.timeline, .position = now.position}));
   RETURN_IF_ERROR(file->write({.kind = BlockKind::kMark, .body = boost::json::serialize(body)}));
   RETURN_IF_ERROR(file->finish());
   archived = now;

@@ -26,8 +26,8 @@ struct ArchiveStatus {
   uint64_t gap_ms = 0;  // when the archiver last found a gap
   // The index of the last archived entry of each group, and the time up to which the logs of all
   // groups are archived. The log of an individual group may be archived beyond that time.
-  ClusterLogPosition reached = {};
-  std::vector<uint64_t> stamps = {};  // timestamps of the entries at `reached`; zero if unknown
+  ClusterLogPosition position = {};
+  std::vector<uint64_t> stamps = {};  // timestamps of the entries at `position`; zero if unknown
 };
 
 struct Archive {

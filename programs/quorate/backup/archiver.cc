@@ -31,35 +31,35 @@ Status Archiver::run(const volatile bool& stop) {
   RETURN_IF_ERROR(open());
   bool is_waiting = false;
   while (!stop) {
-    const Result<bool> is_idle = turn();
+    const Result<bool> is_idle = run_round();
     if (!is_idle.ok()) {
       roll_back();
-      if (options_.once || row_of(is_idle.status().code()).retry == RetrySafety::kNo) {
+      if (options_.once || info_of(is_idle.status().code()).retry == RetrySafety::kNo) {
         return is_idle.status();
       }
       if (!std::exchange(is_waiting, true)) {
-        say("waiting", is_idle.status().to_string());
+        log_event("waiting", is_idle.status().to_string());
       }
       std::this_thread::sleep_for(kRetryPause);
     } else if (*is_idle && options_.once) {
       break;
     } else if (*is_idle) {
-      if (is_waiting && archive_.archived->reached.at_ms == written_.reached.at_ms) {
+      if (is_waiting && archive_.archived->position.at_ms == written_.position.at_ms) {
         is_waiting = false;
-        say("following", "the archive is up to date again");
+        log_event("following", "the archive is up to date again");
       }
-      std::this_thread::sleep_until(ask_at_);
+      std::this_thread::sleep_until(fetch_target_at_);
     }
   }
-  base_.reset();
+  base_job_.reset();
   if (needs_timeline_) {
     return gap_;
   }
   RETURN_IF_ERROR(sync());
-  RETURN_IF_ERROR(report());
+  RETURN_IF_ERROR(report_progress());
   RETURN_IF_ERROR(prune());
   if (base_ms_ != 0) {
-    say("archived", "up to " + time_text(std::max(written_.reached.at_ms, base_ms_)));
+    log_event("archived", "up to " + format_time(std::max(written_.position.at_ms, base_ms_)));
   }
   if (options_.once) {
     return gap_;
@@ -97,13 +97,14 @@ Status Archiver::check_files() {
     return Status::success();
   }
   const auto& [number, path] = *archive_.bases.rbegin();
-  Result<RestorePlan> plan = RestorePlan::of_base(path, RestorePlan::BodyReadMode::kSkip, silent_);
+  Result<RestorePlan> plan =
+      RestorePlan::from_base_backup(path, RestorePlan::BodyReadMode::kSkip, silent_progress_);
   if (plan.status().code() == Code::kPreconditionFailed) {
     return plan.status();
   }
   if (!plan.ok()) {
     damaged_base_ = number;
-    say("damaged", plan.status().message() + ". Starting a new base backup");
+    log_event("damaged", plan.status().message() + ". Starting a new base backup");
     return Status::success();
   }
   written_.cluster = plan->header().cluster;
@@ -115,17 +116,17 @@ Status Archiver::check_files() {
   }
   base_ms_ = plan->header().position.at_ms;
   if (const Status status =
-          plan->extend(archive_, number, {}, RestorePlan::BodyReadMode::kSkip, silent_);
+          plan->extend(archive_, number, {}, RestorePlan::BodyReadMode::kSkip, silent_progress_);
       !status.ok()) {
-    note_gap(status.message());
+    record_gap(status.message());
   }
   return Status::success();
 }
 
-Result<bool> Archiver::turn() {
-  const bool is_done = options_.once && marks_ > 0 && !needs_timeline_;
-  if (!target_.has_value() && !is_done && (needs_timeline_ || Clock::now() >= ask_at_)) {
-    RETURN_IF_ERROR(ask_target());
+Result<bool> Archiver::run_round() {
+  const bool is_done = options_.once && mark_count_ > 0 && !needs_timeline_;
+  if (!target_.has_value() && !is_done && (needs_timeline_ || Clock::now() >= fetch_target_at_)) {
+    RETURN_IF_ERROR(fetch_target_position());
   }
   RETURN_IF_ERROR(copy_log());
   if (needs_timeline_) {
@@ -135,27 +136,27 @@ Result<bool> Archiver::turn() {
     RETURN_IF_ERROR(sync());
   }
   if (Clock::now() >= report_at_) {
-    RETURN_IF_ERROR(report());
+    RETURN_IF_ERROR(report_progress());
     RETURN_IF_ERROR(prune());
   }
   RETURN_IF_ERROR(copy_base());
-  return !target_.has_value() && base_ == nullptr && base_ms_ != 0 && marks_ > 0;
+  return !target_.has_value() && base_job_ == nullptr && base_ms_ != 0 && mark_count_ > 0;
 }
 
 // ---- the log ------------------------------------------------------------------------------------
 
-Status Archiver::ask_target() {
-  ask_at_ = Clock::now() + kAskInterval;
-  const Result<FileHeader> cluster = ask_position(session_);
+Status Archiver::fetch_target_position() {
+  fetch_target_at_ = Clock::now() + kAskInterval;
+  const Result<FileHeader> cluster = fetch_position(context_);
   RETURN_IF_ERROR(cluster);
   if (!written_.cluster.empty() && written_.cluster != cluster->cluster) {
     return Status(Code::kPreconditionFailed,
                   options_.directory +
                       " is the archive of another cluster. A restored cluster needs a new archive");
   }
-  if (!needs_timeline_ &&
-      !std::ranges::equal(written_.reached.indexes, cluster->position.indexes, std::less_equal())) {
-    note_gap("the cluster has lost writes that the archive contains");
+  if (!needs_timeline_ && !std::ranges::equal(written_.position.indexes, cluster->position.indexes,
+                                              std::less_equal())) {
+    record_gap("the cluster has lost writes that the archive contains");
   }
   if (needs_timeline_) {
     RETURN_IF_ERROR(begin_timeline(*cluster));
@@ -168,69 +169,71 @@ Status Archiver::begin_timeline(const FileHeader& cluster) {
   constexpr size_t kNameBytes = 12;
   RETURN_IF_ERROR(sync());
   log_.reset();
-  base_.reset();
+  base_job_.reset();
   base_ms_ = 0;
-  marks_ = 0;
-  ArchiveStatus begun{.cluster = cluster.cluster,
-                      .name = written_.name,
-                      .timeline = random_id(),
-                      .gap_ms = gap_.ok() ? written_.gap_ms : cluster.position.at_ms,
-                      .reached = cluster.position,
-                      .stamps = std::vector<uint64_t>(cluster.position.indexes.size())};
-  if (begun.name.empty()) {
-    begun.name = client::new_idempotency_key().substr(0, kNameBytes);
+  mark_count_ = 0;
+  ArchiveStatus new_status{.cluster = cluster.cluster,
+                           .name = written_.name,
+                           .timeline = random_id(),
+                           .gap_ms = gap_.ok() ? written_.gap_ms : cluster.position.at_ms,
+                           .position = cluster.position,
+                           .stamps = std::vector<uint64_t>(cluster.position.indexes.size())};
+  if (new_status.name.empty()) {
+    new_status.name = client::new_idempotency_key().substr(0, kNameBytes);
   }
-  RETURN_IF_ERROR(archive_.save(begun));
-  written_ = begun;
+  RETURN_IF_ERROR(archive_.save(new_status));
+  written_ = new_status;
   needs_timeline_ = false;
-  RETURN_IF_ERROR(report());
-  say("archive", "the cluster keeps its log for this archive, under the name " + written_.name);
+  RETURN_IF_ERROR(report_progress());
+  log_event("archive",
+            "the cluster keeps its log for this archive, under the name " + written_.name);
   return Status::success();
 }
 
 // Handles missing log entries by starting a new timeline (a series of files without a gap). The gap
 // is not reported if the old timeline has no base backup, because such a timeline could not be
 // restored anyway.
-void Archiver::note_gap(const std::string& why) {
+void Archiver::record_gap(const std::string& reason) {
   if (base_ms_ != 0 || damaged_base_ != 0) {
-    gap_ = Status(Code::kCorrupted, why);
-    say("gap", why + ". Starting a new base backup");
+    gap_ = Status(Code::kCorrupted, reason);
+    log_event("gap", reason + ". Starting a new base backup");
   }
   needs_timeline_ = true;
   target_.reset();
 }
 
 Status Archiver::copy_log() {
-  const Clock::time_point turn_end = Clock::now() + kTurnLength;
-  while (target_.has_value() && Clock::now() < turn_end) {
-    bool is_reached = true;
+  const Clock::time_point round_deadline = Clock::now() + kTurnLength;
+  while (target_.has_value() && Clock::now() < round_deadline) {
+    bool is_target_reached = true;
     for (uint32_t group = 0; group < target_->indexes.size(); ++group) {
-      uint64_t& index = written_.reached.indexes[group];
+      uint64_t& index = written_.position.indexes[group];
       if (index >= target_->indexes[group]) {
         continue;
       }
-      UrlBuilder target("/cluster/backup/log");
-      target.add("group", std::to_string(group));
-      target.add("stamp", std::to_string(written_.stamps[group]));
-      const Result<LogPage> page = ask_log(session_, target, group, index, target_->indexes[group]);
+      UrlBuilder url("/cluster/backup/log");
+      url.add("group", std::to_string(group));
+      url.add("stamp", std::to_string(written_.stamps[group]));
+      const Result<LogPage> page =
+          fetch_log_page(context_, url, group, index, target_->indexes[group]);
       if (page.status().code() == Code::kPreconditionFailed ||
           page.status().code() == Code::kCorrupted) {
-        note_gap("the archive has a gap after " + time_text(written_.reached.at_ms) + ": " +
-                 page.status().message());
+        record_gap("the archive has a gap after " + format_time(written_.position.at_ms) + ": " +
+                   page.status().message());
         return Status::success();
       }
       RETURN_IF_ERROR(page);
       RETURN_IF_ERROR(write(page->block));
       index += page->block.count;
-      written_.stamps[group] = static_cast<uint64_t>(page->last_at.micros());
-      is_reached = is_reached && index >= target_->indexes[group];
+      written_.stamps[group] = static_cast<uint64_t>(page->last_timestamp.micros());
+      is_target_reached = is_target_reached && index >= target_->indexes[group];
     }
-    if (is_reached) {
+    if (is_target_reached) {
       RETURN_IF_ERROR(
           write({.kind = BlockKind::kMark, .body = boost::json::serialize(target_->to_json())}));
-      written_.reached.at_ms = std::max(written_.reached.at_ms, target_->at_ms);
+      written_.position.at_ms = std::max(written_.position.at_ms, target_->at_ms);
       target_.reset();
-      ++marks_;
+      ++mark_count_;
     }
   }
   return Status::success();
@@ -261,51 +264,53 @@ Status Archiver::sync() {
   return Status::success();
 }
 
-Status Archiver::report() {
-  boost::json::object body = archive_.archived->reached.to_json();
+Status Archiver::report_progress() {
+  boost::json::object body = archive_.archived->position.to_json();
   body["gap_ms"] = archive_.archived->gap_ms;
-  const Result<client::HttpResponse> answer =
-      session_.call({.method = "PUT",
+  const Result<client::HttpResponse> response =
+      context_.call({.method = "PUT",
                      .target = "/cluster/backup/archives/" + percent_encode(written_.name),
                      .body = boost::json::serialize(body)});
   // These two errors mean that a retry of this request raced with the original. They can be
   // ignored, because the archiver reports its progress to the cluster periodically.
-  const Code code = answer.status().code();
+  const Code code = response.status().code();
   if (code == Code::kPreconditionFailed || code == Code::kAlreadyExists) {
     return Status::success();
   }
-  if (answer.ok()) {
+  if (response.ok()) {
     report_at_ = Clock::now() + kReportInterval;
   }
-  return answer.status();
+  return response.status();
 }
 
 // After a failed write or sync, the end of the file cannot be trusted. So the next file repeats
 // everything since the last sync.
 void Archiver::roll_back() {
   log_.reset();
-  base_.reset();
+  base_job_.reset();
   target_.reset();
-  marks_ = 0;
+  mark_count_ = 0;
   written_ = archive_.archived.value_or(written_);
 }
 
 // ---- base backups -------------------------------------------------------------------------------
 
 Status Archiver::copy_base() {
-  const bool is_due = base_ms_ == 0 || written_.reached.at_ms >= base_ms_ + options_.base_every_ms;
-  if (base_ == nullptr && is_due) {
+  const bool is_due =
+      base_ms_ == 0 || written_.position.at_ms >= base_ms_ + options_.base_interval_ms;
+  if (base_job_ == nullptr && is_due) {
     RETURN_IF_ERROR(sync());
     log_.reset();
     base_path_ = archive_.new_base_path();
     Result<BlockWriter> file = BlockWriter::create(base_path_, BlockWriter::Mode::kWhole);
     RETURN_IF_ERROR(file);
-    base_ = std::make_unique<BackupJob>(session_, std::move(*file),
-                                        BackupJob::Options{.timeline = written_.timeline}, silent_);
+    base_job_ = std::make_unique<BackupJob>(context_, std::move(*file),
+                                            BackupJob::Options{.timeline = written_.timeline},
+                                            silent_progress_);
   }
-  for (const auto turn_end = Clock::now() + kTurnLength;
-       base_ != nullptr && Clock::now() < turn_end;) {
-    const Result<bool> is_complete = base_->step();
+  for (const auto round_deadline = Clock::now() + kTurnLength;
+       base_job_ != nullptr && Clock::now() < round_deadline;) {
+    const Result<bool> is_complete = base_job_->step();
     const Code code = is_complete.status().code();
     if (code == Code::kNotFound || code == Code::kPreconditionFailed || code == Code::kCorrupted) {
       // A node no longer has a snapshot or log entries that this base backup needs. Return a
@@ -314,10 +319,11 @@ Status Archiver::copy_base() {
     }
     RETURN_IF_ERROR(is_complete);
     if (*is_complete) {
-      base_ms_ = base_->at_ms();
-      say("base", base_path_ + ", " + size_text(base_->bytes()) + ", as of " + time_text(base_ms_));
-      base_.reset();
-      (void)session_.call({.method = "POST", .target = "/cluster/backups"});
+      base_ms_ = base_job_->at_ms();
+      log_event("base", base_path_ + ", " + format_size(base_job_->bytes()) + ", as of " +
+                            format_time(base_ms_));
+      base_job_.reset();
+      (void)context_.call({.method = "POST", .target = "/cluster/backups"});
     }
   }
   return Status::success();
@@ -327,7 +333,7 @@ Status Archiver::copy_base() {
 // backup from before the retention period, and all later files. The oldest files are deleted first,
 // so that an interruption leaves no gap.
 Status Archiver::prune() {
-  if (options_.keep_ms == 0 || written_.reached.at_ms < options_.keep_ms) {
+  if (options_.retention_ms == 0 || written_.position.at_ms < options_.retention_ms) {
     return Status::success();
   }
   Result<Archive> files = Archive::open(options_.directory);
@@ -335,18 +341,19 @@ Status Archiver::prune() {
   uint64_t first_kept = 0;
   for (const auto& [number, path] : files->bases) {
     const Result<BlockReader> base = BlockReader::open(path);
-    if (base.ok() && base->header().position.at_ms <= written_.reached.at_ms - options_.keep_ms) {
+    if (base.ok() &&
+        base->header().position.at_ms <= written_.position.at_ms - options_.retention_ms) {
       first_kept = number;
     }
   }
   // Verify the oldest base backup that will remain. If it is damaged, nothing is deleted, because a
   // restore then needs an older base backup.
   if (first_kept != 0 && first_kept != files->bases.begin()->first && first_kept != damaged_base_) {
-    const Result<RestorePlan> plan =
-        RestorePlan::of_base(files->bases[first_kept], RestorePlan::BodyReadMode::kVerify, silent_);
+    const Result<RestorePlan> plan = RestorePlan::from_base_backup(
+        files->bases[first_kept], RestorePlan::BodyReadMode::kVerify, silent_progress_);
     if (!plan.ok()) {
       damaged_base_ = first_kept;
-      say("damaged", plan.status().message() + ". Keeping the older files");
+      log_event("damaged", plan.status().message() + ". Keeping the older files");
     }
   }
   if (first_kept == damaged_base_) {
@@ -361,9 +368,9 @@ Status Archiver::prune() {
   return Status::success();
 }
 
-void Archiver::say(const std::string& event, const std::string& text) {
+void Archiver::log_event(const std::string& event, const std::string& text) {
   const boost::json::object line = {{"event", event}, {"text", text}};
-  session_.print((session_.json() ? boost::json::serialize(line) : event + ": " + text) + "\n");
+  context_.print((context_.json() ? boost::json::serialize(line) : event + ": " + text) + "\n");
 }
 
 }  // namespace quorate::cli

@@ -30,13 +30,13 @@ class Archiver {
  public:
   struct Options {
     std::string directory;
-    uint64_t base_every_ms = 0;
-    uint64_t keep_ms = 0;  // zero: keep everything
-    bool once = false;     // exit once the archive has all writes from before this run
+    uint64_t base_interval_ms = 0;
+    uint64_t retention_ms = 0;  // zero: keep everything
+    bool once = false;          // exit once the archive has all writes from before this run
   };
 
-  Archiver(CommandContext& session, Options options)
-      : session_(session), options_(std::move(options)) {}
+  Archiver(CommandContext& context, Options options)
+      : context_(context), options_(std::move(options)) {}
 
   // Runs until `stop` is set. With the option `once`, returns when the archive is up to date, and
   // fails if log entries were found to be missing.
@@ -48,21 +48,21 @@ class Archiver {
   [[nodiscard]] Status open();
   [[nodiscard]] Status check_files();
   // Does one round of work. Returns true if the archive is up to date and has a base backup.
-  [[nodiscard]] Result<bool> turn();
-  [[nodiscard]] Status ask_target();
+  [[nodiscard]] Result<bool> run_round();
+  [[nodiscard]] Status fetch_target_position();
   [[nodiscard]] Status begin_timeline(const FileHeader& cluster);
-  void note_gap(const std::string& why);
+  void record_gap(const std::string& reason);
   [[nodiscard]] Status copy_log();
   [[nodiscard]] Status write(const Block& block);
   [[nodiscard]] Status sync();
-  [[nodiscard]] Status report();
+  [[nodiscard]] Status report_progress();
   [[nodiscard]] Status copy_base();
   [[nodiscard]] Status prune();
   // Abandons the files that are being written, and returns to the last position that was synced.
   void roll_back();
-  void say(const std::string& event, const std::string& text);
+  void log_event(const std::string& event, const std::string& text);
 
-  CommandContext& session_;
+  CommandContext& context_;
   const Options options_;
   File lock_;
   Archive archive_;
@@ -70,14 +70,14 @@ class Archiver {
   bool needs_timeline_ = false;
   Status gap_;
   std::optional<ClusterLogPosition> target_;  // the position up to which the log is being copied
-  uint64_t marks_ = 0;                        // marks since the last rollback or new timeline
+  uint64_t mark_count_ = 0;                   // marks since the last rollback or new timeline
   std::optional<BlockWriter> log_;
-  ProgressReporter silent_;
-  std::unique_ptr<BackupJob> base_;
+  ProgressReporter silent_progress_;
+  std::unique_ptr<BackupJob> base_job_;
   std::string base_path_;
   uint64_t base_ms_ = 0;       // the time of the newest base of this timeline; zero if it has none
   uint64_t damaged_base_ = 0;  // the number of the last base that was found damaged, or zero
-  Clock::time_point ask_at_;
+  Clock::time_point fetch_target_at_;
   Clock::time_point sync_at_;
   Clock::time_point report_at_;
 };

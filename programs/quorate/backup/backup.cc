@@ -25,14 +25,14 @@ namespace json = boost::json;
 // Runs the command `kRun`, but rejects a URL as its argument, because the command would mistake it
 // for a file name.
 template <ExitCode (*kRun)(CommandContext&)>
-ExitCode with_local_path(CommandContext& session) {
-  const std::string& path = session.arguments().words[0];
+ExitCode require_local_path(CommandContext& context) {
+  const std::string& path = context.arguments().words[0];
   if (path.find("://") != std::string::npos) {
-    return session.usage_error("'" + path +
+    return context.usage_error("'" + path +
                                "' is not a local path. Use - and a pipe, for example: quorate "
                                "backup - | aws s3 cp - s3://bucket/monday.qb");
   }
-  return kRun(session);
+  return kRun(context);
 }
 
 // ---- create, follow ----------------------------------------------------------------------------
@@ -56,12 +56,12 @@ Result<HaltedGroupCutoffs> read_cutoffs(const Arguments& arguments) {
   return cutoffs;
 }
 
-Result<BackupSummary> write_backup(CommandContext& session, const std::string& path,
+Result<BackupSummary> write_backup(CommandContext& context, const std::string& path,
                                    const BackupJob::Options& options) {
   Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kWhole);
   RETURN_IF_ERROR(file);
-  ProgressReporter progress(&session.io());
-  BackupJob job(session, std::move(*file), options, progress);
+  ProgressReporter progress(&context.io());
+  BackupJob job(context, std::move(*file), options, progress);
   for (;;) {
     const Result<bool> is_complete = job.step();
     RETURN_IF_ERROR(is_complete);
@@ -71,53 +71,55 @@ Result<BackupSummary> write_backup(CommandContext& session, const std::string& p
   }
 }
 
-ExitCode create(CommandContext& asked) {
-  const std::string& path = asked.arguments().words[0];
-  const bool is_survivor = asked.arguments().has("--survivor");
-  client::Options options = asked.client_options();
+ExitCode create(CommandContext& command_context) {
+  const std::string& path = command_context.arguments().words[0];
+  const bool is_survivor = command_context.arguments().has("--survivor");
+  client::Options options = command_context.client_options();
   if (is_survivor && options.nodes.size() != 1) {
-    return asked.usage_error("--survivor backs up a single node; name it with --node HOST:PORT");
+    return command_context.usage_error(
+        "--survivor backs up a single node; name it with --node HOST:PORT");
   }
-  const Result<HaltedGroupCutoffs> cutoffs = read_cutoffs(asked.arguments());
+  const Result<HaltedGroupCutoffs> cutoffs = read_cutoffs(command_context.arguments());
   if (!cutoffs.ok()) {
-    return asked.usage_error(cutoffs.status().message());
+    return command_context.usage_error(cutoffs.status().message());
   }
-  if (path == "-" && asked.io().out_is_terminal) {
-    return asked.usage_error("standard output is a terminal; redirect it, or name a file");
+  if (path == "-" && command_context.io().out_is_terminal) {
+    return command_context.usage_error(
+        "standard output is a terminal; redirect it, or name a file");
   }
   // With --survivor, use only the named node. A failover could reach a node whose replicas are
   // older or empty.
   if (is_survivor) {
-    options.others = nullptr;
+    options.discovery = nullptr;
   }
-  ConsoleIo io = asked.io();
+  ConsoleIo io = command_context.io();
   if (path == "-" || path == "/dev/stdout") {
     io.out = io.error;
   }
-  CommandContext session(asked.arguments(), options, "backup help create", io);
+  CommandContext context(command_context.arguments(), options, "backup help create", io);
   // Survive a closed output pipe, so that the nodes can still be told to release their snapshots.
   (void)std::signal(SIGPIPE, SIG_IGN);
   const Result<BackupSummary> written =
-      write_backup(session, path, {.is_survivor = is_survivor, .cutoffs = *cutoffs});
+      write_backup(context, path, {.is_survivor = is_survivor, .cutoffs = *cutoffs});
   if (!written.ok()) {
     const Status& status = written.status();
-    const bool may_lack_majority = !is_survivor && row_of(status.code()).retry != RetrySafety::kNo;
-    return session.fail(
-        may_lack_majority
-            ? status.saying(status.message() +
-                            "; try again. Only if a majority is lost for good, use --survivor")
-            : status);
+    const bool may_lack_majority = !is_survivor && info_of(status.code()).retry != RetrySafety::kNo;
+    return context.fail(
+        may_lack_majority ? status.with_message(
+                                status.message() +
+                                "; try again. Only if a majority is lost for good, use --survivor")
+                          : status);
   }
   // Notify the cluster that a backup was made, so that it can update its metric for the time of the
   // last backup. A failure of this call is ignored, because the backup itself is complete.
   if (!is_survivor && cutoffs->empty()) {
-    (void)session.call({.method = "POST", .target = "/cluster/backups"});
+    (void)context.call({.method = "POST", .target = "/cluster/backups"});
   }
   const json::object summary_json = {{"bytes", written->bytes}, {"as_of_ms", written->at_ms}};
-  if (session.json()) {
-    session.print(json::serialize(summary_json) + "\n");
+  if (context.json()) {
+    context.print(json::serialize(summary_json) + "\n");
   } else {
-    session.print("ok, " + size_text(written->bytes) + ", as of " + time_text(written->at_ms) +
+    context.print("ok, " + format_size(written->bytes) + ", as of " + format_time(written->at_ms) +
                   "\n");
   }
   for (const auto& [group, command] : *cutoffs) {
@@ -132,73 +134,74 @@ ExitCode create(CommandContext& asked) {
   return ExitCode::kDone;
 }
 
-volatile bool stop_was_asked = false;
+volatile bool stop_requested = false;
 
 Result<Archiver::Options> read_follow_options(const Arguments& arguments) {
-  const Result<Duration> every =
-      parse_span(arguments.value("--base-every").value_or("24h"), "--base-every");
-  const Result<Duration> keep = parse_span(arguments.value("--keep").value_or("0s"), "--keep");
-  RETURN_IF_ERROR(every);
-  RETURN_IF_ERROR(keep);
+  const Result<Duration> base_interval =
+      parse_duration_flag(arguments.value("--base-every").value_or("24h"), "--base-every");
+  const Result<Duration> retention =
+      parse_duration_flag(arguments.value("--keep").value_or("0s"), "--keep");
+  RETURN_IF_ERROR(base_interval);
+  RETURN_IF_ERROR(retention);
   if (arguments.words[0] == "-") {
     return Status(Code::kInvalidArgument, "an archive is a directory, so it cannot go to a pipe");
   }
-  if (*every < Duration::seconds(1)) {
+  if (*base_interval < Duration::seconds(1)) {
     return Status(Code::kInvalidArgument, "--base-every must be at least 1s");
   }
   return Archiver::Options{.directory = arguments.words[0],
-                           .base_every_ms = static_cast<uint64_t>(every->millis()),
-                           .keep_ms = static_cast<uint64_t>(keep->millis()),
+                           .base_interval_ms = static_cast<uint64_t>(base_interval->millis()),
+                           .retention_ms = static_cast<uint64_t>(retention->millis()),
                            .once = arguments.has("--once")};
 }
 
 // Runs the archiver. SIGINT and SIGTERM only set a flag, so that the archiver can finish its
 // current step and sync its files before it exits.
-ExitCode follow(CommandContext& session) {
-  const Result<Archiver::Options> options = read_follow_options(session.arguments());
+ExitCode follow(CommandContext& context) {
+  const Result<Archiver::Options> options = read_follow_options(context.arguments());
   if (!options.ok()) {
-    return session.usage_error(options.status().message());
+    return context.usage_error(options.status().message());
   }
   for (const int signal : {SIGINT, SIGTERM}) {
-    (void)std::signal(signal, [](int) { stop_was_asked = true; });
+    (void)std::signal(signal, [](int) { stop_requested = true; });
   }
-  Archiver archiver(session, *options);
-  const Status status = archiver.run(stop_was_asked);
+  Archiver archiver(context, *options);
+  const Status status = archiver.run(stop_requested);
   if (!status.ok()) {
-    return session.fail(status);
+    return context.fail(status);
   }
   return ExitCode::kDone;
 }
 
-ExitCode forget(CommandContext& session) {
-  const std::string& name = session.arguments().words[0];
-  const Result<client::HttpResponse> answer = session.call(
+ExitCode forget(CommandContext& context) {
+  const std::string& name = context.arguments().words[0];
+  const Result<client::HttpResponse> response = context.call(
       {.method = "DELETE", .target = "/cluster/backup/archives/" + percent_encode(name)});
-  if (answer.status().code() == Code::kNotFound) {
-    return session.fail(answer.status().saying(
+  if (response.status().code() == Code::kNotFound) {
+    return context.fail(response.status().with_message(
         "unknown archive '" + name +
         "'. To find an archive's name, see the file 'archived' in its directory, or the metric "
         "quorate_archive_lag_seconds"));
   }
-  return show(session, answer, [](const json::object&) { return "ok\n"; });
+  return print_response(context, response, [](const json::object&) { return "ok\n"; });
 }
 
 // ---- verify ------------------------------------------------------------------------------------
 
-void print_range(CommandContext& session, uint64_t from_ms, uint64_t to_ms) {
+void print_range(CommandContext& context, uint64_t from_ms, uint64_t to_ms) {
   const json::object summary_json = {{"from_ms", from_ms}, {"to_ms", to_ms}};
-  if (session.json()) {
-    session.print(json::serialize(summary_json) + "\n");
+  if (context.json()) {
+    context.print(json::serialize(summary_json) + "\n");
   } else if (from_ms == to_ms) {
-    session.print("intact, as of " + time_text(from_ms) + "\n");
+    context.print("intact, as of " + format_time(from_ms) + "\n");
   } else {
-    session.print("intact from " + time_text(from_ms) + " to " + time_text(to_ms) + "\n");
+    context.print("intact from " + format_time(from_ms) + " to " + format_time(to_ms) + "\n");
   }
 }
 
 // Verifies each base backup, and the log from there to the next base backup. Prints the time ranges
 // that can be restored.
-Status verify_archive(CommandContext& session, const std::string& path,
+Status verify_archive(CommandContext& context, const std::string& path,
                       ProgressReporter& progress) {
   const Result<Archive> archive = Archive::open(path);
   RETURN_IF_ERROR(archive);
@@ -209,7 +212,7 @@ Status verify_archive(CommandContext& session, const std::string& path,
   std::map<uint64_t, RestorePlan> plans;
   for (const auto& [number, base] : archive->bases) {
     Result<RestorePlan> plan =
-        RestorePlan::of_base(base, RestorePlan::BodyReadMode::kVerify, progress);
+        RestorePlan::from_base_backup(base, RestorePlan::BodyReadMode::kVerify, progress);
     if (problem.ok()) {
       problem = plan.status();
     }
@@ -233,37 +236,37 @@ Status verify_archive(CommandContext& session, const std::string& path,
     // The log should reach the next base backup without a gap. kPreconditionFailed does not mean
     // that entries were lost, only that the archiver has not yet copied the log up to the time of
     // the next base backup.
-    const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
-    if (!is_joined && problem.ok()) {
+    const bool is_log_valid = status.ok() || status.code() == Code::kPreconditionFailed;
+    if (!is_log_valid && problem.ok()) {
       problem = status;
     }
     if (is_last || !status.ok()) {
       progress.clear();
-      print_range(session, std::exchange(from_ms, 0), plan.as_of_ms());
+      print_range(context, std::exchange(from_ms, 0), plan.as_of_ms());
     }
   }
   return problem;
 }
 
-ExitCode verify(CommandContext& session) {
-  const std::string& path = session.arguments().words[0];
-  ProgressReporter progress(&session.io());
+ExitCode verify(CommandContext& context) {
+  const std::string& path = context.arguments().words[0];
+  ProgressReporter progress(&context.io());
   std::error_code ignored;
   if (std::filesystem::is_directory(path, ignored)) {
-    const Status status = verify_archive(session, path, progress);
+    const Status status = verify_archive(context, path, progress);
     progress.clear();
     if (!status.ok()) {
-      return session.fail(status);
+      return context.fail(status);
     }
     return ExitCode::kDone;
   }
   const Result<RestorePlan> plan =
-      RestorePlan::of_base(path, RestorePlan::BodyReadMode::kVerify, progress);
+      RestorePlan::from_base_backup(path, RestorePlan::BodyReadMode::kVerify, progress);
   progress.clear();
   if (!plan.ok()) {
-    return session.fail(plan.status());
+    return context.fail(plan.status());
   }
-  print_range(session, plan->as_of_ms(), plan->as_of_ms());
+  print_range(context, plan->as_of_ms(), plan->as_of_ms());
   return ExitCode::kDone;
 }
 
@@ -296,13 +299,13 @@ const Command kCommands[] = {
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001\n"
      "If a group is halted at a command that can be neither retried nor skipped, give its number\n"
      "as in --before 1-57-0. The backup then lacks that command and the group's later ones.",
-     kCreateFlags, 1, 1, with_local_path<create>},
+     kCreateFlags, 1, 1, require_local_path<create>},
     {"follow", "DIR", "Keep an archive: a backup, and the log of every change since then.",
      "You can restore any time since the first backup: quorate restore DIR --at TIME. While no\n"
      "archiver runs, the cluster keeps the log for it, up to storage.backup_log_max. Examples:\n"
      "  quorate backup follow /var/backups/quorate --keep 7d\n"
      "  quorate backup follow /var/backups/quorate --once    # from cron",
-     kFollowFlags, 1, 1, with_local_path<follow>},
+     kFollowFlags, 1, 1, require_local_path<follow>},
     {"forget",
      "ARCHIVE",
      "Stop keeping the log for an archive that is no longer updated.",
@@ -321,7 +324,7 @@ const Command kCommands[] = {
      {},
      1,
      1,
-     with_local_path<verify>},
+     require_local_path<verify>},
     {"restore", "FILE|DIR|-", "Restore an empty cluster from a backup, or to a point in time.",
      "The cluster can have any number of nodes. Existing users and tokens are not changed. Stream\n"
      "jobs do not run until you call 'quorate stream resume'. With -, the backup is read from\n"
@@ -332,7 +335,7 @@ const Command kCommands[] = {
      "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
      "To recover deleted keys in a cluster that is in use:\n"
      "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
-     kRestoreFlags, 1, 1, with_local_path<restore>},
+     kRestoreFlags, 1, 1, require_local_path<restore>},
 };
 
 }  // namespace
@@ -350,18 +353,18 @@ ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io) {
   if (words.empty() || is_command(words[0])) {
     return run_command("backup", kIntro, kCommands, words, io);
   }
-  std::vector<std::string> whole = {"create"};
-  whole.insert(whole.end(), words.begin(), words.end());
-  return run_command("backup", kIntro, kCommands, whole, io);
+  std::vector<std::string> full_words = {"create"};
+  full_words.insert(full_words.end(), words.begin(), words.end());
+  return run_command("backup", kIntro, kCommands, full_words, io);
 }
 
 ExitCode restore_main(const std::vector<std::string>& words, ConsoleIo& io) {
-  std::vector<std::string> whole = {"restore"};
-  whole.insert(whole.end(), words.begin(), words.end());
+  std::vector<std::string> full_words = {"restore"};
+  full_words.insert(full_words.end(), words.begin(), words.end());
   if (!words.empty() && words[0] == "help") {
-    whole = {"help", "restore"};
+    full_words = {"help", "restore"};
   }
-  return run_command("backup", "", kCommands, whole, io);
+  return run_command("backup", "", kCommands, full_words, io);
 }
 
 }  // namespace quorate::cli

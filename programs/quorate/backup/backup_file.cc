@@ -70,7 +70,7 @@ Result<std::vector<LogEntry>> decode_entries(std::string_view body) {
   Reader reader(body);
   do {
     entries.push_back({reader.u8(), reader.stamp(), reader.bytes()});
-  } while (reader.ok() && reader.left() > 0);
+  } while (reader.ok() && reader.remaining() > 0);
   if (!reader.ok()) {
     return Status(Code::kCorrupted, "cannot decode a page of log entries");
   }
@@ -83,9 +83,10 @@ Result<BlockWriter> BlockWriter::create(const std::string& path, Mode mode) {
   BlockWriter writer;
   writer.path_ = path == "-" ? "standard output" : path;
   writer.mode_ = mode;
-  writer.seed_ = static_cast<uint32_t>(random_id());
-  struct stat about {};
-  writer.is_pipe_ = path == "-" || (::stat(path.c_str(), &about) == 0 && !S_ISREG(about.st_mode));
+  writer.crc_seed_ = static_cast<uint32_t>(random_id());
+  struct stat file_stat {};
+  writer.is_pipe_ =
+      path == "-" || (::stat(path.c_str(), &file_stat) == 0 && !S_ISREG(file_stat.st_mode));
   const std::string name = writer.is_pipe_ || mode == Mode::kGrowing ? path : path + ".part";
   if (name != path) {
     (void)::unlink(name.c_str());  // a file that an interrupted backup has left
@@ -97,13 +98,13 @@ Result<BlockWriter> BlockWriter::create(const std::string& path, Mode mode) {
   if (writer.file_ == nullptr) {
     return write_error(writer.path_);
   }
-  writer.unfinished_ = writer.is_pipe_ ? "" : name;
+  writer.unfinished_path_ = writer.is_pipe_ ? "" : name;
   return writer;
 }
 
 BlockWriter::~BlockWriter() {
-  if (file_ != nullptr && !unfinished_.empty()) {
-    (void)::unlink(unfinished_.c_str());
+  if (file_ != nullptr && !unfinished_path_.empty()) {
+    (void)::unlink(unfinished_path_.c_str());
   }
 }
 
@@ -115,7 +116,7 @@ Status BlockWriter::append(std::string_view bytes) {
 Status BlockWriter::write_header(const FileHeader& header) {
   std::string preamble(kBackupMagic);
   Writer(preamble).u32(kBackupFormat);
-  Writer(preamble).u32(seed_);
+  Writer(preamble).u32(crc_seed_);
   RETURN_IF_ERROR(append(preamble));
   return write({.kind = BlockKind::kHeader, .body = encode_header(header)});
 }
@@ -123,13 +124,14 @@ Status BlockWriter::write_header(const FileHeader& header) {
 // The checksum of a block header includes a random per-file seed, so that a block from another file
 // is never accepted.
 Status BlockWriter::write(const Block& block) {
-  std::string packed(ZSTD_compressBound(block.body.size()), '\0');
-  const size_t packed_bytes = ZSTD_compress(packed.data(), packed.size(), block.body.data(),
-                                            block.body.size(), kCompressionLevel);
-  if (ZSTD_isError(packed_bytes) != 0) {
-    return Status(Code::kInternal, std::string("zstd: ") + ZSTD_getErrorName(packed_bytes));
+  std::string compressed(ZSTD_compressBound(block.body.size()), '\0');
+  const size_t compressed_bytes =
+      ZSTD_compress(compressed.data(), compressed.size(), block.body.data(), block.body.size(),
+                    kCompressionLevel);
+  if (ZSTD_isError(compressed_bytes) != 0) {
+    return Status(Code::kInternal, std::string("zstd: ") + ZSTD_getErrorName(compressed_bytes));
   }
-  packed.resize(packed_bytes);
+  compressed.resize(compressed_bytes);
   std::string head;
   Writer writer(head);
   writer.u8(static_cast<uint8_t>(block.kind));
@@ -137,20 +139,20 @@ Status BlockWriter::write(const Block& block) {
   writer.u64(block.position);
   writer.u32(block.count);
   writer.u32(static_cast<uint32_t>(block.body.size()));
-  writer.u32(static_cast<uint32_t>(packed.size()));
-  writer.u32(crc32c(packed));
-  writer.u32(crc32c(head, seed_));
+  writer.u32(static_cast<uint32_t>(compressed.size()));
+  writer.u32(crc32c(compressed));
+  writer.u32(crc32c(head, crc_seed_));
   RETURN_IF_ERROR(append(head));
-  return append(packed);
+  return append(compressed);
 }
 
 Status BlockWriter::sync() {
   if (std::fflush(file_.get()) != 0 || (!is_pipe_ && ::fsync(::fileno(file_.get())) != 0)) {
     return write_error(path_);
   }
-  if (mode_ == Mode::kGrowing && !unfinished_.empty()) {
+  if (mode_ == Mode::kGrowing && !unfinished_path_.empty()) {
     RETURN_IF_ERROR(sync_path(std::filesystem::path(path_).parent_path().string()));
-    unfinished_.clear();
+    unfinished_path_.clear();
   }
   return Status::success();
 }
@@ -161,10 +163,10 @@ Status BlockWriter::finish() {
   if (is_pipe_) {
     return Status::success();
   }
-  if (std::rename(unfinished_.c_str(), path_.c_str()) != 0) {
+  if (std::rename(unfinished_path_.c_str(), path_.c_str()) != 0) {
     return write_error(path_);
   }
-  unfinished_.clear();
+  unfinished_path_.clear();
   return sync_path(std::filesystem::path(path_).parent_path().string());
 }
 
@@ -197,11 +199,11 @@ Status BlockReader::read_header() {
                                                  std::to_string(kBackupFormat) +
                                                  ": use the release that wrote it");
   }
-  seed_ = reader.u32();
+  crc_seed_ = reader.u32();
   const Result<std::optional<Block>> first = next(BodyReadMode::kDecompress);
   RETURN_IF_ERROR(first);
   if (!first->has_value() || (*first)->kind != BlockKind::kHeader) {
-    return damaged();
+    return corruption_error();
   }
   header_ = decode_header((*first)->body);
   return Status::success();
@@ -210,17 +212,17 @@ Status BlockReader::read_header() {
 Result<std::string> BlockReader::read(size_t bytes) {
   std::string buffer(bytes, '\0');
   if (std::fread(buffer.data(), 1, bytes, file_.get()) != bytes) {
-    return damaged();
+    return corruption_error();
   }
   offset_ += bytes;
   return buffer;
 }
 
-Result<std::optional<Block>> BlockReader::next(BodyReadMode depth) {
+Result<std::optional<Block>> BlockReader::next(BodyReadMode mode) {
   block_offset_ = offset_;
   if (std::ungetc(std::fgetc(file_.get()), file_.get()) == EOF) {
     if (std::ferror(file_.get()) != 0) {
-      return damaged();
+      return corruption_error();
     }
     return std::optional<Block>();
   }
@@ -229,30 +231,30 @@ Result<std::optional<Block>> BlockReader::next(BodyReadMode depth) {
   Reader reader(*head);
   Block block{static_cast<BlockKind>(reader.u8()), reader.u32(), reader.u64(), reader.u32()};
   const uint32_t body_bytes = reader.u32();
-  const uint32_t packed_bytes = reader.u32();
-  const uint32_t packed_crc = reader.u32();
+  const uint32_t compressed_bytes = reader.u32();
+  const uint32_t compressed_crc = reader.u32();
   const std::string_view checked = std::string_view(*head).substr(0, kBlockHeadBytes - 4);
-  if (reader.u32() != crc32c(checked, seed_) || body_bytes > kBodyBytesMax || packed_bytes == 0 ||
-      packed_bytes > ZSTD_compressBound(kBodyBytesMax)) {
-    return damaged();
+  if (reader.u32() != crc32c(checked, crc_seed_) || body_bytes > kBodyBytesMax ||
+      compressed_bytes == 0 || compressed_bytes > ZSTD_compressBound(kBodyBytesMax)) {
+    return corruption_error();
   }
   if (block.kind == BlockKind::kMark) {
-    depth = BodyReadMode::kDecompress;
+    mode = BodyReadMode::kDecompress;
   }
-  if (depth == BodyReadMode::kSkip) {
-    RETURN_IF_ERROR(seek(offset_ + packed_bytes - 1));
+  if (mode == BodyReadMode::kSkip) {
+    RETURN_IF_ERROR(seek(offset_ + compressed_bytes - 1));
     RETURN_IF_ERROR(read(1));  // a seek also succeeds beyond the end of the file
     return std::optional(std::move(block));
   }
-  const Result<std::string> packed = read(packed_bytes);
-  if (!packed.ok() || crc32c(*packed) != packed_crc) {
-    return damaged();
+  const Result<std::string> compressed = read(compressed_bytes);
+  if (!compressed.ok() || crc32c(*compressed) != compressed_crc) {
+    return corruption_error();
   }
-  if (depth == BodyReadMode::kDecompress) {
+  if (mode == BodyReadMode::kDecompress) {
     block.body.resize(body_bytes);
-    if (ZSTD_decompress(block.body.data(), body_bytes, packed->data(), packed_bytes) !=
+    if (ZSTD_decompress(block.body.data(), body_bytes, compressed->data(), compressed_bytes) !=
         body_bytes) {
-      return damaged();
+      return corruption_error();
     }
   }
   return std::optional(std::move(block));
@@ -266,7 +268,7 @@ Status BlockReader::seek(uint64_t offset) {
   return Status::success();
 }
 
-Status BlockReader::damaged() const {
+Status BlockReader::corruption_error() const {
   return Status(Code::kCorrupted,
                 path_ + " is damaged or truncated at byte " + std::to_string(block_offset_));
 }

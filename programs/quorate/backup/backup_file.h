@@ -25,7 +25,7 @@ struct ClusterLogPosition {
   uint64_t at_ms = 0;
   std::vector<uint64_t> indexes = {};  // by group, beginning with the meta group
   // The nodes that could not be asked about the cutoff of a halted group. No file stores this.
-  std::vector<std::string> unchecked = {};
+  std::vector<std::string> unchecked_nodes = {};
 
   [[nodiscard]] static ClusterLogPosition from_json(const boost::json::object& json);
   [[nodiscard]] boost::json::object to_json() const;
@@ -66,7 +66,7 @@ struct Block {
 // An entry in the body of a kLog block.
 struct LogEntry {
   uint8_t kind = 0;  // a raft::EntryKind
-  Stamp at = {};
+  Stamp timestamp = {};
   std::string_view payload = {};
 };
 // Decodes the body of a kLog block. Fails if it is empty, malformed or has trailing bytes.
@@ -99,10 +99,10 @@ class BlockWriter {
 
   File file_;
   std::string path_;
-  std::string unfinished_;  // the file to remove if the writer is destroyed now
+  std::string unfinished_path_;  // the file to remove if the writer is destroyed now
   Mode mode_ = Mode::kWhole;
   bool is_pipe_ = false;
-  uint32_t seed_ = 0;
+  uint32_t crc_seed_ = 0;
   uint64_t bytes_ = 0;
 };
 
@@ -115,15 +115,15 @@ class BlockReader {
   // and seek() cannot be used.
   [[nodiscard]] static Result<BlockReader> open(const std::string& path);
 
-  // Returns the next block, or nullopt at the end of the file. `depth` says whether the body is
+  // Returns the next block, or nullopt at the end of the file. `mode` says whether the body is
   // skipped, only verified, or decompressed. The body of a kMark block (a log position that the
   // archive has reached) is always read.
-  [[nodiscard]] Result<std::optional<Block>> next(BodyReadMode depth);
+  [[nodiscard]] Result<std::optional<Block>> next(BodyReadMode mode);
   [[nodiscard]] Status seek(uint64_t offset);
   [[nodiscard]] uint64_t offset() const { return offset_; }
   [[nodiscard]] const FileHeader& header() const { return header_; }
   // Returns the error for damage in the block that was read last.
-  [[nodiscard]] Status damaged() const;
+  [[nodiscard]] Status corruption_error() const;
 
  private:
   BlockReader() = default;
@@ -132,7 +132,7 @@ class BlockReader {
 
   File file_;
   std::string path_;
-  uint32_t seed_ = 0;
+  uint32_t crc_seed_ = 0;
   uint64_t offset_ = 0;
   uint64_t block_offset_ = 0;
   FileHeader header_;

@@ -33,7 +33,8 @@ class BackupFile : public ::testing::Test {
   bool is_accepted(const std::string& bytes) {
     std::ofstream(path_, std::ios::binary) << bytes;
     ProgressReporter silent;
-    const bool is_ok = RestorePlan::of_base(path_, RestorePlan::BodyReadMode::kVerify, silent).ok();
+    const bool is_ok =
+        RestorePlan::from_base_backup(path_, RestorePlan::BodyReadMode::kVerify, silent).ok();
     std::filesystem::remove(path_);
     return is_ok;
   }

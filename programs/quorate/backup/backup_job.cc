@@ -7,11 +7,11 @@
 
 namespace quorate::cli {
 
-Result<FileHeader> ask_position(CommandContext& session, bool is_survivor,
-                                const HaltedGroupCutoffs& cutoffs) {
-  UrlBuilder target("/cluster/backup/position");
+Result<FileHeader> fetch_position(CommandContext& context, bool is_survivor,
+                                  const HaltedGroupCutoffs& cutoffs) {
+  UrlBuilder url("/cluster/backup/position");
   if (is_survivor) {
-    target.add("survivor", "true");
+    url.add("survivor", "true");
   }
   std::string halted;
   for (const auto& [group, command] : cutoffs) {
@@ -21,11 +21,11 @@ Result<FileHeader> ask_position(CommandContext& session, bool is_survivor,
     halted += command.text();
   }
   if (!halted.empty()) {
-    target.add("before", halted);
+    url.add("before", halted);
   }
-  const Result<client::HttpResponse> answer = session.call({.target = target.text()});
-  RETURN_IF_ERROR(answer);
-  const boost::json::object body = object_of(answer);
+  const Result<client::HttpResponse> response = context.call({.target = url.text()});
+  RETURN_IF_ERROR(response);
+  const boost::json::object body = response_object(response);
   FileHeader header{.cluster = get_bytes(body, "cluster"),
                     .partitions = get_number(body, "partitions"),
                     .position = ClusterLogPosition::from_json(body)};
@@ -33,34 +33,34 @@ Result<FileHeader> ask_position(CommandContext& session, bool is_survivor,
     return Status(Code::kInternal, "the response does not contain the cluster's log indexes");
   }
   for (const boost::json::value& node : get_list(body, "unchecked")) {
-    header.position.unchecked.push_back(boost::json::serialize(node));
+    header.position.unchecked_nodes.push_back(boost::json::serialize(node));
   }
   return header;
 }
 
-Result<LogPage> ask_log(CommandContext& session, UrlBuilder target, uint32_t group, uint64_t after,
-                        uint64_t through) {
-  target.add("after", std::to_string(after)).add("through", std::to_string(through));
-  Result<client::HttpResponse> answer = session.call({.target = target.text()});
-  RETURN_IF_ERROR(answer);
-  const Result<std::vector<LogEntry>> entries = decode_entries(answer->body);
+Result<LogPage> fetch_log_page(CommandContext& context, UrlBuilder url, uint32_t group,
+                               uint64_t after, uint64_t through) {
+  url.add("after", std::to_string(after)).add("through", std::to_string(through));
+  Result<client::HttpResponse> response = context.call({.target = url.text()});
+  RETURN_IF_ERROR(response);
+  const Result<std::vector<LogEntry>> entries = decode_entries(response->body);
   RETURN_IF_ERROR(entries);
   const auto count = static_cast<uint32_t>(entries->size());
-  return LogPage{{BlockKind::kLog, group, after + 1, count, std::move(answer->body)},
-                 entries->back().at};
+  return LogPage{{BlockKind::kLog, group, after + 1, count, std::move(response->body)},
+                 entries->back().timestamp};
 }
 
 // Asks the nodes to release the backup's snapshots. Errors are ignored, because a node releases
 // idle snapshots after a timeout anyway.
 BackupJob::~BackupJob() {
-  client::Options options = session_.client_options();
+  client::Options options = context_.client_options();
   options.timeout = std::min(options.timeout, Duration::seconds(1));
   client::HttpClient http(options);
   for (const uint64_t node : std::set<uint64_t>(nodes_.begin(), nodes_.end())) {
-    UrlBuilder target("/cluster/backup/close");
-    target.add("backup", std::to_string(id_)).add("node", std::to_string(node));
+    UrlBuilder url("/cluster/backup/close");
+    url.add("backup", std::to_string(id_)).add("node", std::to_string(node));
     if (node != 0) {
-      (void)http.call({.method = "POST", .target = target.text(), .idempotent = true});
+      (void)http.call({.method = "POST", .target = url.text(), .idempotent = true});
     }
   }
 }
@@ -80,12 +80,12 @@ Result<bool> BackupJob::step() {
   group_ = 0;
   if (phase_ == Phase::kStart) {
     const Result<FileHeader> cluster =
-        ask_position(session_, options_.is_survivor, options_.cutoffs);
+        fetch_position(context_, options_.is_survivor, options_.cutoffs);
     RETURN_IF_ERROR(cluster);
     nodes_.resize(cluster->position.indexes.size());
     phase_ = Phase::kOpen;
   } else if (phase_ == Phase::kOpen) {
-    RETURN_IF_ERROR(fix_position());
+    RETURN_IF_ERROR(pin_log_position());
     progress_.begin("copying the log");
     phase_ = Phase::kLog;
   } else if (phase_ == Phase::kLog) {
@@ -108,38 +108,38 @@ Result<bool> BackupJob::step() {
 // different snapshot. Errors are ignored: they will recur when that node's groups are copied.
 void BackupJob::keep_alive() {
   const auto now = std::chrono::steady_clock::now();
-  if (now - kept_alive_at_ < std::chrono::minutes(1)) {
+  if (now - last_keep_alive_ < std::chrono::minutes(1)) {
     return;
   }
-  kept_alive_at_ = now;
-  std::set<uint64_t> asked = {0, nodes_[group_]};
+  last_keep_alive_ = now;
+  std::set<uint64_t> pinged_nodes = {0, nodes_[group_]};
   for (uint32_t group = phase_ == Phase::kSnapshots ? group_ : 0; group < nodes_.size(); ++group) {
-    if (asked.insert(nodes_[group]).second) {
-      (void)ask_log(session_, target_of_group("log", group), group, 0, 1);
+    if (pinged_nodes.insert(nodes_[group]).second) {
+      (void)fetch_log_page(context_, group_url("log", group), group, 0, 1);
     }
   }
 }
 
-UrlBuilder BackupJob::target_of_group(std::string_view step, uint32_t group) const {
-  UrlBuilder target("/cluster/backup/" + std::string(step));
-  target.add("backup", std::to_string(id_)).add("group", std::to_string(group));
-  target.add("node", std::to_string(nodes_[group]));
+UrlBuilder BackupJob::group_url(std::string_view step, uint32_t group) const {
+  UrlBuilder url("/cluster/backup/" + std::string(step));
+  url.add("backup", std::to_string(id_)).add("group", std::to_string(group));
+  url.add("node", std::to_string(nodes_[group]));
   if (options_.cutoffs.contains(group)) {
-    target.add("before", options_.cutoffs.at(group).text());
+    url.add("before", options_.cutoffs.at(group).text());
   }
   if (options_.is_survivor) {
-    return target.add("survivor", "true");
+    return url.add("survivor", "true");
   }
-  return target;
+  return url;
 }
 
 Status BackupJob::open_snapshot() {
   constexpr uint64_t kPauseMillisMax = 50;
-  const UrlBuilder target = target_of_group("open", group_);
-  const Result<client::HttpResponse> answer =
-      session_.call({.method = "POST", .target = target.text()});
-  RETURN_IF_ERROR(answer);
-  const boost::json::object opened = object_of(answer);
+  const UrlBuilder url = group_url("open", group_);
+  const Result<client::HttpResponse> response =
+      context_.call({.method = "POST", .target = url.text()});
+  RETURN_IF_ERROR(response);
+  const boost::json::object opened = response_object(response);
   nodes_[group_] = get_number(opened, "node");
   progress_.begin("taking snapshot " + std::to_string(group_ + 1) + " of " +
                   std::to_string(nodes_.size()));
@@ -153,8 +153,8 @@ Status BackupJob::open_snapshot() {
   return Status::success();
 }
 
-Status BackupJob::fix_position() {
-  Result<FileHeader> cluster = ask_position(session_, options_.is_survivor, options_.cutoffs);
+Status BackupJob::pin_log_position() {
+  Result<FileHeader> cluster = fetch_position(context_, options_.is_survivor, options_.cutoffs);
   RETURN_IF_ERROR(cluster);
   cluster->snapshots = std::move(header_.snapshots);
   cluster->timeline = options_.timeline;
@@ -177,7 +177,7 @@ Status BackupJob::copy_log() {
     return Status::success();
   }
   const Result<LogPage> page =
-      ask_log(session_, target_of_group("log", group_), group_, after, through);
+      fetch_log_page(context_, group_url("log", group_), group_, after, through);
   RETURN_IF_ERROR(page);
   copied_ += page->block.count;
   progress_.add(page->block.body.size());
@@ -189,18 +189,17 @@ Status BackupJob::copy_snapshot() {
     next_group();
     return Status::success();
   }
-  Result<client::HttpResponse> piece = session_.call(
-      {.target =
-           target_of_group("snapshot", group_).add("offset", std::to_string(copied_)).text()});
-  RETURN_IF_ERROR(piece);
-  const auto bytes = static_cast<uint32_t>(piece->body.size());
+  Result<client::HttpResponse> chunk = context_.call(
+      {.target = group_url("snapshot", group_).add("offset", std::to_string(copied_)).text()});
+  RETURN_IF_ERROR(chunk);
+  const auto bytes = static_cast<uint32_t>(chunk->body.size());
   if (bytes == 0 || bytes > header_.snapshots[group_].bytes - copied_) {
     return Status(Code::kInternal,
                   "a snapshot's size differs from the size that its node reported");
   }
   progress_.add(bytes);
   return file_.write({BlockKind::kSnapshot, group_, std::exchange(copied_, copied_ + bytes), bytes,
-                      std::move(piece->body)});
+                      std::move(chunk->body)});
 }
 
 }  // namespace quorate::cli

@@ -27,18 +27,18 @@ using HaltedGroupCutoffs = std::map<uint32_t, state::CommandId>;
 
 // Returns the cluster's identity, its number of partitions, and the current log index of each
 // group. For a group in `cutoffs`, the index is that of the command.
-[[nodiscard]] Result<FileHeader> ask_position(CommandContext& session, bool is_survivor = false,
-                                              const HaltedGroupCutoffs& cutoffs = {});
+[[nodiscard]] Result<FileHeader> fetch_position(CommandContext& context, bool is_survivor = false,
+                                                const HaltedGroupCutoffs& cutoffs = {});
 
 // A batch of log entries received from a node, and the timestamp of the last one.
 struct LogPage {
   Block block;
-  Stamp last_at;
+  Stamp last_timestamp;
 };
-// Fetches one page of a group's log entries, from the index range (after, through]. `target` is the
+// Fetches one page of a group's log entries, from the index range (after, through]. `url` is the
 // path /cluster/backup/log with any further parameters.
-[[nodiscard]] Result<LogPage> ask_log(CommandContext& session, UrlBuilder target, uint32_t group,
-                                      uint64_t after, uint64_t through);
+[[nodiscard]] Result<LogPage> fetch_log_page(CommandContext& context, UrlBuilder url,
+                                             uint32_t group, uint64_t after, uint64_t through);
 
 class BackupJob {
  public:
@@ -48,9 +48,9 @@ class BackupJob {
     HaltedGroupCutoffs cutoffs = {};
   };
 
-  BackupJob(CommandContext& session, BlockWriter file, const Options& options,
+  BackupJob(CommandContext& context, BlockWriter file, const Options& options,
             ProgressReporter& progress)
-      : session_(session), file_(std::move(file)), options_(options), progress_(progress) {}
+      : context_(context), file_(std::move(file)), options_(options), progress_(progress) {}
   // Tells the nodes to release the snapshots.
   ~BackupJob();
   BackupJob(const BackupJob&) = delete;
@@ -60,31 +60,31 @@ class BackupJob {
   // job must be discarded.
   [[nodiscard]] Result<bool> step();
   [[nodiscard]] uint64_t at_ms() const { return header_.position.at_ms; }
-  [[nodiscard]] const auto& unchecked_nodes() const { return header_.position.unchecked; }
+  [[nodiscard]] const auto& unchecked_nodes() const { return header_.position.unchecked_nodes; }
   [[nodiscard]] uint64_t bytes() const { return file_.bytes(); }
 
  private:
   enum class Phase : uint8_t { kStart, kOpen, kLog, kSnapshots };
 
   [[nodiscard]] Status open_snapshot();
-  [[nodiscard]] Status fix_position();
+  [[nodiscard]] Status pin_log_position();
   [[nodiscard]] Status copy_log();
   [[nodiscard]] Status copy_snapshot();
   void keep_alive();
-  [[nodiscard]] UrlBuilder target_of_group(std::string_view step, uint32_t group) const;
+  [[nodiscard]] UrlBuilder group_url(std::string_view step, uint32_t group) const;
   void next_group() {
     ++group_;
     copied_ = 0;
   }
 
-  CommandContext& session_;
+  CommandContext& context_;
   BlockWriter file_;
   const Options options_;
   ProgressReporter& progress_;
   const uint64_t id_ = random_id();
   FileHeader header_;
   std::vector<uint64_t> nodes_;  // for each group, the node that has opened its snapshot, or zero
-  std::chrono::steady_clock::time_point kept_alive_at_ = std::chrono::steady_clock::now();
+  std::chrono::steady_clock::time_point last_keep_alive_ = std::chrono::steady_clock::now();
   Phase phase_ = Phase::kStart;
   uint32_t group_ = 0;
   // The progress of the current group in this phase: attempts to open its snapshot (kOpen), entries

@@ -32,7 +32,7 @@ using state::ServiceId;
 // Runs a query on a state machine that was rebuilt from the backup. REQUIRES: the query cannot
 // fail.
 template <class M, class V>
-typename V::Answer query_of(const M& machine, const V& query, Stamp now) {
+typename V::Answer run_query(const M& machine, const V& query, Stamp now) {
   return std::get<typename V::Answer>(machine.query(query, now));
 }
 
@@ -61,7 +61,7 @@ class RebuiltGroupEndpoint final : public RedisEndpoint {
         return *status;
       }
       std::string_view reply = std::get<kv::RedisBatchResult>(answer).replies;
-      if (!kv::take_reply(reply, replies.emplace_back())) {
+      if (!kv::consume_reply(reply, replies.emplace_back())) {
         return Status(Code::kInternal, command.front() + " cannot read a backup");
       }
     }
@@ -76,13 +76,13 @@ class RebuiltGroupEndpoint final : public RedisEndpoint {
 
 // Returns a hash tag whose keys are in the same slot as `key`. A temporary key needs this tag so
 // that it can be renamed to `key`.
-const std::string& tag_in_slot_of(std::string_view key) {
+const std::string& hash_tag_for(std::string_view key) {
   static const Strings kTags = [] {
     Strings tags(kSlots);
     for (uint32_t number = 0, missing = kSlots; missing > 0; ++number) {
       std::string tag = "{" + std::to_string(number) + "}";
-      if (std::string& place = tags[slot_of(tag)]; place.empty()) {
-        place = std::move(tag);
+      if (std::string& slot_tag = tags[slot_of(tag)]; slot_tag.empty()) {
+        slot_tag = std::move(tag);
         --missing;
       }
     }
@@ -106,7 +106,7 @@ class KeyCountingEndpoint final : public RedisEndpoint {
         continue;
       }
       if (reply.is_null() || (name == "RENAMENX" && reply.number == 0)) {
-        ++kept_;
+        ++skipped_;
       } else {
         ++stored_;
       }
@@ -114,12 +114,12 @@ class KeyCountingEndpoint final : public RedisEndpoint {
     return replies;
   }
   [[nodiscard]] uint64_t stored() const { return stored_; }
-  [[nodiscard]] uint64_t kept() const { return kept_; }
+  [[nodiscard]] uint64_t skipped() const { return skipped_; }
 
  private:
   RedisEndpoint& target_;
   uint64_t stored_ = 0;
-  uint64_t kept_ = 0;
+  uint64_t skipped_ = 0;
 };
 
 constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit of HPEXPIREAT
@@ -140,11 +140,11 @@ class StagedKeyExpirer final : public RedisEndpoint {
         keys.insert(command[command.front() == "XGROUP" ? 2 : 1]);
       }
     }
-    std::vector<Strings> all = commands;
+    std::vector<Strings> all_commands = commands;
     for (const std::string& key : keys) {
-      all.push_back({"PEXPIRE", key, std::to_string(kRemainderTtlMillis), "NX"});
+      all_commands.push_back({"PEXPIRE", key, std::to_string(kRemainderTtlMillis), "NX"});
     }
-    Result<std::vector<ReplyTree>> replies = target_.run(all);
+    Result<std::vector<ReplyTree>> replies = target_.run(all_commands);
     RETURN_IF_ERROR(replies);
     replies->resize(commands.size());
     return replies;
@@ -175,19 +175,19 @@ class AtomicKeyWriter final : public KeySink {
 
   Status add_command(const std::string& key, Strings command) override {
     const std::string name = command.front();
-    size_t time_at = 0;
+    size_t time_index = 0;
     if (name == "SET") {
-      time_at = 4;
+      time_index = 4;
     } else if (name.ends_with("PEXPIREAT")) {
-      time_at = 2;
+      time_index = 2;
     } else {
-      time_at = command.size();
+      time_index = command.size();
     }
     int64_t millis = 0;
-    if (time_at < command.size() && read_whole(command[time_at], millis)) {
+    if (time_index < command.size() && parse_whole_number(command[time_index], millis)) {
       millis = std::min(millis + shift_millis_,
                         name == "HPEXPIREAT" ? kFieldExpiryMillisMax : redis::kExpiryMillisMax);
-      command[time_at] = std::to_string(millis);
+      command[time_index] = std::to_string(millis);
     }
     for (const std::string& word : command) {
       progress_.add(word.size());
@@ -198,7 +198,7 @@ class AtomicKeyWriter final : public KeySink {
     }
     if (name == "DEL") {  // the first command of every collection
       staged_.push_back(
-          {key, tag_in_slot_of(key) + ":quorate-restore:" + std::to_string(next_name_++)});
+          {key, hash_tag_for(key) + ":quorate-restore:" + std::to_string(next_name_++)});
     }
     StagedKey& staged = staged_.back();
     if (name == "PEXPIREAT") {
@@ -275,21 +275,21 @@ class AtomicKeyWriter final : public KeySink {
     }
   };
 
-  Status rename(std::span<const StagedKey> all) {
+  Status rename(std::span<const StagedKey> staged_keys) {
     std::vector<Strings> commands;
-    for (const StagedKey& staged : all) {
+    for (const StagedKey& staged : staged_keys) {
       commands.push_back({"PTTL", staged.name});
     }
     const Result<std::vector<ReplyTree>> ttls = target_.run(std::exchange(commands, {}));
     RETURN_IF_ERROR(ttls);
     std::vector<const StagedKey*> ready;
-    for (size_t at = 0; at < all.size(); ++at) {
-      const StagedKey& staged = all[at];
-      const bool is_whole = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
-      if (staged.is_created && !is_whole && !staged.has_expired()) {
+    for (size_t at = 0; at < staged_keys.size(); ++at) {
+      const StagedKey& staged = staged_keys[at];
+      const bool is_complete = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
+      if (staged.is_created && !is_complete && !staged.has_expired()) {
         failures.emplace(staged.key, "the key was evicted or expired while it was being copied");
       }
-      if (is_whole && !failures.contains(staged.key)) {
+      if (is_complete && !failures.contains(staged.key)) {
         ready.push_back(&staged);
       }
     }
@@ -303,10 +303,10 @@ class AtomicKeyWriter final : public KeySink {
         commands.push_back({"PEXPIREAT", staged->name, std::to_string(staged->expires_millis)});
       }
     }
-    RETURN_IF_ERROR(run_for(expiring, std::exchange(commands, {})));
+    RETURN_IF_ERROR(run_for_keys(expiring, std::exchange(commands, {})));
     // A key that must not expire needs a PERSIST to remove its temporary TTL. Send the PERSIST in
     // the same request as the RENAME, so that an interruption leaves no permanent temporary key.
-    std::vector<const StagedKey*> owners;
+    std::vector<const StagedKey*> command_keys;
     for (const StagedKey* staged : ready) {
       if (failures.contains(staged->key)) {
         continue;
@@ -315,26 +315,28 @@ class AtomicKeyWriter final : public KeySink {
         commands.push_back({"PERSIST", staged->name});
       }
       commands.push_back({keeps_existing_ ? "RENAMENX" : "RENAME", staged->name, staged->key});
-      owners.resize(commands.size(), staged);
+      command_keys.resize(commands.size(), staged);
     }
-    for (const StagedKey& staged : all) {
+    for (const StagedKey& staged : staged_keys) {
       commands.push_back({"DEL", staged.name});
     }
-    return run_for(owners, commands);
+    return run_for_keys(command_keys, commands);
   }
 
-  // Runs the commands, and records an error of `commands[i]` as a failure of the key `owners[i]`.
-  Status run_for(const std::vector<const StagedKey*>& owners,
-                 const std::vector<Strings>& commands) {
+  // Runs the commands, and records an error of `commands[i]` as a failure of the key
+  // `command_keys[i]`.
+  Status run_for_keys(const std::vector<const StagedKey*>& command_keys,
+                      const std::vector<Strings>& commands) {
     if (commands.empty()) {
       return Status::success();
     }
     const Result<std::vector<ReplyTree>> replies = target_.run(commands);
     RETURN_IF_ERROR(replies);
-    for (size_t at = 0; at < owners.size(); ++at) {
-      const bool is_gone = commands[at].front().starts_with("RENAME") && owners[at]->has_expired();
+    for (size_t at = 0; at < command_keys.size(); ++at) {
+      const bool is_gone =
+          commands[at].front().starts_with("RENAME") && command_keys[at]->has_expired();
       if ((*replies)[at].is_error() && !is_gone) {
-        failures.emplace(owners[at]->key, (*replies)[at].text);
+        failures.emplace(command_keys[at]->key, (*replies)[at].text);
       }
     }
     return Status::success();
@@ -352,16 +354,16 @@ class AtomicKeyWriter final : public KeySink {
 
 class LogicalRestorer {
  public:
-  LogicalRestorer(CommandContext& session, const RestorePlan& plan,
+  LogicalRestorer(CommandContext& context, const RestorePlan& plan,
                   const LogicalRestoreOptions& options, ProgressReporter& progress,
                   RestoreCounts& restored)
-      : session_(session),
+      : context_(context),
         plan_(plan),
         options_(options),
         progress_(progress),
         restored_(restored),
-        then_(Stamp::from_millis(static_cast<int64_t>(plan.as_of_ms()))),
-        now_(options.shifts_ttls ? then_ : wall_time()) {}
+        backup_time_(Stamp::from_millis(static_cast<int64_t>(plan.as_of_ms()))),
+        now_(options.shifts_ttls ? backup_time_ : wall_time()) {}
 
   Status run();
 
@@ -370,24 +372,25 @@ class LogicalRestorer {
 
   Status select_keyspaces(const meta::State& catalogue);
   Status create_keyspace(kv::Keyspace& keyspace);
-  Status change_keyspace(const std::string& name, const boost::json::object& settings);
+  Status update_keyspace(const std::string& name, const boost::json::object& settings);
   Status copy_group(uint32_t number);
   Status copy_keys(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_page(RedisEndpoint& source, const std::string& keyspace, Strings keys);
   Status copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_queue(const queue::State& queues, const std::string& name);
-  [[nodiscard]] queue::Restore restore_of(const queue::ExportPage& page, uint64_t partitions) const;
+  [[nodiscard]] queue::Restore make_restore_command(const queue::ExportPage& page,
+                                                    uint64_t partitions) const;
   Status copy_jobs(const stream::State& jobs);
   Status copy_caches(const meta::State& catalogue);
   Status finish();
 
-  CommandContext& session_;
+  CommandContext& context_;
   const RestorePlan& plan_;
   const LogicalRestoreOptions& options_;
   ProgressReporter& progress_;
   RestoreCounts& restored_;
-  const Stamp then_;  // the moment of the backup
-  const Stamp now_;   // the time against which TTLs are judged
+  const Stamp backup_time_;  // the moment of the backup
+  const Stamp now_;          // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
   // The original settings of the queues, which are applied only after all messages are copied.
   // Until then, each queue is paused and has no size limits, so that all messages fit and none is
@@ -455,11 +458,12 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
   std::erase_if(keyspaces_,
                 [&](const auto& each) { return std::ranges::count(selected, each.name) == 0; });
   if (keyspaces_.empty()) {
-    return Status(Code::kNotFound,
-                  "there was no keyspace " + shown(*options_.keyspace) + " at the restore point");
+    return Status(Code::kNotFound, "there was no keyspace " +
+                                       escape_for_terminal(*options_.keyspace) +
+                                       " at the restore point");
   }
   for (const GroupId group : keyspaces_.front().partitions) {
-    if (!plan_.is_exact(group.value())) {
+    if (!plan_.has_restore_point(group.value())) {
       return Status(Code::kPreconditionFailed, "--at must give a revision for group " +
                                                    std::to_string(group.value()) +
                                                    ", which holds keys of that keyspace");
@@ -475,29 +479,32 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
 Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.object == 0) {
-    const bool is_usual = keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
-    if (is_usual) {
+    const bool has_default_compression =
+        keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
+    if (has_default_compression) {
       return Status::success();
     }
-    return change_keyspace(keyspace.name, settings);
+    return update_keyspace(keyspace.name, settings);
   }
   settings["name"] = keyspace.name;
   settings["partitions"] = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
-  const Status status = post(session_, "/v1/keyspaces", settings).status();
+  const Status status = post(context_, "/v1/keyspaces", settings).status();
   if (status.code() != Code::kAlreadyExists) {
     return status;
   }
-  const Result<client::HttpResponse> there =
-      session_.call({.target = "/v1/keyspaces/" + percent_encode(keyspace.name)});
-  if (get_number(object_of(there), "keys_max") + get_number(object_of(there), "bytes_max") != 0) {
+  const Result<client::HttpResponse> existing =
+      context_.call({.target = "/v1/keyspaces/" + percent_encode(keyspace.name)});
+  if (get_number(response_object(existing), "keys_max") +
+          get_number(response_object(existing), "bytes_max") !=
+      0) {
     keyspace.settings.keys_max = keyspace.settings.bytes_max = 0;
   }
-  return there.status();
+  return existing.status();
 }
 
-Status LogicalRestorer::change_keyspace(const std::string& name,
+Status LogicalRestorer::update_keyspace(const std::string& name,
                                         const boost::json::object& settings) {
-  return session_
+  return context_
       .write({.method = "PUT",
               .target = "/v1/keyspaces/" + percent_encode(name),
               .body = boost::json::serialize(settings)})
@@ -508,16 +515,16 @@ Status LogicalRestorer::finish() {
   for (const kv::Keyspace& keyspace : keyspaces_) {
     const kv::KeyspaceSettings& settings = keyspace.settings;
     if (settings.keys_max != 0 || settings.bytes_max != 0) {
-      RETURN_IF_ERROR(change_keyspace(
+      RETURN_IF_ERROR(update_keyspace(
           keyspace.name, {{"keys_max", settings.keys_max}, {"bytes_max", settings.bytes_max}}));
     }
   }
   for (const auto& [keyspace, body] : indexes_) {
-    const UrlBuilder target = UrlBuilder("/v1/kv:create_index").add("keyspace", keyspace);
-    RETURN_IF_ERROR(post(session_, target.text(), parse_object(body)));
+    const UrlBuilder url = UrlBuilder("/v1/kv:create_index").add("keyspace", keyspace);
+    RETURN_IF_ERROR(post(context_, url.text(), parse_object(body)));
   }
   for (const auto& [name, settings] : queue_settings_) {
-    RETURN_IF_ERROR(ask(session_, queue::configure_as(name, settings)));
+    RETURN_IF_ERROR(call_verb(context_, queue::make_configure_command(name, settings)));
   }
   return Status::success();
 }
@@ -540,7 +547,7 @@ Status LogicalRestorer::copy_group(uint32_t number) {
     return Status::success();
   }
   std::set<std::string> queues;
-  if (options_.has_queues) {
+  if (options_.includes_queues) {
     list_queues(*group, queues);
   }
   for (const std::string& name : queues) {
@@ -555,7 +562,8 @@ Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keysp
   const std::string end = kv::prefix_end(begin);
   for (bool has_more = true; has_more;) {
     const kv::Scan scan{.keyspace = keyspace.id, .range = {begin, end}, .with_values = false};
-    const kv::ScanPage page = query_of(group.service<kv::State>(ServiceId::kKv), scan, then_);
+    const kv::ScanPage page =
+        run_query(group.service<kv::State>(ServiceId::kKv), scan, backup_time_);
     Strings keys;
     for (const kv::Item& item : page.items) {
       if (item.expires <= now_) {
@@ -568,7 +576,7 @@ Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keysp
     begin = std::string(page.resume) + '\0';
     const Status status = copy_page(source, keyspace.name, std::move(keys));
     if (status.code() == Code::kNotFound) {
-      return status.saying(status.message() + " in the cluster; create it first");
+      return status.with_message(status.message() + " in the cluster; create it first");
     }
     RETURN_IF_ERROR(status);
   }
@@ -577,30 +585,32 @@ Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keysp
 
 Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keyspace,
                                   Strings keys) {
-  KeyspaceEndpoint target(session_, keyspace);
+  KeyspaceEndpoint target(context_, keyspace);
   if (options_.keeps_existing) {
-    const Result<Strings> kept = existing_keys(target, keys);
-    RETURN_IF_ERROR(kept);
-    restored_.kept += std::erase_if(
-        keys, [&](const std::string& key) { return std::ranges::binary_search(*kept, key); });
+    const Result<Strings> existing = existing_keys(target, keys);
+    RETURN_IF_ERROR(existing);
+    restored_.skipped_existing += std::erase_if(
+        keys, [&](const std::string& key) { return std::ranges::binary_search(*existing, key); });
   }
   KeyCountingEndpoint counter(target);
   AtomicKeyWriter writer(counter, options_.keeps_existing,
-                         options_.shifts_ttls ? (wall_time() - then_).millis() : 0, progress_);
+                         options_.shifts_ttls ? (wall_time() - backup_time_).millis() : 0,
+                         progress_);
   Status status = read_keys(source, keys, writer);
   if (status.ok()) {
     status = writer.finish();
   }
-  restored_.kept += counter.kept();
+  restored_.skipped_existing += counter.skipped();
   restored_.keys += counter.stored();
   if (!status.ok()) {
     writer.discard();
     return status;
   }
-  restored_.expired += keys.size() - writer.failures.size() - counter.kept() - counter.stored();
+  restored_.expired += keys.size() - writer.failures.size() - counter.skipped() - counter.stored();
   if (const auto first = writer.failures.begin();
       restored_.failed == 0 && !writer.failures.empty()) {
-    restored_.first_failure = shown(first->first) + " in " + keyspace + ": " + first->second;
+    restored_.first_failure =
+        escape_for_terminal(first->first) + " in " + keyspace + ": " + first->second;
   }
   restored_.failed += writer.failures.size();
   return Status::success();
@@ -612,7 +622,7 @@ Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keys
 Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace) {
   const auto& keys = group.service<kv::State>(ServiceId::kKv);
   for (const kv::IndexList::Index& index :
-       query_of(keys, kv::Indexes{keyspace.id}, then_).indexes) {
+       run_query(keys, kv::Indexes{keyspace.id}, backup_time_).indexes) {
     boost::json::object body = {{"unique", index.unique}};
     put_bytes(body, "index", index.name);
     put_bytes(body, "field", index.path);
@@ -629,23 +639,23 @@ Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& ke
   const std::string scripts = prefix + static_cast<char>(redis::MetaRowKind::kScripts) + 's';
   // Only scripts from SCRIPT LOAD are copied. The first 8 bytes of a script's record give its
   // position in the eviction order, and are zero for such a script (redis/scripts.cc).
-  const std::string no_age(sizeof(uint64_t), '\0');
-  KeyspaceEndpoint target(session_, keyspace.name);
+  const std::string zero_timestamp(sizeof(uint64_t), '\0');
+  KeyspaceEndpoint target(context_, keyspace.name);
   for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
     const std::string value(at.record());
     if (at.key().starts_with(settings)) {
       RETURN_IF_ERROR(
-          target.ask({"CONFIG", "SET", std::string(at.key().substr(settings.size())), value}));
-    } else if (at.key().starts_with(scripts) && value.starts_with(no_age)) {
-      RETURN_IF_ERROR(target.ask({"SCRIPT", "LOAD", value.substr(no_age.size())}));
+          target.run_one({"CONFIG", "SET", std::string(at.key().substr(settings.size())), value}));
+    } else if (at.key().starts_with(scripts) && value.starts_with(zero_timestamp)) {
+      RETURN_IF_ERROR(target.run_one({"SCRIPT", "LOAD", value.substr(zero_timestamp.size())}));
     }
   }
   RebuiltGroupEndpoint source(group, keyspace.id, now_);
   const auto libraries = libraries_of(source);
   RETURN_IF_ERROR(libraries);
   for (const auto& [library, code] : *libraries) {
-    RETURN_IF_ERROR(target.ask({"FUNCTION", "LOAD", "REPLACE", code}));
+    RETURN_IF_ERROR(target.run_one({"FUNCTION", "LOAD", "REPLACE", code}));
   }
   return Status::success();
 }
@@ -655,43 +665,45 @@ Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& ke
 // Copies one group's partition of a queue. The target queue stays paused until all messages are
 // copied, so that consumers cannot receive messages with the same key out of order.
 Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string& name) {
-  const queue::Settings settings = query_of(queues, queue::Info{name}, then_).settings;
+  const queue::Settings settings = run_query(queues, queue::Info{name}, backup_time_).settings;
   // Each partition needs a group of its own, and this cluster may have fewer groups.
   const uint64_t partitions = std::min<uint64_t>(settings.partitions, options_.target_groups);
   if (queue_settings_.emplace(name, settings).second) {
-    queue::Configure first = queue::configure_as(name, settings);
+    queue::Configure first = queue::make_configure_command(name, settings);
     first.messages_max = first.bytes_max = 0;
     first.paused = true;
     first.partitions = partitions;
-    RETURN_IF_ERROR(ask(session_, first));
+    RETURN_IF_ERROR(call_verb(context_, first));
     restored_.queues.insert(name);
   }
-  queue::Export copy{.queue = name};
+  queue::Export export_query{.queue = name};
   std::string after_id;
   for (bool has_more = true; has_more;) {
-    const queue::ExportPage page = query_of(queues, copy, then_);
-    queue::Restore all = restore_of(page, partitions < settings.partitions ? partitions : 0);
-    all.queue = name;
-    // Send the messages first, and then the deduplication ids in batches. `all.through` raises the
-    // queue's id counter to the newest id in the backup. It must not arrive before the messages,
-    // because a message keeps its old id only if that is above the counter.
-    const std::vector<queue::Restore::DedupEntry> ids = std::exchange(all.ids, {});
-    Status status = ask(session_, all).status();
+    const queue::ExportPage page = run_query(queues, export_query, backup_time_);
+    queue::Restore restore =
+        make_restore_command(page, partitions < settings.partitions ? partitions : 0);
+    restore.queue = name;
+    // Send the messages first, and then the deduplication ids in batches. `restore.through` raises
+    // the queue's id counter to the newest id in the backup. It must not arrive before the
+    // messages, because a message keeps its old id only if that is above the counter.
+    const std::vector<queue::Restore::DedupEntry> ids = std::exchange(restore.ids, {});
+    Status status = call_verb(context_, restore).status();
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
       const auto part =
           std::span(ids).subspan(at, std::min(ids.size() - at, limits::kBatchItemsMax));
-      status =
-          ask(session_, queue::Restore{.queue = name, .ids = {part.begin(), part.end()}}).status();
+      status = call_verb(context_, queue::Restore{.queue = name, .ids = {part.begin(), part.end()}})
+                   .status();
     }
     if (!status.ok()) {
-      return status.saying(status.message() + "; the queue " + shown(name) +
-                           " is incomplete and paused. Repeat the restore into an empty cluster");
+      return status.with_message(
+          status.message() + "; the queue " + escape_for_terminal(name) +
+          " is incomplete and paused. Repeat the restore into an empty cluster");
     }
     if (!page.messages.empty()) {
-      copy.after = page.messages.back().message.id;
+      export_query.after = page.messages.back().message.id;
     }
-    copy.after_id = page.ids.empty() ? after_id : after_id.assign(page.ids.back().id);
-    copy.through = page.through;
+    export_query.after_id = page.ids.empty() ? after_id : after_id.assign(page.ids.back().id);
+    export_query.through = page.through;
     has_more = page.more;
   }
   return Status::success();
@@ -704,9 +716,9 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
 // number. A producer's retry is routed by its message key, which is not stored with the
 // deduplication id, so the id's new partition is unknown. Each id is therefore added once per
 // partition, with a message number that selects that partition.
-queue::Restore LogicalRestorer::restore_of(const queue::ExportPage& page,
-                                           uint64_t partitions) const {
-  const auto span = [](Stamp from, Stamp to) {
+queue::Restore LogicalRestorer::make_restore_command(const queue::ExportPage& page,
+                                                     uint64_t partitions) const {
+  const auto duration_between = [](Stamp from, Stamp to) {
     return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,
                                                 static_cast<int64_t>(limits::kTtlMillisMax)));
   };
@@ -718,25 +730,25 @@ queue::Restore LogicalRestorer::restore_of(const queue::ExportPage& page,
                                  .headers = message.headers,
                                  .priority = message.priority,
                                  .deliveries = message.deliveries,
-                                 .age = span(message.produced_at, now_)};
+                                 .age = duration_between(message.produced_at, now_)};
     if (message.state == queue::MessageState::kDead) {
-      item.dead_for = span(message.until, now_);
+      item.dead_for = duration_between(message.until, now_);
     } else if (expires_at != Stamp::never()) {
-      item.ttl = span(now_, expires_at);
+      item.ttl = duration_between(now_, expires_at);
     }
     if (message.state == queue::MessageState::kDelayed) {
-      item.delay = span(now_, message.until);
+      item.delay = duration_between(now_, message.until);
     }
     if (item.dead_for.has_value() || expires_at == Stamp::never() || item.ttl > Duration()) {
       restore.messages.push_back(std::move(item));
     }
   }
   for (const queue::ExportPage::DedupEntry& id : page.ids) {
-    const Duration left =
-        std::min(span(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
-    for (uint64_t at = 0; left > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
+    const Duration remaining =
+        std::min(duration_between(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
+    for (uint64_t at = 0; remaining > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
       restore.ids.push_back(
-          {id.id, partitions == 0 ? id.number : queue::MessageId(partitions + at), left});
+          {id.id, partitions == 0 ? id.number : queue::MessageId(partitions + at), remaining});
     }
   }
   return restore;
@@ -745,19 +757,20 @@ queue::Restore LogicalRestorer::restore_of(const queue::ExportPage& page,
 // Copies the stream jobs that the cluster does not have yet. A copied job has no checkpoint, and
 // does not run until the user resumes it.
 Status LogicalRestorer::copy_jobs(const stream::State& jobs) {
-  for (const stream::JobPage::Summary& each : query_of(jobs, stream::List(), then_).jobs) {
-    const stream::JobDetails job = query_of(jobs, stream::Info{each.name, each.pool}, then_);
-    const std::string held = "restored from a backup, where it was " +
-                             word_for(job.job_status.state) +
-                             "; 'quorate stream resume' runs the job from the beginning";
-    const auto submitted = ask(session_, stream::Submit{.job = job.name,
-                                                        .script = job.script,
-                                                        .pool = job.pool,
-                                                        .interval = job.interval,
-                                                        .failures_max = job.failures_max,
-                                                        .parallel = job.parallel,
-                                                        .runner = job.runner,
-                                                        .held = held});
+  for (const stream::JobPage::Summary& each : run_query(jobs, stream::List(), backup_time_).jobs) {
+    const stream::JobDetails job =
+        run_query(jobs, stream::Info{each.name, each.pool}, backup_time_);
+    const std::string hold_reason = "restored from a backup, where it was " +
+                                    enum_name(job.job_status.state) +
+                                    "; 'quorate stream resume' runs the job from the beginning";
+    const auto submitted = call_verb(context_, stream::Submit{.job = job.name,
+                                                              .script = job.script,
+                                                              .pool = job.pool,
+                                                              .interval = job.interval,
+                                                              .failures_max = job.failures_max,
+                                                              .parallel = job.parallel,
+                                                              .runner = job.runner,
+                                                              .held = hold_reason});
     if (submitted.status().code() != Code::kAlreadyExists) {
       RETURN_IF_ERROR(submitted);
       if (submitted->created) {
@@ -773,13 +786,13 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
   for (const meta::CatalogObject& object : catalogue.objects(ServiceId::kCache)) {
     const Result<cache::Settings> settings = cache::decode_settings(object.options);
     RETURN_IF_ERROR(settings);
-    if (settings->is_leaving ||
+    if (settings->is_dropping ||
         std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) == 0) {
       continue;
     }
-    const Result<client::HttpResponse> there =
-        session_.call({.target = "/v1/caches/" + percent_encode(object.name)});
-    RETURN_IF_ERROR(there);
+    const Result<client::HttpResponse> existing =
+        context_.call({.target = "/v1/caches/" + percent_encode(object.name)});
+    RETURN_IF_ERROR(existing);
     cache::Configure configure{.region = object.name,
                                .entries_max = settings->entries_max,
                                .bytes_max = settings->bytes_max,
@@ -790,8 +803,8 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
     if (!settings->redis.empty()) {
       configure.redis = settings->redis;
     }
-    if (!get_flag(object_of(there), "configured")) {
-      RETURN_IF_ERROR(ask(session_, configure).status());
+    if (!get_flag(response_object(existing), "configured")) {
+      RETURN_IF_ERROR(call_verb(context_, configure).status());
     }
   }
   return Status::success();
@@ -803,7 +816,7 @@ void list_queues(const RebuiltState& group, std::set<std::string>& names) {
   const auto& queues = group.service<queue::State>(ServiceId::kQueue);
   for (queue::QueuePage page{.more = true}; page.more;) {
     const std::string after(page.queues.empty() ? "" : page.queues.back().name);
-    page = query_of(queues, queue::List{.after = after}, group.stamp);
+    page = run_query(queues, queue::List{.after = after}, group.stamp);
     for (const queue::QueuePage::Summary& each : page.queues) {
       names.emplace(each.name);
     }
@@ -812,20 +825,20 @@ void list_queues(const RebuiltState& group, std::set<std::string>& names) {
 
 Strings selected_databases(const LogicalRestoreOptions& options) {
   const std::string& name = *options.keyspace;
-  const bool is_one =
-      options.prefix.has_value() || name == kv::kDefaultKeyspace || kv::database_named(name) != 0;
+  const bool is_single_database = options.prefix.has_value() || name == kv::kDefaultKeyspace ||
+                                  kv::parse_database_name(name) != 0;
   Strings names = {name};
-  for (redis::DbIndex db = 1; !is_one && db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 1; !is_single_database && db < redis::kDatabases; ++db) {
     names.push_back(kv::name_of_database(db, name));
   }
   return names;
 }
 
-Status copy_into_cluster(CommandContext& session, const RestorePlan& plan,
+Status copy_into_cluster(CommandContext& context, const RestorePlan& plan,
                          const LogicalRestoreOptions& options, ProgressReporter& progress,
                          RestoreCounts& restored) {
-  const Status status = LogicalRestorer(session, plan, options, progress, restored).run();
-  if (exit_of(status.code()) == ExitCode::kUnavailable) {
+  const Status status = LogicalRestorer(context, plan, options, progress, restored).run();
+  if (exit_code_of(status.code()) == ExitCode::kUnavailable) {
     // "Unavailable" would tell the user that nothing was done, but some keys may have been written.
     return Status(Code::kUnknownOutcome, "the restore is incomplete: " + status.message());
   }

@@ -21,7 +21,7 @@ struct LogicalRestoreOptions {
   std::optional<std::string> prefix = {};    // copy only the keys with this prefix, and no settings
   bool keeps_existing = false;
   bool shifts_ttls = false;  // give keys and messages the TTL that they had left in the backup
-  bool has_queues = true;
+  bool includes_queues = true;
   bool is_same_cluster = false;  // the backup is from the cluster that it is restored into
   uint32_t target_groups = 1;
   uint64_t target_partitions = 1;
@@ -29,7 +29,7 @@ struct LogicalRestoreOptions {
 
 struct RestoreCounts {
   uint64_t keys = 0;
-  uint64_t kept = 0;     // keys that were skipped because the cluster already has them
+  uint64_t skipped_existing = 0;  // keys that were skipped because the cluster already has them
   uint64_t expired = 0;  // keys that were skipped because they have expired since the backup
   std::set<std::string> queues = {};
   uint64_t jobs = 0;
@@ -46,7 +46,7 @@ struct RestoreCounts {
 // Adds the names of a group's queues to `names`.
 void list_queues(const RebuiltState& group, std::set<std::string>& names);
 
-[[nodiscard]] Status copy_into_cluster(CommandContext& session, const RestorePlan& plan,
+[[nodiscard]] Status copy_into_cluster(CommandContext& context, const RestorePlan& plan,
                                        const LogicalRestoreOptions& options,
                                        ProgressReporter& progress, RestoreCounts& restored);
 

@@ -15,10 +15,10 @@
 namespace quorate::cli {
 namespace {
 
-const state::Registry& all_machines() {
+const state::Registry& machine_registry() {
   static const state::Registry kRegistry = [] {
     state::Registry registry;
-    server::add_all(registry, nullptr);
+    server::register_all_machines(registry, nullptr);
     return registry;
   }();
   return kRegistry;
@@ -43,8 +43,8 @@ class RevisionApplyLimit final : public state::ApplyBudget {
 
 // Applies the next entry exactly as a replica does (node/storage/group_state.h).
 Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt,
-                   state::ApplyBudget* pace = nullptr) {
-  rebuilt.stamp = std::max(rebuilt.stamp, entry.at);
+                   state::ApplyBudget* budget = nullptr) {
+  rebuilt.stamp = std::max(rebuilt.stamp, entry.timestamp);
   const state::ApplyContext context{rebuilt.stamp, ++rebuilt.applied};
   const auto kind = static_cast<raft::EntryKind>(entry.kind);
   uint32_t done = 0;
@@ -54,17 +54,17 @@ Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt,
   if (kind != raft::EntryKind::kCommand) {
     return Status::success();
   }
-  return rebuilt.machine->apply_some(entry.payload, context, nullptr, pace, done);
+  return rebuilt.machine->apply_with_budget(entry.payload, context, nullptr, budget, done);
 }
 
-Status begins_later(uint64_t at_ms) {
-  return Status(Code::kPreconditionFailed, "the backup begins at " + time_text(at_ms));
+Status before_backup_error(uint64_t at_ms) {
+  return Status(Code::kPreconditionFailed, "the backup begins at " + format_time(at_ms));
 }
 
 }  // namespace
 
 RebuiltState::RebuiltState(uint32_t group)
-    : machine(std::make_unique<state::GroupMachine>(all_machines(), GroupId(group))) {}
+    : machine(std::make_unique<state::GroupMachine>(machine_registry(), GroupId(group))) {}
 
 std::string RebuiltState::apply(state::ServiceId service, std::string_view command, Stamp at) {
   state::BatchWriter batch;
@@ -98,7 +98,7 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
     return Status(Code::kNotFound, "no base backup found in " + path);
   }
   if (point.is_newest() && !is_archive) {
-    return of_base(path, BodyReadMode::kVerify, progress);
+    return from_base_backup(path, BodyReadMode::kVerify, progress);
   }
   if (point.revisions.empty()) {
     return make_for_time(*archive, point.at_ms, progress);
@@ -108,7 +108,7 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
   // past a wanted revision.
   Status status;
   for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
-    Result<RestorePlan> plan = of_base(base->second, BodyReadMode::kVerify, progress);
+    Result<RestorePlan> plan = from_base_backup(base->second, BodyReadMode::kVerify, progress);
     RETURN_IF_ERROR(plan);
     const Status extended =
         plan->extend(*archive, base->first, {}, BodyReadMode::kVerify, progress);
@@ -141,7 +141,7 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
     if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms) {
       continue;
     }
-    Result<RestorePlan> plan = of_base(base->second, BodyReadMode::kVerify, progress);
+    Result<RestorePlan> plan = from_base_backup(base->second, BodyReadMode::kVerify, progress);
     if (!plan.ok()) {
       if (failure.ok()) {
         failure = plan.status();
@@ -164,11 +164,11 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
   if (!failure.ok()) {
     return failure;
   }
-  return begins_later(begin_ms);
+  return before_backup_error(begin_ms);
 }
 
-Result<RestorePlan> RestorePlan::of_base(const std::string& path, BodyReadMode depth,
-                                         ProgressReporter& progress) {
+Result<RestorePlan> RestorePlan::from_base_backup(const std::string& path, BodyReadMode mode,
+                                                  ProgressReporter& progress) {
   Result<BlockReader> file = BlockReader::open(path);
   RETURN_IF_ERROR(file);
   RestorePlan plan;
@@ -181,27 +181,28 @@ Result<RestorePlan> RestorePlan::of_base(const std::string& path, BodyReadMode d
   for (const FileHeader::SnapshotExtent& snapshot : header.snapshots) {
     plan.groups_.emplace_back().last_index = snapshot.index;
   }
-  std::error_code unknown;
-  const uint64_t bytes = std::filesystem::file_size(path, unknown);
-  progress.begin("verifying the backup", unknown ? 0 : bytes);
+  std::error_code ignored;
+  const uint64_t bytes = std::filesystem::file_size(path, ignored);
+  progress.begin("verifying the backup", ignored ? 0 : bytes);
   for (bool has_ended = false; !has_ended;) {
     const uint64_t offset = file->offset();
-    const Result<std::optional<Block>> block = file->next(depth);
+    const Result<std::optional<Block>> block = file->next(mode);
     RETURN_IF_ERROR(block);
     has_ended = block->has_value() && (*block)->kind == BlockKind::kEnd;
     if (!block->has_value() || (!has_ended && !plan.add_block(**block, {0, offset}))) {
-      return file->damaged();
+      return file->corruption_error();
     }
     progress.add(file->offset() - offset);
   }
-  const Result<std::optional<Block>> beyond = file->next(depth);
-  bool is_whole = beyond.ok() && !beyond->has_value();
+  const Result<std::optional<Block>> trailing_block = file->next(mode);
+  bool is_complete = trailing_block.ok() && !trailing_block->has_value();
   for (uint32_t number = 0; number < plan.groups(); ++number) {
-    is_whole = is_whole && plan.groups_[number].snapshot_bytes == header.snapshots[number].bytes &&
-               plan.groups_[number].last_index == header.position.indexes[number];
+    is_complete = is_complete &&
+                  plan.groups_[number].snapshot_bytes == header.snapshots[number].bytes &&
+                  plan.groups_[number].last_index == header.position.indexes[number];
   }
-  if (!is_whole) {
-    return file->damaged();
+  if (!is_complete) {
+    return file->corruption_error();
   }
   return plan;
 }
@@ -233,16 +234,16 @@ bool RestorePlan::add_block(const Block& block, BlockLocation location) {
 // log file is an error only if entries are missing as a result. If the archiver was killed, its
 // last file may end in a torn write, but the next file repeats the lost entries.
 Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
-                           BodyReadMode depth, ProgressReporter& progress) {
+                           BodyReadMode mode, ProgressReporter& progress) {
   progress.begin("verifying the archive");
-  const uint64_t wanted_ms = until_ms.value_or(UINT64_MAX);
+  const uint64_t target_ms = until_ms.value_or(UINT64_MAX);
   Status cause;
   for (auto log = archive.logs.upper_bound(base); log != archive.logs.end(); ++log) {
-    if (end_.at_ms >= wanted_ms) {
+    if (end_.at_ms >= target_ms) {
       break;
     }
     const uint64_t before_ms = end_.at_ms;
-    const Status status = add_log_file(log->second, until_ms, depth, progress);
+    const Status status = add_log_file(log->second, until_ms, mode, progress);
     if (cause.ok() || end_.at_ms > before_ms) {
       cause = status;
     }
@@ -252,32 +253,32 @@ Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<
   }
   const std::optional<ArchiveStatus>& archived = archive.archived;
   bool has_end = archived.has_value() && archived->timeline == header_.timeline &&
-                 archived->reached.indexes.size() == groups() &&
-                 archived->reached.at_ms <= end_.at_ms;
+                 archived->position.indexes.size() == groups() &&
+                 archived->position.at_ms <= end_.at_ms;
   for (uint32_t number = 0; has_end && number < groups(); ++number) {
-    has_end = archived->reached.indexes[number] <= groups_[number].last_index;
+    has_end = archived->position.indexes[number] <= groups_[number].last_index;
   }
-  if (end_.at_ms >= wanted_ms || (has_end && !until_ms.has_value())) {
+  if (end_.at_ms >= target_ms || (has_end && !until_ms.has_value())) {
     return Status::success();
   }
-  const std::string limit = "--at can restore up to " + time_text(end_.at_ms);
+  const std::string limit = "--at can restore up to " + format_time(end_.at_ms);
   if (has_end || base == 0) {
     return Status(Code::kPreconditionFailed, "the backup ends before that time; " + limit);
   }
-  std::string why = "its file 'archived' is missing or damaged";
+  std::string reason = "its file 'archived' is missing or damaged";
   if (!cause.ok()) {
-    why = cause.message();
+    reason = cause.message();
   } else if (archived.has_value()) {
-    why = "its last log files are missing";
+    reason = "its last log files are missing";
   }
-  return Status(Code::kCorrupted,
-                "the archive has a gap: " + why + "; " + limit + ", or after a later base backup");
+  return Status(Code::kCorrupted, "the archive has a gap: " + reason + "; " + limit +
+                                      ", or after a later base backup");
 }
 
 // Adds the blocks of a log file to the plan, until the plan reaches the time `until_ms`. Returns
 // kNotFound if there is a gap in the log entries.
 Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
-                                 BodyReadMode depth, ProgressReporter& progress) {
+                                 BodyReadMode mode, ProgressReporter& progress) {
   Result<BlockReader> file = BlockReader::open(path);
   RETURN_IF_ERROR(file);
   const Status gap(Code::kNotFound, "log entries are missing before " + path);
@@ -287,7 +288,7 @@ Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t
   files_.push_back(path);
   while (end_.at_ms < until_ms.value_or(UINT64_MAX)) {
     const BlockLocation location{static_cast<uint32_t>(files_.size() - 1), file->offset()};
-    const Result<std::optional<Block>> block = file->next(depth);
+    const Result<std::optional<Block>> block = file->next(mode);
     if (!block.ok() || !block->has_value()) {
       return block.status();
     }
@@ -298,16 +299,16 @@ Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t
       }
       continue;
     }
-    ClusterLogPosition mark = ClusterLogPosition::from_json(parse_object((*block)->body));
-    mark.indexes.resize(groups(), UINT64_MAX);
+    ClusterLogPosition position = ClusterLogPosition::from_json(parse_object((*block)->body));
+    position.indexes.resize(groups(), UINT64_MAX);
     for (uint32_t number = 0; number < groups(); ++number) {
-      if (mark.indexes[number] > groups_[number].last_index) {
+      if (position.indexes[number] > groups_[number].last_index) {
         return gap;
       }
-      mark.indexes[number] = std::max(mark.indexes[number], end_.indexes[number]);
+      position.indexes[number] = std::max(position.indexes[number], end_.indexes[number]);
     }
-    if (mark.at_ms > end_.at_ms) {
-      end_ = mark;
+    if (position.at_ms > end_.at_ms) {
+      end_ = position;
     }
   }
   return Status::success();
@@ -319,8 +320,8 @@ Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t
 Status RestorePlan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
                                       ProgressReporter& progress) {
   uint64_t limit_ms = header_.position.at_ms;
-  for (const auto& [named, revision] : point.revisions) {
-    uint64_t group = named;
+  for (const auto& [group_number, revision] : point.revisions) {
+    uint64_t group = group_number;
     if (group == 0 && kv::parent_name(keyspace) == kv::kDefaultKeyspace) {
       group = 1;
     } else if (group == 0) {  // the keyspace's first group owns the hash slot of its name
@@ -340,26 +341,26 @@ Status RestorePlan::stop_at_revisions(const RestorePoint& point, const std::stri
   return Status::success();
 }
 
-// Returns the time of the log entry at which the group reaches the revision `wanted`, or zero if
-// the group's snapshot is already at that revision.
-Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t wanted,
+// Returns the time of the log entry at which the group reaches the revision `target_revision`, or
+// zero if the group's snapshot is already at that revision.
+Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t target_revision,
                                             ProgressReporter& progress) {
   const std::string name =
-      "revision " + std::to_string(wanted) + " of group " + std::to_string(group);
+      "revision " + std::to_string(target_revision) + " of group " + std::to_string(group);
   Result<RebuiltState> rebuilt = load_snapshot(group, progress);
   RETURN_IF_ERROR(rebuilt);
-  if (revision_of(*rebuilt) > wanted) {
+  if (revision_of(*rebuilt) > target_revision) {
     return Status(Code::kAlreadyExists, "the backup begins after " + name);
   }
-  TargetRevision found{wanted};
+  TargetRevision found{target_revision};
   uint64_t at_ms = 0;
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
-    const bool is_before = revision_of(*rebuilt) < wanted;
+    const bool is_before = revision_of(*rebuilt) < target_revision;
     RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
     if (is_before) {
       at_ms = static_cast<uint64_t>(rebuilt->stamp.millis());
     }
-    if (revision_of(*rebuilt) > wanted) {
+    if (revision_of(*rebuilt) > target_revision) {
       found.exceeded_at = rebuilt->applied.value();
     } else {
       found.exceeded_at = UINT64_MAX;
@@ -367,7 +368,7 @@ Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t wanted,
     return found.exceeded_at == UINT64_MAX;
   };
   RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
-  if (revision_of(*rebuilt) < wanted) {
+  if (revision_of(*rebuilt) < target_revision) {
     return Status(Code::kNotFound, "the backup ends before " + name);
   }
   revisions_[group] = found;
@@ -383,13 +384,13 @@ Result<RebuiltState> RestorePlan::rebuild(uint32_t group, ProgressReporter& prog
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     if (revision != revisions_.end() &&
         rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
-      RevisionApplyLimit pace(*rebuilt, revision->second.wanted);
-      if (pace.may_go_on()) {
-        RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &pace));
+      RevisionApplyLimit apply_limit(*rebuilt, revision->second.revision);
+      if (apply_limit.may_go_on()) {
+        RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &apply_limit));
       }
       return false;
     }
-    if (static_cast<uint64_t>(entry.at.millis()) > limit_ms_.value_or(UINT64_MAX)) {
+    if (static_cast<uint64_t>(entry.timestamp.millis()) > limit_ms_.value_or(UINT64_MAX)) {
       return false;
     }
     RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
@@ -399,23 +400,24 @@ Result<RebuiltState> RestorePlan::rebuild(uint32_t group, ProgressReporter& prog
   return rebuilt;
 }
 
-Status RestorePlan::read_blocks(const std::vector<BlockLocation>& places,
+Status RestorePlan::read_blocks(const std::vector<BlockLocation>& locations,
                                 ProgressReporter& progress, const OnBlock& on_block) const {
   std::optional<BlockReader> file;
-  for (size_t at = 0; at < places.size(); ++at) {
-    if (at == 0 || places[at].file != places[at - 1].file) {
-      Result<BlockReader> opened = BlockReader::open(files_[places[at].file]);
+  for (size_t at = 0; at < locations.size(); ++at) {
+    if (at == 0 || locations[at].file != locations[at - 1].file) {
+      Result<BlockReader> opened = BlockReader::open(files_[locations[at].file]);
       RETURN_IF_ERROR(opened);
       file.emplace(std::move(*opened));
     }
-    RETURN_IF_ERROR(file->seek(places[at].offset));
+    RETURN_IF_ERROR(file->seek(locations[at].offset));
     const Result<std::optional<Block>> block = file->next(BodyReadMode::kDecompress);
     if (!block.ok() || !block->has_value()) {
-      return file->damaged();
+      return file->corruption_error();
     }
     progress.add((*block)->body.size());
-    if (const Result<bool> goes_on = on_block(**block); !goes_on.ok() || !*goes_on) {
-      return goes_on.status();
+    if (const Result<bool> should_continue = on_block(**block);
+        !should_continue.ok() || !*should_continue) {
+      return should_continue.status();
     }
   }
   return Status::success();
@@ -456,8 +458,9 @@ Status RestorePlan::replay(uint32_t group, const RebuiltState& rebuilt, Progress
       if (rebuilt.applied.value() >= end_.indexes[group]) {
         return false;
       }
-      if (Result<bool> goes_on = on_entry((*entries)[at]); !goes_on.ok() || !*goes_on) {
-        return goes_on;
+      if (Result<bool> should_continue = on_entry((*entries)[at]);
+          !should_continue.ok() || !*should_continue) {
+        return should_continue;
       }
     }
     return true;

@@ -32,7 +32,7 @@ class RebuiltState final : private state::AnswerSink {
   // REQUIRES: the group has this service.
   template <class M>
   [[nodiscard]] const M& service(state::ServiceId id) const {
-    return *state::typed<M>(machine->service(id));
+    return *state::machine_cast<M>(machine->service(id));
   }
 
   std::unique_ptr<state::GroupMachine> machine;
@@ -55,14 +55,15 @@ class RestorePlan {
                                                 const std::string& keyspace,
                                                 ProgressReporter& progress);
   // Plans the restore of a single backup file, to the time when that backup was taken.
-  [[nodiscard]] static Result<RestorePlan> of_base(const std::string& path, BodyReadMode depth,
-                                                   ProgressReporter& progress);
+  [[nodiscard]] static Result<RestorePlan> from_base_backup(const std::string& path,
+                                                            BodyReadMode mode,
+                                                            ProgressReporter& progress);
   // An archive consists of base backups and the log files that follow them. Extends the plan with
   // the log files after base backup number `base`, up to the time `until_ms`, or by default to the
   // end of the archive. Returns an error if the logs end too early. The plan remains usable after
   // that error, and as_of_ms() gives the earlier time that it restores.
   [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
-                              std::optional<uint64_t> until_ms, BodyReadMode depth,
+                              std::optional<uint64_t> until_ms, BodyReadMode mode,
                               ProgressReporter& progress);
 
   [[nodiscard]] Result<RebuiltState> rebuild(uint32_t group, ProgressReporter& progress) const;
@@ -73,7 +74,7 @@ class RestorePlan {
   [[nodiscard]] uint64_t as_of_ms() const { return limit_ms_.value_or(end_.at_ms); }
   // Returns true if the restore point (--at) is defined for this group. A time applies to all
   // groups, but a list of revisions applies only to the groups that it names.
-  [[nodiscard]] bool is_exact(uint32_t group) const {
+  [[nodiscard]] bool has_restore_point(uint32_t group) const {
     return revisions_.empty() || revisions_.contains(group);
   }
 
@@ -89,8 +90,8 @@ class RestorePlan {
     uint64_t last_index = 0;  // the log has no gap up to here
   };
   struct TargetRevision {
-    uint64_t wanted = 0;
-    uint64_t exceeded_at = UINT64_MAX;  // index of the first entry that exceeds `wanted`
+    uint64_t revision = 0;
+    uint64_t exceeded_at = UINT64_MAX;  // index of the first entry that exceeds `revision`
   };
   using OnBlock = std::function<Result<bool>(const Block& block)>;
   // Returns false to end the replay.
@@ -101,12 +102,12 @@ class RestorePlan {
                                                          ProgressReporter& progress);
   [[nodiscard]] bool add_block(const Block& block, BlockLocation location);
   [[nodiscard]] Status add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
-                                    BodyReadMode depth, ProgressReporter& progress);
+                                    BodyReadMode mode, ProgressReporter& progress);
   [[nodiscard]] Status stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
                                          ProgressReporter& progress);
-  [[nodiscard]] Result<uint64_t> find_revision(uint32_t group, uint64_t wanted,
+  [[nodiscard]] Result<uint64_t> find_revision(uint32_t group, uint64_t target_revision,
                                                ProgressReporter& progress);
-  [[nodiscard]] Status read_blocks(const std::vector<BlockLocation>& places,
+  [[nodiscard]] Status read_blocks(const std::vector<BlockLocation>& locations,
                                    ProgressReporter& progress, const OnBlock& on_block) const;
   [[nodiscard]] Result<RebuiltState> load_snapshot(uint32_t group,
                                                    ProgressReporter& progress) const;

@@ -40,9 +40,9 @@ void ProgressReporter::add(uint64_t bytes) {
   std::string line = step_;
   if (total_ > 0) {
     line += ": " + std::to_string(std::min(done_, total_) * 100 / total_) + " % of " +
-            size_text(total_);
+            format_size(total_);
   } else if (done_ > 0) {
-    line += ": " + size_text(done_);
+    line += ": " + format_size(done_);
   }
   io_->error(is_terminal_ ? std::string(kEraseLine) + line : line + "\n");
   is_shown_ = is_terminal_;
@@ -54,17 +54,17 @@ void ProgressReporter::clear() {
   }
 }
 
-std::string size_text(uint64_t bytes) {
-  const auto in_units = [bytes](uint64_t unit) {
+std::string format_size(uint64_t bytes) {
+  const auto format_in_unit = [bytes](uint64_t unit) {
     return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit);
   };
   if (bytes < 1'000'000) {
-    return in_units(1'000) + " kB";
+    return format_in_unit(1'000) + " kB";
   }
   if (bytes < 1'000'000'000) {
-    return in_units(1'000'000) + " MB";
+    return format_in_unit(1'000'000) + " MB";
   }
-  return in_units(1'000'000'000) + " GB";
+  return format_in_unit(1'000'000'000) + " GB";
 }
 
 }  // namespace quorate::cli

@@ -40,6 +40,6 @@ class ProgressReporter {
 };
 
 // Formats a size, such as "12.5 MB".
-[[nodiscard]] std::string size_text(uint64_t bytes);
+[[nodiscard]] std::string format_size(uint64_t bytes);
 
 }  // namespace quorate::cli

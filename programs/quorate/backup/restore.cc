@@ -25,8 +25,8 @@ namespace {
 // stages the images, and activates them only in commit().
 class SnapshotUploader {
  public:
-  SnapshotUploader(CommandContext& session, ProgressReporter& progress)
-      : session_(session), progress_(progress) {
+  SnapshotUploader(CommandContext& context, ProgressReporter& progress)
+      : context_(context), progress_(progress) {
     progress_.on_progress = [this] { keep_alive(); };
   }
   // Tells the groups to discard any state that was uploaded but not committed. If that request
@@ -34,7 +34,7 @@ class SnapshotUploader {
   ~SnapshotUploader() {
     progress_.on_progress = nullptr;
     for (const auto& [group, sent] : groups_) {
-      if (!send(target_of_step("cancel", group)).ok() && !is_reachable_) {
+      if (!send(step_url("cancel", group)).ok() && !is_reachable_) {
         break;
       }
     }
@@ -44,8 +44,8 @@ class SnapshotUploader {
 
   // Fails with kAlreadyExists if the group is not empty.
   Status begin(uint32_t group, bool only_users) {
-    UrlBuilder target = target_of_step("begin", group);
-    RETURN_IF_ERROR(send(only_users ? target.add("only_users", "true") : target));
+    UrlBuilder url = step_url("begin", group);
+    RETURN_IF_ERROR(send(only_users ? url.add("only_users", "true") : url));
     groups_[group] = {};
     return Status::success();
   }
@@ -60,10 +60,10 @@ class SnapshotUploader {
       while (has_more && bytes.size() < kPieceBytes) {
         has_more = image->next(kPieceBytes - bytes.size(), bytes);
       }
-      std::string piece = bytes.substr(0, kPieceBytes);
-      bytes.erase(0, piece.size());
-      progress_.add(piece.size());
-      RETURN_IF_ERROR(load_piece(group, std::move(piece), !has_more && bytes.empty()));
+      std::string chunk = bytes.substr(0, kPieceBytes);
+      bytes.erase(0, chunk.size());
+      progress_.add(chunk.size());
+      RETURN_IF_ERROR(upload_chunk(group, std::move(chunk), !has_more && bytes.empty()));
     }
     return Status::success();
   }
@@ -74,11 +74,11 @@ class SnapshotUploader {
   // makes the keyspaces visible.
   Status commit() {
     for (const auto& [group, sent] : groups_) {
-      RETURN_IF_ERROR(load_piece(group, {}, false));
+      RETURN_IF_ERROR(upload_chunk(group, {}, false));
     }
     while (!groups_.empty()) {
       const uint32_t group = groups_.rbegin()->first;
-      if (const Status status = send(target_of_step("commit", group)); !status.ok()) {
+      if (const Status status = send(step_url("commit", group)); !status.ok()) {
         // Report an unknown outcome, because some groups may already have committed their images.
         return Status(Code::kUnknownOutcome, status.message() +
                                                  "; the cluster may have a part of the backup. " +
@@ -95,30 +95,30 @@ class SnapshotUploader {
     uint8_t level = 0;
   };
 
-  [[nodiscard]] UrlBuilder target_of_step(const std::string& step, uint32_t group) const {
-    UrlBuilder target("/cluster/restore/" + step);
-    return target.add("restore", std::to_string(id_)).add("group", std::to_string(group));
+  [[nodiscard]] UrlBuilder step_url(const std::string& step, uint32_t group) const {
+    UrlBuilder url("/cluster/restore/" + step);
+    return url.add("restore", std::to_string(id_)).add("group", std::to_string(group));
   }
-  Status send(const UrlBuilder& target, std::string body = {}) {
-    const Status status = session_
+  Status send(const UrlBuilder& url, std::string body = {}) {
+    const Status status = context_
                               .call({.method = "POST",
-                                     .target = target.text(),
+                                     .target = url.text(),
                                      .body = std::move(body),
                                      .headers = {{"Content-Type", "application/octet-stream"}}})
                               .status();
-    is_reachable_ = row_of(status.code()).retry == RetrySafety::kNo;
+    is_reachable_ = info_of(status.code()).retry == RetrySafety::kNo;
     return status;
   }
-  Status load_piece(uint32_t group, std::string piece, bool is_last) {
+  Status upload_chunk(uint32_t group, std::string chunk, bool is_last) {
     UploadedImage& sent = groups_.at(group);
-    UrlBuilder target = target_of_step("load", group);
-    target.add("offset", std::to_string(sent.bytes)).add("level", std::to_string(sent.level));
+    UrlBuilder url = step_url("load", group);
+    url.add("offset", std::to_string(sent.bytes)).add("level", std::to_string(sent.level));
     const bool is_first = sent.bytes == 0;
-    sent.bytes += piece.size();
-    const Status status = send(is_last ? target.add("last", "true") : target, std::move(piece));
+    sent.bytes += chunk.size();
+    const Status status = send(is_last ? url.add("last", "true") : url, std::move(chunk));
     if (status.code() == Code::kInvalidArgument && sent.level > state::kFirstLevel && is_first) {
-      return status.saying("the backup has format level " + std::to_string(sent.level) +
-                           ", which the cluster does not support; upgrade the cluster first");
+      return status.with_message("the backup has format level " + std::to_string(sent.level) +
+                                 ", which the cluster does not support; upgrade the cluster first");
     }
     return status;
   }
@@ -126,20 +126,20 @@ class SnapshotUploader {
   // out. Errors are ignored, because the group's next real request reports them.
   void keep_alive() {
     const auto now = std::chrono::steady_clock::now();
-    if (now - kept_alive_at_ >= std::chrono::nanoseconds(state::kRestoreTimeout.nanos() / 10)) {
-      kept_alive_at_ = now;
+    if (now - last_keep_alive_ >= std::chrono::nanoseconds(state::kRestoreTimeout.nanos() / 10)) {
+      last_keep_alive_ = now;
       for (const auto& [group, sent] : groups_) {
-        (void)load_piece(group, {}, false);
+        (void)upload_chunk(group, {}, false);
       }
     }
   }
 
-  CommandContext& session_;
+  CommandContext& context_;
   ProgressReporter& progress_;
   const uint64_t id_ = random_id();
   std::map<uint32_t, UploadedImage>
       groups_;  // the groups whose restore has begun but is not committed
-  std::chrono::steady_clock::time_point kept_alive_at_ = std::chrono::steady_clock::now();
+  std::chrono::steady_clock::time_point last_keep_alive_ = std::chrono::steady_clock::now();
   bool is_reachable_ = true;
 };
 
@@ -164,20 +164,21 @@ uint64_t cancel_jobs(RebuiltState& group) {
 // group that it will replace. Even an empty cluster may have had writes, and may have watchers,
 // subscribers and blocked clients. These clients must never see the revision decrease. The jump
 // also tells them that they have missed changes.
-Status raise_revision(CommandContext& session, uint32_t number, RebuiltState& group) {
+Status raise_revision(CommandContext& context, uint32_t number, RebuiltState& group) {
   // Skip many revisions, so that the live group cannot catch up during the restore. Even while it
   // stays empty, every PUBLISH raises its revision.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
-  const Result<client::HttpResponse> answer =
-      session.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
-  RETURN_IF_ERROR(answer);
+  const Result<client::HttpResponse> response =
+      context.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
+  RETURN_IF_ERROR(response);
   // Until its first command, a group shares one empty state machine with all other groups. Apply a
   // no-op, so that the group has its own machine before it is modified.
-  std::string nothing;
-  kv::encode(kv::Command(kv::SweepDeleted{.limit = 0}), nothing);
-  (void)group.apply(state::ServiceId::kKv, nothing, group.stamp);
+  std::string noop_command;
+  kv::encode(kv::Command(kv::SweepDeleted{.limit = 0}), noop_command);
+  (void)group.apply(state::ServiceId::kKv, noop_command, group.stamp);
   const_cast<kv::State&>(group.service<kv::State>(state::ServiceId::kKv))
-      .raise_revision(Revision(get_number(object_of(answer), "revision") + kRevisionsSkipped));
+      .raise_revision(
+          Revision(get_number(response_object(response), "revision") + kRevisionsSkipped));
   return Status::success();
 }
 
@@ -230,12 +231,12 @@ void count_keys(RebuiltState& group, ProgressReporter& progress, RestoreCounts& 
 
 // Installs the complete state (image) of each group. Fails with kAlreadyExists if the cluster is
 // not empty.
-Status install_all(CommandContext& session, const RestorePlan& plan,
+Status install_all(CommandContext& context, const RestorePlan& plan,
                    const LogicalRestoreOptions& options, ProgressReporter& progress,
                    RestoreCounts& restored) {
-  SnapshotUploader installer(session, progress);
+  SnapshotUploader uploader(context, progress);
   for (uint32_t group = 0; group < plan.groups(); ++group) {
-    RETURN_IF_ERROR(installer.begin(group, false));
+    RETURN_IF_ERROR(uploader.begin(group, false));
   }
   for (uint32_t group = 0; group < plan.groups(); ++group) {
     Result<RebuiltState> rebuilt = plan.rebuild(group, progress);
@@ -243,23 +244,23 @@ Status install_all(CommandContext& session, const RestorePlan& plan,
     if (group != 0) {
       list_queues(*rebuilt, restored.queues);
       restored.jobs += cancel_jobs(*rebuilt);
-      RETURN_IF_ERROR(raise_revision(session, group, *rebuilt));
+      RETURN_IF_ERROR(raise_revision(context, group, *rebuilt));
     } else if (options.is_same_cluster) {
       remove_principals(*rebuilt);
     }
-    RETURN_IF_ERROR(installer.load(group, *rebuilt->machine));
+    RETURN_IF_ERROR(uploader.load(group, *rebuilt->machine));
     if (group != 0) {
       count_keys(*rebuilt, progress, restored);
     }
   }
-  return installer.commit();
+  return uploader.commit();
 }
 
 // Fails with kAlreadyExists if one of the data groups is not empty.
-Status check_groups_empty(CommandContext& session, uint32_t groups, ProgressReporter& progress) {
-  SnapshotUploader installer(session, progress);
+Status check_groups_empty(CommandContext& context, uint32_t groups, ProgressReporter& progress) {
+  SnapshotUploader uploader(context, progress);
   for (uint32_t group = 1; group < groups; ++group) {
-    RETURN_IF_ERROR(installer.begin(group, false));
+    RETURN_IF_ERROR(uploader.begin(group, false));
   }
   return Status::success();
 }
@@ -268,42 +269,42 @@ Status check_groups_empty(CommandContext& session, uint32_t groups, ProgressRepo
 // the target cluster issue larger fencing tokens than the original cluster did. Also restores the
 // user accounts, but only if the whole backup is restored and the target is not the original
 // cluster.
-Status prepare_copy(CommandContext& session, const RestorePlan& plan,
-                    const LogicalRestoreOptions& options, ProgressReporter& progress) {
-  SnapshotUploader installer(session, progress);
+Status prepare_logical_restore(CommandContext& context, const RestorePlan& plan,
+                               const LogicalRestoreOptions& options, ProgressReporter& progress) {
+  SnapshotUploader uploader(context, progress);
   const bool has_users = !options.is_same_cluster && !options.keyspace.has_value();
   for (uint32_t group = has_users ? 0 : 1; group <= options.target_groups; ++group) {
     Result<RebuiltState> rebuilt = group == 0 ? plan.rebuild(group, progress) : RebuiltState(group);
     RETURN_IF_ERROR(rebuilt);
-    RETURN_IF_ERROR(installer.begin(group, true));
-    RETURN_IF_ERROR(installer.load(group, *rebuilt->machine));
+    RETURN_IF_ERROR(uploader.begin(group, true));
+    RETURN_IF_ERROR(uploader.load(group, *rebuilt->machine));
   }
-  return installer.commit();
+  return uploader.commit();
 }
 
-Status not_empty(const std::string& what) {
+Status not_empty_error(const std::string& what) {
   return Status(Code::kPreconditionFailed,
                 what +
                     " is not empty. To recover some keys, select them with --prefix. To restore "
                     "all keys and overwrite their current values, use --force");
 }
 
-Status check_empty(CommandContext& session, const std::string& keyspace) {
-  const Result<client::HttpResponse> there =
-      session.call({.target = "/v1/keyspaces/" + percent_encode(keyspace)});
-  if (there.status().code() == Code::kNotFound) {
+Status check_empty(CommandContext& context, const std::string& keyspace) {
+  const Result<client::HttpResponse> existing =
+      context.call({.target = "/v1/keyspaces/" + percent_encode(keyspace)});
+  if (existing.status().code() == Code::kNotFound) {
     return Status::success();
   }
-  RETURN_IF_ERROR(there);
-  if (get_number(object_of(there), "keys") != 0) {
-    return not_empty("the keyspace");
+  RETURN_IF_ERROR(existing);
+  if (get_number(response_object(existing), "keys") != 0) {
+    return not_empty_error("the keyspace");
   }
   return Status::success();
 }
 
 // Returns why the backup must be restored key by key, or an empty string if the state of each group
 // can be installed as a whole.
-std::string why_copied(const FileHeader& backup, const LogicalRestoreOptions& options) {
+std::string logical_restore_reason(const FileHeader& backup, const LogicalRestoreOptions& options) {
   if (backup.position.indexes.size() != options.target_groups + 1 ||
       backup.partitions != options.target_partitions) {
     return "the backup has cluster.groups = " + std::to_string(backup.position.indexes.size() - 1) +
@@ -313,70 +314,70 @@ std::string why_copied(const FileHeader& backup, const LogicalRestoreOptions& op
   if (options.shifts_ttls) {
     return "--shift-ttls was given";
   }
-  if (options.has_queues) {
+  if (options.includes_queues) {
     return "";
   }
   return "--no-queues was given";
 }
 
-Status restore_all(CommandContext& session, const RestorePlan& plan,
+Status restore_all(CommandContext& context, const RestorePlan& plan,
                    const LogicalRestoreOptions& options, ProgressReporter& progress,
                    RestoreCounts& restored) {
   const uint32_t groups = options.target_groups + 1;
-  std::string why = why_copied(plan.header(), options);
+  std::string reason = logical_restore_reason(plan.header(), options);
   Status status;
-  if (why.empty()) {
-    status = install_all(session, plan, options, progress, restored);
+  if (reason.empty()) {
+    status = install_all(context, plan, options, progress, restored);
   } else {
-    status = check_groups_empty(session, groups, progress);
+    status = check_groups_empty(context, groups, progress);
   }
   if (!status.ok()) {
     restored = {};
   }
   if (status.code() == Code::kAlreadyExists) {
-    if (!session.arguments().has("--force")) {
-      return not_empty("the cluster");
+    if (!context.arguments().has("--force")) {
+      return not_empty_error("the cluster");
     }
-    why = "the cluster is not empty";
-  } else if (!status.ok() || why.empty()) {
+    reason = "the cluster is not empty";
+  } else if (!status.ok() || reason.empty()) {
     return status;
   }
-  RETURN_IF_ERROR(prepare_copy(session, plan, options, progress));
+  RETURN_IF_ERROR(prepare_logical_restore(context, plan, options, progress));
   progress.clear();
-  session.io().error("quorate: " + why +
+  context.io().error("quorate: " + reason +
                      ", so the data is copied key by key, without versions, locks, tasks and the "
                      "checkpoints of stream jobs\n");
-  return copy_into_cluster(session, plan, options, progress, restored);
+  return copy_into_cluster(context, plan, options, progress, restored);
 }
 
-Status restore_plan(CommandContext& session, const RestorePlan& plan, LogicalRestoreOptions options,
+Status restore_plan(CommandContext& context, const RestorePlan& plan, LogicalRestoreOptions options,
                     ProgressReporter& progress, RestoreCounts& restored) {
   constexpr uint64_t kClocksDifferMillis = 1'000;
-  const Result<FileHeader> cluster = ask_position(session);
+  const Result<FileHeader> cluster = fetch_position(context);
   RETURN_IF_ERROR(cluster);
   if (cluster->position.at_ms + kClocksDifferMillis < plan.as_of_ms()) {
     return Status(Code::kPreconditionFailed,
-                  "the clock of the cluster shows " + time_text(cluster->position.at_ms) +
-                      ", which is before the time of the backup, " + time_text(plan.as_of_ms()) +
+                  "the clock of the cluster shows " + format_time(cluster->position.at_ms) +
+                      ", which is before the time of the backup, " + format_time(plan.as_of_ms()) +
                       "; check the system clocks of the nodes");
   }
   options.target_groups = static_cast<uint32_t>(cluster->position.indexes.size() - 1);
   options.is_same_cluster = cluster->cluster == plan.header().cluster;
   options.target_partitions = cluster->partitions;
   if (!options.keyspace.has_value()) {
-    return restore_all(session, plan, options, progress, restored);
+    return restore_all(context, plan, options, progress, restored);
   }
-  if (!options.prefix.has_value() && !session.arguments().has("--force")) {
+  if (!options.prefix.has_value() && !context.arguments().has("--force")) {
     for (const std::string& database : selected_databases(options)) {
-      RETURN_IF_ERROR(check_empty(session, database));
+      RETURN_IF_ERROR(check_empty(context, database));
     }
   }
   if (!options.is_same_cluster) {
-    RETURN_IF_ERROR(prepare_copy(session, plan, options, progress));
+    RETURN_IF_ERROR(prepare_logical_restore(context, plan, options, progress));
   }
-  RETURN_IF_ERROR(copy_into_cluster(session, plan, options, progress, restored));
+  RETURN_IF_ERROR(copy_into_cluster(context, plan, options, progress, restored));
   if (options.prefix.has_value() &&
-      restored.keys + restored.kept + restored.expired + restored.failed == 0) {
+      restored.keys + restored.skipped_existing + restored.expired + restored.failed == 0) {
     return Status(Code::kNotFound, "no key began with '" + *options.prefix +
                                        "' at the restore point in keyspace " + *options.keyspace +
                                        "; use --keyspace to select another one, such as db1");
@@ -387,8 +388,8 @@ Status restore_plan(CommandContext& session, const RestorePlan& plan, LogicalRes
 // A restore reads its input twice, so a pipe is first copied into a temporary file. That file has
 // no name, and disappears with the process. Returns a path by which it can be opened.
 Result<std::string> spool(const std::string& path, File& copy, ProgressReporter& progress) {
-  struct stat about {};
-  if (path != "-" && (::stat(path.c_str(), &about) != 0 || !S_ISFIFO(about.st_mode))) {
+  struct stat file_stat {};
+  if (path != "-" && (::stat(path.c_str(), &file_stat) != 0 || !S_ISFIFO(file_stat.st_mode))) {
     return path;
   }
   const char* const directory = std::getenv("TMPDIR");
@@ -421,11 +422,11 @@ std::string summary_of(const RestorePlan& plan, const RestoreCounts& restored) {
       text += ", " + std::to_string(count) + what;
     }
   };
-  add(restored.kept, " kept with the current value");
+  add(restored.skipped_existing, " kept with the current value");
   add(restored.expired, " expired since the backup (see --shift-ttls)");
   add(restored.queues.size(), restored.queues.size() == 1 ? " queue" : " queues");
   add(restored.jobs, restored.jobs == 1 ? " stream job" : " stream jobs");
-  text += ", as of " + time_text(plan.as_of_ms()) + "\n";
+  text += ", as of " + format_time(plan.as_of_ms()) + "\n";
   if (restored.jobs == 0) {
     return text;
   }
@@ -434,14 +435,14 @@ std::string summary_of(const RestorePlan& plan, const RestoreCounts& restored) {
 
 }  // namespace
 
-ExitCode restore(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode restore(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   LogicalRestoreOptions options{
       .keyspace = arguments.value("--keyspace"),
       .prefix = arguments.value("--prefix"),
       .keeps_existing = arguments.has("--prefix") && !arguments.has("--force"),
       .shifts_ttls = arguments.has("--shift-ttls"),
-      .has_queues = !arguments.has("--no-queues")};
+      .includes_queues = !arguments.has("--no-queues")};
   const std::string keyspace = options.keyspace.value_or(std::string(kv::kDefaultKeyspace));
   if (options.prefix.has_value()) {
     options.keyspace = keyspace;
@@ -449,16 +450,16 @@ ExitCode restore(CommandContext& session) {
   const Result<RestorePoint> point =
       arguments.has("--at") ? parse_restore_point(*arguments.value("--at")) : RestorePoint();
   if (!point.ok()) {
-    return session.usage_error(point.status().message());
+    return context.usage_error(point.status().message());
   }
-  ProgressReporter progress(&session.io());
+  ProgressReporter progress(&context.io());
   File spooled;
   const Result<std::string> path = spool(arguments.words[0], spooled, progress);
   const Result<RestorePlan> plan = path.ok() ? RestorePlan::make(*path, *point, keyspace, progress)
                                              : Result<RestorePlan>(path.status());
   RestoreCounts restored;
   Status status =
-      plan.ok() ? restore_plan(session, *plan, options, progress, restored) : plan.status();
+      plan.ok() ? restore_plan(context, *plan, options, progress, restored) : plan.status();
   progress.clear();
   if (status.ok() && restored.failed != 0) {
     status = Status(Code::kPreconditionFailed,
@@ -467,13 +468,14 @@ ExitCode restore(CommandContext& session) {
                         restored.first_failure);
   }
   if (!status.ok()) {
-    session.tell_done("stored", restored.keys);
-    return session.fail(status);
+    context.report_partial_progress("stored", restored.keys);
+    return context.fail(status);
   }
   const boost::json::object summary_json = {
-      {"stored", restored.keys},          {"kept", restored.kept}, {"expired", restored.expired},
-      {"queues", restored.queues.size()}, {"jobs", restored.jobs}, {"as_of_ms", plan->as_of_ms()}};
-  session.print(session.json() ? boost::json::serialize(summary_json) + "\n"
+      {"stored", restored.keys},     {"kept", restored.skipped_existing},
+      {"expired", restored.expired}, {"queues", restored.queues.size()},
+      {"jobs", restored.jobs},       {"as_of_ms", plan->as_of_ms()}};
+  context.print(context.json() ? boost::json::serialize(summary_json) + "\n"
                                : summary_of(*plan, restored));
   return ExitCode::kDone;
 }

@@ -9,6 +9,6 @@
 
 namespace quorate::cli {
 
-[[nodiscard]] ExitCode restore(CommandContext& session);
+[[nodiscard]] ExitCode restore(CommandContext& context);
 
 }  // namespace quorate::cli

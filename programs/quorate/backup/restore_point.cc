@@ -19,7 +19,7 @@ Status invalid_restore_point() {
 
 // Parses a decimal number and removes it from the front of `text`. Returns false if there are no
 // digits, or if the number does not fit into 64 bits.
-bool take_number(std::string_view& text, uint64_t& number) {
+bool consume_number(std::string_view& text, uint64_t& number) {
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
   if (error != std::errc()) {
     return false;
@@ -28,18 +28,18 @@ bool take_number(std::string_view& text, uint64_t& number) {
   return true;
 }
 
-// Like take_number(), but reads exactly `digits` digits, and rejects a value above `max`.
-bool take_field(std::string_view& text, size_t digits, uint64_t max, uint64_t& number) {
+// Like consume_number(), but reads exactly `digits` digits, and rejects a value above `max`.
+bool consume_digits(std::string_view& text, size_t digits, uint64_t max, uint64_t& number) {
   std::string_view field = text.substr(0, digits);
-  if (field.size() < digits || !take_number(field, number) || !field.empty() || number > max) {
+  if (field.size() < digits || !consume_number(field, number) || !field.empty() || number > max) {
     return false;
   }
   text.remove_prefix(digits);
   return true;
 }
 
-bool take_one_of(std::string_view& text, std::string_view known) {
-  if (text.empty() || known.find(text.front()) == known.npos) {
+bool consume_one_of(std::string_view& text, std::string_view allowed) {
+  if (text.empty() || allowed.find(text.front()) == allowed.npos) {
     return false;
   }
   text.remove_prefix(1);
@@ -47,9 +47,9 @@ bool take_one_of(std::string_view& text, std::string_view known) {
 }
 
 // Parses an optional fraction of a second, such as ".250". Digits after the third are ignored.
-bool take_fraction(std::string_view& text, uint64_t& millis) {
+bool consume_fraction(std::string_view& text, uint64_t& millis) {
   millis = 0;
-  if (!take_one_of(text, ".")) {
+  if (!consume_one_of(text, ".")) {
     return true;
   }
   uint64_t unit = 100;
@@ -64,16 +64,16 @@ bool take_fraction(std::string_view& text, uint64_t& millis) {
 }
 
 // Parses a time zone, "Z" or an offset such as "+01:00", into minutes east of UTC.
-bool take_zone(std::string_view& text, int64_t& minutes) {
-  if (take_one_of(text, "Zz")) {
+bool consume_time_zone(std::string_view& text, int64_t& minutes) {
+  if (consume_one_of(text, "Zz")) {
     minutes = 0;
     return true;
   }
   const bool is_west = text.starts_with("-");
   uint64_t hours = 0;
   uint64_t rest = 0;
-  if (!take_one_of(text, "+-") || !take_field(text, 2, 23, hours) || !take_one_of(text, ":") ||
-      !take_field(text, 2, 59, rest)) {
+  if (!consume_one_of(text, "+-") || !consume_digits(text, 2, 23, hours) ||
+      !consume_one_of(text, ":") || !consume_digits(text, 2, 59, rest)) {
     return false;
   }
   minutes = static_cast<int64_t>(hours * 60 + rest) * (is_west ? -1 : 1);
@@ -83,13 +83,13 @@ bool take_zone(std::string_view& text, int64_t& minutes) {
 std::optional<uint64_t> parse_date(std::string_view text) {
   uint64_t year = 0, month = 0, day = 0, hour = 0, minute = 0, second = 0, millis = 0;
   int64_t zone = 0;
-  const bool is_time = take_field(text, 4, 9'999, year) && take_one_of(text, "-") &&
-                       take_field(text, 2, 12, month) && take_one_of(text, "-") &&
-                       take_field(text, 2, 31, day) && take_one_of(text, "Tt ") &&
-                       take_field(text, 2, 23, hour) && take_one_of(text, ":") &&
-                       take_field(text, 2, 59, minute) && take_one_of(text, ":") &&
-                       take_field(text, 2, 60, second) && take_fraction(text, millis) &&
-                       take_zone(text, zone) && text.empty();
+  const bool is_time = consume_digits(text, 4, 9'999, year) && consume_one_of(text, "-") &&
+                       consume_digits(text, 2, 12, month) && consume_one_of(text, "-") &&
+                       consume_digits(text, 2, 31, day) && consume_one_of(text, "Tt ") &&
+                       consume_digits(text, 2, 23, hour) && consume_one_of(text, ":") &&
+                       consume_digits(text, 2, 59, minute) && consume_one_of(text, ":") &&
+                       consume_digits(text, 2, 60, second) && consume_fraction(text, millis) &&
+                       consume_time_zone(text, zone) && text.empty();
   const std::chrono::year_month_day date{std::chrono::year(static_cast<int>(year)),
                                          std::chrono::month(static_cast<unsigned>(month)),
                                          std::chrono::day(static_cast<unsigned>(day))};
@@ -108,8 +108,8 @@ std::optional<uint64_t> parse_date(std::string_view text) {
 
 std::optional<uint64_t> parse_seconds(std::string_view text) {
   uint64_t seconds = 0, millis = 0;
-  const bool is_time = take_number(text, seconds) && take_fraction(text, millis) && text.empty() &&
-                       seconds < UINT64_MAX / 1'000 - 1;
+  const bool is_time = consume_number(text, seconds) && consume_fraction(text, millis) &&
+                       text.empty() && seconds < UINT64_MAX / 1'000 - 1;
   if (!is_time) {
     return std::nullopt;
   }
@@ -123,16 +123,17 @@ bool parse_cursor(std::string_view text, std::map<uint64_t, uint64_t>& revisions
   uint64_t group = 0;
   uint64_t revision = 0;
   if (text.find(':') == text.npos) {
-    const bool is_number = take_number(text, revision) && text.empty();
+    const bool is_number = consume_number(text, revision) && text.empty();
     revisions[0] = revision;
     return is_number;
   }
   do {
-    if (!take_number(text, group) || !take_one_of(text, ":") || !take_number(text, revision) ||
-        group == 0 || !revisions.emplace(group, revision).second) {
+    if (!consume_number(text, group) || !consume_one_of(text, ":") ||
+        !consume_number(text, revision) || group == 0 ||
+        !revisions.emplace(group, revision).second) {
       return false;
     }
-  } while (take_one_of(text, ","));
+  } while (consume_one_of(text, ","));
   return text.empty();
 }
 
@@ -153,7 +154,7 @@ Result<RestorePoint> parse_restore_point(std::string_view text) {
   return point;
 }
 
-std::string time_text(uint64_t at_ms) {
+std::string format_time(uint64_t at_ms) {
   const std::chrono::sys_time<milliseconds> at{milliseconds(at_ms)};
   const auto day = std::chrono::floor<std::chrono::days>(at);
   const std::chrono::year_month_day date(day);

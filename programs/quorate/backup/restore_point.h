@@ -26,6 +26,6 @@ struct RestorePoint {
 //   - GROUP:REVISION pairs, as in the cursor of a watch: "3:120,4:7";
 //   - a single revision: "120".
 [[nodiscard]] Result<RestorePoint> parse_restore_point(std::string_view text);
-[[nodiscard]] std::string time_text(uint64_t at_ms);
+[[nodiscard]] std::string format_time(uint64_t at_ms);
 
 }  // namespace quorate::cli

@@ -68,9 +68,9 @@ TEST(restore_point, invalid_text_is_refused) {
 TEST(restore_point, a_time_is_printed_in_the_format_that_is_parsed) {
   for (const uint64_t at_ms : {uint64_t{0}, uint64_t{1'769'853'600'250}, uint64_t{951'827'696'789},
                                uint64_t{4'102'444'799'999}}) {
-    EXPECT_EQ(parse_restore_point(time_text(at_ms))->at_ms, at_ms) << time_text(at_ms);
+    EXPECT_EQ(parse_restore_point(format_time(at_ms))->at_ms, at_ms) << format_time(at_ms);
   }
-  EXPECT_EQ(time_text(1'769'853'600'250), "2026-01-31T10:00:00.250Z");
+  EXPECT_EQ(format_time(1'769'853'600'250), "2026-01-31T10:00:00.250Z");
 }
 
 }  // namespace

@@ -33,30 +33,31 @@ TestSpec make_suite(const ToolAdapter& adapter, std::string name, const SuiteReq
   return suite;
 }
 
-DiscoveredTests undivided(TestSpec suite, const SuiteRequest& request, const std::string& why) {
+DiscoveredTests unsharded_plan(TestSpec suite, const SuiteRequest& request,
+                               const std::string& reason) {
   DiscoveredTests found;
-  if (request.parts > 1) {
-    found.warnings.push_back(suite.name + " runs as one command, because " + why);
+  if (request.shard_count > 1) {
+    found.warnings.push_back(suite.name + " runs as one command, because " + reason);
   }
   found.tests.push_back(std::move(suite));
   return found;
 }
 
-std::optional<std::string> output_of(const LaunchSpec& command) {
-  Result<CapturedOutput> captured = capture(command);
-  if (captured.ok() && code_of(captured->ending) == 0) {
+std::optional<std::string> capture_stdout(const LaunchSpec& command) {
+  Result<CapturedOutput> captured = run_and_capture(command);
+  if (captured.ok() && shell_exit_code(captured->process_exit) == 0) {
     return std::move(captured->output);
   }
   return std::nullopt;
 }
 
-std::vector<std::string> joined(std::vector<std::string> words,
-                                const std::vector<std::string>& more) {
-  words.insert(words.end(), more.begin(), more.end());
+std::vector<std::string> concat(std::vector<std::string> words,
+                                const std::vector<std::string>& extra_args) {
+  words.insert(words.end(), extra_args.begin(), extra_args.end());
   return words;
 }
 
-bool is_among(std::string_view word, std::span<const std::string_view> words) {
+bool is_one_of(std::string_view word, std::span<const std::string_view> words) {
   return std::find(words.begin(), words.end(), word) != words.end();
 }
 

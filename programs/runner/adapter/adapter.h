@@ -29,7 +29,7 @@ struct SuiteRequest {
   std::string folder;              // the current directory, as an absolute path
   uint32_t slots = 0;              // zero: the tool decides how many tests run at the same time
   size_t failures_max = 0;         // zero: run everything
-  uint32_t parts = 1;              // if above one, split the tests into about this many suites
+  uint32_t shard_count = 1;        // if above one, split the tests into about this many suites
   // If not empty, only these groups have to run. A group is the part of a test name before "::".
   std::vector<std::string> groups = {};
 };
@@ -50,9 +50,9 @@ class ReportReader {
   virtual ~ReportReader() = default;
 
   // Parses a line of output. Returns true if the line is machine-readable and should not be shown.
-  virtual bool take_line(std::string_view /*line*/, Instant /*now*/) { return false; }
+  virtual bool parse_line(std::string_view /*line*/, Instant /*now*/) { return false; }
   // Parses a file named by LaunchSpec::reports, after the process has exited.
-  [[nodiscard]] virtual Status take_report(const std::string& /*text*/) { return {}; }
+  [[nodiscard]] virtual Status parse_report(const std::string& /*text*/) { return {}; }
   // Called at the end of the input. Fails if results are missing.
   [[nodiscard]] virtual Status finish(Instant /*now*/) { return {}; }
 
@@ -67,13 +67,13 @@ struct ToolAdapter {
   // supplies their commands through `quorate test list`.
   Result<DiscoveredTests> (*plan)(const SuiteRequest& request) = nullptr;
   std::unique_ptr<ReportReader> (*make_reader)(ReportReader::Options options) = nullptr;
-  bool reads_errors = false;  // the reader also receives the lines of stderr
+  bool reads_stderr = false;  // the reader also receives the lines of stderr
   // File names that mark a project's root directory, such as "go.mod". If several parent
   // directories within the repository have one, the topmost is the root.
-  std::vector<std::string_view> roots = {};
+  std::vector<std::string_view> root_markers = {};
   // Path fragments that indicate test files, such as "/tests/". Matching files are sent to workers
   // even if git ignores them. Before matching, a path is given a leading and a trailing "/".
-  std::vector<std::string_view> test_paths = {};
+  std::vector<std::string_view> test_path_fragments = {};
   // True if failed tests can mask another failure of the tool, such as a missed coverage threshold.
   // Rerunning only the failed tests is then not enough: once they pass, all tests are run again.
   bool hides_failures = false;
@@ -95,7 +95,7 @@ extern const ToolAdapter kVitestAdapter;
 // ---- for adapters -------------------------------------------------------------------------------
 
 template <typename Derived>
-std::unique_ptr<ReportReader> reader_of(ReportReader::Options options) {
+std::unique_ptr<ReportReader> make_reader_for(ReportReader::Options options) {
   return std::make_unique<Derived>(std::move(options));
 }
 
@@ -104,16 +104,16 @@ std::unique_ptr<ReportReader> reader_of(ReportReader::Options options) {
 [[nodiscard]] TestSpec make_suite(const ToolAdapter& adapter, std::string name,
                                   const SuiteRequest& request, std::vector<std::string> words);
 // Returns a plan that runs all tests with the single command `suite`. If the request asked to split
-// the tests over several commands (`parts`), the plan has a warning that the tests were not split
-// because of `why`.
-[[nodiscard]] DiscoveredTests undivided(TestSpec suite, const SuiteRequest& request,
-                                        const std::string& why);
+// the tests over several commands (`shard_count`), the plan has a warning that the tests were not
+// split because of `reason`.
+[[nodiscard]] DiscoveredTests unsharded_plan(TestSpec suite, const SuiteRequest& request,
+                                             const std::string& reason);
 
 // Runs a command and returns its stdout, or nullopt if it fails.
-[[nodiscard]] std::optional<std::string> output_of(const LaunchSpec& command);
-[[nodiscard]] std::vector<std::string> joined(std::vector<std::string> words,
-                                              const std::vector<std::string>& more);
-[[nodiscard]] bool is_among(std::string_view word, std::span<const std::string_view> words);
+[[nodiscard]] std::optional<std::string> capture_stdout(const LaunchSpec& command);
+[[nodiscard]] std::vector<std::string> concat(std::vector<std::string> words,
+                                              const std::vector<std::string>& extra_args);
+[[nodiscard]] bool is_one_of(std::string_view word, std::span<const std::string_view> words);
 [[nodiscard]] std::string_view trimmed(std::string_view text);
 // Returns `path` relative to `folder`.
 [[nodiscard]] std::string relative_to(const std::string& folder, const std::string& path);

@@ -29,13 +29,13 @@ constexpr std::string_view kCargoSettings[] = {"-p",         "--package", "--exc
 constexpr std::string_view kDocTests = "Doc-tests ";
 
 // Returns the first argument that may select targets or tests, or "".
-std::string find_selection(const std::vector<std::string>& flags) {
+std::string find_selection_arg(const std::vector<std::string>& flags) {
   for (size_t at = 0; at < flags.size(); ++at) {
     const std::string name = flags[at].substr(0, flags[at].find('='));
-    if (!is_among(name, kCargoSwitches) && !is_among(name, kCargoSettings)) {
+    if (!is_one_of(name, kCargoSwitches) && !is_one_of(name, kCargoSettings)) {
       return flags[at];
     }
-    if (is_among(flags[at], kCargoSettings)) {
+    if (is_one_of(flags[at], kCargoSettings)) {
       ++at;
     }
   }
@@ -53,19 +53,19 @@ std::map<std::string, std::set<std::string>> find_targets(const std::string& mes
                                                           const std::string& folder) {
   std::map<std::string, std::set<std::string>> targets;
   std::set<std::pair<bool, bool>> libraries;
-  for (const std::string& line : lines_of(messages)) {
-    const boost::json::object message = object_from(line);
+  for (const std::string& line : split_lines(messages)) {
+    const boost::json::object message = parse_object_or_empty(line);
     const boost::json::object& target = object_of(message, "target");
-    const std::string kind = joined(texts_of(array_of(target, "kind")), {""}).front();
+    const std::string kind = concat(strings_of(array_of(target, "kind")), {""}).front();
     const std::string name = text_of(target, "name");
     const bool is_library = kind.ends_with("lib") || kind == "proc-macro";
     const std::string flag = is_library ? "--lib" : "--" + kind + "=" + name;
-    if (truth_of(object_of(message, "profile"), "test")) {
+    if (bool_of(object_of(message, "profile"), "test")) {
       targets[flag].insert(relative_to(folder, text_of(target, "src_path")));
     }
     if (is_library && text_of(message, "package_id").find("path+file:") != std::string::npos) {
-      libraries.emplace(truth_of(target, "test"), truth_of(target, "doctest"));
-      if (truth_of(target, "doctest")) {
+      libraries.emplace(bool_of(target, "test"), bool_of(target, "doctest"));
+      if (bool_of(target, "doctest")) {
         targets["--doc"].insert(std::string(kDocTests) + name);
       }
     }
@@ -79,39 +79,40 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
   std::erase_if(words, [](const auto& word) { return word == "-q" || word == "--quiet"; });
   const auto dashes = std::find(words.begin(), words.end(), "--");
   std::vector<std::string> flags(words.begin(), dashes);
-  const std::string selection = find_selection(flags);
+  const std::string selection = find_selection_arg(flags);
   std::erase(flags, "--no-fail-fast");
-  flags = joined({"cargo", "test", "--message-format=json-render-diagnostics"}, flags);
-  const auto suite_for = [&](const std::string& name, std::vector<std::string> more) {
+  flags = concat({"cargo", "test", "--message-format=json-render-diagnostics"}, flags);
+  const auto make_tool_suite = [&](const std::string& name, std::vector<std::string> extra_args) {
     if (request.failures_max != 1) {
-      more.emplace_back("--no-fail-fast");
+      extra_args.emplace_back("--no-fail-fast");
     }
-    more.insert(more.end(), dashes, words.end());
-    TestSpec suite = make_suite(kCargoAdapter, name, request, joined(flags, more));
+    extra_args.insert(extra_args.end(), dashes, words.end());
+    TestSpec suite = make_suite(kCargoAdapter, name, request, concat(flags, extra_args));
     suite.command.environment = {"CARGO_TERM_QUIET=false"};
     if (request.slots > 0) {
       suite.command.environment.push_back("RUST_TEST_THREADS=" + std::to_string(request.slots));
     }
     return suite;
   };
-  if ((request.parts <= 1 && request.groups.empty()) || !selection.empty()) {
-    return undivided(suite_for("cargo test", {}), request, "of " + selection);
+  if ((request.shard_count <= 1 && request.groups.empty()) || !selection.empty()) {
+    return unsharded_plan(make_tool_suite("cargo test", {}), request, "of " + selection);
   }
   // Build everything once, to learn the targets from cargo's messages. This also checks that the
   // examples compile, which the per-target commands below do not.
   LaunchSpec build;
-  build.words = joined(flags, {"--no-run", "--quiet"});
+  build.words = concat(flags, {"--no-run", "--quiet"});
   DiscoveredTests found;
-  for (const auto& [flag, groups] : find_targets(output_of(build).value_or(""), request.folder)) {
+  for (const auto& [flag, groups] :
+       find_targets(capture_stdout(build).value_or(""), request.folder)) {
     if (request.groups.empty() ||
         std::find_first_of(groups.begin(), groups.end(), request.groups.begin(),
                            request.groups.end()) != groups.end()) {
-      found.tests.push_back(suite_for("cargo test " + flag, {flag}));
+      found.tests.push_back(make_tool_suite("cargo test " + flag, {flag}));
     }
   }
   if (found.tests.empty()) {
-    return undivided(suite_for("cargo test", {}), request,
-                     "its targets cannot be selected one by one");
+    return unsharded_plan(make_tool_suite("cargo test", {}), request,
+                          "its targets cannot be selected one by one");
   }
   return found;
 }
@@ -120,12 +121,12 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
 // 'name' panicked at src/lib.rs:12:5:" and the line after it.
 void explain_panic(AttemptReport& report) {
   constexpr std::string_view kMark = " panicked at ";
-  const std::vector<std::string> lines = lines_of(report.output);
+  const std::vector<std::string> lines = split_lines(report.output);
   for (size_t at = 0; at + 1 < lines.size(); ++at) {
-    const size_t mark = lines[at].find(kMark);
-    if (mark != std::string::npos && lines[at].ends_with(":")) {
-      const std::string place = lines[at].substr(mark + kMark.size());
-      report.place = place.substr(0, place.rfind(':', place.size() - 2));
+    const size_t marker_pos = lines[at].find(kMark);
+    if (marker_pos != std::string::npos && lines[at].ends_with(":")) {
+      const std::string location = lines[at].substr(marker_pos + kMark.size());
+      report.location = location.substr(0, location.rfind(':', location.size() - 2));
       report.message = lines[at + 1];
       return;
     }
@@ -136,9 +137,9 @@ class CargoReader final : public ReportReader {
  public:
   using ReportReader::ReportReader;
 
-  bool take_line(std::string_view raw, Instant now) override {
+  bool parse_line(std::string_view raw, Instant now) override {
     if (raw.starts_with(R"({"reason":)")) {
-      const boost::json::object message = object_from(raw);
+      const boost::json::object message = parse_object_or_empty(raw);
       const std::string program = text_of(message, "executable");
       if (!program.empty()) {
         sources_[program.substr(program.rfind('/'))] =
@@ -146,15 +147,15 @@ class CargoReader final : public ReportReader {
       }
       return true;
     }
-    const std::string line = plain_text(raw);
-    if (std::string group = group_after(line); !group.empty()) {
+    const std::string line = strip_control_codes(raw);
+    if (std::string group = parse_group_header(line); !group.empty()) {
       end_program(now);
       program_ = {};
       program_.group = std::move(group);
-      program_.began = now;
+      program_.started_at = now;
     } else if (!program_.group.empty()) {
       program_.output.add(line + "\n");
-      take_line_of_program(line, now);
+      parse_binary_line(line, now);
     }
     return false;
   }
@@ -173,17 +174,17 @@ class CargoReader final : public ReportReader {
   };
   struct TestBinary {
     std::string group;
-    Instant began;
+    Instant started_at;
     std::map<std::string, Case> cases;
     // The name and end time of each test that has finished since the line "running N tests".
-    std::vector<std::pair<std::string, Instant>> ends;
+    std::vector<std::pair<std::string, Instant>> end_times;
     // The time at which the line "running N tests" was read. It is reset by the summary line
     // "test result:". If it is still set when the output ends, the program exited prematurely.
     std::optional<Instant> running_since;
-    std::string current;              // the case that the next lines belong to
-    std::vector<std::string> listed;  // the indented lines since "failures:"
-    size_t announced = 0;             // test count from "running 12 tests"
-    bool shows_output = false;        // in the section with the captured output of the cases
+    std::string current_case;                  // the case that the next lines belong to
+    std::vector<std::string> listed_failures;  // the indented lines since "failures:"
+    size_t announced_count = 0;                // test count from "running 12 tests"
+    bool in_output_section = false;  // in the section with the captured output of the cases
     bool has_harness = false;
     bool has_failed = false;  // cargo has reported that this program failed
     TruncatedOutput output;
@@ -191,7 +192,7 @@ class CargoReader final : public ReportReader {
 
   // If `line` announces the next test program, returns the prefix for the names of its tests: the
   // program's main source file, or "Doc-tests CRATE". Returns "" for any other line.
-  [[nodiscard]] std::string group_after(const std::string& line) const {
+  [[nodiscard]] std::string parse_group_header(const std::string& line) const {
     const std::string_view text = trimmed(line);
     if (line.starts_with("   " + std::string(kDocTests))) {
       return std::string(text);
@@ -205,53 +206,56 @@ class CargoReader final : public ReportReader {
     return "";
   }
 
-  void take_line_of_program(const std::string& line, Instant now) {
+  void parse_binary_line(const std::string& line, Instant now) {
     TestBinary& program = program_;
-    const size_t dots = line.find(" ... ");
+    const size_t dots_pos = line.find(" ... ");
     const size_t test = line.find("test ");
     if (line.starts_with("error: test failed") || line.starts_with("error: doctest failed")) {
       program.has_failed = true;
     } else if (line.starts_with("test result: ")) {
-      derive_times();
+      estimate_durations();
       if (line.starts_with("test result: FAILED")) {
-        take_failures();
+        apply_failure_list();
       }
-      program.shows_output = false;
+      program.in_output_section = false;
     } else if (line == "failures:" || line == "successes:") {
-      program.shows_output = true;
-      program.current.clear();
-      program.listed.clear();
+      program.in_output_section = true;
+      program.current_case.clear();
+      program.listed_failures.clear();
     } else if (line.starts_with("---- ") && line.ends_with(" stdout ----")) {
-      program.current = line.substr(5, line.size() - std::string_view("----  stdout ----").size());
-    } else if (program.shows_output) {
+      program.current_case =
+          line.substr(5, line.size() - std::string_view("----  stdout ----").size());
+    } else if (program.in_output_section) {
       if (line.starts_with("    ")) {
-        program.listed.emplace_back(trimmed(line));
+        program.listed_failures.emplace_back(trimmed(line));
       }
-      if (const auto found = program.cases.find(program.current); found != program.cases.end()) {
+      if (const auto found = program.cases.find(program.current_case);
+          found != program.cases.end()) {
         found->second.output.add(line + "\n");
       }
     } else if (line.starts_with("running ") &&
                (line.ends_with("test") || line.ends_with("tests"))) {
       program.has_harness = true;
-      program.announced += std::strtoull(line.c_str() + line.find(' '), nullptr, 10);
+      program.announced_count += std::strtoull(line.c_str() + line.find(' '), nullptr, 10);
       program.running_since = program.running_since.value_or(now);
-    } else if (program.has_harness && dots != std::string::npos && test + 5 <= dots &&
+    } else if (program.has_harness && dots_pos != std::string::npos && test + 5 <= dots_pos &&
                test != std::string::npos) {
-      std::string name = line.substr(test + 5, dots - test - 5);
+      std::string name = line.substr(test + 5, dots_pos - test - 5);
       for (const std::string_view mode : {" - should panic", " - compile fail", " - compile"}) {
         name.resize(name.size() - (name.ends_with(mode) ? mode.size() : 0));
       }
       program.cases[name] = {};
-      program.current = name;
-      take_verdict(std::string_view(line).substr(dots + 5), now);
-    } else if (!program.current.empty() && (line.ends_with("ok") || line.ends_with("FAILED"))) {
+      program.current_case = name;
+      record_verdict(std::string_view(line).substr(dots_pos + 5), now);
+    } else if (!program.current_case.empty() &&
+               (line.ends_with("ok") || line.ends_with("FAILED"))) {
       // The test's own output came between "test NAME ... " and the verdict, which ends this line.
-      take_verdict(line.ends_with("ok") ? "ok" : "FAILED", now);
+      record_verdict(line.ends_with("ok") ? "ok" : "FAILED", now);
     }
   }
 
-  void take_verdict(std::string_view word, Instant now) {
-    Case& each = program_.cases[program_.current];
+  void record_verdict(std::string_view word, Instant now) {
+    Case& each = program_.cases[program_.current_case];
     if (word == "ignored" || word.starts_with("ignored, ")) {
       each.outcome = Outcome::kSkipped;
       each.message = word.substr(std::min(word.size(), std::string_view("ignored, ").size()));
@@ -260,36 +264,38 @@ class CargoReader final : public ReportReader {
     } else {
       return;
     }
-    program_.ends.emplace_back(std::exchange(program_.current, {}), now);
+    program_.end_times.emplace_back(std::exchange(program_.current_case, {}), now);
   }
 
   // Marks the tests in the "failures:" list before the summary as failed. That list is more
   // reliable than the verdicts parsed earlier, because a test's own output may look like a verdict.
-  void take_failures() {
-    for (const std::string& name : std::exchange(program_.listed, {})) {
+  void apply_failure_list() {
+    for (const std::string& name : std::exchange(program_.listed_failures, {})) {
       if (const auto found = program_.cases.find(name); found != program_.cases.end()) {
         found->second.outcome = Outcome::kFailed;
       }
     }
   }
 
-  [[nodiscard]] std::string describe_cut() const {
-    const size_t missing = program_.announced - std::min(program_.announced, program_.cases.size());
+  [[nodiscard]] std::string describe_early_exit() const {
+    const size_t missing =
+        program_.announced_count - std::min(program_.announced_count, program_.cases.size());
     return "the program exited before all its tests had finished" +
-           (missing == 0 ? "" : "; no result for " + in_words(missing, "test"));
+           (missing == 0 ? "" : "; no result for " + humanize(missing, "test"));
   }
 
   // Estimates the duration of each test, because Rust's test harness prints none. The harness
   // starts tests in name order, each as soon as a thread is free. With T threads, the first T tests
   // start at once, and test number N starts when N - T tests have finished.
-  void derive_times() {
-    const auto ends = std::exchange(program_.ends, {});
-    const Instant began = std::exchange(program_.running_since, {}).value_or(program_.began);
-    auto by_name = ends;
+  void estimate_durations() {
+    const auto end_times = std::exchange(program_.end_times, {});
+    const Instant started_at =
+        std::exchange(program_.running_since, {}).value_or(program_.started_at);
+    auto by_name = end_times;
     std::sort(by_name.begin(), by_name.end());
     const size_t threads = count_threads();
     for (size_t at = 0; at < by_name.size(); ++at) {
-      const Instant start = at < threads ? began : ends[at - threads].second;
+      const Instant start = at < threads ? started_at : end_times[at - threads].second;
       program_.cases[by_name[at].first].duration = std::max(Duration(), by_name[at].second - start);
     }
   }
@@ -304,30 +310,31 @@ class CargoReader final : public ReportReader {
       }
     }
     size_t threads = 0;
-    if (read_whole(text, threads) && threads > 0) {
+    if (parse_whole_number(text, threads) && threads > 0) {
       return threads;
     }
-    return processors();
+    return usable_cpu_count();
   }
 
   void end_program(Instant now) {
-    const bool is_cut = program_.running_since.has_value();
+    const bool exited_early = program_.running_since.has_value();
     // With one thread, Rust prints "test NAME ... ", runs the test, and then prints "ok". If the
     // program crashed, the last "ok" may really be output of the crashing test, so do not count
     // that test as passed.
-    if (is_cut && program_.current.empty() && !program_.ends.empty() && count_threads() == 1) {
-      program_.cases[program_.ends.back().first].outcome.reset();
+    if (exited_early && program_.current_case.empty() && !program_.end_times.empty() &&
+        count_threads() == 1) {
+      program_.cases[program_.end_times.back().first].outcome.reset();
     }
-    derive_times();
+    estimate_durations();
     bool has_failure = false;
     for (auto& [name, each] : program_.cases) {
       AttemptReport report;
       // If the program finished and cargo reported no failure, trust cargo over our parser. The
       // parser can see false failures: a test's output may have obscured its "ok", or the test may
       // have run another test program that fails on purpose.
-      const bool is_good = !program_.has_failed && !is_cut;
-      report.outcome = each.outcome.value_or(is_cut ? Outcome::kCrashed : Outcome::kFailed);
-      if (is_good && is_failure(report.outcome)) {
+      const bool succeeded = !program_.has_failed && !exited_early;
+      report.outcome = each.outcome.value_or(exited_early ? Outcome::kCrashed : Outcome::kFailed);
+      if (succeeded && is_failure(report.outcome)) {
         report.outcome = Outcome::kPassed;
       }
       report.duration = each.duration;
@@ -341,17 +348,17 @@ class CargoReader final : public ReportReader {
     }
     // A target with `harness = false` prints no results per test, so it counts as one test.
     const bool is_test = !program_.group.empty() && !program_.has_harness;
-    if (is_cut || is_test || (program_.has_failed && !has_failure)) {
+    if (exited_early || is_test || (program_.has_failed && !has_failure)) {
       AttemptReport report;
-      if (is_cut) {
+      if (exited_early) {
         report.outcome = Outcome::kCrashed;
       } else if (program_.has_failed) {
         report.outcome = Outcome::kFailed;
       } else {
         report.outcome = Outcome::kPassed;
       }
-      report.message = is_cut ? describe_cut() : "";
-      report.duration = now - program_.began;
+      report.message = exited_early ? describe_early_exit() : "";
+      report.duration = now - program_.started_at;
       report.output = program_.output.text();
       options_.on_result(program_.group, std::move(report));
     }
@@ -364,7 +371,7 @@ class CargoReader final : public ReportReader {
 
 }  // namespace
 
-const ToolAdapter kCargoAdapter = {"cargo", plan_cargo,     reader_of<CargoReader>,
+const ToolAdapter kCargoAdapter = {"cargo", plan_cargo,     make_reader_for<CargoReader>,
                                    true,    {"Cargo.toml"}, {".rs/", "/Cargo.toml/", "/tests/"}};
 
 }  // namespace quorate::runner

@@ -28,19 +28,21 @@ constexpr std::string_view kGoOtherSwitches[] = {"a",          "c",          "n"
 
 // The arguments of `go test`, split into the flags before the packages, the packages, and the rest.
 struct GoTestArguments {
-  std::vector<std::string> before;
+  std::vector<std::string> leading_flags;
   std::vector<std::string> packages;
-  std::vector<std::string> after;
+  std::vector<std::string> trailing_flags;
   std::vector<std::string> build_flags;
   std::string other;  // an argument that prevents splitting by package
 };
 
-GoTestArguments read_go_line(const std::vector<std::string>& words) {
+GoTestArguments parse_go_arguments(const std::vector<std::string>& words) {
   GoTestArguments line;
   for (size_t at = 0; at < words.size(); ++at) {
     const std::string& word = words[at];
-    if (word == "-args" || word == "--args" || (!word.starts_with("-") && !line.after.empty())) {
-      line.after.insert(line.after.end(), words.begin() + static_cast<long>(at), words.end());
+    if (word == "-args" || word == "--args" ||
+        (!word.starts_with("-") && !line.trailing_flags.empty())) {
+      line.trailing_flags.insert(line.trailing_flags.end(), words.begin() + static_cast<long>(at),
+                                 words.end());
       line.other = word;
       break;
     }
@@ -54,19 +56,20 @@ GoTestArguments read_go_line(const std::vector<std::string>& words) {
     const size_t begin = word.starts_with("--") ? 2 : 1;
     const std::string name = word.substr(begin, word.find('=') - begin);
     std::vector<std::string> flag = {word};
-    const bool is_switch = is_among(name, kGoSwitches) || is_among(name, kGoOtherSwitches);
-    if (!is_switch && word.find('=') == std::string::npos && at + 1 < words.size() &&
-        (is_among(name, kGoSettings) || !words[at + 1].starts_with("-"))) {
+    const bool is_boolean_flag = is_one_of(name, kGoSwitches) || is_one_of(name, kGoOtherSwitches);
+    if (!is_boolean_flag && word.find('=') == std::string::npos && at + 1 < words.size() &&
+        (is_one_of(name, kGoSettings) || !words[at + 1].starts_with("-"))) {
       flag.push_back(words[++at]);
     }
-    if (!is_among(name, kGoSwitches) && !is_among(name, kGoSettings)) {
+    if (!is_one_of(name, kGoSwitches) && !is_one_of(name, kGoSettings)) {
       line.other = word;
     }
-    if (is_among(name, kGoBuildFlags)) {
-      line.build_flags = joined(line.build_flags, flag);
+    if (is_one_of(name, kGoBuildFlags)) {
+      line.build_flags = concat(line.build_flags, flag);
     }
-    std::vector<std::string>& side = line.packages.empty() ? line.before : line.after;
-    side = joined(side, flag);
+    std::vector<std::string>& flags =
+        line.packages.empty() ? line.leading_flags : line.trailing_flags;
+    flags = concat(flags, flag);
   }
   return line;
 }
@@ -78,57 +81,59 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
                     "quorate test go needs go's JSON output, so it does not take " + word);
     }
   }
-  GoTestArguments line = read_go_line(request.words);
+  GoTestArguments line = parse_go_arguments(request.words);
   if (!request.groups.empty() && !line.other.ends_with(".go")) {
     line.packages = request.groups;
   } else if (line.packages.empty()) {
     line.packages = {"./..."};
   }
-  std::vector<std::string> own = {"-json"};
+  std::vector<std::string> runner_flags = {"-json"};
   if (request.slots > 0) {
-    own.push_back("-p=" + std::to_string(request.slots));
+    runner_flags.push_back("-p=" + std::to_string(request.slots));
   }
   if (request.failures_max == 1) {
-    own.emplace_back("-failfast");
+    runner_flags.emplace_back("-failfast");
   }
   // Find where to insert our flags and the package names. `go test` requires packages to precede
   // any flag that it does not know, so insert them at the front. The exception is "-C DIR", which
   // must remain the first argument.
   long first = 1;
-  if (line.before.empty() || !line.before[0].starts_with("-C")) {
+  if (line.leading_flags.empty() || !line.leading_flags[0].starts_with("-C")) {
     first = 0;
-  } else if (line.before[0] == "-C" && line.before.size() > 1) {
+  } else if (line.leading_flags[0] == "-C" && line.leading_flags.size() > 1) {
     first = 2;
   }
-  const auto suite_for = [&](std::string name, const std::vector<std::string>& packages) {
-    std::vector<std::string> words = line.before;
-    const std::vector<std::string> ours = joined(own, packages);
-    words.insert(words.begin() + first, ours.begin(), ours.end());
+  const auto make_go_suite = [&](std::string name, const std::vector<std::string>& packages) {
+    std::vector<std::string> words = line.leading_flags;
+    const std::vector<std::string> runner_args = concat(runner_flags, packages);
+    words.insert(words.begin() + first, runner_args.begin(), runner_args.end());
     return make_suite(kGoAdapter, std::move(name), request,
-                      joined(joined({"go", "test"}, words), line.after));
+                      concat(concat({"go", "test"}, words), line.trailing_flags));
   };
   const char* const variable = std::getenv("GOFLAGS");
   const std::string flags = variable == nullptr ? "" : variable;
   if (flags.find("-p=") != std::string::npos || flags.find("profile") != std::string::npos) {
     line.other = "GOFLAGS";
   }
-  TestSpec whole = suite_for("go test", line.packages);
-  if (request.parts <= 1 || !line.other.empty()) {
-    return undivided(std::move(whole), request, "of " + line.other);
+  TestSpec unsharded_suite = make_go_suite("go test", line.packages);
+  if (request.shard_count <= 1 || !line.other.empty()) {
+    return unsharded_plan(std::move(unsharded_suite), request, "of " + line.other);
   }
-  LaunchSpec list;
-  list.words = {"go", "list", "-f", "{{if or .TestGoFiles .XTestGoFiles}}+{{end}}{{.ImportPath}}"};
-  list.words = joined(joined(list.words, line.build_flags), line.packages);
-  const std::vector<std::string> packages = lines_of(output_of(list).value_or(""));
+  LaunchSpec list_command;
+  list_command.words = {"go", "list", "-f",
+                        "{{if or .TestGoFiles .XTestGoFiles}}+{{end}}{{.ImportPath}}"};
+  list_command.words = concat(concat(list_command.words, line.build_flags), line.packages);
+  const std::vector<std::string> packages = split_lines(capture_stdout(list_command).value_or(""));
   if (packages.empty()) {
-    return undivided(std::move(whole), request, "'go list' failed or found no packages");
+    return unsharded_plan(std::move(unsharded_suite), request,
+                          "'go list' failed or found no packages");
   }
   DiscoveredTests found;
   // Packages without tests get a command too, because `go test` still compiles and vets them.
   std::vector<std::string> untested;
   for (const std::string& package : packages) {
     if (package.starts_with("+")) {
-      found.tests.push_back(suite_for(package.substr(1), {package.substr(1)}));
+      found.tests.push_back(make_go_suite(package.substr(1), {package.substr(1)}));
       // Packages may run concurrently, as they do in a single `go test` command.
       found.tests.back().is_serial = false;
     } else {
@@ -136,25 +141,25 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
     }
   }
   if (!untested.empty()) {
-    found.tests.push_back(suite_for("go test of packages without tests", untested));
+    found.tests.push_back(make_go_suite("go test of packages without tests", untested));
   }
   return found;
 }
 
 // Sets the location and the message of a result from its output. It recognizes the lines
 // "name_test.go:12: text", which t.Error and t.Skip write, and "panic: text".
-void explain_go(AttemptReport& report) {
-  for (const std::string& each : lines_of(report.output)) {
+void extract_go_failure(AttemptReport& report) {
+  for (const std::string& each : split_lines(report.output)) {
     const std::string_view line = trimmed(each);
     const size_t file = line.find(".go:");
     const size_t end = file == std::string_view::npos ? file : line.find(": ", file);
     if (each.starts_with("panic: ")) {
-      report.place.clear();
+      report.location.clear();
       report.message = line;
       return;
     }
     if (end != std::string_view::npos && line.find(' ') == end + 1) {
-      report.place = line.substr(0, end);
+      report.location = line.substr(0, end);
       report.message = line.substr(end + 2);
     }
   }
@@ -164,12 +169,12 @@ class GoReader final : public ReportReader {
  public:
   using ReportReader::ReportReader;
 
-  bool take_line(std::string_view line, Instant now) override {
-    const boost::json::object event = object_from(line);
+  bool parse_line(std::string_view line, Instant now) override {
+    const boost::json::object event = parse_object_or_empty(line);
     const std::string action = text_of(event, "Action");
     const std::string test = text_of(event, "Test");
     if (action == "build-output") {
-      builds_[text_of(event, "ImportPath")].add(text_of(event, "Output"));
+      build_outputs_[text_of(event, "ImportPath")].add(text_of(event, "Output"));
     }
     if (!event.contains("Package")) {
       return !action.empty();
@@ -179,7 +184,7 @@ class GoReader final : public ReportReader {
     if (action == "run") {
       package.running[test] = {now, {}};
     } else if (action == "output") {
-      take_output(package, test, text_of(event, "Output"));
+      append_output(package, test, text_of(event, "Output"));
     } else if (action == "pass" || action == "fail" || action == "skip") {
       AttemptReport report;
       if (action == "pass") {
@@ -191,7 +196,7 @@ class GoReader final : public ReportReader {
       }
       report.duration = from_seconds(number_of(event, "Elapsed"));
       if (test.empty()) {
-        report.output = builds_[text_of(event, "FailedBuild")].text();
+        report.output = build_outputs_[text_of(event, "FailedBuild")].text();
         end_package(name, std::move(report), now);
       } else {
         end_test(name, test, std::move(report));
@@ -210,7 +215,7 @@ class GoReader final : public ReportReader {
 
  private:
   struct RunningGoTest {
-    Instant at;
+    Instant started_at;
     TruncatedOutput output;
   };
   struct Package {
@@ -221,7 +226,7 @@ class GoReader final : public ReportReader {
 
   // Adds output to the running test, or to the package if the test has already ended, as with the
   // stack trace of a panic. Progress lines such as "=== RUN" are dropped.
-  static void take_output(Package& package, const std::string& test, const std::string& text) {
+  static void append_output(Package& package, const std::string& test, const std::string& text) {
     const auto found = package.running.find(test);
     if (!text.starts_with("=== ")) {
       (found == package.running.end() ? package.output : found->second.output).add(text);
@@ -234,7 +239,7 @@ class GoReader final : public ReportReader {
     package.running.erase(test);
     package.has_failure = package.has_failure || is_failure(report.outcome);
     if (report.outcome != Outcome::kPassed) {
-      explain_go(report);
+      extract_go_failure(report);
     }
     options_.on_result(name + "::" + test, std::move(report));
   }
@@ -248,7 +253,7 @@ class GoReader final : public ReportReader {
       const auto [test, started] = *package.running.begin();
       AttemptReport rest;
       rest.outcome = has_failed ? Outcome::kCrashed : Outcome::kPassed;
-      rest.duration = now - started.at;
+      rest.duration = now - started.started_at;
       rest.message = has_failed ? "the process exited while this test was running" : "";
       package.running.begin()->second.output.add(package.output.text());
       end_test(name, test, std::move(rest));
@@ -256,21 +261,21 @@ class GoReader final : public ReportReader {
     if (has_failed && !package.has_failure) {
       report.output += package.output.text();
       report.message = "the package has failed outside of its tests";
-      explain_go(report);
+      extract_go_failure(report);
       options_.on_result(name, std::move(report));
     }
     packages_.erase(name);
   }
 
-  std::map<std::string, Package> packages_;        // packages that have no result yet
-  std::map<std::string, TruncatedOutput> builds_;  // compiler output, by import path
+  std::map<std::string, Package> packages_;               // packages that have no result yet
+  std::map<std::string, TruncatedOutput> build_outputs_;  // compiler output, by import path
 };
 
 }  // namespace
 
 const ToolAdapter kGoAdapter = {"go",
                                 plan_go,
-                                reader_of<GoReader>,
+                                make_reader_for<GoReader>,
                                 false,
                                 {"go.mod", "go.work"},
                                 {".go/", "/go.mod/", "/testdata/"}};

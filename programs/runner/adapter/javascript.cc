@@ -18,7 +18,7 @@ namespace {
 // The test files of a project, and whether they can be split into shards.
 struct ShardableFiles {
   std::vector<std::string> files;
-  std::string obstacle;  // why the files cannot be split; empty if they can
+  std::string unshardable_reason;  // why the files cannot be split; empty if they can
 };
 constexpr const char* kOfCoverage = "coverage is measured over all tests";
 constexpr const char* kOfSetup = "a global setup or teardown must run once";
@@ -79,7 +79,7 @@ constexpr std::string_view kVitestError = "quorate-error ";
 
 // Encodes the source of a JavaScript module as a data: URL. Vitest can load the module from the
 // command line that way, so no extra file has to be sent to workers.
-std::string url_of_module(std::string_view text) {
+std::string to_data_url(std::string_view text) {
   constexpr std::string_view kDigits = "0123456789ABCDEF";
   std::string url = "data:text/javascript,";
   for (const char c : text) {
@@ -93,41 +93,44 @@ std::string url_of_module(std::string_view text) {
   return url;
 }
 
-std::vector<std::string> paths_among(std::vector<std::string> lines) {
+std::vector<std::string> filter_absolute_paths(std::vector<std::string> lines) {
   std::erase_if(lines, [](const std::string& line) { return !line.starts_with("/"); });
   return lines;
 }
 
-ShardableFiles divide_jest(LaunchSpec command, const SuiteRequest& request) {
+ShardableFiles list_jest_files(LaunchSpec command, const SuiteRequest& request) {
   constexpr int kVersionWithShards = 29;
-  command.words = joined({"jest", "--listTests"}, request.words);
-  const std::vector<std::string> files = paths_among(lines_of(output_of(command).value_or("")));
-  command.words = joined({"jest", "--showConfig"}, request.words);
-  const boost::json::object shown = object_from(output_of(command).value_or(""));
-  const boost::json::object& global = object_of(shown, "globalConfig");
+  command.words = concat({"jest", "--listTests"}, request.words);
+  const std::vector<std::string> files =
+      filter_absolute_paths(split_lines(capture_stdout(command).value_or("")));
+  command.words = concat({"jest", "--showConfig"}, request.words);
+  const boost::json::object shown_config =
+      parse_object_or_empty(capture_stdout(command).value_or(""));
+  const boost::json::object& global = object_of(shown_config, "globalConfig");
   const auto has_setup = [](const boost::json::value& config) {
     return config.is_object() && !(text_of(config.get_object(), "globalSetup") +
                                    text_of(config.get_object(), "globalTeardown"))
                                       .empty();
   };
-  const boost::json::array& projects = array_of(shown, "configs");
-  if (truth_of(global, "collectCoverage")) {
+  const boost::json::array& projects = array_of(shown_config, "configs");
+  if (bool_of(global, "collectCoverage")) {
     return {files, kOfCoverage};
   }
   if (has_setup(global) || std::any_of(projects.begin(), projects.end(), has_setup)) {
     return {files, kOfSetup};
   }
-  if (std::atoi(text_of(shown, "version").c_str()) < kVersionWithShards ||
+  if (std::atoi(text_of(shown_config, "version").c_str()) < kVersionWithShards ||
       text_of(global, "testSequencer").find("@jest/test-sequencer") == std::string::npos) {
     return {files, "this Jest version or its test sequencer may not support shards"};
   }
   return {files, files.empty() ? kOfListing : ""};
 }
 
-ShardableFiles divide_vitest(LaunchSpec command, const SuiteRequest& request) {
-  command.words = joined({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
-  const std::vector<std::string> lines = joined({""}, lines_of(output_of(command).value_or("")));
-  const std::vector<std::string> files = paths_among(lines);
+ShardableFiles list_vitest_files(LaunchSpec command, const SuiteRequest& request) {
+  command.words = concat({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
+  const std::vector<std::string> lines =
+      concat({""}, split_lines(capture_stdout(command).value_or("")));
+  const std::vector<std::string> files = filter_absolute_paths(lines);
   if (lines.back() == "coverage") {
     return {files, kOfCoverage};
   }
@@ -140,17 +143,18 @@ ShardableFiles divide_vitest(LaunchSpec command, const SuiteRequest& request) {
   return {files, ""};
 }
 
-// Returns the Jest or Vitest commands to run: one per shard if `divide` finds no obstacle to
-// sharding. Each command starts with `own`, the program name and our flags. The user's arguments
-// come last, because they may end in a list-valued flag that would swallow any arguments of ours.
+// Returns the Jest or Vitest commands to run: one per shard if `list_files` finds no obstacle to
+// sharding. Each command starts with `base_args`, the program name and our flags. The user's
+// arguments come last, because they may end in a list-valued flag that would swallow any arguments
+// of ours.
 Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteRequest& request,
-                                    std::vector<std::string> own,
-                                    ShardableFiles (*divide)(LaunchSpec, const SuiteRequest&)) {
+                                    std::vector<std::string> base_args,
+                                    ShardableFiles (*list_files)(LaunchSpec, const SuiteRequest&)) {
   const std::string name(adapter.name);
   constexpr std::string_view kWithoutTests[] = {"--listTests", "--showConfig", "--clearCache",
                                                 "--listTags",  "--init",       "--version"};
   for (const std::string& word : request.words) {
-    if (is_among(word, kWithoutTests)) {
+    if (is_one_of(word, kWithoutTests)) {
       return Status(Code::kInvalidArgument, word + " runs no test; call " + name + " itself");
     }
     if (word.starts_with("--outputFile") || word == "--watch" || word == "--watchAll") {
@@ -158,36 +162,37 @@ Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteReque
     }
   }
   if (request.slots > 0) {
-    own.push_back("--maxWorkers=" + std::to_string(request.slots));
+    base_args.push_back("--maxWorkers=" + std::to_string(request.slots));
   }
   if (request.failures_max > 0) {
-    own.push_back("--bail=" + std::to_string(request.failures_max));
+    base_args.push_back("--bail=" + std::to_string(request.failures_max));
   }
-  TestSpec whole = make_suite(adapter, name, request, joined(own, request.words));
-  whole.command.reports = kReportFile;
+  TestSpec unsharded_suite = make_suite(adapter, name, request, concat(base_args, request.words));
+  unsharded_suite.command.report_glob = kReportFile;
   // As in an npm script, the nearest node_modules/.bin comes first in PATH.
   std::filesystem::path folder;
   for (const std::filesystem::path& part : std::filesystem::path(request.folder)) {
     folder /= part;
-    whole.command.modifications.push_back("PATH=path_list_prepend:" +
-                                          (folder / "node_modules/.bin").string());
+    unsharded_suite.command.environment_modifications.push_back(
+        "PATH=path_list_prepend:" + (folder / "node_modules/.bin").string());
   }
-  const ShardableFiles division = request.parts <= 1 || !request.groups.empty()
-                                      ? ShardableFiles{{}, "only some files run"}
-                                      : divide(whole.command, request);
-  if (!division.obstacle.empty()) {
-    DiscoveredTests found = undivided(std::move(whole), request, division.obstacle);
-    found.files = division.files;
+  const ShardableFiles shardable = request.shard_count <= 1 || !request.groups.empty()
+                                       ? ShardableFiles{{}, "only some files run"}
+                                       : list_files(unsharded_suite.command, request);
+  if (!shardable.unshardable_reason.empty()) {
+    DiscoveredTests found =
+        unsharded_plan(std::move(unsharded_suite), request, shardable.unshardable_reason);
+    found.files = shardable.files;
     return found;
   }
   DiscoveredTests found;
-  found.files = division.files;
-  const size_t count = std::min<size_t>(division.files.size(), request.parts);
+  found.files = shardable.files;
+  const size_t count = std::min<size_t>(shardable.files.size(), request.shard_count);
   for (size_t number = 1; number <= count; ++number) {
     const std::string shard = "--shard=" + std::to_string(number) + "/" + std::to_string(count);
-    TestSpec& part = found.tests.emplace_back(whole);
+    TestSpec& part = found.tests.emplace_back(unsharded_suite);
     part.name += " " + shard;
-    part.command.words = joined(joined(own, {shard}), request.words);
+    part.command.words = concat(concat(base_args, {shard}), request.words);
   }
   return found;
 }
@@ -202,29 +207,29 @@ Result<DiscoveredTests> plan_jest(const SuiteRequest& request) {
       pattern += std::string_view("\\^$.|?*+()[]{}").find(c) == std::string_view::npos ? c : '.';
     }
   }
-  words = joined(words, {"--json", "--outputFile=" + std::string(kReportFile)});
-  return plan_shards(kJestAdapter, request, words, divide_jest);
+  words = concat(words, {"--json", "--outputFile=" + std::string(kReportFile)});
+  return plan_shards(kJestAdapter, request, words, list_jest_files);
 }
 
 Result<DiscoveredTests> plan_vitest(const SuiteRequest& request) {
-  const std::vector<std::string> words = joined(
-      joined({"vitest", "run"}, request.groups),
-      {"--reporter=default", "--reporter=json", "--reporter=" + url_of_module(kVitestReporter),
-       "--outputFile.json=" + std::string(kReportFile)});
-  return plan_shards(kVitestAdapter, request, words, divide_vitest);
+  const std::vector<std::string> words =
+      concat(concat({"vitest", "run"}, request.groups),
+             {"--reporter=default", "--reporter=json", "--reporter=" + to_data_url(kVitestReporter),
+              "--outputFile.json=" + std::string(kReportFile)});
+  return plan_shards(kVitestAdapter, request, words, list_vitest_files);
 }
 
 class JestReader final : public ReportReader {
  public:
   using ReportReader::ReportReader;
 
-  bool take_line(std::string_view raw, Instant /*now*/) override {
+  bool parse_line(std::string_view raw, Instant /*now*/) override {
     if (raw.starts_with(kVitestError)) {
-      const boost::json::object error = object_from(raw.substr(kVitestError.size()));
+      const boost::json::object error = parse_object_or_empty(raw.substr(kVitestError.size()));
       errors_[text_of(error, "file")].push_back(text_of(error, "text"));
       return true;
     }
-    const std::string line = plain_text(raw);
+    const std::string line = strip_control_codes(raw);
     if ((line.starts_with("Jest: ") || line.starts_with("ERROR: ")) &&
         line.find(" threshold") != std::string::npos) {
       errors_[""].push_back(line);
@@ -232,41 +237,42 @@ class JestReader final : public ReportReader {
     return false;
   }
 
-  Status take_report(const std::string& text) override {
-    const boost::json::object report = object_from(text);
+  Status parse_report(const std::string& text) override {
+    const boost::json::object report = parse_object_or_empty(text);
     if (!report.contains("testResults")) {
       return Status(Code::kInvalidArgument, "the report is not a JSON object with testResults");
     }
     for (const boost::json::value& file : array_of(report, "testResults")) {
       if (file.is_object()) {
-        take_file(file.get_object());
+        parse_file_result(file.get_object());
       }
     }
     // Some errors belong to no file, such as a missed coverage threshold. If no test has failed,
     // the command itself is reported as failed, and its output shows them. If a test has failed,
     // they would go unnoticed, so report them as a separate failure.
     if (has_failure_ && errors_.contains("")) {
-      AttemptReport outside = explained(options_.folder, errors_[""]);
-      outside.outcome = Outcome::kFailed;
-      options_.on_result(options_.suite, std::move(outside));
+      AttemptReport suite_report = report_from_errors(options_.folder, errors_[""]);
+      suite_report.outcome = Outcome::kFailed;
+      options_.on_result(options_.suite, std::move(suite_report));
     }
     return {};
   }
 
  private:
-  void take_file(const boost::json::object& file) {
+  void parse_file_result(const boost::json::object& file) {
     const std::string path = text_of(file, "name");
     const std::string group = relative_to(options_.folder, path);
     bool has_failure = false;
     for (const boost::json::value& each : array_of(file, "assertionResults")) {
       const boost::json::object test = each.is_object() ? each.get_object() : boost::json::object();
       std::string name = group + "::";
-      for (const std::string& title : texts_of(array_of(test, "ancestorTitles"))) {
+      for (const std::string& title : strings_of(array_of(test, "ancestorTitles"))) {
         if (!title.empty()) {
           name += title + " > ";
         }
       }
-      AttemptReport report = explained(path, texts_of(array_of(test, "failureMessages")));
+      AttemptReport report =
+          report_from_errors(path, strings_of(array_of(test, "failureMessages")));
       report.outcome = outcome_of(text_of(test, "status"));
       report.duration = from_seconds(number_of(test, "duration") / 1'000);
       has_failure = has_failure || is_failure(report.outcome);
@@ -278,7 +284,8 @@ class JestReader final : public ReportReader {
     has_failure_ = has_failure_ || has_failure || has_failed;
     if (has_failed && (!has_failure || has_errors ||
                        message.find("Test suite failed to run") != std::string::npos)) {
-      AttemptReport report = explained(path, has_errors ? errors_[path] : std::vector{message});
+      AttemptReport report =
+          report_from_errors(path, has_errors ? errors_[path] : std::vector{message});
       report.outcome = Outcome::kFailed;
       report.message = "the test file failed in code outside of its tests";
       options_.on_result(group, std::move(report));
@@ -290,26 +297,26 @@ class JestReader final : public ReportReader {
     if (status == "passed") {
       return Outcome::kPassed;
     }
-    if (is_among(status, kSkipped)) {
+    if (is_one_of(status, kSkipped)) {
       return Outcome::kSkipped;
     }
     return Outcome::kFailed;
   }
 
   // Takes the message from the first line of the errors, and the location from their stack trace.
-  [[nodiscard]] AttemptReport explained(const std::string& path,
-                                        const std::vector<std::string>& errors) const {
+  [[nodiscard]] AttemptReport report_from_errors(const std::string& path,
+                                                 const std::vector<std::string>& errors) const {
     TruncatedOutput output;
     for (const std::string& error : errors) {
-      output.add(plain_text(error) + "\n");
+      output.add(strip_control_codes(error) + "\n");
     }
     AttemptReport report;
     report.output = output.text();
     report.message = report.output.substr(0, report.output.find('\n'));
-    report.detail = without_end(report.output.substr(0, report.output.find("\n    at ")), 1'000);
+    report.detail = truncate_end(report.output.substr(0, report.output.find("\n    at ")), 1'000);
     if (const size_t at = report.output.find(path + ":"); at != std::string::npos) {
       const int line = std::atoi(report.output.c_str() + at + path.size() + 1);
-      report.place = relative_to(options_.folder, path) + ":" + std::to_string(line);
+      report.location = relative_to(options_.folder, path) + ":" + std::to_string(line);
     }
     return report;
   }
@@ -323,7 +330,7 @@ ToolAdapter javascript_adapter(std::string_view name,
                                Result<DiscoveredTests> (*plan)(const SuiteRequest&)) {
   return {name,
           plan,
-          reader_of<JestReader>,
+          make_reader_for<JestReader>,
           true,
           {"package.json"},
           {".test.", ".spec.", "/__tests__/"},

@@ -20,7 +20,7 @@ std::string attribute_of(const Element& element, const std::string& name) {
   return found ? found->data() : "";
 }
 
-double amount_of(const Element& element, const std::string& name) {
+double numeric_attribute(const Element& element, const std::string& name) {
   std::string text = attribute_of(element, name);
   std::erase(text, ',');  // Maven Surefire writes thousands separators, as in "1,024.5".
   return std::strtod(text.c_str(), nullptr);
@@ -32,7 +32,7 @@ constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail"
 // Copies the XML tree `from` to `to`, keeping only JUnit's elements. Their names are converted to
 // lower case and lose any namespace prefix. The children of an unknown element are still copied, so
 // that a failure nested in it is not missed.
-void add_known(const Element& from, Element& to) {
+void copy_known_elements(const Element& from, Element& to) {
   constexpr std::string_view kOthers[] = {"testsuites", "testsuite",  "testcase",
                                           "skipped",    "system-out", "system-err"};
   for (const auto& [written, child] : from) {
@@ -40,15 +40,15 @@ void add_known(const Element& from, Element& to) {
     if (tag == "<xmlattr>") {
       continue;
     }
-    if (!is_among(tag, kJunitFailures) && !is_among(tag, kOthers)) {
-      add_known(child, to);
+    if (!is_one_of(tag, kJunitFailures) && !is_one_of(tag, kOthers)) {
+      copy_known_elements(child, to);
       continue;
     }
     Element& copy = to.push_back({tag, Element(child.data())})->second;
     if (const auto attributes = child.get_child_optional("<xmlattr>")) {
       copy.add_child("<xmlattr>", *attributes);
     }
-    add_known(child, copy);
+    copy_known_elements(child, copy);
   }
 }
 
@@ -56,35 +56,35 @@ class JunitReader final : public ReportReader {
  public:
   using ReportReader::ReportReader;
 
-  Status take_report(const std::string& text) override {
-    Element written;
+  Status parse_report(const std::string& text) override {
+    Element raw_document;
     try {
       std::istringstream stream(text);
-      read_xml(stream, written, boost::property_tree::xml_parser::no_comments);
+      read_xml(stream, raw_document, boost::property_tree::xml_parser::no_comments);
     } catch (const boost::property_tree::xml_parser_error& error) {
       return Status(Code::kInvalidArgument,
                     "line " + std::to_string(error.line()) + " is invalid XML: " + error.message());
     }
     Element document;
-    add_known(written, document);
+    copy_known_elements(raw_document, document);
     if (document.count("testsuites") + document.count("testsuite") == 0) {
       return Status(Code::kInvalidArgument, "the XML root must be <testsuites> or <testsuite>");
     }
-    (void)take_suite(document);
+    (void)parse_suite(document);
     return {};
   }
 
  private:
   // Reports all test cases below `parent`. Returns true if any failure was reported.
-  [[nodiscard]] bool take_children(const Element& parent) const {
+  [[nodiscard]] bool parse_children(const Element& parent) const {
     bool has_failure = false;
     for (const auto& [tag, child] : parent) {
       if (tag == "testcase") {
-        has_failure |= take_case(child);
+        has_failure |= parse_case(child);
       } else if (tag.starts_with("testsuite")) {
-        has_failure |= take_suite(child);
+        has_failure |= parse_suite(child);
       } else if (tag != "<xmlattr>") {
-        has_failure |= take_children(child);
+        has_failure |= parse_children(child);
       }
     }
     return has_failure;
@@ -92,11 +92,11 @@ class JunitReader final : public ReportReader {
 
   // Reports the test cases of a <testsuite>, and returns true if there was a failure. If the suite
   // declares failures but none of its cases has failed, the suite itself is reported as failed.
-  [[nodiscard]] bool take_suite(const Element& suite) const {
-    const bool has_failure = take_children(suite);
+  [[nodiscard]] bool parse_suite(const Element& suite) const {
+    const bool has_failure = parse_children(suite);
     AttemptReport report = report_of(suite);
-    if (has_failure || (!is_failure(report.outcome) && amount_of(suite, "failures") <= 0 &&
-                        amount_of(suite, "errors") <= 0)) {
+    if (has_failure || (!is_failure(report.outcome) && numeric_attribute(suite, "failures") <= 0 &&
+                        numeric_attribute(suite, "errors") <= 0)) {
       return has_failure;
     }
     report.outcome = Outcome::kFailed;
@@ -105,10 +105,10 @@ class JunitReader final : public ReportReader {
     return true;
   }
 
-  [[nodiscard]] bool take_case(const Element& test) const {
+  [[nodiscard]] bool parse_case(const Element& test) const {
     const std::string owner = attribute_of(test, "classname");
     AttemptReport report = report_of(test);
-    if (take_children(test)) {
+    if (parse_children(test)) {
       report.outcome = Outcome::kFailed;
     }
     const bool has_failed = is_failure(report.outcome);
@@ -122,17 +122,17 @@ class JunitReader final : public ReportReader {
     constexpr std::string_view kNotRun[] = {"notrun", "disabled", "skipped"};
     const std::string status = lower_case(attribute_of(element, "status"));
     AttemptReport report;
-    report.duration = from_seconds(amount_of(element, "time"));
-    if (is_among(status, kJunitFailures)) {
+    report.duration = from_seconds(numeric_attribute(element, "time"));
+    if (is_one_of(status, kJunitFailures)) {
       report.outcome = Outcome::kFailed;
-    } else if (is_among(status, kNotRun)) {
+    } else if (is_one_of(status, kNotRun)) {
       report.outcome = Outcome::kSkipped;
     } else {
       report.outcome = Outcome::kPassed;
     }
     TruncatedOutput output;
     for (const auto& [tag, child] : element) {
-      const bool is_verdict = is_among(tag, kJunitFailures) || tag == "skipped";
+      const bool is_verdict = is_one_of(tag, kJunitFailures) || tag == "skipped";
       if (is_verdict && (!is_failure(report.outcome) || report.message.empty())) {
         const bool has_failed = is_failure(report.outcome) || tag != "skipped";
         const std::string message = attribute_of(child, "message");
@@ -150,6 +150,6 @@ class JunitReader final : public ReportReader {
 
 }  // namespace
 
-const ToolAdapter kJunitAdapter = {"junit", nullptr, reader_of<JunitReader>};
+const ToolAdapter kJunitAdapter = {"junit", nullptr, make_reader_for<JunitReader>};
 
 }  // namespace quorate::runner

@@ -23,17 +23,17 @@ struct TapPoint {
 
 // One nesting level: the top-level tests, or the subtests of one test.
 struct TapNestingLevel {
-  std::optional<size_t> plan;
+  std::optional<size_t> planned_count;
   size_t count = 0;
 
   // Compares the number of results with the number that the plan line ("1..12") announced. Returns
   // an error message if they differ or there was no plan, and otherwise "".
-  [[nodiscard]] std::string miss() const {
-    if (plan == count) {
+  [[nodiscard]] std::string plan_mismatch() const {
+    if (planned_count == count) {
       return "";
     }
-    if (plan) {
-      return "the TAP plan announces " + std::to_string(*plan) + " tests, but " +
+    if (planned_count) {
+      return "the TAP plan announces " + std::to_string(*planned_count) + " tests, but " +
              std::to_string(count) + " have a result";
     }
     return "the output has no TAP plan line, such as 1..12";
@@ -45,7 +45,7 @@ bool starts_with_word(std::string_view text, std::string_view word) {
 }
 
 // Parses a result line such as "not ok 3 - name # todo reason".
-std::optional<TapPoint> read_point(std::string_view text) {
+std::optional<TapPoint> parse_test_point(std::string_view text) {
   const bool is_ok = starts_with_word(text, "ok");
   if (!is_ok && !starts_with_word(text, "not ok")) {
     return std::nullopt;
@@ -54,7 +54,7 @@ std::optional<TapPoint> read_point(std::string_view text) {
   point.report.outcome = is_ok ? Outcome::kPassed : Outcome::kFailed;
   text = trimmed(text.substr(text.find("ok") + 2));
   if (const std::string_view first = text.substr(0, text.find(' '));
-      read_whole(first, point.number)) {
+      parse_whole_number(first, point.number)) {
     text = trimmed(text.substr(first.size()));
   }
   text = trimmed(text.substr(starts_with_word(text, "-") ? 1 : 0));
@@ -76,8 +76,8 @@ std::optional<TapPoint> read_point(std::string_view text) {
       point.report.message = trimmed(rest.substr(std::min(rest.find(' '), rest.size())));
       break;
     }
-    const std::string_view pair = text.substr(at, 2);
-    if (pair == "\\#" || pair == "\\\\") {
+    const std::string_view two_chars = text.substr(at, 2);
+    if (two_chars == "\\#" || two_chars == "\\\\") {
       ++at;
     }
     point.name += text[at];
@@ -90,24 +90,24 @@ class TapReader final : public ReportReader {
  public:
   using ReportReader::ReportReader;
 
-  bool take_line(std::string_view line, Instant now) override {
+  bool parse_line(std::string_view line, Instant now) override {
     const std::string_view text = trimmed(line);
     const size_t indent = text.empty() ? 0 : line.find_first_not_of(' ');
-    last_at_ = last_at_.value_or(now);
+    last_result_at_ = last_result_at_.value_or(now);
     if (yaml_indent_ && !text.empty() && indent < *yaml_indent_) {
-      cut_yaml();
+      fail_unterminated_yaml();
     }
     if (yaml_indent_ || (text == "---" && indent % kTapIndent == 2)) {
-      take_yaml(text, indent);
+      parse_yaml_line(text, indent);
     } else if (std::optional<TapPoint> point =
-                   indent % kTapIndent == 0 ? read_point(text) : std::nullopt) {
-      point->report.duration = now - *std::exchange(last_at_, now);
-      take_point(std::move(*point), indent / kTapIndent);
+                   indent % kTapIndent == 0 ? parse_test_point(text) : std::nullopt) {
+      point->report.duration = now - *std::exchange(last_result_at_, now);
+      add_test_point(std::move(*point), indent / kTapIndent);
       return false;
     } else if (lower_case(text.substr(0, 9)) == "bail out!") {
       error_ = text;
     } else if (text.starts_with("1..") && indent % kTapIndent == 0) {
-      std::optional<size_t>& plan = levels_[indent / kTapIndent].plan;
+      std::optional<size_t>& plan = levels_[indent / kTapIndent].planned_count;
       if (plan) {
         error_ = "the output has two TAP plan lines (1..N)";
       }
@@ -115,18 +115,18 @@ class TapReader final : public ReportReader {
       skip_reason_ = trimmed(line.substr(std::min(line.find('#'), line.size() - 1) + 1));
       return false;
     }
-    notes_.add(std::string(line) + "\n");
+    diagnostics_.add(std::string(line) + "\n");
     return false;
   }
 
   Status finish(Instant /*now*/) override {
-    attach_notes();
+    attach_diagnostics();
     emit();
     if (yaml_indent_) {
-      cut_yaml();
+      fail_unterminated_yaml();
     }
     if (error_.empty()) {
-      error_ = levels_[0].miss();
+      error_ = levels_[0].plan_mismatch();
     }
     if (error_.empty() && levels_.size() > 1) {
       error_ = "the output ends with subtests whose parent test has no result line";
@@ -144,7 +144,7 @@ class TapReader final : public ReportReader {
   }
 
  private:
-  void take_yaml(std::string_view text, size_t indent) {
+  void parse_yaml_line(std::string_view text, size_t indent) {
     constexpr std::string_view kDuration = "duration_ms:";
     yaml_indent_ = yaml_indent_.value_or(indent);
     if (indent == yaml_indent_ && text.starts_with(kDuration) && !points_.empty()) {
@@ -155,7 +155,7 @@ class TapReader final : public ReportReader {
     }
   }
 
-  void cut_yaml() {
+  void fail_unterminated_yaml() {
     yaml_indent_.reset();
     error_ = "a block of YAML does not end with '...'";
   }
@@ -164,18 +164,18 @@ class TapReader final : public ReportReader {
   // `parent` as failed if it does not have as many subtests as the nested plan line ("1..N") says.
   void end_subtests(AttemptReport& parent, size_t depth) {
     for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
-      const std::string miss = at->second.miss();
-      if (!miss.empty() && parent.outcome != Outcome::kExpectedFailure) {
+      const std::string mismatch = at->second.plan_mismatch();
+      if (!mismatch.empty() && parent.outcome != Outcome::kExpectedFailure) {
         parent.outcome = Outcome::kFailed;
-        parent.message = "in its subtests, " + miss;
+        parent.message = "in its subtests, " + mismatch;
       }
     }
   }
 
   // Handles a result line (a "test point" in TAP). The result is not emitted yet: its diagnostic
   // lines follow it, and a subtest's name needs the name of its parent, which comes later.
-  void take_point(TapPoint point, size_t depth) {
-    attach_notes();
+  void add_test_point(TapPoint point, size_t depth) {
+    attach_diagnostics();
     if (!points_.empty() && points_.back().first == 0) {
       emit();
     }
@@ -200,11 +200,11 @@ class TapReader final : public ReportReader {
     points_.emplace_back(depth, std::move(point));
   }
 
-  void attach_notes() {
+  void attach_diagnostics() {
     if (!points_.empty()) {
-      points_.back().second.report.output = notes_.text();
+      points_.back().second.report.output = diagnostics_.text();
     }
-    notes_.clear();
+    diagnostics_.clear();
   }
 
   void emit() {
@@ -214,8 +214,8 @@ class TapReader final : public ReportReader {
   }
 
   std::vector<std::pair<size_t, TapPoint>> points_;  // not yet reported, with their depth
-  TruncatedOutput notes_;                            // output since the last result line
-  std::optional<Instant> last_at_;                   // time of the last result or the first line
+  TruncatedOutput diagnostics_;                      // output since the last result line
+  std::optional<Instant> last_result_at_;            // time of the last result or the first line
   std::optional<size_t> yaml_indent_;                // set while inside a YAML block
   std::map<size_t, TapNestingLevel> levels_;         // the open levels, by depth
   std::string skip_reason_;
@@ -224,6 +224,6 @@ class TapReader final : public ReportReader {
 
 }  // namespace
 
-const ToolAdapter kTapAdapter = {"tap", nullptr, reader_of<TapReader>};
+const ToolAdapter kTapAdapter = {"tap", nullptr, make_reader_for<TapReader>};
 
 }  // namespace quorate::runner

@@ -17,11 +17,11 @@ RecordId TestLedger::add(std::string name) {
   return static_cast<RecordId>(records_.size() - 1);
 }
 
-bool TestLedger::close(RecordId test, Attempt attempt, bool may_retry) {
+bool TestLedger::record_attempt(RecordId test, Attempt attempt, bool may_retry) {
   TestResultRecord& record = records_[test];
   const Outcome outcome = attempt.report.outcome;
   if (is_failure(outcome)) {
-    explain(attempt.report);
+    extract_failure_details(attempt.report);
     kept_bytes_ += attempt.report.output.size();
     if (kept_bytes_ > kOutputBytesMax) {
       attempt.report.output = attempt.report.detail;

@@ -22,9 +22,9 @@ using RecordId = uint32_t;
 struct Attempt {
   AttemptReport report;
   uint32_t slot = 0;
-  Instant started;
-  std::string worker = {};   // the worker that ran it; empty for a local run
-  std::string attempt = {};  // the cluster's attempt ID, such as "3-17-4711"
+  Instant started_at;
+  std::string worker = {};      // the worker that ran it; empty for a local run
+  std::string attempt_id = {};  // the cluster's attempt ID, such as "3-17-4711"
 };
 
 struct TestResultRecord {
@@ -50,7 +50,7 @@ class TestLedger {
   RecordId add(std::string name);
   // Records an attempt. Returns false if the caller must run the test again: it failed, has retries
   // left, and `may_retry` is set. Otherwise the result is final, and the function returns true.
-  bool close(RecordId test, Attempt attempt, bool may_retry = true);
+  bool record_attempt(RecordId test, Attempt attempt, bool may_retry = true);
 
   [[nodiscard]] const std::vector<TestResultRecord>& records() const { return records_; }
   [[nodiscard]] size_t done() const { return done_; }
@@ -77,7 +77,7 @@ class TestLedger {
 struct RunningTest {
   std::string name;
   uint32_t slot = 0;
-  Instant started;
+  Instant started_at;
   std::string worker = {};  // empty: this machine
 };
 
@@ -85,7 +85,7 @@ struct RunningTest {
 struct WorkerState {
   std::string name;
   uint32_t slots = 0;
-  uint32_t busy = 0;  // CPUs in use, by tasks of any run
+  uint32_t busy_slots = 0;  // CPUs in use, by tasks of any run
   bool is_lost = false;
   Instant lost_at = {};
   std::string address = {};  // address of its output server
@@ -105,17 +105,17 @@ class RunProgressView {
   // Empty for a local run.
   [[nodiscard]] virtual std::vector<WorkerState> workers() const { return {}; }
   // Returns how many tests there will be, or zero if that is not known yet.
-  [[nodiscard]] virtual size_t planned() const = 0;
+  [[nodiscard]] virtual size_t planned_tests() const = 0;
   // Returns the number of pytest files and suites (commands such as `go test`). Their tests are not
   // known before they run, so progress is counted in these units.
-  [[nodiscard]] virtual size_t files() const = 0;
+  [[nodiscard]] virtual size_t file_count() const = 0;
   [[nodiscard]] virtual bool has_suites() const = 0;
   [[nodiscard]] virtual size_t files_done() const = 0;
-  // expected() estimates the total duration of all tests from earlier runs, and returns zero if too
-  // few tests have a recorded duration. expected_left() estimates the duration of the remaining
-  // tests.
-  [[nodiscard]] virtual Duration expected() const = 0;
-  [[nodiscard]] virtual Duration expected_left(Instant now) const = 0;
+  // expected_duration() estimates the total duration of all tests from earlier runs, and returns
+  // zero if too few tests have a recorded duration. expected_remaining() estimates the duration of
+  // the remaining tests.
+  [[nodiscard]] virtual Duration expected_duration() const = 0;
+  [[nodiscard]] virtual Duration expected_remaining(Instant now) const = 0;
 };
 
 }  // namespace quorate::runner

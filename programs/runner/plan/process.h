@@ -37,17 +37,17 @@ struct TestProcessSpec {
   LaunchSpec command;
   std::string file;                // kPytest: the file; kSuite: the suite's name
   std::vector<std::string> names;  // kPytest: empty for all tests of the file
-  bool without_names = false;      // kPytest: run all tests except `names`
-  bool only_lists = false;         // kPytest: only collect the file's tests
-  bool separates_errors = false;   // kCommand: keep stderr separate from stdout
+  bool excludes_names = false;     // kPytest: run all tests except `names`
+  bool collect_only = false;       // kPytest: only collect the file's tests
+  bool separates_stderr = false;   // kCommand: keep stderr separate from stdout
   // If set, background processes that the test started are not killed when it exits. Later tests
   // may need them, such as a server that a fixture's setup has started.
   bool keeps_descendants = false;
-  // For kSuite, `folder` is the working directory as the process sees it, and `own_folder` the same
-  // directory as this program sees it. They differ if a worker runs the process in a mount
+  // For kSuite, `folder` is the working directory as the process sees it, and `host_folder` the
+  // same directory as this program sees it. They differ if a worker runs the process in a mount
   // namespace, where the uploaded files have another path.
   std::string folder;
-  std::string own_folder;
+  std::string host_folder;
 };
 
 struct ProcessEvent {
@@ -61,17 +61,18 @@ struct ProcessEvent {
     kReady,     // pytest can accept its next file, though one result is still to come
     kComplete,  // kPytest: the file is finished, and the process stays alive
     kReturned,  // pytest exited before starting this file, which must run elsewhere
-    kEnded,     // the process has exited with `ending`; this is its last event
+    kEnded,     // the process has exited with `process_exit`; this is its last event
   };
   Type type = Type::kEnded;
-  uint32_t process = 0;  // TestProcessSpec::id; zero for a pytest event that belongs to no file
+  uint32_t process_id = 0;  // TestProcessSpec::id; zero for a pytest event that belongs to no file
   Instant at;
   std::string name = {};
   std::vector<std::string> names = {};
   AttemptReport report = {};
-  ProcessExit ending = {};
-  std::vector<std::string> groups = {};  // for kFound with only_lists: the xdist_group of each test
-  bool blames_machine = false;           // kEnded: the tool cannot start on this machine
+  ProcessExit process_exit = {};
+  std::vector<std::string> groups =
+      {};                         // for kFound with collect_only: the xdist_group of each test
+  bool is_machine_error = false;  // kEnded: the tool cannot start on this machine
 };
 
 }  // namespace quorate::runner

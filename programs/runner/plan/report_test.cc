@@ -19,19 +19,19 @@ TEST(formatting, durations_are_rounded_for_readability) {
       {70'000, "1 min 10 s"},  {3'599'000, "59 min 59 s"},
       {7'500'000, "2 h 5 min"}};
   for (const auto& [millis, text] : rows) {
-    EXPECT_EQ(in_words(Duration::millis(millis)), text) << millis;
+    EXPECT_EQ(humanize(Duration::millis(millis)), text) << millis;
   }
   EXPECT_EQ(in_seconds(Duration::micros(1'234'567)), "1.235");
   EXPECT_EQ(in_seconds(Duration::millis(-1'500)), "0.000");
-  EXPECT_EQ(in_words(uint64_t{1'234'567}), "1,234,567");
-  EXPECT_EQ(in_words(1, "test") + in_words(999, "test"), "1 test999 tests");
+  EXPECT_EQ(humanize(uint64_t{1'234'567}), "1,234,567");
+  EXPECT_EQ(humanize(1, "test") + humanize(999, "test"), "1 test999 tests");
 }
 
 TEST(formatting, names_are_truncated_at_character_boundaries) {
-  EXPECT_EQ(without_begin("añbcd", 4), "…bcd");
-  EXPECT_EQ(without_begin("abcd", 4), "abcd");
-  EXPECT_EQ(without_end("añbcd", 3), "añ…");
-  EXPECT_EQ(plain_text("\x1b[1;31mred\x1b[0m\x1b]0;title\a\r\n\x01."), "red\n.");
+  EXPECT_EQ(truncate_begin("añbcd", 4), "…bcd");
+  EXPECT_EQ(truncate_begin("abcd", 4), "abcd");
+  EXPECT_EQ(truncate_end("añbcd", 3), "añ…");
+  EXPECT_EQ(strip_control_codes("\x1b[1;31mred\x1b[0m\x1b]0;title\a\r\n\x01."), "red\n.");
 }
 
 // A run of commands whose outcomes the test chooses.
@@ -43,7 +43,7 @@ struct Story {
     runner::TestSpec test;
     test.name = name;
     test.command.words = {name};
-    test.expected = Duration::millis(expected_millis);
+    test.expected_duration = Duration::millis(expected_millis);
     run.add_test(test);
   }
 
@@ -70,28 +70,28 @@ TEST(screen, shows_the_progress_bar_and_the_running_tests) {
   Story story;
   story.add("tests/a_long_name_of_a_test", 6'000);
   story.add("b", 2'000);
-  const Instant began = story.now;
+  const Instant started_at = story.now;
   (void)story.start();
   const uint32_t second = story.start();
   story.now = story.now + Duration::seconds(2);
-  const ScreenFormatter wide(story.run, terminal(70), began);
-  EXPECT_EQ(wide.opening(), "2 tests, 2 slots on this machine, about 4.0 s\n");
-  EXPECT_EQ(wide.area(story.now),
+  const ScreenFormatter wide(story.run, terminal(70), started_at);
+  EXPECT_EQ(wide.opening_line(), "2 tests, 2 slots on this machine, about 4.0 s\n");
+  EXPECT_EQ(wide.status_area(story.now),
             "━━━━━━━━━━━━━━━━━━━━────────────────────  0 of 2, 2.0 s left\n"
             "  1  tests/a_long_name_of_a_test                                 2.0 s\n"
             "  2  b                                                           2.0 s");
   story.end(second, Outcome::kPassed);
-  EXPECT_EQ(ScreenFormatter(story.run, terminal(40), began).area(story.now),
+  EXPECT_EQ(ScreenFormatter(story.run, terminal(40), started_at).status_area(story.now),
             "━━━━━━━────────  1/2  2.0 s left");
 }
 
 TEST(screen, a_failure_shows_its_reason_and_suggests_the_next_command) {
   Story story;
   story.add("a", 0);
-  const Instant began = story.now;
+  const Instant started_at = story.now;
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
-  const ScreenFormatter screen(story.run, terminal(60), began);
+  const ScreenFormatter screen(story.run, terminal(60), started_at);
   ASSERT_EQ(story.run.drain_updates(), (std::vector<RecordId>{0}));
   EXPECT_EQ(screen.update_text(0),
             "FAIL     a                                             1.5 s\n"
@@ -103,7 +103,7 @@ TEST(screen, a_failure_shows_its_reason_and_suggests_the_next_command) {
             "         expected 1\n"
             "slowest  1.5 s  a\n"
             "again    quorate test --last-failed\n");
-  EXPECT_EQ(ScreenFormatter(story.run, {}, began).update_text(0),
+  EXPECT_EQ(ScreenFormatter(story.run, {}, started_at).update_text(0),
             "FAIL a (1.5 s, attempt 2)\n"
             "    x.cc:7: expected 1\n"
             "    x.cc:7: Failure\n"
@@ -122,25 +122,26 @@ TEST(screen, shows_the_workers_of_a_cluster) {
   RemoteRunTracker tracker;
   (void)tracker.add_task({"tests/a_long_name_of_a_test"}, Duration::seconds(6));
   (void)tracker.add_task({"b"}, Duration::seconds(2));
-  (void)tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}, {"x", 2, 1}}, {});
-  const Instant began = Instant() + Duration::seconds(100);
+  (void)tracker.update_workers({{"build-1", 4, 2}, {"laptop", 2, 0}, {"x", 2, 1}}, {});
+  const Instant started_at = Instant() + Duration::seconds(100);
   TaskUpdate update;
   update.task = 1;
   update.state = TaskUpdate::State::kRunning;
   update.worker = "build-1";
-  update.attempt = "3-1-50";
+  update.attempt_id = "3-1-50";
   TaskUpdate other = update;
   other.task = 2;
   other.worker = "x";
-  other.attempt = "3-2-60";
-  tracker.record_progress({update, other}, began);
-  const auto lost =
-      tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}}, began + Duration::seconds(1));
+  other.attempt_id = "3-2-60";
+  tracker.record_progress({update, other}, started_at);
+  const auto lost = tracker.update_workers({{"build-1", 4, 2}, {"laptop", 2, 0}},
+                                           started_at + Duration::seconds(1));
   ASSERT_EQ(lost.size(), 1U);
-  const ScreenFormatter screen(tracker, terminal(70), began);
-  EXPECT_EQ(screen.opening(), "2 tests, 3 workers with 6 slots, about 1.3 s\n");
-  EXPECT_EQ(screen.lost("x", 1), "LOST     x does not respond. Its test runs elsewhere.\n");
-  EXPECT_EQ(screen.area(began + Duration::seconds(4)),
+  const ScreenFormatter screen(tracker, terminal(70), started_at);
+  EXPECT_EQ(screen.opening_line(), "2 tests, 3 workers with 6 slots, about 1.3 s\n");
+  EXPECT_EQ(screen.lost_worker_line("x", 1),
+            "LOST     x does not respond. Its test runs elsewhere.\n");
+  EXPECT_EQ(screen.status_area(started_at + Duration::seconds(4)),
             "━━━━━━━━━━━━━━━━━━━━━━━━━━━━━━──────────  0 of 2, 0.3 s left\n"
             "  build-1  2 of 4     tests/a_long_name_of_a_test                4.0 s\n"
             "  laptop   0 of 2\n"
@@ -151,19 +152,19 @@ TEST(reports, reports_include_the_retries_of_flaky_and_failed_tests) {
   Story story;
   story.add("Suite.flaky", 2);
   story.add("tests/test_a.py::TestB::test_c[x.y]", 1);
-  RunMetadata facts;
-  facts.id = "7";
-  facts.command = "quorate test <x>";
-  facts.machine = "laptop";
-  facts.began = story.now;
-  facts.duration = Duration::seconds(2);
+  RunMetadata metadata;
+  metadata.id = "7";
+  metadata.command = "quorate test <x>";
+  metadata.machine = "laptop";
+  metadata.started_at = story.now;
+  metadata.duration = Duration::seconds(2);
   for (int attempt = 0; attempt < 2; ++attempt) {
     story.end(story.start(), attempt == 0 ? Outcome::kFailed : Outcome::kPassed, "\x1b[1m&\x02");
   }
   for (int attempt = 0; attempt < 2; ++attempt) {
     story.end(story.start(), Outcome::kFailed, "bad");
   }
-  const std::string xml = junit_xml(facts, story.run.ledger().records());
+  const std::string xml = junit_xml(metadata, story.run.ledger().records());
   for (const char* part :
        {"name=\"quorate test &lt;x&gt;\" tests=\"2\" failures=\"1\" errors=\"0\" skipped=\"0\"",
         "name=\"flaky\" classname=\"Suite\" time=\"1.500\"",
@@ -173,11 +174,11 @@ TEST(reports, reports_include_the_retries_of_flaky_and_failed_tests) {
         "<failure message=\"failed\" type=\"failed\">bad</failure>", "<rerunFailure"}) {
     EXPECT_NE(xml.find(part), std::string::npos) << part << "\n" << xml;
   }
-  const std::string lines = json_lines(facts, story.run.ledger().records());
+  const std::string lines = json_lines(metadata, story.run.ledger().records());
   EXPECT_EQ(lines.substr(0, lines.find(",\"started\"")),
             "{\"run\":\"7\",\"test\":\"Suite.flaky\",\"outcome\":\"passed\",\"flaky\":true,"
             "\"attempts\":2,\"seconds\":1.500");
-  EXPECT_NE(html_page(facts, story.run.ledger().records()).find("1 failed, 1 passed"),
+  EXPECT_NE(html_page(metadata, story.run.ledger().records()).find("1 failed, 1 passed"),
             std::string::npos);
 }
 

@@ -7,7 +7,7 @@ namespace quorate::runner {
 
 void ResourcePool::add(const std::string& type, const std::string& id, uint32_t slots) {
   types_[type][id] = {slots, slots};
-  known_ = true;
+  is_configured_ = true;
 }
 
 std::map<std::string, uint32_t> ResourcePool::totals() const {
@@ -20,14 +20,14 @@ std::map<std::string, uint32_t> ResourcePool::totals() const {
   return totals;
 }
 
-bool ResourcePool::can_hold(const std::vector<RequirementGroup>& groups) const {
-  ResourcePool idle = *this;
-  for (auto& [type, ids] : idle.types_) {
+bool ResourcePool::can_ever_satisfy(const std::vector<RequirementGroup>& groups) const {
+  ResourcePool idle_pool = *this;
+  for (auto& [type, ids] : idle_pool.types_) {
     for (auto& [id, amount] : ids) {
       amount.free = amount.total;
     }
   }
-  return idle.allocate(groups).has_value();
+  return idle_pool.allocate(groups).has_value();
 }
 
 // Uses the "best-fit decreasing" heuristic: the largest requirement is placed first, and each goes
@@ -43,7 +43,7 @@ std::optional<std::vector<GroupAllocation>> ResourcePool::allocate(
   }
   std::stable_sort(order.begin(), order.end(),
                    [](const auto& a, const auto& b) { return a.second->slots > b.second->slots; });
-  std::vector<GroupAllocation> taken(groups.size());
+  std::vector<GroupAllocation> allocations(groups.size());
   for (const auto& [group, requirement] : order) {
     auto& ids = types_[requirement->type];
     auto best = ids.end();
@@ -54,13 +54,13 @@ std::optional<std::vector<GroupAllocation>> ResourcePool::allocate(
       }
     }
     if (best == ids.end()) {
-      release(taken);
+      release(allocations);
       return std::nullopt;
     }
     best->second.free -= requirement->slots;
-    taken[group].push_back({requirement->type, best->first, requirement->slots});
+    allocations[group].push_back({requirement->type, best->first, requirement->slots});
   }
-  return taken;
+  return allocations;
 }
 
 void ResourcePool::release(const std::vector<GroupAllocation>& groups) {

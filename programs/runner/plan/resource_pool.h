@@ -31,13 +31,13 @@ class ResourcePool {
  public:
   void add(const std::string& type, const std::string& id, uint32_t slots);
   // False without a resource file. RESOURCE_GROUPS is then ignored, as in CTest.
-  [[nodiscard]] bool known() const { return known_; }
-  void set_known() { known_ = true; }
+  [[nodiscard]] bool is_configured() const { return is_configured_; }
+  void mark_configured() { is_configured_ = true; }
 
   // Returns the total number of slots for each type.
   [[nodiscard]] std::map<std::string, uint32_t> totals() const;
   // Returns true if the machine could satisfy these requirements when no other test is running.
-  [[nodiscard]] bool can_hold(const std::vector<RequirementGroup>& groups) const;
+  [[nodiscard]] bool can_ever_satisfy(const std::vector<RequirementGroup>& groups) const;
   // Allocates all requirements of the groups, or nothing if they do not all fit now.
   [[nodiscard]] std::optional<std::vector<GroupAllocation>> allocate(
       const std::vector<RequirementGroup>& groups);
@@ -49,7 +49,7 @@ class ResourcePool {
     uint32_t free = 0;
   };
   std::map<std::string, std::map<std::string, Capacity>> types_;
-  bool known_ = false;
+  bool is_configured_ = false;
 };
 
 // Returns the CTEST_RESOURCE_GROUP_* environment variables that tell a test its allocation.

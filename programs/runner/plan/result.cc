@@ -11,7 +11,7 @@
 namespace quorate::runner {
 namespace {
 
-std::string utf8(std::string_view text) {
+std::string sanitize_utf8(std::string_view text) {
   std::string valid(text);
   if (!is_utf8(valid)) {
     for (char& byte : valid) {
@@ -28,7 +28,7 @@ std::string utf8(std::string_view text) {
 std::string json_string(std::string_view text) {
   constexpr std::string_view kHex = "0123456789abcdef";
   std::string quoted = "\"";
-  for (const char c : utf8(text)) {
+  for (const char c : sanitize_utf8(text)) {
     const auto byte = static_cast<uint8_t>(c);
     if (c == '"' || c == '\\') {
       quoted += '\\';
@@ -44,30 +44,30 @@ std::string json_string(std::string_view text) {
   return quoted + "\"";
 }
 
-std::string json_lines(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
+std::string json_lines(const RunMetadata& metadata, const std::vector<TestResultRecord>& records) {
   std::string text;
   for (const TestResultRecord& record : records) {
     if (!record.is_done) {
-      text += "{\"run\":" + json_string(facts.id) + ",\"test\":" + json_string(record.name) +
+      text += "{\"run\":" + json_string(metadata.id) + ",\"test\":" + json_string(record.name) +
               ",\"outcome\":\"not run\"}\n";
       continue;
     }
     const Attempt& last = record.attempts.back();
     const AttemptReport& report = last.report;
-    const bool ran = last.started != Instant();
-    text += "{\"run\":" + json_string(facts.id) + ",\"test\":" + json_string(record.name) +
+    const bool has_run = last.started_at != Instant();
+    text += "{\"run\":" + json_string(metadata.id) + ",\"test\":" + json_string(record.name) +
             ",\"outcome\":" + json_string(name_of(report.outcome)) +
             ",\"flaky\":" + (record.is_flaky() ? "true" : "false") +
             ",\"attempts\":" + std::to_string(record.attempts.size()) +
-            ",\"seconds\":" + in_seconds(report.duration) +
-            ",\"started\":" + in_seconds(ran ? last.started - facts.began : Duration()) +
+            ",\"seconds\":" + in_seconds(report.duration) + ",\"started\":" +
+            in_seconds(has_run ? last.started_at - metadata.started_at : Duration()) +
             ",\"slot\":" + std::to_string(last.slot + 1) +
             (last.worker.empty() ? "" : ",\"worker\":" + json_string(last.worker)) +
-            (last.attempt.empty() ? "" : ",\"attempt\":" + json_string(last.attempt)) +
-            ",\"place\":" + json_string(report.place) +
-            ",\"message\":" + json_string(plain_text(report.message)) +
-            ",\"detail\":" + json_string(plain_text(report.detail)) +
-            ",\"output\":" + json_string(plain_text(report.output)) + "}\n";
+            (last.attempt_id.empty() ? "" : ",\"attempt\":" + json_string(last.attempt_id)) +
+            ",\"place\":" + json_string(report.location) +
+            ",\"message\":" + json_string(strip_control_codes(report.message)) +
+            ",\"detail\":" + json_string(strip_control_codes(report.detail)) +
+            ",\"output\":" + json_string(strip_control_codes(report.output)) + "}\n";
   }
   return text;
 }
@@ -76,7 +76,7 @@ namespace {
 
 // Splits a test name into JUnit's class and name: "tests/test_a.py::TestB::test_c" becomes
 // "tests.test_a.TestB" and "test_c"; "Suite.name" becomes "Suite" and "name".
-std::pair<std::string, std::string> class_and_name(const std::string& test) {
+std::pair<std::string, std::string> split_class_and_name(const std::string& test) {
   // Search for separators only before "[", because pytest's parameters may contain "::" or ".".
   const size_t end = std::min(test.find('['), test.size());
   const size_t colons = test.rfind("::", end);
@@ -97,64 +97,66 @@ std::pair<std::string, std::string> class_and_name(const std::string& test) {
   return {name, test.substr(colons + 2)};
 }
 
-std::string attribute(std::string_view name, std::string_view value) {
-  return " " + std::string(name) + "=\"" + escaped(value) + "\"";
+std::string xml_attribute(std::string_view name, std::string_view value) {
+  return " " + std::string(name) + "=\"" + escape_xml(value) + "\"";
 }
 
-std::string opening_of(std::string_view element, const AttemptReport& report) {
+std::string opening_tag(std::string_view element, const AttemptReport& report) {
   const std::string message =
       report.message.empty() ? std::string(name_of(report.outcome)) : report.message;
-  return "    <" + std::string(element) + attribute("message", message) +
-         attribute("type", name_of(report.outcome)) + ">";
+  return "    <" + std::string(element) + xml_attribute("message", message) +
+         xml_attribute("type", name_of(report.outcome)) + ">";
 }
 
 std::string text_of(const AttemptReport& report) {
-  return report.place + (report.place.empty() ? "" : "\n") +
+  return report.location + (report.location.empty() ? "" : "\n") +
          (report.output.empty() ? report.detail : report.output);
 }
 
 // Returns a <rerunFailure> or <flakyFailure> element for one attempt.
-std::string repeated(std::string_view element, const Attempt& attempt, const RunMetadata& facts) {
-  return opening_of(element, attempt.report) + "<stackTrace>" + escaped(text_of(attempt.report)) +
-         "</stackTrace><system-out>on " +
-         escaped(attempt.worker.empty() ? facts.machine : attempt.worker) + ", slot " +
+std::string retry_element(std::string_view element, const Attempt& attempt,
+                          const RunMetadata& metadata) {
+  return opening_tag(element, attempt.report) + "<stackTrace>" +
+         escape_xml(text_of(attempt.report)) + "</stackTrace><system-out>on " +
+         escape_xml(attempt.worker.empty() ? metadata.machine : attempt.worker) + ", slot " +
          std::to_string(attempt.slot + 1) + "</system-out></" + std::string(element) + ">\n";
 }
 
-std::string case_of(const TestResultRecord& record, const RunMetadata& facts) {
-  const auto [class_name, name] = class_and_name(record.name);
+std::string testcase_element(const TestResultRecord& record, const RunMetadata& metadata) {
+  const auto [class_name, name] = split_class_and_name(record.name);
   Duration duration;
   if (record.is_done) {
     duration = record.report().duration;
   }
-  std::string text = "  <testcase" + attribute("name", name) + attribute("classname", class_name) +
-                     attribute("time", in_seconds(duration)) + ">\n";
+  std::string text = "  <testcase" + xml_attribute("name", name) +
+                     xml_attribute("classname", class_name) +
+                     xml_attribute("time", in_seconds(duration)) + ">\n";
   if (!record.is_done) {
     return text + "    <skipped message=\"not run\"/>\n  </testcase>\n";
   }
   const AttemptReport& last = record.report();
   if (record.has_failed()) {
     const AttemptReport& first = record.attempts.front().report;
-    text += opening_of("failure", first) + escaped(text_of(first)) + "</failure>\n";
+    text += opening_tag("failure", first) + escape_xml(text_of(first)) + "</failure>\n";
     for (size_t at = 1; at < record.attempts.size(); ++at) {
-      text += repeated("rerunFailure", record.attempts[at], facts);
+      text += retry_element("rerunFailure", record.attempts[at], metadata);
     }
   } else {
     for (size_t at = 0; at + 1 < record.attempts.size(); ++at) {
-      text += repeated("flakyFailure", record.attempts[at], facts);
+      text += retry_element("flakyFailure", record.attempts[at], metadata);
     }
   }
   if (last.outcome == Outcome::kSkipped || last.outcome == Outcome::kExpectedFailure) {
     const std::string before = last.outcome == Outcome::kSkipped ? "" : "expected failure: ";
-    text += "    <skipped" + attribute("message", before + last.message) + "/>\n";
+    text += "    <skipped" + xml_attribute("message", before + last.message) + "/>\n";
   }
   return text + "  </testcase>\n";
 }
 
 }  // namespace
 
-std::string escaped(std::string_view text) {
-  std::string plain = plain_text(text);
+std::string escape_xml(std::string_view text) {
+  std::string plain = strip_control_codes(text);
   if (!is_utf8(plain)) {
     std::replace_if(
         plain.begin(), plain.end(), [](char c) { return static_cast<uint8_t>(c) >= 0x80; }, '?');
@@ -172,7 +174,7 @@ std::string escaped(std::string_view text) {
   return safe;
 }
 
-std::string junit_xml(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
+std::string junit_xml(const RunMetadata& metadata, const std::vector<TestResultRecord>& records) {
   size_t failures = 0;
   size_t skipped = 0;
   std::string cases;
@@ -184,19 +186,20 @@ std::string junit_xml(const RunMetadata& facts, const std::vector<TestResultReco
     if (outcome == Outcome::kSkipped || outcome == Outcome::kExpectedFailure) {
       ++skipped;
     }
-    cases += case_of(record, facts);
+    cases += testcase_element(record, metadata);
   }
   std::string text = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite";
-  text += attribute("name", facts.command) + attribute("tests", std::to_string(records.size())) +
-          attribute("failures", std::to_string(failures)) + attribute("errors", "0") +
-          attribute("skipped", std::to_string(skipped)) +
-          attribute("time", in_seconds(facts.duration)) + ">\n  <properties>\n";
+  text += xml_attribute("name", metadata.command) +
+          xml_attribute("tests", std::to_string(records.size())) +
+          xml_attribute("failures", std::to_string(failures)) + xml_attribute("errors", "0") +
+          xml_attribute("skipped", std::to_string(skipped)) +
+          xml_attribute("time", in_seconds(metadata.duration)) + ">\n  <properties>\n";
   const std::pair<std::string_view, std::string> properties[] = {
-      {"quorate.run", facts.id},
-      {"quorate.machine", facts.machine},
-      {"quorate.slots", std::to_string(facts.slots)}};
+      {"quorate.run", metadata.id},
+      {"quorate.machine", metadata.machine},
+      {"quorate.slots", std::to_string(metadata.slots)}};
   for (const auto& [name, value] : properties) {
-    text += "    <property" + attribute("name", name) + attribute("value", value) + "/>\n";
+    text += "    <property" + xml_attribute("name", name) + xml_attribute("value", value) + "/>\n";
   }
   return text + "  </properties>\n" + cases + "</testsuite>\n";
 }
@@ -226,7 +229,7 @@ svg { width: 100%; border: 1px solid var(--line); }
 summary { cursor: pointer; } .facts { opacity: .7; } .worker { margin: .6rem 0 .1rem; }
 )";
 
-std::string_view class_of(const Attempt& attempt, const TestResultRecord& record) {
+std::string_view css_class_of(const Attempt& attempt, const TestResultRecord& record) {
   if (is_failure(attempt.report.outcome)) {
     return record.is_flaky() ? "flaky" : "failed";
   }
@@ -246,76 +249,78 @@ struct TimelineBox {
 // into the row for the slot in which it ran. If it would overlap another box there, it goes into
 // the first free row. Overlaps occur because the cluster does not report the slots of retried
 // attempts.
-std::vector<TimelineBox> boxes_of(const std::string& worker,
-                                  const std::vector<TestResultRecord>& records) {
+std::vector<TimelineBox> layout_boxes(const std::string& worker,
+                                      const std::vector<TestResultRecord>& records) {
   std::vector<TimelineBox> boxes;
   for (const TestResultRecord& record : records) {
     for (const Attempt& attempt : record.attempts) {
-      if (attempt.started != Instant() && attempt.worker == worker) {
+      if (attempt.started_at != Instant() && attempt.worker == worker) {
         boxes.push_back({&record, &attempt, attempt.slot});
       }
     }
   }
   std::stable_sort(boxes.begin(), boxes.end(), [](const TimelineBox& a, const TimelineBox& b) {
-    return a.attempt->started < b.attempt->started;
+    return a.attempt->started_at < b.attempt->started_at;
   });
   std::vector<Instant> free_at;  // for each row, when its last box ends
   for (TimelineBox& box : boxes) {
     free_at.resize(std::max<size_t>(free_at.size(), box.row + 1));
-    const auto is_free = [&](Instant end) { return end <= box.attempt->started + kOverlapMax; };
+    const auto is_free = [&](Instant end) { return end <= box.attempt->started_at + kOverlapMax; };
     if (!is_free(free_at[box.row])) {
-      const auto free = std::find_if(free_at.begin(), free_at.end(), is_free);
-      box.row = static_cast<uint32_t>(free - free_at.begin());
+      const auto free_row = std::find_if(free_at.begin(), free_at.end(), is_free);
+      box.row = static_cast<uint32_t>(free_row - free_at.begin());
       free_at.resize(std::max<size_t>(free_at.size(), box.row + 1));
     }
-    free_at[box.row] = box.attempt->started + box.attempt->report.duration;
+    free_at[box.row] = box.attempt->started_at + box.attempt->report.duration;
   }
   return boxes;
 }
 
 // Returns the SVG timeline of one worker, with one row per slot and one box per attempt.
-std::string timeline_of(const std::string& worker, const RunMetadata& facts,
-                        const std::vector<TestResultRecord>& records) {
-  const int64_t whole = std::max<int64_t>(1, facts.duration.micros());
+std::string worker_timeline_svg(const std::string& worker, const RunMetadata& metadata,
+                                const std::vector<TestResultRecord>& records) {
+  const int64_t total_micros = std::max<int64_t>(1, metadata.duration.micros());
   uint32_t rows = 1;
   std::string text;
-  for (const TimelineBox& box : boxes_of(worker, records)) {
+  for (const TimelineBox& box : layout_boxes(worker, records)) {
     const Attempt& attempt = *box.attempt;
     rows = std::max(rows, box.row + 1);
-    const int64_t x = std::max<int64_t>(0, (attempt.started - facts.began).micros()) * kWidth;
+    const int64_t x =
+        std::max<int64_t>(0, (attempt.started_at - metadata.started_at).micros()) * kWidth;
     const int64_t width = attempt.report.duration.micros() * kWidth;
     // Compute the width in tenths of an SVG unit, so that short tests still differ in width.
-    const int64_t tenths = std::max<int64_t>(2, width * 10 / whole);
-    text += "<rect class=\"" + std::string(class_of(attempt, *box.record)) + "\" x=\"" +
-            std::to_string(x / whole) + "." + std::to_string(x * 10 / whole % 10) + "\" y=\"" +
-            std::to_string(box.row * kRow + 2) + "\" width=\"" + std::to_string(tenths / 10) + "." +
-            std::to_string(tenths % 10) + "\" height=\"" + std::to_string(kRow - 4) + "\"><title>" +
-            escaped(box.record->name) + ": " + in_words(attempt.report.duration) +
-            "</title></rect>\n";
+    const int64_t tenths = std::max<int64_t>(2, width * 10 / total_micros);
+    text += "<rect class=\"" + std::string(css_class_of(attempt, *box.record)) + "\" x=\"" +
+            std::to_string(x / total_micros) + "." + std::to_string(x * 10 / total_micros % 10) +
+            "\" y=\"" + std::to_string(box.row * kRow + 2) + "\" width=\"" +
+            std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + "\" height=\"" +
+            std::to_string(kRow - 4) + "\"><title>" + escape_xml(box.record->name) + ": " +
+            humanize(attempt.report.duration) + "</title></rect>\n";
   }
   return "<svg viewBox=\"0 0 " + std::to_string(kWidth) + " " + std::to_string(rows * kRow) +
          "\" preserveAspectRatio=\"none\" style=\"height:" + std::to_string(rows * kRow) +
          "px\">\n" + text + "</svg>\n";
 }
 
-std::string timeline(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
+std::string timeline_html(const RunMetadata& metadata,
+                          const std::vector<TestResultRecord>& records) {
   std::set<std::string> workers;
   for (const TestResultRecord& record : records) {
     for (const Attempt& attempt : record.attempts) {
-      if (attempt.started != Instant()) {  // a zero start time means that the test never started
+      if (attempt.started_at != Instant()) {  // a zero start time means that the test never started
         workers.insert(attempt.worker);
       }
     }
   }
   std::string text;
   for (const std::string& worker : workers) {
-    text += (worker.empty() ? "" : "<p class=\"worker\">" + escaped(worker) + "</p>\n") +
-            timeline_of(worker, facts, records);
+    text += (worker.empty() ? "" : "<p class=\"worker\">" + escape_xml(worker) + "</p>\n") +
+            worker_timeline_svg(worker, metadata, records);
   }
   return text;
 }
 
-std::string failures(const std::vector<TestResultRecord>& records) {
+std::string failures_html(const std::vector<TestResultRecord>& records) {
   std::string text;
   for (const TestResultRecord& record : records) {
     if (!record.has_failed() && !record.is_flaky()) {
@@ -323,10 +328,11 @@ std::string failures(const std::vector<TestResultRecord>& records) {
     }
     const AttemptReport& report =
         record.has_failed() ? record.report() : record.attempts.front().report;
-    text += "<details><summary><code>" + escaped(record.name) + "</code> " +
+    text += "<details><summary><code>" + escape_xml(record.name) + "</code> " +
             std::string(record.is_flaky() ? "flaky" : name_of(report.outcome)) + ": " +
-            escaped(report.message) + "</summary><pre>" +
-            escaped(report.output.empty() ? report.detail : report.output) + "</pre></details>\n";
+            escape_xml(report.message) + "</summary><pre>" +
+            escape_xml(report.output.empty() ? report.detail : report.output) +
+            "</pre></details>\n";
   }
   if (text.empty()) {
     return "";
@@ -334,7 +340,7 @@ std::string failures(const std::vector<TestResultRecord>& records) {
   return "<h2>Failed and flaky</h2>\n" + text;
 }
 
-std::string slowest(const std::vector<TestResultRecord>& records) {
+std::string slowest_html(const std::vector<TestResultRecord>& records) {
   std::vector<const TestResultRecord*> order;
   for (const TestResultRecord& record : records) {
     if (record.is_done) {
@@ -348,20 +354,20 @@ std::string slowest(const std::vector<TestResultRecord>& records) {
   order.resize(std::min(order.size(), kSlowestMax));
   std::string text = "<h2>Slowest</h2>\n<table>\n";
   for (const TestResultRecord* record : order) {
-    text += "<tr><td class=\"time\">" + in_words(record->report().duration) +
-            "</td><td class=\"name\">" + escaped(record->name) + "</td></tr>\n";
+    text += "<tr><td class=\"time\">" + humanize(record->report().duration) +
+            "</td><td class=\"name\">" + escape_xml(record->name) + "</td></tr>\n";
   }
   return text + "</table>\n";
 }
 
-std::string counts_of(const std::vector<TestResultRecord>& records) {
+std::string counts_html(const std::vector<TestResultRecord>& records) {
   std::array<size_t, kOutcomes> counts = {};
-  size_t left = 0;
+  size_t not_run = 0;
   for (const TestResultRecord& record : records) {
     if (record.is_done) {
       ++counts[static_cast<size_t>(record.report().outcome)];
     } else {
-      ++left;
+      ++not_run;
     }
   }
   std::string text;
@@ -370,22 +376,23 @@ std::string counts_of(const std::vector<TestResultRecord>& records) {
       if (!text.empty()) {
         text += ", ";
       }
-      text += in_words(counts[at - 1]) + " " + std::string(name_of(static_cast<Outcome>(at - 1)));
+      text += humanize(counts[at - 1]) + " " + std::string(name_of(static_cast<Outcome>(at - 1)));
     }
   }
-  return text + (left > 0 ? ", " + in_words(left) + " not run" : "");
+  return text + (not_run > 0 ? ", " + humanize(not_run) + " not run" : "");
 }
 
 }  // namespace
 
-std::string html_page(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
+std::string html_page(const RunMetadata& metadata, const std::vector<TestResultRecord>& records) {
   return "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<title>" +
-         escaped(facts.command) + "</title>\n<style>" + std::string(kStyle) +
-         "</style></head><body>\n<h1>" + counts_of(records) + "</h1>\n<p class=\"facts\"><code>" +
-         escaped(facts.command) + "</code> on " + escaped(facts.machine) + ", " +
-         escaped(facts.date) + ", " + in_words(facts.slots, "slot") + ", " +
-         in_words(facts.duration) + "</p>\n<h2>Timeline</h2>\n" + timeline(facts, records) +
-         failures(records) + slowest(records) + "</body></html>\n";
+         escape_xml(metadata.command) + "</title>\n<style>" + std::string(kStyle) +
+         "</style></head><body>\n<h1>" + counts_html(records) + "</h1>\n<p class=\"facts\"><code>" +
+         escape_xml(metadata.command) + "</code> on " + escape_xml(metadata.machine) + ", " +
+         escape_xml(metadata.date) + ", " + humanize(metadata.slots, "slot") + ", " +
+         humanize(metadata.duration) + "</p>\n<h2>Timeline</h2>\n" +
+         timeline_html(metadata, records) + failures_html(records) + slowest_html(records) +
+         "</body></html>\n";
 }
 
 }  // namespace quorate::runner

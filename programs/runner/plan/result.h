@@ -16,27 +16,27 @@ struct RunMetadata {
   std::string machine;
   std::string date;  // for display: "2026-03-01 14:05:00"
   uint32_t slots = 1;
-  Instant began;
+  Instant started_at;
   Duration duration;
 };
 
 // Returns one line of JSON for each test. DuckDB, jq and pandas can read this format directly.
-[[nodiscard]] std::string json_lines(const RunMetadata& facts,
+[[nodiscard]] std::string json_lines(const RunMetadata& metadata,
                                      const std::vector<TestResultRecord>& records);
 // Returns a quoted JSON string. If `text` is not valid UTF-8, its non-ASCII bytes become '?'.
 [[nodiscard]] std::string json_string(std::string_view text);
 
 // Returns a JUnit XML report. It conforms to the strict schemas of Jenkins and Surefire: the root
 // is a single <testsuite>, and the order of elements is fixed.
-[[nodiscard]] std::string junit_xml(const RunMetadata& facts,
+[[nodiscard]] std::string junit_xml(const RunMetadata& metadata,
                                     const std::vector<TestResultRecord>& records);
 
 // Returns a self-contained HTML page with the test counts, the failures, and a timeline for each
 // parallel execution slot.
-[[nodiscard]] std::string html_page(const RunMetadata& facts,
+[[nodiscard]] std::string html_page(const RunMetadata& metadata,
                                     const std::vector<TestResultRecord>& records);
 
 // Escapes text for XML and HTML: removes control characters and replaces & < > " with entities.
-[[nodiscard]] std::string escaped(std::string_view text);
+[[nodiscard]] std::string escape_xml(std::string_view text);
 
 }  // namespace quorate::runner

@@ -33,9 +33,9 @@ namespace quorate::runner {
 struct FileShard {
   std::string file;
   std::vector<std::string> names;  // empty: all
-  bool without_names = false;      // run all tests except `names`
-  Duration expected;               // zero: unknown
-  size_t tests = 0;                // number of tests in the history; zero: unknown
+  bool excludes_names = false;     // run all tests except `names`
+  Duration expected_duration;      // zero: unknown
+  size_t test_count = 0;           // number of tests in the history; zero: unknown
   std::vector<std::string> locks;  // files with the same lock never run at the same time
 };
 
@@ -43,9 +43,9 @@ struct RunOptions {
   uint32_t slots = 1;
   uint32_t retries = 0;
   size_t failures_max = 0;    // stop after this many failures; zero: never
-  LaunchSpec pytest;          // the command that starts a pytest worker
+  LaunchSpec pytest_command;  // the command that starts a pytest worker
   bool keeps_output = false;  // keep the output of passed tests too
-  FamilySplitting families = FamilySplitting::kDivided;
+  FamilySplitting family_splitting = FamilySplitting::kDivided;
 };
 
 class LocalRun final : public RunProgressView {
@@ -58,12 +58,12 @@ class LocalRun final : public RunProgressView {
   void add_program(const std::string& family, LaunchSpec program);
   void add_test(TestSpec test);
   // Adds a pytest file. Files may also be added after the run has started.
-  void add_file(FileShard part);
+  void add_file(FileShard shard);
   // Reruns pytest tests whose process was lost before its session ended, so that their results are
   // unconfirmed. A result changes only if the rerun fails.
-  void repeat_tests(const std::vector<std::string>& names);
-  // Set this while pytest is still looking for test files. It keeps is_over() from reporting the
-  // end of the run just because there is nothing to do yet.
+  void rerun_tests(const std::vector<std::string>& names);
+  // Set this while pytest is still looking for test files. It keeps is_finished() from reporting
+  // the end of the run just because there is nothing to do yet.
   void expect_files(bool expects) { expects_files_ = expects; }
   // Adds a result that belongs to no planned test, such as a directory that pytest cannot collect.
   void add_result(const std::string& name, AttemptReport report);
@@ -78,14 +78,15 @@ class LocalRun final : public RunProgressView {
   // Like stop(), but the caller is also killing the running tests, so their failures are ignored.
   void interrupt() { is_stopped_ = is_interrupted_ = true; }
 
-  [[nodiscard]] bool is_over() const {
-    return processes_.empty() && (is_stopped_ || (schedule_.waiting() == 0 && !expects_files_));
+  [[nodiscard]] bool is_finished() const {
+    return processes_.empty() &&
+           (is_stopped_ || (scheduler_.waiting_count() == 0 && !expects_files_));
   }
   [[nodiscard]] bool is_stopped() const { return is_stopped_; }
   [[nodiscard]] bool is_complete() const override {
-    return processes_.empty() && schedule_.waiting() == 0;
+    return processes_.empty() && scheduler_.waiting_count() == 0;
   }
-  [[nodiscard]] uint32_t slots() const override { return schedule_.slots(); }
+  [[nodiscard]] uint32_t slots() const override { return scheduler_.slots(); }
   [[nodiscard]] size_t failures_max() const { return options_.failures_max; }
   [[nodiscard]] bool has_retries() const { return options_.retries > 0; }
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
@@ -93,20 +94,22 @@ class LocalRun final : public RunProgressView {
   [[nodiscard]] std::vector<RunningTest> running() const override;
   // Returns the expected number of tests, or zero if it is unknown. It is unknown if the run
   // includes a suite (a command such as `go test`), or a pytest file that has never run before.
-  [[nodiscard]] size_t planned() const override;
-  [[nodiscard]] size_t files() const override { return files_; }
+  [[nodiscard]] size_t planned_tests() const override;
+  [[nodiscard]] size_t file_count() const override { return file_count_; }
   [[nodiscard]] bool has_suites() const override { return has_suites_; }
   [[nodiscard]] size_t files_done() const override { return files_done_; }
-  [[nodiscard]] Duration expected() const override;
-  [[nodiscard]] Duration expected_left(Instant now) const override;
+  [[nodiscard]] Duration expected_duration() const override;
+  [[nodiscard]] Duration expected_remaining(Instant now) const override;
 
   // Call this after the run was stopped early. It adds "not run" records for the pytest files and
   // suites that did not run, so that they appear in the report.
-  void record_rest();
+  void record_not_run();
 
   // Returns the IDs of exited processes whose background children are no longer needed, such as a
   // server that a fixture started. The caller kills those children with ProcessPool::release().
-  [[nodiscard]] std::vector<uint32_t> take_released() { return std::exchange(released_, {}); }
+  [[nodiscard]] std::vector<uint32_t> drain_released_processes() {
+    return std::exchange(released_processes_, {});
+  }
 
  private:
   // A scheduled test and its progress.
@@ -114,18 +117,18 @@ class LocalRun final : public RunProgressView {
     TestSpec test;
     // The test's record in the ledger. Unused for a suite or a pytest file, which has many records.
     RecordId record = 0;
-    FileShard part;  // only for a suite or a file
-    bool is_over = false;
-    bool is_repeated = false;  // this entry runs some tests of a pytest file again
+    FileShard shard;  // only for a suite or a file
+    bool is_finished = false;
+    bool is_rerun = false;  // this entry runs some tests of a pytest file again
     // True if the test's process has died once from an unexplained SIGKILL. The signal may have
     // come from outside, such as the OOM killer, so the test runs once more before it counts as
     // failed.
     bool was_killed = false;
-    uint32_t followers = 0;  // number of unfinished tests that depend on this test
-    uint32_t process = 0;    // ID of the test's latest process; zero: none yet
-    uint32_t retries = 0;    // retries of a suite so far
+    uint32_t pending_dependents = 0;  // number of unfinished tests that depend on this test
+    uint32_t process = 0;             // ID of the test's latest process; zero: none yet
+    uint32_t retries = 0;             // retries of a suite so far
     // For a suite that is being retried: the records of the tests that failed in earlier runs.
-    std::map<std::string, RecordId> failed_before;
+    std::map<std::string, RecordId> earlier_failures;
   };
   // A running process and what it has reported so far.
   struct ProcessState {
@@ -136,9 +139,9 @@ class LocalRun final : public RunProgressView {
     std::map<std::string, RecordId, std::less<>> by_name;
     std::map<RecordId, AttemptReport> reports;
     std::optional<RecordId> current;
-    Instant began;
-    Instant current_began;
-    Duration expected;
+    Instant started_at;
+    Instant current_started_at;
+    Duration expected_duration;
     bool holds_slot = true;
     // The results of a suite, held back until it is certain that the suite will not be retried.
     std::vector<std::pair<std::string, Attempt>> results;
@@ -146,50 +149,50 @@ class LocalRun final : public RunProgressView {
   };
 
   void add_planned(TestState entry);
-  [[nodiscard]] uint32_t free_slot() const;
-  [[nodiscard]] ProcessState describe_process(TestProcessSpec chosen);
-  void find_tests(ProcessState& state, const std::vector<std::string>& names);
-  void report(ProcessState& state, const ProcessEvent& event);
-  void stop_after_failures();
+  [[nodiscard]] uint32_t find_free_slot() const;
+  [[nodiscard]] ProcessState make_process_state(TestProcessSpec spec);
+  void register_collected_tests(ProcessState& state, const std::vector<std::string>& names);
+  void handle_result(ProcessState& state, const ProcessEvent& event);
+  void stop_if_failure_limit_reached();
 
   // handle() calls one of these four functions when a process ends, depending on
   // TestProcessSpec::kind.
-  void end_command(const ProcessState& state, const ProcessEvent& event);
-  void end_program(const ProcessState& state, const ProcessEvent& event);
-  void end_file(ProcessState& state, const ProcessEvent& event);
-  void end_suite(ProcessState& state, const ProcessEvent& event);
-  void lose_program_tests(const ProcessState& state, const ProcessEvent& event);
-  void lose_file_tests(ProcessState& state, const ProcessEvent& event);
-  void give_up_missing(const ProcessState& state, Instant now);
+  void on_command_exit(const ProcessState& state, const ProcessEvent& event);
+  void on_gtest_exit(const ProcessState& state, const ProcessEvent& event);
+  void on_file_end(ProcessState& state, const ProcessEvent& event);
+  void on_suite_exit(ProcessState& state, const ProcessEvent& event);
+  void handle_gtest_crash(const ProcessState& state, const ProcessEvent& event);
+  void handle_pytest_crash(ProcessState& state, const ProcessEvent& event);
+  void finalize_missing_tests(const ProcessState& state, Instant now);
 
-  void report_in_suite(ProcessState& state, const std::string& name, const ProcessEvent& event);
-  void close_in_suite(ProcessState& state);
-  void repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed);
+  void handle_suite_result(ProcessState& state, const std::string& name, const ProcessEvent& event);
+  void record_suite_results(ProcessState& state);
+  void rerun_file_tests(TestId test, std::vector<std::string> names, bool was_killed);
   [[nodiscard]] bool should_rerun(const ProcessState& state, TestId id, const ProcessEvent& event);
-  void close_test(const ProcessState& state, TestId id, AttemptReport report, Instant now);
-  void close_in_file(const ProcessState& state, RecordId record_id, AttemptReport report,
-                     Instant now);
+  void record_test_attempt(const ProcessState& state, TestId id, AttemptReport report, Instant now);
+  void record_pytest_attempt(const ProcessState& state, RecordId record_id, AttemptReport report,
+                             Instant now);
   void finish(TestId id, bool succeeded);
-  void refuse(TestId id, AttemptReport report);
+  void finish_without_running(TestId id, AttemptReport report);
 
   const RunOptions options_;
-  TestScheduler schedule_;
+  TestScheduler scheduler_;
   TestLedger ledger_;
   std::map<std::string, LaunchSpec> programs_;
-  std::vector<TestState> tests_;                           // by TestId
-  std::map<std::string, RecordId, std::less<>> in_files_;  // records of pytest tests, by name
+  std::vector<TestState> tests_;                                 // by TestId
+  std::map<std::string, RecordId, std::less<>> pytest_records_;  // records of pytest tests, by name
   // Maps the name of a pytest test to the entry in tests_ (a file or part of a file) that ran it.
-  std::map<std::string, TestId> ran_in_;
+  std::map<std::string, TestId> entry_by_test_name_;
   std::map<uint32_t, ProcessState> processes_;
-  std::vector<uint32_t> released_;
-  uint32_t last_process_ = 0;
-  size_t files_ = 0;
+  std::vector<uint32_t> released_processes_;
+  uint32_t last_process_id_ = 0;
+  size_t file_count_ = 0;
   size_t files_done_ = 0;
-  size_t planned_in_files_ = 0;
+  size_t planned_pytest_tests_ = 0;
   bool has_new_files_ = false;
   bool has_suites_ = false;
-  Duration expected_;
-  size_t tests_without_time_ = 0;
+  Duration expected_duration_;
+  size_t tests_without_estimate_ = 0;
   bool is_stopped_ = false;
   bool is_interrupted_ = false;
   bool expects_files_ = false;

@@ -56,11 +56,11 @@ class Player {
       run_.handle({ProcessEvent::Type::kStarted, process.id, now_, name});
       const auto crash = crashes.find(name);
       if (crash != crashes.end()) {
-        const ProcessExit ending = crash->second;
-        if (ending.signal == 9) {
+        const ProcessExit process_exit = crash->second;
+        if (process_exit.signal == 9) {
           crashes.erase(crash);  // a SIGKILL from a user or the kernel happens only once
         }
-        run_.handle({ProcessEvent::Type::kEnded, process.id, now_, {}, {}, {}, ending});
+        run_.handle({ProcessEvent::Type::kEnded, process.id, now_, {}, {}, {}, process_exit});
         return;
       }
       const Outcome outcome =
@@ -84,9 +84,9 @@ void add_program(runner::LocalRun& run, const std::vector<std::string>& names, b
     runner::TestSpec test;
     test.name = test.case_name = name;
     test.family = "family";
-    test.expected = Duration::millis(1);
+    test.expected_duration = Duration::millis(1);
     test.is_disabled = name.starts_with("DISABLED_");
-    test.refusal = test.is_disabled ? "disabled" : "";
+    test.unrunnable_reason = test.is_disabled ? "disabled" : "";
     if (from_ctest) {
       test.command.words = {"program", name};
     }
@@ -117,7 +117,7 @@ TEST(run, a_crash_fails_only_the_running_test_and_the_remaining_tests_still_run)
   machine.crashes = {{"b", exited(0, 11)}};
   machine.run_all();
   EXPECT_EQ(verdicts(run), "a passed, b crashed, c passed");
-  EXPECT_TRUE(run.is_over());
+  EXPECT_TRUE(run.is_finished());
 }
 
 TEST(run, a_test_counts_as_crashed_if_its_process_exits_with_zero_without_a_result) {
@@ -187,17 +187,17 @@ TEST(run, fail_fast_starts_no_test_after_the_first_failure) {
   machine.tests[""] = [](int) { return Outcome::kFailed; };
   machine.run_all();
   EXPECT_EQ(verdicts(run), "a failed, b not run, c not run");
-  EXPECT_TRUE(run.is_over());
+  EXPECT_TRUE(run.is_finished());
   EXPECT_FALSE(run.is_complete());
 }
 
 TEST(run, a_failed_setup_fails_the_tests_that_depend_on_it) {
   runner::LocalRun run({1, 0, 0, {}}, {});
   std::vector<runner::TestSpec> tests(4);
-  tests[0].refusal = "not built";
-  tests[1].needs = {0};
-  tests[2].after = {0, 1};
-  tests[3].refusal = "disabled";
+  tests[0].unrunnable_reason = "not built";
+  tests[1].prerequisites = {0};
+  tests[2].run_after = {0, 1};
+  tests[3].unrunnable_reason = "disabled";
   tests[3].is_disabled = true;
   for (size_t at = 0; at < tests.size(); ++at) {
     tests[at].name = std::string(1, static_cast<char>('a' + at));
@@ -231,7 +231,7 @@ TEST(run, an_interrupt_leaves_no_failures) {
   run.handle({ProcessEvent::Type::kResult, process->id, {}, "", {}, report(Outcome::kCrashed)});
   run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 2)});
   EXPECT_EQ(verdicts(run), "a not run");
-  EXPECT_TRUE(run.is_over());
+  EXPECT_TRUE(run.is_finished());
 }
 
 // ---- pytest files -------------------------------------------------------------------------------
@@ -270,7 +270,7 @@ TEST(run, a_crash_while_importing_a_test_file_marks_the_file_as_crashed) {
   run.handle({ProcessEvent::Type::kBegun, process->id, {}});
   run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
   EXPECT_EQ(verdicts(run), "f crashed");
-  EXPECT_TRUE(run.is_over());
+  EXPECT_TRUE(run.is_finished());
 }
 
 TEST(run, a_ready_worker_gets_the_next_test_file_before_it_reports_its_last_result) {

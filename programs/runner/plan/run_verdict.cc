@@ -7,7 +7,7 @@
 
 namespace quorate::runner {
 
-RunVerdict conclude(const RunProgressView& run) {
+RunVerdict compute_run_verdict(const RunProgressView& run) {
   const TestLedger& ledger = run.ledger();
   // kLost means that the test's workers died, which says nothing about the tested code. Such a test
   // makes the run incomplete rather than failed.
@@ -25,27 +25,28 @@ RunVerdict conclude(const RunProgressView& run) {
   return RunVerdict::kPassed;
 }
 
-std::string repetition_in_words(size_t tests) {
-  return "Repeating " + in_words(tests, "test") + ": pytest was lost before its session ended.\n";
+std::string rerun_message(size_t test_count) {
+  return "Repeating " + humanize(test_count, "test") +
+         ": pytest was lost before its session ended.\n";
 }
 
-AttemptReport loss_of_session(size_t tests) {
+AttemptReport lost_session_report(size_t test_count) {
   AttemptReport report;
   report.outcome = Outcome::kLost;
   report.message =
-      "cannot confirm the results of " + in_words(tests, "test") +
+      "cannot confirm the results of " + humanize(test_count, "test") +
       ": pytest never reported the end of its session, so fixture teardown may have failed";
   return report;
 }
 
-std::optional<AttemptReport> failure_of_session(const ProcessEvent& ended) {
-  if (ended.ending.exit_code == 0 && ended.ending.signal == 0) {
+std::optional<AttemptReport> session_failure_report(const ProcessEvent& exit_event) {
+  if (exit_event.process_exit.exit_code == 0 && exit_event.process_exit.signal == 0) {
     return std::nullopt;
   }
   AttemptReport report;
-  report.outcome = ended.ending.signal == 0 ? Outcome::kFailed : Outcome::kCrashed;
-  report.message = "outside of any test, pytest ended with " + describe(ended.ending);
-  report.output = ended.report.output;
+  report.outcome = exit_event.process_exit.signal == 0 ? Outcome::kFailed : Outcome::kCrashed;
+  report.message = "outside of any test, pytest ended with " + describe(exit_event.process_exit);
+  report.output = exit_event.report.output;
   return report;
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // RunVerdict: decides whether a test run has passed. A run, whether local or on a cluster, exits
-// with status 0 only if conclude() finds that it has passed.
+// with status 0 only if compute_run_verdict() finds that it has passed.
 //
 // If a check on the whole run fails, such as a coverage threshold, it is recorded in the TestLedger
 // as if it were a failed test. It therefore fails the run and appears in all reports.
@@ -23,17 +23,17 @@ enum class RunVerdict : uint8_t {
   kEmpty,       // there is no test
 };
 
-[[nodiscard]] RunVerdict conclude(const RunProgressView& run);
+[[nodiscard]] RunVerdict compute_run_verdict(const RunProgressView& run);
 
 // A pytest failure that belongs to no particular test is reported under this name.
 inline constexpr std::string_view kPytestSession = "pytest session";
 // If the runner loses a pytest process, it cannot know whether the teardown of its session fixtures
 // would have passed. It therefore runs the tests of that process again, at most this many times.
 inline constexpr int kRepetitionsMax = 10;
-[[nodiscard]] std::string repetition_in_words(size_t tests);
+[[nodiscard]] std::string rerun_message(size_t test_count);
 // Returns the failure to record when kRepetitionsMax is exhausted.
-[[nodiscard]] AttemptReport loss_of_session(size_t tests);
+[[nodiscard]] AttemptReport lost_session_report(size_t test_count);
 // Returns a failure if a pytest process exited abnormally while it was not running a test file.
-[[nodiscard]] std::optional<AttemptReport> failure_of_session(const ProcessEvent& ended);
+[[nodiscard]] std::optional<AttemptReport> session_failure_report(const ProcessEvent& exit_event);
 
 }  // namespace quorate::runner

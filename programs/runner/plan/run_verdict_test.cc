@@ -79,9 +79,9 @@ class RandomPytest {
 
   void crash(const TestProcessSpec& process) {
     constexpr int kSignals[] = {0, 9, 11};
-    ProcessExit ending;
-    ending.signal = kSignals[prng_.below(3)];
-    run_.handle({ProcessEvent::Type::kEnded, process.id, {}, {}, {}, {}, ending});
+    ProcessExit process_exit;
+    process_exit.signal = kSignals[prng_.below(3)];
+    run_.handle({ProcessEvent::Type::kEnded, process.id, {}, {}, {}, {}, process_exit});
   }
 
   runner::LocalRun& run_;
@@ -108,8 +108,9 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
       run.add_result(std::string(kPytestSession), report_with(Outcome::kFailed));
     }
     const bool is_good = pytest.have_all_passed() && !check_fails;
-    ASSERT_EQ(conclude(run), is_good ? RunVerdict::kPassed : RunVerdict::kFailed) << round;
-    ++seen[conclude(run)];
+    ASSERT_EQ(compute_run_verdict(run), is_good ? RunVerdict::kPassed : RunVerdict::kFailed)
+        << round;
+    ++seen[compute_run_verdict(run)];
   }
   EXPECT_GT(seen[RunVerdict::kPassed], 300U);
   EXPECT_GT(seen[RunVerdict::kFailed], 300U);
@@ -159,9 +160,9 @@ TEST(conclusion, a_retried_suite_passes_only_if_its_last_attempt_passes_all_earl
     const bool is_bad = !failed.empty() ||
                         std::any_of(missing.begin(), missing.end(),
                                     [&](const auto& name) { return ever_failed.contains(name); });
-    ASSERT_EQ(conclude(run) == RunVerdict::kFailed, is_bad) << round;
-    ASSERT_NE(conclude(run), RunVerdict::kIncomplete) << round;
-    ++seen[conclude(run)];
+    ASSERT_EQ(compute_run_verdict(run) == RunVerdict::kFailed, is_bad) << round;
+    ASSERT_NE(compute_run_verdict(run), RunVerdict::kIncomplete) << round;
+    ++seen[compute_run_verdict(run)];
   }
   EXPECT_GT(seen[RunVerdict::kPassed], 300U);
   EXPECT_GT(seen[RunVerdict::kFailed], 300U);
@@ -169,13 +170,13 @@ TEST(conclusion, a_retried_suite_passes_only_if_its_last_attempt_passes_all_earl
 
 TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
   runner::LocalRun run({1, 0, 0, {}}, {});
-  EXPECT_EQ(conclude(run), RunVerdict::kEmpty);
+  EXPECT_EQ(compute_run_verdict(run), RunVerdict::kEmpty);
   run.add_file({"f", {}, false, {}, 0, {}});
   const auto process = run.next_process();
   run.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"f::a"}});
   run.stop();
   run.handle({ProcessEvent::Type::kComplete, process->id, {}});
-  EXPECT_EQ(conclude(run), RunVerdict::kIncomplete);
+  EXPECT_EQ(compute_run_verdict(run), RunVerdict::kIncomplete);
 }
 
 // The client has listed two tests, and a worker reports the tests in `passed` as passed.
@@ -187,7 +188,7 @@ RunVerdict conclude_after(const std::vector<std::string>& passed, Outcome of_tas
     update.records.push_back({name, std::vector<Attempt>(1), true});
   }
   tracker.record_progress({update}, {});
-  return conclude(tracker);
+  return compute_run_verdict(tracker);
 }
 
 TEST(conclusion, a_worker_must_report_each_test_that_the_client_has_listed) {

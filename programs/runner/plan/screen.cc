@@ -26,7 +26,7 @@ constexpr Duration kLong = Duration::seconds(1);
 // The estimated remaining time is hidden if it is shorter than this, to avoid "0.00 s left".
 constexpr Duration kShortest = Duration::millis(50);
 
-std::string_view word_of(Outcome outcome) {
+std::string_view outcome_label(Outcome outcome) {
   if (outcome == Outcome::kCrashed) {
     return "CRASH";
   }
@@ -37,12 +37,12 @@ std::string_view word_of(Outcome outcome) {
 }
 
 // Returns the location and the message of a failure, such as "test_a.py:12: assert 1 == 2".
-std::string reason_of(const AttemptReport& report) {
-  std::string text = report.place;
+std::string failure_reason(const AttemptReport& report) {
+  std::string text = report.location;
   if (!text.empty() && !report.message.empty()) {
     text += ": ";
   }
-  return plain_text(text + report.message);
+  return strip_control_codes(text + report.message);
 }
 
 std::string padded(std::string text, size_t width) {
@@ -57,14 +57,14 @@ std::string padded_left(const std::string& text, size_t width) {
 
 std::string indented(std::string_view text, size_t columns) {
   std::string all;
-  for (const std::string& line : lines_of(plain_text(text))) {
+  for (const std::string& line : split_lines(strip_control_codes(text))) {
     all += std::string(columns, ' ') + line + "\n";
   }
   return all;
 }
 
-std::string files_in_words(const RunProgressView& run) {
-  return in_words(run.files(), run.has_suites() ? "command" : "file");
+std::string format_file_count(const RunProgressView& run) {
+  return humanize(run.file_count(), run.has_suites() ? "command" : "file");
 }
 
 }  // namespace
@@ -74,7 +74,7 @@ void ScreenFormatter::resize(size_t width, size_t height) {
   tty_.height = height;
 }
 
-std::string ScreenFormatter::paint(std::string_view text, Colour colour) const {
+std::string ScreenFormatter::colourize(std::string_view text, Colour colour) const {
   if (!tty_.has_colours) {
     return std::string(text);
   }
@@ -82,29 +82,29 @@ std::string ScreenFormatter::paint(std::string_view text, Colour colour) const {
 }
 
 std::string ScreenFormatter::label(std::string_view word, Colour colour) const {
-  return paint(word, colour) + std::string(kLabelWidth - word.size(), ' ');
+  return colourize(word, colour) + std::string(kLabelWidth - word.size(), ' ');
 }
 
-std::string ScreenFormatter::opening() const {
+std::string ScreenFormatter::opening_line() const {
   std::string text = tty_.is_terminal ? "" : "quorate: ";
-  if (run_.planned() == 0) {
-    text += files_in_words(run_);
+  if (run_.planned_tests() == 0) {
+    text += format_file_count(run_);
   } else {
-    text += in_words(run_.planned(), "test");
+    text += humanize(run_.planned_tests(), "test");
   }
   const size_t workers = run_.workers().size();
   if (workers == 0) {
-    text += ", " + in_words(run_.slots(), "slot") + " on this machine";
+    text += ", " + humanize(run_.slots(), "slot") + " on this machine";
   } else {
-    text += ", " + in_words(workers, "worker") + " with " + in_words(run_.slots(), "slot");
+    text += ", " + humanize(workers, "worker") + " with " + humanize(run_.slots(), "slot");
   }
-  const Duration expected = run_.expected() / std::max(run_.slots(), 1U);
-  return text + (expected == Duration() ? "" : ", about " + in_words(expected)) + "\n";
+  const Duration expected = run_.expected_duration() / std::max(run_.slots(), 1U);
+  return text + (expected == Duration() ? "" : ", about " + humanize(expected)) + "\n";
 }
 
 std::string ScreenFormatter::reason_of_flaky(const TestResultRecord& record) const {
   const Attempt& first = record.attempts.front();
-  const std::string reason = reason_of(first.report);
+  const std::string reason = failure_reason(first.report);
   std::string text;
   if (first.worker.empty()) {
     text = "passed on attempt " + std::to_string(record.attempts.size());
@@ -114,10 +114,10 @@ std::string ScreenFormatter::reason_of_flaky(const TestResultRecord& record) con
   return text + (reason.empty() ? "" : "; before: " + reason);
 }
 
-std::string ScreenFormatter::lost(const std::string& worker, size_t tests) const {
+std::string ScreenFormatter::lost_worker_line(const std::string& worker, size_t tests) const {
   const std::string text =
-      plain_text(worker) + " does not respond. " +
-      (tests == 1 ? "Its test runs" : "Its " + in_words(tests) + " tests run") + " elsewhere.\n";
+      strip_control_codes(worker) + " does not respond. " +
+      (tests == 1 ? "Its test runs" : "Its " + humanize(tests) + " tests run") + " elsewhere.\n";
   if (tty_.is_terminal) {
     return label("LOST", Colour::kYellow) + text;
   }
@@ -128,12 +128,12 @@ std::string ScreenFormatter::update_text(RecordId test) const {
   const TestResultRecord& record = run_.ledger().records()[test];
   const AttemptReport& report =
       record.is_flaky() ? record.attempts.front().report : record.attempts.back().report;
-  const std::string_view word = record.is_flaky() ? "FLAKY" : word_of(report.outcome);
+  const std::string_view word = record.is_flaky() ? "FLAKY" : outcome_label(report.outcome);
   const Colour colour = record.is_flaky() ? Colour::kYellow : Colour::kRed;
-  const std::string reason = record.is_flaky() ? reason_of_flaky(record) : reason_of(report);
-  const std::string name = plain_text(record.name);
+  const std::string reason = record.is_flaky() ? reason_of_flaky(record) : failure_reason(report);
+  const std::string name = strip_control_codes(record.name);
   if (!tty_.is_terminal) {
-    std::string text = std::string(word) + " " + name + " (" + in_words(report.duration);
+    std::string text = std::string(word) + " " + name + " (" + humanize(report.duration);
     if (!record.attempts.back().worker.empty()) {
       text += " on " + record.attempts.back().worker;
     }
@@ -148,63 +148,63 @@ std::string ScreenFormatter::update_text(RecordId test) const {
   }
   const size_t width = std::min(tty_.width, kWidthMax);
   if (width < kNarrow) {
-    return label(word, colour) + without_begin(name, width - std::min(width, kLabelWidth)) + "\n";
+    return label(word, colour) + truncate_begin(name, width - std::min(width, kLabelWidth)) + "\n";
   }
-  const size_t room = width - kLabelWidth - kTimeWidth;
-  std::string text = label(word, colour) + padded(name, room) +
-                     paint(padded_left(in_words(report.duration), kTimeWidth), Colour::kGrey) +
+  const size_t available_width = width - kLabelWidth - kTimeWidth;
+  std::string text = label(word, colour) + padded(name, available_width) +
+                     colourize(padded_left(humanize(report.duration), kTimeWidth), Colour::kGrey) +
                      "\n";
   if (!reason.empty()) {
-    text += std::string(kLabelWidth, ' ') + without_end(reason, width - kLabelWidth) + "\n";
+    text += std::string(kLabelWidth, ' ') + truncate_end(reason, width - kLabelWidth) + "\n";
   }
   return text;
 }
 
 std::string ScreenFormatter::time_left(Instant now) const {
-  const Duration left = run_.expected_left(now) / std::max(run_.slots(), 1U);
-  if (run_.expected() == Duration() || left < kShortest) {
+  const Duration left = run_.expected_remaining(now) / std::max(run_.slots(), 1U);
+  if (run_.expected_duration() == Duration() || left < kShortest) {
     return "";
   }
-  return in_words(left) + " left";
+  return humanize(left) + " left";
 }
 
 // Returns the progress bar. RunProgressView is measured in expected running time if durations from
 // earlier runs are known, and otherwise by the number of finished tests or files.
-std::string ScreenFormatter::bar(Instant now) const {
+std::string ScreenFormatter::progress_bar(Instant now) const {
   const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
-  const int64_t expected = run_.expected().nanos();
+  const int64_t expected = run_.expected_duration().nanos();
   size_t filled = 0;
   if (expected > 0) {
     const int64_t done =
-        std::clamp<int64_t>(expected - run_.expected_left(now).nanos(), 0, expected);
+        std::clamp<int64_t>(expected - run_.expected_remaining(now).nanos(), 0, expected);
     filled =
         static_cast<size_t>(done / std::max<int64_t>(1, expected / static_cast<int64_t>(width)));
   } else {
-    const bool by_files = run_.planned() == 0;
-    const size_t all = by_files ? run_.files() : run_.planned();
+    const bool by_files = run_.planned_tests() == 0;
+    const size_t all = by_files ? run_.file_count() : run_.planned_tests();
     const size_t done = by_files ? run_.files_done() : run_.ledger().done();
     filled = done * width / std::max<size_t>(1, all);
   }
   filled = std::min(filled, width);
-  std::string full;
+  std::string filled_cells;
   std::string rest;
   for (size_t at = 0; at < width; ++at) {
-    (at < filled ? full : rest) += at < filled ? "━" : "─";
+    (at < filled ? filled_cells : rest) += at < filled ? "━" : "─";
   }
-  return paint(full, Colour::kGreen) + paint(rest, Colour::kGrey);
+  return colourize(filled_cells, Colour::kGreen) + colourize(rest, Colour::kGrey);
 }
 
 std::string ScreenFormatter::running_line(const RunningTest& running, Instant now) const {
-  const Duration passed = now - running.started;
+  const Duration elapsed = now - running.started_at;
   const size_t width = std::min(tty_.width, kWidthMax);
   const std::string slot = padded_left(std::to_string(running.slot + 1), 3) + "  ";
-  const size_t room = width - slot.size() - kTimeWidth;
-  const std::string name = without_begin(plain_text(running.name), room);
-  if (passed < kLong) {
+  const size_t available_width = width - slot.size() - kTimeWidth;
+  const std::string name = truncate_begin(strip_control_codes(running.name), available_width);
+  if (elapsed < kLong) {
     return slot + name;
   }
-  return slot + padded(name, room) +
-         paint(padded_left(in_words(passed), kTimeWidth), Colour::kGrey);
+  return slot + padded(name, available_width) +
+         colourize(padded_left(humanize(elapsed), kTimeWidth), Colour::kGrey);
 }
 
 // Returns one line for each of up to `max` workers, with its load and its longest-running test.
@@ -212,9 +212,9 @@ std::string ScreenFormatter::worker_lines(Instant now, size_t max) const {
   std::map<std::string, const RunningTest*> longest;
   const std::vector<RunningTest> all = run_.running();
   for (const RunningTest& each : all) {
-    const RunningTest*& known = longest[each.worker];
-    if (known == nullptr || each.started < known->started) {
-      known = &each;
+    const RunningTest*& longest_test = longest[each.worker];
+    if (longest_test == nullptr || each.started_at < longest_test->started_at) {
+      longest_test = &each;
     }
   }
   size_t name_width = 0;
@@ -226,42 +226,47 @@ std::string ScreenFormatter::worker_lines(Instant now, size_t max) const {
   std::string text;
   for (size_t at = 0; at < std::min(max, workers.size()); ++at) {
     const WorkerState& worker = workers[at];
-    text += "\n  " + padded(without_end(plain_text(worker.name), name_width), name_width + 2);
+    text +=
+        "\n  " + padded(truncate_end(strip_control_codes(worker.name), name_width), name_width + 2);
     if (worker.is_lost) {
-      text += padded("lost", kBusyWidth) + in_words(now - worker.lost_at) + " ago";
+      text += padded("lost", kBusyWidth) + humanize(now - worker.lost_at) + " ago";
       continue;
     }
-    const std::string busy = std::to_string(worker.busy) + " of " + std::to_string(worker.slots);
+    const std::string busy =
+        std::to_string(worker.busy_slots) + " of " + std::to_string(worker.slots);
     const auto found = longest.find(worker.name);
     text += found == longest.end() ? busy : padded(busy, kBusyWidth);
     if (found == longest.end()) {
       continue;
     }
-    const size_t room = width - std::min(width, name_width + 4 + kBusyWidth + kTimeWidth);
-    const Duration passed = now - found->second->started;
-    const std::string name = without_begin(plain_text(found->second->name), room);
-    if (passed < kLong) {
+    const size_t available_width =
+        width - std::min(width, name_width + 4 + kBusyWidth + kTimeWidth);
+    const Duration elapsed = now - found->second->started_at;
+    const std::string name =
+        truncate_begin(strip_control_codes(found->second->name), available_width);
+    if (elapsed < kLong) {
       text += name;
     } else {
-      text += padded(name, room) + paint(padded_left(in_words(passed), kTimeWidth), Colour::kGrey);
+      text += padded(name, available_width) +
+              colourize(padded_left(humanize(elapsed), kTimeWidth), Colour::kGrey);
     }
   }
   return text;
 }
 
-std::string ScreenFormatter::area(Instant now) const {
+std::string ScreenFormatter::status_area(Instant now) const {
   const TestLedger& ledger = run_.ledger();
   const bool is_narrow = tty_.width < kNarrow;
   const std::string gap = is_narrow ? "  " : ", ";
-  std::string text = bar(now) + "  ";
-  if (run_.planned() == 0) {
-    text += std::to_string(run_.files_done()) + " of " + files_in_words(run_) + gap +
-            in_words(ledger.records().size(), "test");
+  std::string text = progress_bar(now) + "  ";
+  if (run_.planned_tests() == 0) {
+    text += std::to_string(run_.files_done()) + " of " + format_file_count(run_) + gap +
+            humanize(ledger.records().size(), "test");
   } else {
-    text += in_words(ledger.done()) + (is_narrow ? "/" : " of ") + in_words(run_.planned());
+    text += humanize(ledger.done()) + (is_narrow ? "/" : " of ") + humanize(run_.planned_tests());
   }
   if (ledger.failures() > 0) {
-    text += gap + in_words(ledger.failures()) + " failed";
+    text += gap + humanize(ledger.failures()) + " failed";
   }
   const std::string left = time_left(now);
   if (!left.empty()) {
@@ -270,15 +275,16 @@ std::string ScreenFormatter::area(Instant now) const {
   if (is_narrow) {
     return text;
   }
-  const size_t room = tty_.height > 6 ? tty_.height - 6 : 1;
+  const size_t available_width = tty_.height > 6 ? tty_.height - 6 : 1;
   if (!run_.workers().empty()) {
-    return text + worker_lines(now, std::min(kWorkersMax, room));
+    return text + worker_lines(now, std::min(kWorkersMax, available_width));
   }
   std::vector<RunningTest> running = run_.running();
-  const size_t max = std::min(kRunningMax, room);
+  const size_t max = std::min(kRunningMax, available_width);
   if (running.size() > max) {  // not all fit, so show the tests that have been running longest
-    std::sort(running.begin(), running.end(),
-              [](const RunningTest& a, const RunningTest& b) { return a.started < b.started; });
+    std::sort(running.begin(), running.end(), [](const RunningTest& a, const RunningTest& b) {
+      return a.started_at < b.started_at;
+    });
     running.resize(max);
   }
   for (const RunningTest& each : running) {
@@ -287,18 +293,19 @@ std::string ScreenFormatter::area(Instant now) const {
   return text;
 }
 
-std::string ScreenFormatter::progress(Instant now) const {
+std::string ScreenFormatter::progress_line(Instant now) const {
   const TestLedger& ledger = run_.ledger();
-  std::string text = "quorate: after " + in_words(now - began_) + ": " + in_words(ledger.done()) +
-                     (run_.planned() == 0 ? "" : " of " + in_words(run_.planned())) + " done";
+  std::string text =
+      "quorate: after " + humanize(now - started_at_) + ": " + humanize(ledger.done()) +
+      (run_.planned_tests() == 0 ? "" : " of " + humanize(run_.planned_tests())) + " done";
   if (ledger.failures() > 0) {
-    text += ", " + in_words(ledger.failures()) + " failed";
+    text += ", " + humanize(ledger.failures()) + " failed";
   }
   const std::string left = time_left(now);
   return text + (left.empty() ? "" : ", about " + left) + "\n";
 }
 
-std::string counts_in_words(const TestLedger& ledger) {
+std::string format_counts(const TestLedger& ledger) {
   const size_t flaky = static_cast<size_t>(
       std::count_if(ledger.records().begin(), ledger.records().end(),
                     [](const TestResultRecord& record) { return record.is_flaky(); }));
@@ -317,76 +324,76 @@ std::string counts_in_words(const TestLedger& ledger) {
       if (!text.empty()) {
         text += ", ";
       }
-      text += in_words(count) + " " + word;
+      text += humanize(count) + " " + word;
     }
   }
   return text.empty() ? "no test ran" : text;
 }
 
-std::string ScreenFormatter::failures() const {
+std::string ScreenFormatter::failures_section() const {
   std::string text;
   size_t shown = 0;
   for (const TestResultRecord& record : run_.ledger().records()) {
     if (!record.has_failed() || ++shown > kListedFailuresMax) {
       continue;
     }
-    text += label("FAILED", Colour::kRed) + plain_text(record.name) + "\n";
+    text += label("FAILED", Colour::kRed) + strip_control_codes(record.name) + "\n";
     if (tty_.is_terminal && shown <= kDetailedFailuresMax) {
       text += indented(record.report().detail, kLabelWidth);
     }
   }
   if (shown > kListedFailuresMax) {
-    text += std::string(kLabelWidth, ' ') + "and " + in_words(shown - kListedFailuresMax) +
+    text += std::string(kLabelWidth, ' ') + "and " + humanize(shown - kListedFailuresMax) +
             " more: quorate test results --failed\n";
   }
   return text;
 }
 
-std::string ScreenFormatter::flaky() const {
+std::string ScreenFormatter::flaky_section() const {
   std::string text;
   for (const TestResultRecord& record : run_.ledger().records()) {
     if (record.is_flaky()) {
-      text += label("flaky", Colour::kYellow) + plain_text(record.name) + "\n";
+      text += label("flaky", Colour::kYellow) + strip_control_codes(record.name) + "\n";
     }
   }
   return text;
 }
 
-std::string ScreenFormatter::slowest() const {
+std::string ScreenFormatter::slowest_section() const {
   const TestResultRecord* slowest = nullptr;
   for (const TestResultRecord& record : run_.ledger().records()) {
-    const bool counts = record.is_done && (slowest == nullptr ||
-                                           record.report().duration > slowest->report().duration);
-    if (counts) {
+    const bool is_slower = record.is_done && (slowest == nullptr || record.report().duration >
+                                                                        slowest->report().duration);
+    if (is_slower) {
       slowest = &record;
     }
   }
   if (slowest == nullptr) {
     return "";
   }
-  return label("slowest", Colour::kGrey) + in_words(slowest->report().duration) + "  " +
-         plain_text(slowest->name) + "\n";
+  return label("slowest", Colour::kGrey) + humanize(slowest->report().duration) + "  " +
+         strip_control_codes(slowest->name) + "\n";
 }
 
 std::string ScreenFormatter::summary(Instant now) const {
   const TestLedger& ledger = run_.ledger();
-  const bool is_whole = run_.is_complete();
-  std::string first = counts_in_words(ledger) + ", in " + in_words(now - began_);
-  if (!is_whole) {
-    first += "; " + in_words(ledger.done()) + " of " + in_words(ledger.records().size()) + " ran";
+  const bool is_complete = run_.is_complete();
+  std::string first = format_counts(ledger) + ", in " + humanize(now - started_at_);
+  if (!is_complete) {
+    first += "; " + humanize(ledger.done()) + " of " + humanize(ledger.records().size()) + " ran";
   }
-  const bool is_green = ledger.failures() == 0 && is_whole;
-  std::string text =
-      (is_green ? paint(first, Colour::kGreen) : first) + "\n" + failures() + flaky();
+  const bool all_passed = ledger.failures() == 0 && is_complete;
+  std::string text = (all_passed ? colourize(first, Colour::kGreen) : first) + "\n" +
+                     failures_section() + flaky_section();
   for (const WorkerState& worker : run_.workers()) {
     if (worker.is_lost) {
-      text += label("lost", Colour::kYellow) + plain_text(worker.name) + "\n";
+      text += label("lost", Colour::kYellow) + strip_control_codes(worker.name) + "\n";
     }
   }
   if (ledger.failures() > 0) {
-    text += slowest() + label("again", Colour::kGrey) + "quorate test --last-failed\n";
+    text += slowest_section() + label("again", Colour::kGrey) + "quorate test --last-failed\n";
   }
-  if (!is_whole) {
+  if (!is_complete) {
     text += label("rest", Colour::kGrey) + "quorate test rerun\n";
   }
   return text;

@@ -21,43 +21,43 @@ struct TerminalInfo {
 };
 
 // Returns a text such as "1 failed, 1,376 passed, 8 skipped".
-[[nodiscard]] std::string counts_in_words(const TestLedger& ledger);
+[[nodiscard]] std::string format_counts(const TestLedger& ledger);
 
 class ScreenFormatter {
  public:
-  ScreenFormatter(const RunProgressView& run, TerminalInfo info, Instant began)
-      : run_(run), tty_(info), began_(began) {}
+  ScreenFormatter(const RunProgressView& run, TerminalInfo info, Instant started_at)
+      : run_(run), tty_(info), started_at_(started_at) {}
 
   void resize(size_t width, size_t height);
   // Returns the line that is printed when the run starts.
-  [[nodiscard]] std::string opening() const;
+  [[nodiscard]] std::string opening_line() const;
   // Returns the lines for a test that failed or turned out to be flaky.
   [[nodiscard]] std::string update_text(RecordId test) const;
   // Returns the line for a worker that has stopped responding.
-  [[nodiscard]] std::string lost(const std::string& worker, size_t tests) const;
+  [[nodiscard]] std::string lost_worker_line(const std::string& worker, size_t tests) const;
   // Returns the status area: several lines, none wider than the terminal.
-  [[nodiscard]] std::string area(Instant now) const;
+  [[nodiscard]] std::string status_area(Instant now) const;
   // Returns the progress line that is printed periodically when there is no terminal.
-  [[nodiscard]] std::string progress(Instant now) const;
+  [[nodiscard]] std::string progress_line(Instant now) const;
   [[nodiscard]] std::string summary(Instant now) const;
 
  private:
   enum class Colour : uint8_t { kRed = 31, kGreen = 32, kYellow = 33, kGrey = 90 };
 
-  [[nodiscard]] std::string paint(std::string_view text, Colour colour) const;
+  [[nodiscard]] std::string colourize(std::string_view text, Colour colour) const;
   [[nodiscard]] std::string label(std::string_view word, Colour colour) const;
-  [[nodiscard]] std::string bar(Instant now) const;
+  [[nodiscard]] std::string progress_bar(Instant now) const;
   [[nodiscard]] std::string running_line(const RunningTest& running, Instant now) const;
   [[nodiscard]] std::string worker_lines(Instant now, size_t max) const;
   [[nodiscard]] std::string reason_of_flaky(const TestResultRecord& record) const;
   [[nodiscard]] std::string time_left(Instant now) const;
-  [[nodiscard]] std::string failures() const;
-  [[nodiscard]] std::string flaky() const;
-  [[nodiscard]] std::string slowest() const;
+  [[nodiscard]] std::string failures_section() const;
+  [[nodiscard]] std::string flaky_section() const;
+  [[nodiscard]] std::string slowest_section() const;
 
   const RunProgressView& run_;
   TerminalInfo tty_;
-  const Instant began_;
+  const Instant started_at_;
 };
 
 }  // namespace quorate::runner

@@ -19,15 +19,15 @@ class RegexCompiler {
   explicit RegexCompiler(std::string_view text) : text_(text) {}
 
   Result<StreamingRegex> parse() {
-    Fragment whole = alternatives();
-    if (error_.empty() && at_ < text_.size()) {
+    Fragment root = parse_alternation();
+    if (error_.empty() && position_ < text_.size()) {
       error_ = "a ')' has no '('";
     }
     if (!error_.empty()) {
       return Status(Code::kInvalidArgument, error_);
     }
-    patch(whole, add({StreamingRegex::Opcode::kFound}));
-    pattern_.start_ = whole.start;
+    patch(root, add({StreamingRegex::Opcode::kFound}));
+    pattern_.start_ = root.start;
     return std::move(pattern_);
   }
 
@@ -36,7 +36,7 @@ class RegexCompiler {
     uint32_t start = 0;
     // The outgoing transitions that have no target yet. Each pair holds the index of an
     // instruction, and which of its fields to fill in: true for `other`, false for `next`.
-    std::vector<std::pair<uint32_t, bool>> ends;
+    std::vector<std::pair<uint32_t, bool>> dangling_exits;
   };
 
   uint32_t add(StreamingRegex::Instruction instruction) {
@@ -44,55 +44,57 @@ class RegexCompiler {
     return static_cast<uint32_t>(pattern_.program_.size() - 1);
   }
 
-  Fragment single(StreamingRegex::Instruction instruction) {
+  Fragment single_instruction_fragment(StreamingRegex::Instruction instruction) {
     const uint32_t at = add(instruction);
     return {at, {{at, false}}};
   }
 
   void patch(const Fragment& fragment, uint32_t target) {
-    for (const auto& [at, is_other] : fragment.ends) {
+    for (const auto& [at, is_second_branch] : fragment.dangling_exits) {
       StreamingRegex::Instruction& instruction = pattern_.program_[at];
-      (is_other ? instruction.other : instruction.next) = target;
+      (is_second_branch ? instruction.other : instruction.next) = target;
     }
   }
 
-  Fragment alternatives() {
+  Fragment parse_alternation() {
     if (++depth_ > kDepthMax) {
       error_ = "parentheses are nested too deeply";
       return {};
     }
-    Fragment all = sequence();
-    while (error_.empty() && at_ < text_.size() && text_[at_] == '|') {
-      ++at_;
-      const Fragment right = sequence();
+    Fragment all = parse_concatenation();
+    while (error_.empty() && position_ < text_.size() && text_[position_] == '|') {
+      ++position_;
+      const Fragment right = parse_concatenation();
       all.start = add({StreamingRegex::Opcode::kSplit, all.start, right.start});
-      all.ends.insert(all.ends.end(), right.ends.begin(), right.ends.end());
+      all.dangling_exits.insert(all.dangling_exits.end(), right.dangling_exits.begin(),
+                                right.dangling_exits.end());
     }
     --depth_;
     return all;
   }
 
-  Fragment sequence() {
+  Fragment parse_concatenation() {
     // Start with a no-op instruction, so that an empty sequence is a valid fragment too. The no-op
     // is a split whose two branches both lead to whatever follows.
-    Fragment all = single({StreamingRegex::Opcode::kSplit});
-    all.ends.push_back({all.start, true});
-    while (error_.empty() && at_ < text_.size() && text_[at_] != '|' && text_[at_] != ')') {
-      Fragment part = repeated();
+    Fragment all = single_instruction_fragment({StreamingRegex::Opcode::kSplit});
+    all.dangling_exits.push_back({all.start, true});
+    while (error_.empty() && position_ < text_.size() && text_[position_] != '|' &&
+           text_[position_] != ')') {
+      Fragment part = parse_repetition();
       patch(all, part.start);
-      all.ends = std::move(part.ends);
+      all.dangling_exits = std::move(part.dangling_exits);
     }
     return all;
   }
 
-  Fragment repeated() {
-    Fragment part = atom();
-    while (error_.empty() && at_ < text_.size() && is_repetition(text_[at_])) {
-      const char kind = text_[at_++];
+  Fragment parse_repetition() {
+    Fragment part = parse_atom();
+    while (error_.empty() && position_ < text_.size() && is_repetition(text_[position_])) {
+      const char kind = text_[position_++];
       const uint32_t split = add({StreamingRegex::Opcode::kSplit, part.start});
       if (kind == '?') {
         part.start = split;
-        part.ends.push_back({split, true});
+        part.dangling_exits.push_back({split, true});
       } else {
         patch(part, split);
         part = {kind == '*' ? split : part.start, {{split, true}}};
@@ -103,14 +105,14 @@ class RegexCompiler {
 
   static bool is_repetition(char c) { return c == '*' || c == '+' || c == '?'; }
 
-  Fragment atom() {
-    const char c = text_[at_++];
+  Fragment parse_atom() {
+    const char c = text_[position_++];
     if (c == '(') {
-      Fragment inner = alternatives();
-      if (error_.empty() && (at_ == text_.size() || text_[at_] != ')')) {
+      Fragment inner = parse_alternation();
+      if (error_.empty() && (position_ == text_.size() || text_[position_] != ')')) {
         error_ = "a '(' has no ')'";
       }
-      ++at_;
+      ++position_;
       return inner;
     }
     if (is_repetition(c)) {
@@ -118,35 +120,36 @@ class RegexCompiler {
       return {};
     }
     if (c == '^' || c == '$') {
-      return single({c == '^' ? StreamingRegex::Opcode::kBegin : StreamingRegex::Opcode::kEnd});
+      return single_instruction_fragment(
+          {c == '^' ? StreamingRegex::Opcode::kBegin : StreamingRegex::Opcode::kEnd});
     }
     StreamingRegex::Instruction instruction = {StreamingRegex::Opcode::kByte};
     if (c == '[') {
-      read_set(instruction.bytes);
+      parse_char_class(instruction.bytes);
     } else if (c == '.') {
       instruction.bytes.set();
-    } else if (c == '\\' && at_ == text_.size()) {
+    } else if (c == '\\' && position_ == text_.size()) {
       error_ = "the pattern ends with a backslash";
     } else {
-      instruction.bytes.set(static_cast<uint8_t>(c == '\\' ? text_[at_++] : c));
+      instruction.bytes.set(static_cast<uint8_t>(c == '\\' ? text_[position_++] : c));
     }
-    return single(instruction);
+    return single_instruction_fragment(instruction);
   }
 
   // Parses a character class whose "[" has already been read. In a class, a backslash is an
   // ordinary character, and so is a "]" that comes first.
-  void read_set(std::bitset<256>& bytes) {
-    const bool is_negated = at_ < text_.size() && text_[at_] == '^';
+  void parse_char_class(std::bitset<256>& bytes) {
+    const bool is_negated = position_ < text_.size() && text_[position_] == '^';
     if (is_negated) {
-      ++at_;
+      ++position_;
     }
-    const size_t begin = at_;
-    while (at_ < text_.size() && (text_[at_] != ']' || at_ == begin)) {
-      const auto first = static_cast<uint8_t>(text_[at_++]);
+    const size_t begin = position_;
+    while (position_ < text_.size() && (text_[position_] != ']' || position_ == begin)) {
+      const auto first = static_cast<uint8_t>(text_[position_++]);
       uint8_t last = first;
-      if (at_ + 1 < text_.size() && text_[at_] == '-' && text_[at_ + 1] != ']') {
-        last = static_cast<uint8_t>(text_[at_ + 1]);
-        at_ += 2;
+      if (position_ + 1 < text_.size() && text_[position_] == '-' && text_[position_ + 1] != ']') {
+        last = static_cast<uint8_t>(text_[position_ + 1]);
+        position_ += 2;
       }
       if (last < first) {
         error_ = "a range in [] ends before it begins";
@@ -155,17 +158,17 @@ class RegexCompiler {
         bytes.set(byte);
       }
     }
-    if (at_ == text_.size()) {
+    if (position_ == text_.size()) {
       error_ = "a '[' has no ']'";
     }
-    ++at_;
+    ++position_;
     if (is_negated) {
       bytes.flip();
     }
   }
 
   std::string_view text_;
-  size_t at_ = 0;
+  size_t position_ = 0;
   uint32_t depth_ = 0;
   std::string error_;
   StreamingRegex pattern_;
@@ -176,52 +179,52 @@ Result<StreamingRegex> StreamingRegex::compile(std::string_view text) {
 }
 
 RegexScanner::RegexScanner(StreamingRegex pattern)
-    : pattern_(std::move(pattern)), seen_(pattern_.program_.size(), 0) {
-  follow(pattern_.start_, false);
+    : pattern_(std::move(pattern)), visited_generation_(pattern_.program_.size(), 0) {
+  add_epsilon_closure(pattern_.start_, false);
   states_.swap(next_);
   at_begin_ = false;
 }
 
-void RegexScanner::feed(std::string_view piece) {
-  for (size_t at = 0; at < piece.size() && !found_; ++at) {
-    const auto byte = static_cast<uint8_t>(piece[at]);
-    ++round_;
+void RegexScanner::feed(std::string_view chunk) {
+  for (size_t at = 0; at < chunk.size() && !found_; ++at) {
+    const auto byte = static_cast<uint8_t>(chunk[at]);
+    ++generation_;
     next_.clear();
     for (const uint32_t state : states_) {
       const StreamingRegex::Instruction& instruction = pattern_.program_[state];
-      if (instruction.step == StreamingRegex::Opcode::kByte && instruction.bytes.test(byte)) {
-        follow(instruction.next, false);
+      if (instruction.opcode == StreamingRegex::Opcode::kByte && instruction.bytes.test(byte)) {
+        add_epsilon_closure(instruction.next, false);
       }
     }
     // Restart the pattern at every position, because a match may begin anywhere in the text.
-    follow(pattern_.start_, false);
+    add_epsilon_closure(pattern_.start_, false);
     states_.swap(next_);
   }
 }
 
 bool RegexScanner::finish() {
   const std::vector<uint32_t> last = states_;
-  ++round_;
+  ++generation_;
   for (const uint32_t state : last) {
-    if (pattern_.program_[state].step == StreamingRegex::Opcode::kEnd) {
-      follow(state, true);
+    if (pattern_.program_[state].opcode == StreamingRegex::Opcode::kEnd) {
+      add_epsilon_closure(state, true);
     }
   }
   return found_;
 }
 
 // Adds the epsilon closure of `at` to next_: all states reachable without consuming a byte.
-void RegexScanner::follow(uint32_t at, bool is_end) {
+void RegexScanner::add_epsilon_closure(uint32_t at, bool is_end) {
   stack_.push_back(at);
   while (!stack_.empty()) {
     const uint32_t state = stack_.back();
     stack_.pop_back();
-    if (seen_[state] == round_) {
+    if (visited_generation_[state] == generation_) {
       continue;
     }
-    seen_[state] = round_;
+    visited_generation_[state] = generation_;
     const StreamingRegex::Instruction& instruction = pattern_.program_[state];
-    switch (instruction.step) {
+    switch (instruction.opcode) {
       case StreamingRegex::Opcode::kFound: found_ = true; break;
       case StreamingRegex::Opcode::kByte: next_.push_back(state); break;
       case StreamingRegex::Opcode::kSplit:

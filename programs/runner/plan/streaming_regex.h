@@ -28,7 +28,7 @@ class StreamingRegex {
 
   enum class Opcode : uint8_t { kByte, kSplit, kBegin, kEnd, kFound };
   struct Instruction {
-    Opcode step = Opcode::kFound;
+    Opcode opcode = Opcode::kFound;
     uint32_t next = 0;
     uint32_t other = 0;  // kSplit: the second branch
     std::bitset<256> bytes = {};
@@ -41,22 +41,23 @@ class StreamingRegex {
 class RegexScanner {
  public:
   explicit RegexScanner(StreamingRegex pattern);
-  void feed(std::string_view piece);
+  void feed(std::string_view chunk);
   // Marks the end of the text, where '$' can match. Returns true if the pattern was found.
   bool finish();
   [[nodiscard]] bool found() const { return found_; }
 
  private:
-  void follow(uint32_t at, bool is_end);
+  void add_epsilon_closure(uint32_t at, bool is_end);
 
   StreamingRegex pattern_;
   std::vector<uint32_t> states_;
   std::vector<uint32_t> next_;
   std::vector<uint32_t> stack_;
-  // For each NFA state, the last round_ (one per input byte) in which follow() visited it. This
-  // prevents adding a state twice for one input byte, without having to clear a set each time.
-  std::vector<uint64_t> seen_;
-  uint64_t round_ = 1;
+  // For each NFA state, the last generation_ (one per input byte) in which add_epsilon_closure()
+  // visited it. This prevents adding a state twice for one input byte, without having to clear a
+  // set each time.
+  std::vector<uint64_t> visited_generation_;
+  uint64_t generation_ = 1;
   bool at_begin_ = true;
   bool found_ = false;
 };

@@ -36,14 +36,15 @@ inline constexpr size_t kOutcomes = 8;
 // The CTest properties that determine the verdict when a process exits.
 struct VerdictRules {
   bool will_fail = false;
-  int skip_code = -1;             // negative: none
-  std::vector<std::string> pass;  // regular expressions over the output, in CMake's dialect
-  std::vector<std::string> fail;
-  std::vector<std::string> skip;
+  int skip_code = -1;  // negative: none
+  std::vector<std::string>
+      pass_patterns;  // regular expressions over the output, in CMake's dialect
+  std::vector<std::string> fail_patterns;
+  std::vector<std::string> skip_patterns;
   // CTest's TIMEOUT_AFTER_MATCH: when the output matches one of these regular expressions, the
-  // test's timeout restarts with the duration `limit_after_start`.
-  std::vector<std::string> limit_starts;
-  Duration limit_after_start;
+  // test's timeout restarts with the duration `timeout_after_match`.
+  std::vector<std::string> timeout_restart_patterns;
+  Duration timeout_after_match;
 
   bool operator==(const VerdictRules&) const = default;
 };
@@ -52,9 +53,10 @@ struct VerdictRules {
 struct LaunchSpec {
   // The program and its arguments. Empty if there is no program.
   std::vector<std::string> words;
-  std::string folder;                      // working directory; empty: the current one
-  std::vector<std::string> environment;    // "NAME=value", added to the inherited one
-  std::vector<std::string> modifications;  // CTest's "NAME=operation:value", applied afterwards
+  std::string folder;                    // working directory; empty: the current one
+  std::vector<std::string> environment;  // "NAME=value", added to the inherited one
+  std::vector<std::string>
+      environment_modifications;  // CTest's "NAME=operation:value", applied afterwards
   std::vector<std::string> required_files;
   std::string input;    // contents of its standard input
   Duration time_limit;  // zero: none
@@ -62,7 +64,7 @@ struct LaunchSpec {
   // The name of a ToolAdapter, such as "go", or empty. A command with an adapter is called a suite:
   // it runs many tests, and the adapter extracts their results from its output or report files.
   std::string adapter;
-  std::string reports;  // glob for the report files of a suite
+  std::string report_glob;  // glob for the report files of a suite
 
   bool operator==(const LaunchSpec&) const = default;
 };
@@ -82,33 +84,33 @@ struct TestSpec {
   std::string case_name;  // its name in that program, such as "Suite.name"
   // If not empty, the reason why the test cannot run, such as "not built". The test is then
   // reported as failed, or as skipped if `is_disabled` is set.
-  std::string refusal;
+  std::string unrunnable_reason;
   bool is_disabled = false;
 
   // The scheduler uses the remaining fields to decide when the test starts.
-  Duration expected;  // duration in earlier runs; zero: unknown
+  Duration expected_duration;  // duration in earlier runs; zero: unknown
   uint32_t slots = 1;
   bool is_serial = false;  // no other test may run at the same time
   std::vector<std::string> locks;
-  std::vector<RequirementGroup> groups;
-  std::vector<TestId> after;      // tests that must finish first
-  std::vector<TestId> needs;      // tests that must pass first
-  std::vector<TestId> cleans_up;  // setup tests of the fixtures that this test cleans up
+  std::vector<RequirementGroup> resource_groups;
+  std::vector<TestId> run_after;          // tests that must finish first
+  std::vector<TestId> prerequisites;      // tests that must pass first
+  std::vector<TestId> cleaned_up_setups;  // setup tests of the fixtures that this test cleans up
 };
 
 // The result of one attempt to run a test.
 struct AttemptReport {
   Outcome outcome = Outcome::kPassed;
   Duration duration;
-  std::string message;  // one line: why it failed or was skipped
-  std::string detail;   // the most relevant lines of the output
-  std::string output;   // head and tail of what the test wrote
-  std::string place;    // source location such as "file.cc:12", if known
-  std::string group;    // pytest's xdist_group: tests of one group never run at the same time
-  uint32_t code = 0;    // exit code of a command, or 128 + the signal number
+  std::string message;   // one line: why it failed or was skipped
+  std::string detail;    // the most relevant lines of the output
+  std::string output;    // head and tail of what the test wrote
+  std::string location;  // source location such as "file.cc:12", if known
+  std::string group;     // pytest's xdist_group: tests of one group never run at the same time
+  uint32_t code = 0;     // exit code of a command, or 128 + the signal number
 };
 
-[[nodiscard]] inline AttemptReport failure(std::string message) {
+[[nodiscard]] inline AttemptReport failure_report(std::string message) {
   AttemptReport report;
   report.outcome = Outcome::kFailed;
   report.message = std::move(message);

@@ -24,101 +24,107 @@ constexpr size_t kUnknownMax = 64;
 
 }  // namespace
 
-TestScheduler::TestScheduler(uint32_t slots, ResourcePool resources, FamilySplitting families)
-    : slots_(std::max(slots, 1U)), families_(families), resources_(std::move(resources)) {}
+TestScheduler::TestScheduler(uint32_t slots, ResourcePool resources,
+                             FamilySplitting family_splitting)
+    : slots_(std::max(slots, 1U)),
+      family_splitting_(family_splitting),
+      resources_(std::move(resources)) {}
 
 TestId TestScheduler::add(const TestSpec& test) {
   const auto id = static_cast<TestId>(entries_.size());
-  followers_.resize(std::max<size_t>(followers_.size(), id + 1));
+  dependents_.resize(std::max<size_t>(dependents_.size(), id + 1));
   Entry& entry = entries_.emplace_back();
-  entry.expected = test.expected;
+  entry.expected_duration = test.expected_duration;
   entry.slots = std::clamp(test.slots, 1U, slots_);
   entry.is_serial = test.is_serial;
   entry.family = test.family;
   entry.locks = test.locks;
-  entry.groups = test.groups;
-  link(id, test.after, false);
-  link(id, test.needs, true);
-  ++waiting_;
-  expected_left_ = expected_left_ + entry.expected;
-  if (entry.open == 0) {
+  entry.resource_groups = test.resource_groups;
+  add_dependencies(id, test.run_after, false);
+  add_dependencies(id, test.prerequisites, true);
+  ++waiting_count_;
+  expected_remaining_ = expected_remaining_ + entry.expected_duration;
+  if (entry.pending_dependencies == 0) {
     make_ready(id);
   }
   return id;
 }
 
-void TestScheduler::link(TestId id, const std::vector<TestId>& others, bool needs_success) {
+void TestScheduler::add_dependencies(TestId id, const std::vector<TestId>& others,
+                                     bool needs_success) {
   for (const TestId other : others) {
-    followers_.resize(std::max<size_t>(followers_.size(), other + 1));
-    followers_[other].push_back({id, needs_success});
-    ++entries_[id].open;
+    dependents_.resize(std::max<size_t>(dependents_.size(), other + 1));
+    dependents_[other].push_back({id, needs_success});
+    ++entries_[id].pending_dependencies;
   }
 }
 
 // Detects a dependency cycle with a topological sort. A test that the sort does not reach is part
 // of a cycle or depends on a cycle.
 std::optional<TestId> TestScheduler::find_cycle() const {
-  std::vector<uint32_t> open(entries_.size());
-  std::vector<TestId> free;
+  std::vector<uint32_t> pending_counts(entries_.size());
+  std::vector<TestId> ready;
   for (TestId id = 0; id < entries_.size(); ++id) {
-    open[id] = entries_[id].open;
-    if (open[id] == 0) {
-      free.push_back(id);
+    pending_counts[id] = entries_[id].pending_dependencies;
+    if (pending_counts[id] == 0) {
+      ready.push_back(id);
     }
   }
   size_t ended = 0;
-  for (; ended < free.size(); ++ended) {
-    for (const Dependent& dependent : followers_[free[ended]]) {
-      if (--open[dependent.id] == 0) {
-        free.push_back(dependent.id);
+  for (; ended < ready.size(); ++ended) {
+    for (const Dependent& dependent : dependents_[ready[ended]]) {
+      if (--pending_counts[dependent.id] == 0) {
+        ready.push_back(dependent.id);
       }
     }
   }
-  const auto stuck = std::find_if(open.begin(), open.end(), [](uint32_t n) { return n > 0; });
-  if (stuck == open.end()) {
+  const auto stuck =
+      std::find_if(pending_counts.begin(), pending_counts.end(), [](uint32_t n) { return n > 0; });
+  if (stuck == pending_counts.end()) {
     return std::nullopt;
   }
-  return static_cast<TestId>(stuck - open.begin());
+  return static_cast<TestId>(stuck - pending_counts.begin());
 }
 
-TestScheduler::SortKey TestScheduler::rank_of(TestId id) const {
-  const int64_t nanos = entries_[id].expected.nanos();
+TestScheduler::SortKey TestScheduler::sort_key_of(TestId id) const {
+  const int64_t nanos = entries_[id].expected_duration.nanos();
   return {nanos > 0, -nanos, id};
 }
 
 void TestScheduler::make_ready(TestId id) {
   entries_[id].state = EntryState::kReady;
-  ready_.insert(rank_of(id));
+  ready_.insert(sort_key_of(id));
 }
 
 bool TestScheduler::may_start(const Entry& entry) const {
-  if (serial_runs_ || used_slots_ + entry.slots > slots_ || (entry.is_serial && running_ > 0)) {
+  if (is_serial_running_ || used_slots_ + entry.slots > slots_ ||
+      (entry.is_serial && running_ > 0)) {
     return false;
   }
   return std::none_of(entry.locks.begin(), entry.locks.end(),
-                      [this](const std::string& name) { return locks_.contains(name); });
+                      [this](const std::string& name) { return held_locks_.contains(name); });
 }
 
 std::optional<TestProcessSpec> TestScheduler::next_process() {
-  for (const SortKey& rank : ready_) {
-    if (used_slots_ == slots_ || serial_runs_) {
+  for (const SortKey& sort_key : ready_) {
+    if (used_slots_ == slots_ || is_serial_running_) {
       break;
     }
-    Entry& entry = entries_[rank.id];
+    Entry& entry = entries_[sort_key.id];
     if (!may_start(entry)) {
       continue;
     }
     TestProcessSpec process;
-    process.tests = {rank.id};
-    if (resources_.known() && !entry.groups.empty()) {
-      auto taken = resources_.allocate(entry.groups);
-      if (!taken) {
+    process.tests = {sort_key.id};
+    if (resources_.is_configured() && !entry.resource_groups.empty()) {
+      auto allocations = resources_.allocate(entry.resource_groups);
+      if (!allocations) {
         continue;
       }
-      entry.resources = *taken;
-      process.resources = std::move(*taken);
+      entry.resources = *allocations;
+      process.resources = std::move(*allocations);
     }
-    fill(process);
+    add_family_tests(process);
     // The tests in a process run sequentially, so the process needs only as many CPU slots as one
     // test. Assign those slots to the last test, so that they stay reserved until it finishes.
     for (size_t at = 0; at < process.tests.size(); ++at) {
@@ -133,52 +139,53 @@ std::optional<TestProcessSpec> TestScheduler::next_process() {
 
 void TestScheduler::start(TestId id) {
   Entry& entry = entries_[id];
-  ready_.erase(rank_of(id));
+  ready_.erase(sort_key_of(id));
   entry.state = EntryState::kRunning;
-  locks_.insert(entry.locks.begin(), entry.locks.end());
-  serial_runs_ = serial_runs_ || entry.is_serial;
+  held_locks_.insert(entry.locks.begin(), entry.locks.end());
+  is_serial_running_ = is_serial_running_ || entry.is_serial;
   ++running_;
-  --waiting_;
-  expected_left_ = expected_left_ - entry.expected;
+  --waiting_count_;
+  expected_remaining_ = expected_remaining_ - entry.expected_duration;
 }
 
 // Adds more tests of the same GoogleTest program to a process that has one test so far. Neighbours
 // of that test in the list are chosen, because they are likely to share expensive setup.
-void TestScheduler::fill(TestProcessSpec& process) {
+void TestScheduler::add_family_tests(TestProcessSpec& process) {
   const TestId first = process.tests.front();
-  const Entry& model = entries_[first];
-  if (model.family.empty()) {
+  const Entry& first_entry = entries_[first];
+  if (first_entry.family.empty()) {
     return;
   }
   const Duration max =
-      std::clamp(expected_left_ / (kShares * slots_), kProcessLeast, kProcessTimeMax);
-  const size_t unknown_max = std::clamp<size_t>(waiting_ / (kShares * slots_), 1, kUnknownMax);
-  const bool is_whole = families_ == FamilySplitting::kWhole;
-  Duration length = model.expected;
-  size_t unknown = model.expected == Duration() ? 1 : 0;
+      std::clamp(expected_remaining_ / (kShares * slots_), kProcessLeast, kProcessTimeMax);
+  const size_t unestimated_max =
+      std::clamp<size_t>(waiting_count_ / (kShares * slots_), 1, kUnknownMax);
+  const bool is_unsplit = family_splitting_ == FamilySplitting::kWhole;
+  Duration length = first_entry.expected_duration;
+  size_t unestimated = first_entry.expected_duration == Duration() ? 1 : 0;
   const auto fits = [&](TestId id) {
     const Entry& entry = entries_[id];
-    const bool is_unknown = entry.expected == Duration();
-    const bool has_room =
-        length + entry.expected <= max && unknown + (is_unknown ? 1 : 0) <= unknown_max;
-    return entry.state == EntryState::kReady && entry.family == model.family &&
-           (is_whole || has_room);
+    const bool lacks_estimate = entry.expected_duration == Duration();
+    const bool has_room = length + entry.expected_duration <= max &&
+                          unestimated + (lacks_estimate ? 1 : 0) <= unestimated_max;
+    return entry.state == EntryState::kReady && entry.family == first_entry.family &&
+           (is_unsplit || has_room);
   };
   const auto add = [&](TestId id) {
     process.tests.push_back(id);
-    length = length + entries_[id].expected;
-    if (entries_[id].expected == Duration()) {
-      ++unknown;
+    length = length + entries_[id].expected_duration;
+    if (entries_[id].expected_duration == Duration()) {
+      ++unestimated;
     }
   };
-  for (TestId id = first + 1;
-       id < entries_.size() && entries_[id].family == model.family && (is_whole || length <= max);
+  for (TestId id = first + 1; id < entries_.size() && entries_[id].family == first_entry.family &&
+                              (is_unsplit || length <= max);
        ++id) {
     if (fits(id)) {
       add(id);
     }
   }
-  for (TestId id = first; id > 0 && entries_[id - 1].family == model.family; --id) {
+  for (TestId id = first; id > 0 && entries_[id - 1].family == first_entry.family; --id) {
     if (!fits(id - 1)) {
       break;
     }
@@ -187,7 +194,7 @@ void TestScheduler::fill(TestProcessSpec& process) {
   std::sort(process.tests.begin(), process.tests.end());
 }
 
-void TestScheduler::free_slots(TestId id) {
+void TestScheduler::release_slots(TestId id) {
   if (entries_[id].holds_slots) {
     used_slots_ -= entries_[id].slots;
     entries_[id].holds_slots = false;
@@ -197,24 +204,24 @@ void TestScheduler::free_slots(TestId id) {
 // Releases the slots, locks and resources that a running test holds.
 void TestScheduler::release(TestId id) {
   Entry& entry = entries_[id];
-  free_slots(id);
+  release_slots(id);
   for (const std::string& lock : entry.locks) {
-    locks_.erase(lock);
+    held_locks_.erase(lock);
   }
   resources_.release(std::exchange(entry.resources, {}));
-  serial_runs_ = serial_runs_ && !entry.is_serial;
+  is_serial_running_ = is_serial_running_ && !entry.is_serial;
   --running_;
 }
 
-void TestScheduler::repeat(TestId id, bool alone) {
+void TestScheduler::requeue(TestId id, bool isolated) {
   ASSERT(entries_[id].state == EntryState::kRunning);
   release(id);
   Entry& entry = entries_[id];
-  if (alone) {
+  if (isolated) {
     entry.family.clear();
   }
-  ++waiting_;
-  expected_left_ = expected_left_ + entry.expected;
+  ++waiting_count_;
+  expected_remaining_ = expected_remaining_ + entry.expected_duration;
   make_ready(id);
 }
 
@@ -223,15 +230,15 @@ void TestScheduler::finish(TestId id, bool succeeded) {
     release(id);
   }
   entries_[id].state = EntryState::kEnded;
-  for (const Dependent& dependent : followers_[id]) {
+  for (const Dependent& dependent : dependents_[id]) {
     Entry& entry = entries_[dependent.id];
     entry.is_blocked = entry.is_blocked || (dependent.needs_success && !succeeded);
-    if (--entry.open > 0) {
+    if (--entry.pending_dependencies > 0) {
       continue;
     }
     if (entry.is_blocked) {
-      --waiting_;
-      expected_left_ = expected_left_ - entry.expected;
+      --waiting_count_;
+      expected_remaining_ = expected_remaining_ - entry.expected_duration;
       blocked_.push_back(dependent.id);
     } else {
       make_ready(dependent.id);
@@ -239,7 +246,7 @@ void TestScheduler::finish(TestId id, bool succeeded) {
   }
 }
 
-std::optional<TestId> TestScheduler::take_blocked() {
+std::optional<TestId> TestScheduler::pop_blocked() {
   if (blocked_.empty()) {
     return std::nullopt;
   }
@@ -250,17 +257,17 @@ std::optional<TestId> TestScheduler::take_blocked() {
 
 namespace {
 
-// Also selects the fixture setup and cleanup tests that the `wanted` tests need, transitively.
-void add_needed(const std::vector<TestSpec>& tests, std::vector<bool>& wanted) {
-  for (bool grows = true; std::exchange(grows, false);) {
+// Also selects the fixture setup and cleanup tests that the `is_selected` tests need, transitively.
+void add_required_fixtures(const std::vector<TestSpec>& tests, std::vector<bool>& is_selected) {
+  for (bool changed = true; std::exchange(changed, false);) {
     for (TestId id = 0; id < tests.size(); ++id) {
-      for (const TestId setup : tests[id].cleans_up) {
-        grows = grows || (wanted[setup] && !wanted[id]);
-        wanted[id] = wanted[id] || wanted[setup];
+      for (const TestId setup : tests[id].cleaned_up_setups) {
+        changed = changed || (is_selected[setup] && !is_selected[id]);
+        is_selected[id] = is_selected[id] || is_selected[setup];
       }
-      for (const TestId needed : tests[id].needs) {
-        grows = grows || (wanted[id] && !wanted[needed]);
-        wanted[needed] = wanted[needed] || wanted[id];
+      for (const TestId needed : tests[id].prerequisites) {
+        changed = changed || (is_selected[id] && !is_selected[needed]);
+        is_selected[needed] = is_selected[needed] || is_selected[id];
       }
     }
   }
@@ -268,62 +275,63 @@ void add_needed(const std::vector<TestSpec>& tests, std::vector<bool>& wanted) {
 
 }  // namespace
 
-std::vector<TestSpec> select(std::vector<TestSpec> tests, std::vector<bool> wanted) {
-  add_needed(tests, wanted);
-  std::vector<TestId> numbers(tests.size());
+std::vector<TestSpec> select_tests(std::vector<TestSpec> tests, std::vector<bool> is_selected) {
+  add_required_fixtures(tests, is_selected);
+  std::vector<TestId> new_ids(tests.size());
   TestId count = 0;
   for (TestId id = 0; id < tests.size(); ++id) {
-    numbers[id] = count;
-    if (wanted[id]) {
+    new_ids[id] = count;
+    if (is_selected[id]) {
       ++count;
     }
   }
   std::vector<TestSpec> selected;
   for (TestId id = 0; id < tests.size(); ++id) {
-    if (!wanted[id]) {
+    if (!is_selected[id]) {
       continue;
     }
     TestSpec& test = selected.emplace_back(std::move(tests[id]));
-    for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
-      std::erase_if(*list, [&wanted](TestId other) { return !wanted[other]; });
+    for (auto* list : {&test.run_after, &test.prerequisites, &test.cleaned_up_setups}) {
+      std::erase_if(*list, [&is_selected](TestId other) { return !is_selected[other]; });
       for (TestId& other : *list) {
-        other = numbers[other];
+        other = new_ids[other];
       }
     }
   }
   return selected;
 }
 
-std::vector<TestId> firsts_of_groups(const std::vector<TestSpec>& tests,
-                                     std::vector<TestId> TestSpec::*joins) {
+std::vector<TestId> group_representatives(const std::vector<TestSpec>& tests,
+                                          std::vector<TestId> TestSpec::*dependency_list) {
   // Union-find with path halving. The root of each group is its first test.
   std::vector<TestId> parents(tests.size());
   std::iota(parents.begin(), parents.end(), 0);
-  const auto first_of = [&parents](TestId id) {
+  const auto find_root = [&parents](TestId id) {
     while (parents[id] != id) {
       id = parents[id] = parents[parents[id]];
     }
     return id;
   };
   for (TestId id = 0; id < tests.size(); ++id) {
-    for (const auto* list : {&(tests[id].*joins), &tests[id].needs}) {
+    for (const auto* list : {&(tests[id].*dependency_list), &tests[id].prerequisites}) {
       for (const TestId other : *list) {
-        const TestId a = first_of(id);
-        const TestId b = first_of(other);
+        const TestId a = find_root(id);
+        const TestId b = find_root(other);
         parents[std::max(a, b)] = std::min(a, b);
       }
     }
   }
   for (TestId id = 0; id < tests.size(); ++id) {
-    parents[id] = first_of(id);
+    parents[id] = find_root(id);
   }
   return parents;
 }
 
-std::vector<bool> shard_of(const std::vector<TestSpec>& tests, uint32_t index, uint32_t count) {
-  const std::vector<TestId> firsts = firsts_of_groups(tests, &TestSpec::after);
+std::vector<bool> shard_membership(const std::vector<TestSpec>& tests, uint32_t index,
+                                   uint32_t count) {
+  const std::vector<TestId> representatives = group_representatives(tests, &TestSpec::run_after);
   std::vector<size_t> sizes(tests.size());
-  for (const TestId first : firsts) {
+  for (const TestId first : representatives) {
     ++sizes[first];
   }
   // Tests that are linked by dependencies go together to the shard with the fewest tests so far.
@@ -331,7 +339,7 @@ std::vector<bool> shard_of(const std::vector<TestSpec>& tests, uint32_t index, u
   std::vector<size_t> parts(tests.size());
   std::vector<bool> chosen(tests.size());
   for (TestId id = 0; id < tests.size(); ++id) {
-    const TestId first = firsts[id];
+    const TestId first = representatives[id];
     if (first == id) {
       parts[id] = static_cast<size_t>(std::min_element(loads.begin(), loads.end()) - loads.begin());
       loads[parts[id]] += sizes[id];

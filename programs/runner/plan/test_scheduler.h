@@ -36,7 +36,7 @@ enum class FamilySplitting : uint8_t {
 class TestScheduler {
  public:
   TestScheduler(uint32_t slots, ResourcePool resources,
-                FamilySplitting families = FamilySplitting::kDivided);
+                FamilySplitting family_splitting = FamilySplitting::kDivided);
 
   TestId add(const TestSpec& test);
   // If there is a dependency cycle, returns a test that can never start because of the cycle.
@@ -44,50 +44,52 @@ class TestScheduler {
   [[nodiscard]] std::optional<TestId> find_cycle() const;
   // Returns true if the machine, when idle, has enough resources (such as GPUs) for a test's CTest
   // property RESOURCE_GROUPS.
-  [[nodiscard]] bool can_hold(const std::vector<RequirementGroup>& groups) const {
-    return !resources_.known() || resources_.can_hold(groups);
+  [[nodiscard]] bool can_ever_satisfy(const std::vector<RequirementGroup>& groups) const {
+    return !resources_.is_configured() || resources_.can_ever_satisfy(groups);
   }
 
   // Returns a process with its tests and resources, or nullopt if no test can start now.
   [[nodiscard]] std::optional<TestProcessSpec> next_process();
   // Returns a test that cannot run because one of its prerequisites has failed. The caller must
   // pass the returned test to finish().
-  [[nodiscard]] std::optional<TestId> take_blocked();
+  [[nodiscard]] std::optional<TestId> pop_blocked();
 
   // Records that the test has its final result.
   void finish(TestId id, bool succeeded);
-  // Schedules the test again; in its own process if `alone`.
-  void repeat(TestId id, bool alone);
+  // Schedules the test again; in its own process if `isolated`.
+  void requeue(TestId id, bool isolated);
   // Frees the CPU slots of a test before it has finished. This is needed for pytest files, because
   // a pytest process asks for its next file before it reports the last result of the current file.
-  void free_slots(TestId id);
+  void release_slots(TestId id);
 
   [[nodiscard]] uint32_t slots() const { return slots_; }
-  [[nodiscard]] size_t waiting() const { return waiting_; }  // tests that have not started
+  [[nodiscard]] size_t waiting_count() const {
+    return waiting_count_;
+  }  // tests that have not started
   // Returns the total expected duration of the waiting tests.
-  [[nodiscard]] Duration expected_left() const { return expected_left_; }
+  [[nodiscard]] Duration expected_remaining() const { return expected_remaining_; }
 
  private:
   enum class EntryState : uint8_t { kWaiting, kReady, kRunning, kEnded };
   struct Entry {
     // The next six fields are copied from the TestSpec. Tests with the same `family` may share a
-    // process, so repeat() clears that field if the test must run alone.
-    Duration expected;
+    // process, so requeue() clears that field if the test must run alone.
+    Duration expected_duration;
     uint32_t slots = 1;
     bool is_serial = false;
     std::string family;
     std::vector<std::string> locks;
-    std::vector<RequirementGroup> groups;
+    std::vector<RequirementGroup> resource_groups;
 
     EntryState state = EntryState::kWaiting;
-    uint32_t open = 0;  // number of unfinished dependencies
+    uint32_t pending_dependencies = 0;  // number of unfinished dependencies
     bool is_blocked = false;
     bool holds_slots = false;
     std::vector<GroupAllocation> resources;
   };
   // Sort key: tests with an unknown duration first, then the longest.
   struct SortKey {
-    bool is_known;
+    bool has_estimate;
     int64_t negative_nanos;
     TestId id;
     auto operator<=>(const SortKey&) const = default;
@@ -97,45 +99,46 @@ class TestScheduler {
     bool needs_success;
   };
 
-  [[nodiscard]] SortKey rank_of(TestId id) const;
+  [[nodiscard]] SortKey sort_key_of(TestId id) const;
   [[nodiscard]] bool may_start(const Entry& entry) const;
   void make_ready(TestId id);
   void start(TestId id);
-  void fill(TestProcessSpec& process);
+  void add_family_tests(TestProcessSpec& process);
   void release(TestId id);
-  void link(TestId id, const std::vector<TestId>& others, bool needs_success);
+  void add_dependencies(TestId id, const std::vector<TestId>& others, bool needs_success);
 
   const uint32_t slots_;
-  const FamilySplitting families_;
+  const FamilySplitting family_splitting_;
   ResourcePool resources_;
   std::deque<Entry> entries_;
   // For each test, the tests that depend on it. This may be longer than entries_, because a test
   // may depend on one that is added later.
-  std::vector<std::vector<Dependent>> followers_;
+  std::vector<std::vector<Dependent>> dependents_;
   std::set<SortKey> ready_;
-  std::set<std::string> locks_;
+  std::set<std::string> held_locks_;
   std::deque<TestId> blocked_;
   uint32_t used_slots_ = 0;
   uint32_t running_ = 0;
-  bool serial_runs_ = false;
-  size_t waiting_ = 0;
-  Duration expected_left_;
+  bool is_serial_running_ = false;
+  size_t waiting_count_ = 0;
+  Duration expected_remaining_;
 };
 
 // Returns the wanted tests together with the setup and cleanup tests of their fixtures. Tests are
 // renumbered, and ordering dependencies on unselected tests are dropped.
-[[nodiscard]] std::vector<TestSpec> select(std::vector<TestSpec> tests, std::vector<bool> wanted);
+[[nodiscard]] std::vector<TestSpec> select_tests(std::vector<TestSpec> tests,
+                                                 std::vector<bool> is_selected);
 
 // Partitions the tests into groups that must stay together, for example in one shard. Returns, for
 // each test, the ID of the first test in its group. A test is grouped with all tests in two of its
-// dependency lists: TestSpec::needs, and the member that `joins` points to (for example
-// &TestSpec::after).
-[[nodiscard]] std::vector<TestId> firsts_of_groups(const std::vector<TestSpec>& tests,
-                                                   std::vector<TestId> TestSpec::*joins);
+// dependency lists: TestSpec::prerequisites, and the member that `dependency_list` points to (for
+// example &TestSpec::run_after).
+[[nodiscard]] std::vector<TestId> group_representatives(
+    const std::vector<TestSpec>& tests, std::vector<TestId> TestSpec::*dependency_list);
 
 // Returns which tests belong to shard `index` (zero-based) of `count`. The result depends only on
 // the list, so independent machines agree on it. Tests that depend on each other stay together.
-[[nodiscard]] std::vector<bool> shard_of(const std::vector<TestSpec>& tests, uint32_t index,
-                                         uint32_t count);
+[[nodiscard]] std::vector<bool> shard_membership(const std::vector<TestSpec>& tests, uint32_t index,
+                                                 uint32_t count);
 
 }  // namespace quorate::runner

@@ -5,7 +5,7 @@
 
 namespace quorate::runner {
 
-std::string batch_of(const std::string& attempt) {
+std::string batch_id_of(const std::string& attempt) {
   const size_t first = std::min(attempt.find('-'), attempt.size());
   const size_t last = std::min(attempt.rfind('-'), attempt.size());
   return attempt.substr(0, first) + attempt.substr(last);
@@ -20,32 +20,32 @@ TaskPosition RemoteRunTracker::add_task(const std::vector<std::string>& tests, D
     task.tests.push_back(ledger_.add(name));
     names_.emplace(name, task.tests.back());
   }
-  task.expected = expected;
-  expected_ = expected_ + expected;
-  expected_left_ = expected_left_ + expected;
+  task.expected_duration = expected;
+  expected_duration_ = expected_duration_ + expected;
+  expected_remaining_ = expected_remaining_ + expected;
   if (expected == Duration()) {
-    ++tasks_without_time_;
+    ++tasks_without_estimate_;
   }
   return static_cast<TaskPosition>(tasks_.size());
 }
 
-TaskPosition RemoteRunTracker::add_repetition() {
-  tasks_.emplace_back().is_repetition = true;
+TaskPosition RemoteRunTracker::add_rerun() {
+  tasks_.emplace_back().is_rerun = true;
   return static_cast<TaskPosition>(tasks_.size());
 }
 
 void RemoteRunTracker::add_result(const std::string& name, AttemptReport report) {
-  ledger_.close(ledger_.add(name), {std::move(report), 0, Instant()}, false);
+  ledger_.record_attempt(ledger_.add(name), {std::move(report), 0, Instant()}, false);
 }
 
-void RemoteRunTracker::record_rest(const std::vector<std::string>& unlisted) {
+void RemoteRunTracker::record_not_run(const std::vector<std::string>& unlisted) {
   for (const Task& task : tasks_) {
     if (!task.file.empty()) {
-      (void)test_named(task.file);
+      (void)find_or_add_record(task.file);
     }
   }
   for (const std::string& file : unlisted) {
-    (void)test_named(file);
+    (void)find_or_add_record(file);
   }
 }
 
@@ -53,10 +53,10 @@ void RemoteRunTracker::record_progress(const std::vector<TaskUpdate>& updates, I
   // A short task may finish before we see it start, so its start time must be estimated. The tasks
   // of a batch run sequentially, so the batch began no later than `now` minus the sum of their
   // durations. Compute that sum for each batch.
-  std::map<std::string, Duration> lengths;
+  std::map<std::string, Duration> durations;
   for (const TaskUpdate& each : updates) {
     if (each.state == TaskUpdate::State::kEnded && each.report) {
-      Duration& length = lengths[batch_of(each.attempt)];
+      Duration& length = durations[batch_id_of(each.attempt_id)];
       length = length + each.report->duration;
     }
   }
@@ -65,8 +65,8 @@ void RemoteRunTracker::record_progress(const std::vector<TaskUpdate>& updates, I
       continue;
     }
     Task& task = tasks_[each.task - 1];
-    if (each.state != TaskUpdate::State::kWaiting && !each.attempt.empty()) {
-      begin(task, each, now - lengths[batch_of(each.attempt)]);
+    if (each.state != TaskUpdate::State::kWaiting && !each.attempt_id.empty()) {
+      begin(task, each, now - durations[batch_id_of(each.attempt_id)]);
     }
     if (each.state == TaskUpdate::State::kEnded) {
       end(task, each, now);
@@ -78,24 +78,24 @@ void RemoteRunTracker::record_progress(const std::vector<TaskUpdate>& updates, I
 }
 
 void RemoteRunTracker::begin(Task& task, const TaskUpdate& update, Instant at) {
-  const std::string token = batch_of(update.attempt);
-  if (task.token == token) {
+  const std::string batch_id = batch_id_of(update.attempt_id);
+  if (task.batch_id == batch_id) {
     return;
   }
   stop(task, update.task);
-  const auto [found, is_new] = batches_.try_emplace(token);
+  const auto [found, is_new] = batches_.try_emplace(batch_id);
   if (is_new) {
-    found->second = {update.worker, free_slot(update.worker), at, {}};
+    found->second = {update.worker, find_free_slot(update.worker), at, {}};
   }
   found->second.tasks.insert(update.task);
-  task.token = token;
+  task.batch_id = batch_id;
 }
 
 void RemoteRunTracker::stop(Task& task, TaskPosition position) {
-  const auto found = batches_.find(std::exchange(task.token, {}));
+  const auto found = batches_.find(std::exchange(task.batch_id, {}));
   if (found != batches_.end()) {
     if (!task.has_ended) {
-      ++left_[found->second.worker];
+      ++reassigned_counts_[found->second.worker];
     }
     found->second.tasks.erase(position);
     if (found->second.tasks.empty()) {
@@ -104,17 +104,18 @@ void RemoteRunTracker::stop(Task& task, TaskPosition position) {
   }
 }
 
-uint32_t RemoteRunTracker::free_slot(const std::string& worker) const {
-  std::vector<bool> used(batches_.size() + 1);
-  for (const auto& [token, batch] : batches_) {
-    if (batch.worker == worker && !batch.tasks.empty() && batch.slot < used.size()) {
-      used[batch.slot] = true;
+uint32_t RemoteRunTracker::find_free_slot(const std::string& worker) const {
+  std::vector<bool> used_slots(batches_.size() + 1);
+  for (const auto& [batch_id, batch] : batches_) {
+    if (batch.worker == worker && !batch.tasks.empty() && batch.slot < used_slots.size()) {
+      used_slots[batch.slot] = true;
     }
   }
-  return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
+  return static_cast<uint32_t>(std::find(used_slots.begin(), used_slots.end(), false) -
+                               used_slots.begin());
 }
 
-RecordId RemoteRunTracker::test_named(const std::string& name) {
+RecordId RemoteRunTracker::find_or_add_record(const std::string& name) {
   const auto [known, is_new] = names_.try_emplace(name, 0);
   if (is_new) {
     known->second = ledger_.add(name);
@@ -124,19 +125,19 @@ RecordId RemoteRunTracker::test_named(const std::string& name) {
 
 void RemoteRunTracker::end(Task& task, const TaskUpdate& update, Instant now) {
   task.has_ended = true;
-  ++ended_;
-  expected_left_ = expected_left_ - task.expected;
-  const auto found = batches_.find(task.token);
+  ++ended_count_;
+  expected_remaining_ = expected_remaining_ - task.expected_duration;
+  const auto found = batches_.find(task.batch_id);
   WorkerBatch batch =
       found == batches_.end() ? WorkerBatch{update.worker, 0, now, {}} : found->second;
-  if (task.is_repetition) {
-    end_repetition(update);
+  if (task.is_rerun) {
+    end_rerun(update);
     return;
   }
   const bool has_passed = update.report && !is_failure(update.report->outcome);
   if (!update.records.empty() || (update.has_records && has_passed)) {
     task.file.clear();
-    close_records(task, update, batch);
+    record_results(task, update, batch);
     return;
   }
   if (!update.report) {
@@ -148,19 +149,19 @@ void RemoteRunTracker::end(Task& task, const TaskUpdate& update, Instant now) {
   task.file.clear();
   // The worker reported no individual tests, so record the result under the task's name.
   if (task.tests.empty()) {
-    task.tests.push_back(test_named(update.name));
+    task.tests.push_back(find_or_add_record(update.name));
   }
   for (const RecordId test : task.tests) {
     for (Attempt failure : update.failures) {
-      failure.started = batch.next + (failure.started - Instant());
-      ledger_.close(test, std::move(failure));
+      failure.started_at = batch.next + (failure.started_at - Instant());
+      ledger_.record_attempt(test, std::move(failure));
     }
-    ledger_.close(test, {*update.report, batch.slot, batch.next, update.worker, update.attempt},
-                  false);
+    ledger_.record_attempt(
+        test, {*update.report, batch.slot, batch.next, update.worker, update.attempt_id}, false);
   }
 }
 
-void RemoteRunTracker::end_repetition(const TaskUpdate& update) {
+void RemoteRunTracker::end_rerun(const TaskUpdate& update) {
   if (!update.report || !is_failure(update.report->outcome)) {
     return;
   }
@@ -173,16 +174,17 @@ void RemoteRunTracker::end_repetition(const TaskUpdate& update) {
   } else if (update.has_records) {
     report.output = "";
   }
-  ledger_.close(ledger_.add(update.name + " (repeated)"),
-                {std::move(report), 0, Instant(), update.worker, update.attempt}, false);
+  ledger_.record_attempt(ledger_.add(update.name + " (repeated)"),
+                         {std::move(report), 0, Instant(), update.worker, update.attempt_id},
+                         false);
 }
 
 // Returns the id of the client's test for each result (`records`) that a worker has reported. A
 // parametrized pytest test can have different names on the client and the worker, as in
 // "test_a[12:00:01]" and "test_a[12:00:05]". An unknown name is therefore matched to the next test
 // that has the same function name and no result yet.
-std::vector<RecordId> RemoteRunTracker::match(const Task& task,
-                                              const std::vector<TestResultRecord>& records) {
+std::vector<RecordId> RemoteRunTracker::match_records(
+    const Task& task, const std::vector<TestResultRecord>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
   for (const TestResultRecord& record : records) {
@@ -199,7 +201,7 @@ std::vector<RecordId> RemoteRunTracker::match(const Task& task,
   for (const TestResultRecord& record : records) {
     const auto [first, end] = missing.equal_range(function_of(record.name));
     const bool is_renamed = first != end && !names_.contains(record.name);
-    tests.push_back(is_renamed ? first->second : test_named(record.name));
+    tests.push_back(is_renamed ? first->second : find_or_add_record(record.name));
     if (is_renamed) {
       missing.erase(first);
     }
@@ -209,9 +211,9 @@ std::vector<RecordId> RemoteRunTracker::match(const Task& task,
 
 // Records the result of each test of a task that ran several tests. The worker reports start times
 // relative to the start of the task; this function converts them to the client's clock.
-void RemoteRunTracker::close_records(const Task& task, const TaskUpdate& update,
-                                     const WorkerBatch& batch) {
-  const std::vector<RecordId> tests = match(task, update.records);
+void RemoteRunTracker::record_results(const Task& task, const TaskUpdate& update,
+                                      const WorkerBatch& batch) {
+  const std::vector<RecordId> tests = match_records(task, update.records);
   for (size_t number = 0; number < tests.size(); ++number) {
     const TestResultRecord& record = update.records[number];
     const RecordId test = tests[number];
@@ -220,11 +222,11 @@ void RemoteRunTracker::close_records(const Task& task, const TaskUpdate& update,
     }
     for (size_t at = 0; at < record.attempts.size(); ++at) {
       Attempt attempt = record.attempts[at];
-      attempt.started = batch.next + (attempt.started - Instant());
+      attempt.started_at = batch.next + (attempt.started_at - Instant());
       attempt.slot += batch.slot;
       attempt.worker = update.worker;
-      attempt.attempt = update.attempt;
-      ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
+      attempt.attempt_id = update.attempt_id;
+      ledger_.record_attempt(test, std::move(attempt), at + 1 < record.attempts.size());
     }
   }
   // The cluster limits the size of a task's result, so the worker may have dropped the failed tests
@@ -247,34 +249,35 @@ void RemoteRunTracker::close_records(const Task& task, const TaskUpdate& update,
               "pytest on the worker could not collect this test's file: " + file.report().message;
         }
       }
-      ledger_.close(test, {report, batch.slot, batch.next, update.worker, update.attempt}, false);
+      ledger_.record_attempt(
+          test, {report, batch.slot, batch.next, update.worker, update.attempt_id}, false);
     }
   }
 }
 
-std::vector<std::pair<std::string, size_t>> RemoteRunTracker::take_workers(
+std::vector<std::pair<std::string, size_t>> RemoteRunTracker::update_workers(
     std::vector<WorkerState> workers, Instant now) {
-  std::map<std::string, size_t> tests = std::exchange(left_, {});
-  for (const auto& [token, batch] : batches_) {
+  std::map<std::string, size_t> tests = std::exchange(reassigned_counts_, {});
+  for (const auto& [batch_id, batch] : batches_) {
     tests[batch.worker] += batch.tasks.size();
   }
   std::vector<std::pair<std::string, size_t>> lost;
-  for (WorkerState& known : workers_) {
-    const bool is_there =
-        std::any_of(workers.begin(), workers.end(),
-                    [&known](const WorkerState& each) { return each.name == known.name; });
+  for (WorkerState& known_worker : workers_) {
+    const bool is_listed = std::any_of(
+        workers.begin(), workers.end(),
+        [&known_worker](const WorkerState& each) { return each.name == known_worker.name; });
     // A worker that has disappeared is shown as lost if it was running some of our tests. Otherwise
     // it is simply dropped from the list.
-    if (is_there || (!known.is_lost && !tests.contains(known.name))) {
+    if (is_listed || (!known_worker.is_lost && !tests.contains(known_worker.name))) {
       continue;
     }
-    if (!known.is_lost) {
-      lost.emplace_back(known.name, tests[known.name]);
-      known.is_lost = true;
-      known.lost_at = now;
+    if (!known_worker.is_lost) {
+      lost.emplace_back(known_worker.name, tests[known_worker.name]);
+      known_worker.is_lost = true;
+      known_worker.lost_at = now;
     }
-    known.slots = known.busy = 0;
-    workers.push_back(known);
+    known_worker.slots = known_worker.busy_slots = 0;
+    workers.push_back(known_worker);
   }
   std::sort(workers.begin(), workers.end(),
             [](const WorkerState& a, const WorkerState& b) { return a.name < b.name; });
@@ -293,7 +296,7 @@ uint32_t RemoteRunTracker::slots() const {
 // The tasks of a batch run one after another, so only its first unfinished task is listed.
 std::vector<RunningTest> RemoteRunTracker::running() const {
   std::vector<RunningTest> all;
-  for (const auto& [token, batch] : batches_) {
+  for (const auto& [batch_id, batch] : batches_) {
     const Task& task = tasks_[*batch.tasks.begin() - 1];
     const std::string& name =
         task.tests.empty() ? task.file : ledger_.records()[task.tests.front()].name;
@@ -304,20 +307,20 @@ std::vector<RunningTest> RemoteRunTracker::running() const {
   return all;
 }
 
-Duration RemoteRunTracker::expected() const {
-  if (tasks_without_time_ * 2 > tasks_.size()) {
+Duration RemoteRunTracker::expected_duration() const {
+  if (tasks_without_estimate_ * 2 > tasks_.size()) {
     return Duration();
   }
-  return expected_;
+  return expected_duration_;
 }
 
-Duration RemoteRunTracker::expected_left(Instant now) const {
-  Duration left = expected_left_;
-  for (const auto& [token, batch] : batches_) {
-    const Duration expected = tasks_[*batch.tasks.begin() - 1].expected;
-    left = left - std::clamp(now - batch.next, Duration(), expected);
+Duration RemoteRunTracker::expected_remaining(Instant now) const {
+  Duration remaining = expected_remaining_;
+  for (const auto& [batch_id, batch] : batches_) {
+    const Duration expected = tasks_[*batch.tasks.begin() - 1].expected_duration;
+    remaining = remaining - std::clamp(now - batch.next, Duration(), expected);
   }
-  return std::max(left, Duration());
+  return std::max(remaining, Duration());
 }
 
 }  // namespace quorate::runner

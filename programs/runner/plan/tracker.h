@@ -28,7 +28,7 @@ using TaskPosition = uint32_t;
 // Workers get short tasks in batches that share a lease token. Returns the ID of the batch that an
 // attempt belongs to. An attempt ID has the form RUN-TASK-TOKEN, and the batch ID is RUN-TOKEN:
 // "3-17-4711" belongs to the batch "3-4711".
-[[nodiscard]] std::string batch_of(const std::string& attempt);
+[[nodiscard]] std::string batch_id_of(const std::string& attempt);
 
 // The latest state of a task.
 struct TaskUpdate {
@@ -36,8 +36,8 @@ struct TaskUpdate {
   TaskPosition task = 0;
   std::string name = {};
   State state = State::kWaiting;
-  std::string worker = {};   // worker of the latest attempt
-  std::string attempt = {};  // latest attempt ID: "RUN-TASK-TOKEN"
+  std::string worker = {};      // worker of the latest attempt
+  std::string attempt_id = {};  // latest attempt ID: "RUN-TASK-TOKEN"
   // The final result, once the task has ended. A cancelled task has none.
   std::optional<AttemptReport> report = {};
   uint64_t output_size = 0;  // bytes written by the latest attempt
@@ -59,58 +59,62 @@ class RemoteRunTracker final : public RunProgressView {
   // Registers a task that repeats pytest tests which already have results, because their process
   // ended without confirming that fixture teardown succeeded. The task adds a result to the report
   // only if it fails.
-  TaskPosition add_repetition();
+  TaskPosition add_rerun();
   // Adds a test that no worker has to run, because its result is known already, for example because
   // planning has rejected it.
   void add_result(const std::string& name, AttemptReport report);
   // Records that pytest has collected `done` of `files` test files. Until it has collected all of
   // them, the total number of tests is unknown.
   void set_files(size_t files, size_t done) {
-    files_ = files;
+    file_count_ = files;
     files_done_ = done;
   }
 
   // Call this after the run was stopped early. pytest finds tests file by file during the run, so
   // this adds a "not run" record for each file whose tests are still unknown. `unlisted` are the
   // files for which no task was submitted.
-  void record_rest(const std::vector<std::string>& unlisted);
+  void record_not_run(const std::vector<std::string>& unlisted);
 
   void record_progress(const std::vector<TaskUpdate>& updates, Instant now);
   // Updates the list of workers. Returns the workers that have disappeared while they had tests of
   // this run, each with the number of those tests.
-  std::vector<std::pair<std::string, size_t>> take_workers(std::vector<WorkerState> workers,
-                                                           Instant now);
+  std::vector<std::pair<std::string, size_t>> update_workers(std::vector<WorkerState> workers,
+                                                             Instant now);
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
 
-  [[nodiscard]] bool has_open_tasks() const { return ended_ < tasks_.size(); }
+  [[nodiscard]] bool has_unfinished_tasks() const { return ended_count_ < tasks_.size(); }
   [[nodiscard]] const TestLedger& ledger() const override { return ledger_; }
   [[nodiscard]] bool is_complete() const override {
-    return files_done_ == files_ && ended_ == tasks_.size() &&
+    return files_done_ == file_count_ && ended_count_ == tasks_.size() &&
            ledger_.done() == ledger_.records().size();
   }
   [[nodiscard]] uint32_t slots() const override;
   [[nodiscard]] std::vector<RunningTest> running() const override;
   [[nodiscard]] std::vector<WorkerState> workers() const override { return workers_; }
-  [[nodiscard]] size_t planned() const override {
-    if (files_done_ != files_ || has_suites()) {
+  [[nodiscard]] size_t planned_tests() const override {
+    if (files_done_ != file_count_ || has_suites()) {
       return 0;
     }
     return ledger_.records().size();
   }
-  [[nodiscard]] size_t files() const override { return has_suites() ? tasks_.size() : files_; }
-  [[nodiscard]] bool has_suites() const override { return files_ == 0 && has_unknown_tests_; }
-  [[nodiscard]] size_t files_done() const override { return has_suites() ? ended_ : files_done_; }
-  [[nodiscard]] Duration expected() const override;
-  [[nodiscard]] Duration expected_left(Instant now) const override;
+  [[nodiscard]] size_t file_count() const override {
+    return has_suites() ? tasks_.size() : file_count_;
+  }
+  [[nodiscard]] bool has_suites() const override { return file_count_ == 0 && has_unknown_tests_; }
+  [[nodiscard]] size_t files_done() const override {
+    return has_suites() ? ended_count_ : files_done_;
+  }
+  [[nodiscard]] Duration expected_duration() const override;
+  [[nodiscard]] Duration expected_remaining(Instant now) const override;
 
  private:
   struct Task {
     std::vector<RecordId> tests;
-    Duration expected;
+    Duration expected_duration;
     std::string file;  // the file or suite whose tests are not known yet; else empty
     bool has_ended = false;
-    std::string token = {};  // its key in batches_; empty while it is not running
-    bool is_repetition = false;
+    std::string batch_id = {};  // its key in batches_; empty while it is not running
+    bool is_rerun = false;
   };
   // Tasks that one worker runs one after the other.
   struct WorkerBatch {
@@ -123,28 +127,28 @@ class RemoteRunTracker final : public RunProgressView {
   void begin(Task& task, const TaskUpdate& update, Instant at);
   void stop(Task& task, TaskPosition position);
   void end(Task& task, const TaskUpdate& update, Instant now);
-  void end_repetition(const TaskUpdate& update);
-  void close_records(const Task& task, const TaskUpdate& update, const WorkerBatch& batch);
-  [[nodiscard]] std::vector<RecordId> match(const Task& task,
-                                            const std::vector<TestResultRecord>& records);
-  [[nodiscard]] RecordId test_named(const std::string& name);
-  [[nodiscard]] uint32_t free_slot(const std::string& worker) const;
+  void end_rerun(const TaskUpdate& update);
+  void record_results(const Task& task, const TaskUpdate& update, const WorkerBatch& batch);
+  [[nodiscard]] std::vector<RecordId> match_records(const Task& task,
+                                                    const std::vector<TestResultRecord>& records);
+  [[nodiscard]] RecordId find_or_add_record(const std::string& name);
+  [[nodiscard]] uint32_t find_free_slot(const std::string& worker) const;
 
   TestLedger ledger_;
   std::vector<Task> tasks_;  // indexed by position - 1
-  size_t ended_ = 0;
-  std::map<std::string, WorkerBatch> batches_;  // by batch_of(); only batches with running tasks
+  size_t ended_count_ = 0;
+  std::map<std::string, WorkerBatch> batches_;  // by batch_id_of(); only batches with running tasks
   std::map<std::string, RecordId> names_;       // records by test name
   std::vector<WorkerState> workers_;            // sorted by name
   // For each worker, the number of unfinished tasks that the cluster has reassigned since the last
-  // take_workers(). The message about a lost worker must count these tasks too, because the
+  // update_workers(). The message about a lost worker must count these tasks too, because the
   // reassignments may be reported before the loss of the worker.
-  std::map<std::string, size_t> left_;
-  size_t files_ = 0;
+  std::map<std::string, size_t> reassigned_counts_;
+  size_t file_count_ = 0;
   size_t files_done_ = 0;
-  Duration expected_;
-  Duration expected_left_;  // for the tasks that have not ended
-  size_t tasks_without_time_ = 0;
+  Duration expected_duration_;
+  Duration expected_remaining_;  // for the tasks that have not ended
+  size_t tasks_without_estimate_ = 0;
   bool has_unknown_tests_ = false;
 };
 

@@ -16,7 +16,7 @@ TaskUpdate runs(TaskPosition task, const std::string& worker, const std::string&
   update.task = task;
   update.state = State::kRunning;
   update.worker = worker;
-  update.attempt = attempt;
+  update.attempt_id = attempt;
   return update;
 }
 
@@ -56,13 +56,14 @@ TEST(tracker, batched_tests_are_recorded_as_running_sequentially_in_one_worker_s
   EXPECT_EQ(records[0].attempts[0].slot, 0U);
   EXPECT_EQ(records[1].attempts[0].slot, 0U);
   EXPECT_EQ(records[2].attempts[0].slot, 1U);
-  EXPECT_EQ(records[1].attempts[0].started - records[0].attempts[0].started, Duration::millis(10));
+  EXPECT_EQ(records[1].attempts[0].started_at - records[0].attempts[0].started_at,
+            Duration::millis(10));
   EXPECT_FALSE(tracker.is_complete());
   // This task ends without a start event.
   tracker.record_progress({ended(4, "w", "7-4-70", Outcome::kPassed, 5)}, at(30));
-  EXPECT_EQ(records[3].attempts[0].started, at(25));
+  EXPECT_EQ(records[3].attempts[0].started_at, at(25));
   EXPECT_TRUE(tracker.is_complete());
-  EXPECT_EQ(tracker.expected_left(at(30)), Duration());
+  EXPECT_EQ(tracker.expected_remaining(at(30)), Duration());
 }
 
 TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
@@ -78,7 +79,7 @@ TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
   TaskUpdate cancelled = runs(2, "w", "7-2-60");
   cancelled.state = State::kEnded;
   tracker.record_progress({whole, cancelled}, at(0));
-  tracker.record_rest({"d.py"});
+  tracker.record_not_run({"d.py"});
   std::string rest;
   for (const TestResultRecord& each : tracker.ledger().records()) {
     rest += each.is_done ? "" : each.name + " ";
@@ -110,22 +111,22 @@ TEST(tracker, the_record_of_a_flaky_test_names_the_worker_on_which_it_failed) {
   const TestResultRecord& record = tracker.ledger().records()[0];
   EXPECT_TRUE(record.is_flaky());
   EXPECT_EQ(record.attempts[0].worker, "build-3");
-  EXPECT_EQ(record.attempts[1].attempt, "7-1-60");
+  EXPECT_EQ(record.attempts[1].attempt_id, "7-1-60");
 }
 
 TEST(tracker, a_vanished_worker_is_reported_as_lost_only_if_it_was_running_tests) {
   RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
-  EXPECT_TRUE(tracker.take_workers(workers({"idle", "busy"}), at(0)).empty());
+  EXPECT_TRUE(tracker.update_workers(workers({"idle", "busy"}), at(0)).empty());
   EXPECT_EQ(tracker.slots(), 8U);
   tracker.record_progress({runs(1, "busy", "7-1-50")}, at(0));
-  const auto lost = tracker.take_workers({}, at(5));
+  const auto lost = tracker.update_workers({}, at(5));
   ASSERT_EQ(lost.size(), 1U);
   EXPECT_EQ(lost[0], std::pair(std::string("busy"), size_t{1}));
-  EXPECT_TRUE(tracker.take_workers({}, at(6)).empty()) << "it is reported once";
+  EXPECT_TRUE(tracker.update_workers({}, at(6)).empty()) << "it is reported once";
   ASSERT_EQ(tracker.workers().size(), 1U);
   EXPECT_EQ(tracker.workers()[0].lost_at, at(5));
-  EXPECT_TRUE(tracker.take_workers(workers({"busy"}), at(7)).empty());
+  EXPECT_TRUE(tracker.update_workers(workers({"busy"}), at(7)).empty());
   EXPECT_FALSE(tracker.workers()[0].is_lost) << "it came back";
 }
 
@@ -133,11 +134,11 @@ TEST(tracker, a_worker_is_reported_as_lost_even_if_its_test_was_already_reassign
   RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   (void)tracker.add_task({"b"}, {});
-  (void)tracker.take_workers(workers({"v", "w"}), at(0));
+  (void)tracker.update_workers(workers({"v", "w"}), at(0));
   tracker.record_progress({runs(1, "w", "7-1-50"), ended(2, "v", "7-2-50", Outcome::kPassed)},
                           at(1));
   tracker.record_progress({runs(1, "v", "7-1-60")}, at(5));
-  const auto lost = tracker.take_workers(workers({"v"}), at(6));
+  const auto lost = tracker.update_workers(workers({"v"}), at(6));
   ASSERT_EQ(lost.size(), 1U);
   EXPECT_EQ(lost[0], std::pair(std::string("w"), size_t{1}));
 }
@@ -152,7 +153,7 @@ TEST(tracker, a_task_may_consist_of_several_tests) {
     record.name = name;
     record.is_done = true;
     record.attempts.resize(1);
-    record.attempts[0].started = Instant() + Duration::millis(3);
+    record.attempts[0].started_at = Instant() + Duration::millis(3);
   }
   group.records[1].attempts[0].report.outcome = Outcome::kFailed;
   TaskUpdate file = ended(2, "w", "7-2-60", Outcome::kLost);

@@ -15,24 +15,26 @@ constexpr std::array<std::string_view, 16> kSignals = {
     "",       "SIGHUP",  "SIGINT",  "SIGQUIT", "SIGILL",  "SIGTRAP", "SIGABRT", "SIGBUS",
     "SIGFPE", "SIGKILL", "SIGUSR1", "SIGSEGV", "SIGUSR2", "SIGPIPE", "SIGALRM", "SIGTERM"};
 
-bool has_failed(const VerdictRules& rules, const ProcessExit& ending, std::string& why) {
-  if (ending.found_fail) {
-    why = "the output matches FAIL_REGULAR_EXPRESSION";
+bool has_failed(const VerdictRules& rules, const ProcessExit& process_exit, std::string& reason) {
+  if (process_exit.matched_fail_pattern) {
+    reason = "the output matches FAIL_REGULAR_EXPRESSION";
     return true;
   }
-  if (!rules.pass.empty()) {
-    why = ending.found_pass ? "" : "the output does not match PASS_REGULAR_EXPRESSION";
-    return !ending.found_pass;
+  if (!rules.pass_patterns.empty()) {
+    reason = process_exit.matched_pass_pattern
+                 ? ""
+                 : "the output does not match PASS_REGULAR_EXPRESSION";
+    return !process_exit.matched_pass_pattern;
   }
-  why = ending.exit_code == 0 ? "" : describe(ending);
-  return ending.exit_code != 0;
+  reason = process_exit.exit_code == 0 ? "" : describe(process_exit);
+  return process_exit.exit_code != 0;
 }
 
 // Appends or prepends `value` to a list with the given separator.
-void join(std::string& list, const std::string& value, char separator, bool in_front) {
+void add_to_list(std::string& list, const std::string& value, char separator, bool prepend) {
   if (list.empty()) {
     list = value;
-  } else if (in_front) {
+  } else if (prepend) {
     list = value + separator + list;
   } else {
     list += separator + value;
@@ -40,7 +42,8 @@ void join(std::string& list, const std::string& value, char separator, bool in_f
 }
 
 // Applies one ENVIRONMENT_MODIFICATION entry: "NAME=operation:value".
-void modify(Environment& environment, const Environment& unmodified, const std::string& text) {
+void apply_modification(Environment& environment, const Environment& unmodified,
+                        const std::string& text) {
   const size_t equals = text.find('=');
   const size_t colon = equals == std::string::npos ? equals : text.find(':', equals);
   if (colon == std::string::npos) {
@@ -65,9 +68,9 @@ void modify(Environment& environment, const Environment& unmodified, const std::
   } else if (operation == "string_prepend") {
     environment[name].insert(0, value);
   } else if (operation.starts_with("path_list_")) {
-    join(environment[name], value, ':', operation.ends_with("_prepend"));
+    add_to_list(environment[name], value, ':', operation.ends_with("_prepend"));
   } else if (operation.starts_with("cmake_list_")) {
-    join(environment[name], value, ';', operation.ends_with("_prepend"));
+    add_to_list(environment[name], value, ';', operation.ends_with("_prepend"));
   }
 }
 
@@ -88,51 +91,54 @@ std::string_view name_of_signal(int number) {
   return std::string_view("unknown");
 }
 
-uint32_t code_of(const ProcessExit& ending) {
+uint32_t shell_exit_code(const ProcessExit& process_exit) {
   constexpr int kBySignal = 128;
-  return static_cast<uint32_t>(ending.signal == 0 ? ending.exit_code : kBySignal + ending.signal);
+  return static_cast<uint32_t>(process_exit.signal == 0 ? process_exit.exit_code
+                                                        : kBySignal + process_exit.signal);
 }
 
-std::string describe(const ProcessExit& ending) {
-  if (ending.signal == 0) {
-    return "exit code " + std::to_string(ending.exit_code);
+std::string describe(const ProcessExit& process_exit) {
+  if (process_exit.signal == 0) {
+    return "exit code " + std::to_string(process_exit.exit_code);
   }
-  return "signal " + std::to_string(ending.signal) + " (" +
-         std::string(name_of_signal(ending.signal)) + ")";
+  return "signal " + std::to_string(process_exit.signal) + " (" +
+         std::string(name_of_signal(process_exit.signal)) + ")";
 }
 
-void judge(const VerdictRules& rules, const ProcessExit& ending, AttemptReport& report) {
-  if (ending.timed_out) {
+void apply_verdict_rules(const VerdictRules& rules, const ProcessExit& process_exit,
+                         AttemptReport& report) {
+  if (process_exit.timed_out) {
     report.outcome = Outcome::kTimedOut;
     return;
   }
-  if (ending.signal != 0) {
+  if (process_exit.signal != 0) {
     report.outcome = Outcome::kCrashed;
-    report.message = describe(ending);
+    report.message = describe(process_exit);
     return;
   }
-  if (ending.found_skip || (rules.skip_code >= 0 && rules.skip_code == ending.exit_code)) {
+  if (process_exit.matched_skip_pattern ||
+      (rules.skip_code >= 0 && rules.skip_code == process_exit.exit_code)) {
     report.outcome = Outcome::kSkipped;
-    if (ending.found_skip) {
+    if (process_exit.matched_skip_pattern) {
       report.message = "the output matches SKIP_REGULAR_EXPRESSION";
     } else {
-      report.message = describe(ending);
+      report.message = describe(process_exit);
     }
     return;
   }
-  std::string why;
-  const bool failed = has_failed(rules, ending, why);
+  std::string reason;
+  const bool failed = has_failed(rules, process_exit, reason);
   if (failed == rules.will_fail) {
     report.outcome = Outcome::kPassed;
     return;
   }
   report.outcome = Outcome::kFailed;
-  report.message = failed ? why : "it passed, but WILL_FAIL expects a failure";
+  report.message = failed ? reason : "it passed, but WILL_FAIL expects a failure";
 }
 
-AttemptReport report_of_crash(AttemptReport response, const ProcessExit& ending,
-                              Duration duration) {
-  if (ending.timed_out) {
+AttemptReport crash_report(AttemptReport response, const ProcessExit& process_exit,
+                           Duration duration) {
+  if (process_exit.timed_out) {
     response.outcome = Outcome::kTimedOut;
     // If `response` already has a failure, keep it: it explains why the process did not start.
   } else if (!is_failure(response.outcome)) {
@@ -140,7 +146,7 @@ AttemptReport report_of_crash(AttemptReport response, const ProcessExit& ending,
   }
   response.duration = duration;
   if (response.message.empty()) {
-    response.message = "its process ended with " + describe(ending);
+    response.message = "its process ended with " + describe(process_exit);
   }
   return response;
 }
@@ -153,8 +159,8 @@ Environment environment_of(const LaunchSpec& command, const Environment& inherit
         equals == std::string::npos ? "" : each.substr(equals + 1);
   }
   const Environment unmodified = environment;
-  for (const std::string& each : command.modifications) {
-    modify(environment, unmodified, each);
+  for (const std::string& each : command.environment_modifications) {
+    apply_modification(environment, unmodified, each);
   }
   return environment;
 }
@@ -179,13 +185,13 @@ bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
 // Returns the position just after the source location "file:12" in a line such as "program:
 // file:12: Failure", or npos if the line reports no failed check.
-size_t end_of_place(std::string_view line) {
-  for (const std::string_view mark : kMarks) {
-    const size_t at = line.find(mark);
+size_t find_location_end(std::string_view line) {
+  for (const std::string_view marker : kMarks) {
+    const size_t at = line.find(marker);
     if (at == std::string_view::npos) {
       continue;
     }
-    // Search backwards from the failure keyword (`mark`) for the line number (":12:"). A function
+    // Search backwards from the failure keyword (`marker`) for the line number (":12:"). A function
     // name may come between the line number and the keyword.
     for (size_t colon = line.rfind(':', at); colon != std::string_view::npos && colon > 1;
          colon = line.rfind(':', colon - 1)) {
@@ -201,10 +207,10 @@ size_t end_of_place(std::string_view line) {
   return std::string_view::npos;
 }
 
-void take_place(std::string_view line, size_t end, AttemptReport& report) {
+void parse_location(std::string_view line, size_t end, AttemptReport& report) {
   const size_t before = line.rfind(' ', end);
-  report.place = line.substr(before == std::string_view::npos ? 0 : before + 1,
-                             end - (before == std::string_view::npos ? 0 : before + 1));
+  report.location = line.substr(before == std::string_view::npos ? 0 : before + 1,
+                                end - (before == std::string_view::npos ? 0 : before + 1));
   report.message = trim(line.substr(end + 1));
 }
 
@@ -217,17 +223,17 @@ void append(std::string& text, std::string_view part, char separator) {
 
 }  // namespace
 
-void explain(AttemptReport& report) {
-  if (!report.place.empty() || !report.detail.empty()) {
+void extract_failure_details(AttemptReport& report) {
+  if (!report.location.empty() || !report.detail.empty()) {
     return;
   }
-  const std::vector<std::string> lines = lines_of(report.output);
+  const std::vector<std::string> lines = split_lines(report.output);
   for (size_t at = 0; at < lines.size(); ++at) {
-    const size_t end = end_of_place(lines[at]);
+    const size_t end = find_location_end(lines[at]);
     if (end == std::string_view::npos) {
       continue;
     }
-    take_place(lines[at], end, report);
+    parse_location(lines[at], end, report);
     // GoogleTest prints only "Failure" on this line, and the actual message on the following ones.
     const bool is_gtest = report.message == "Failure";
     if (is_gtest) {

@@ -18,32 +18,33 @@ struct ProcessExit {
   int exit_code = 0;
   int signal = 0;  // zero: it exited normally
   bool timed_out = false;
-  bool could_not_start = false;  // its program could not be executed
-  bool found_pass = false;       // one of VerdictRules::pass matched
-  bool found_fail = false;
-  bool found_skip = false;
+  bool could_not_start = false;       // its program could not be executed
+  bool matched_pass_pattern = false;  // one of VerdictRules::pass_patterns matched
+  bool matched_fail_pattern = false;
+  bool matched_skip_pattern = false;
 };
 
 // Sets the outcome and the message of `report` from how the process ended. The rules apply in
 // CTest's order: death by a signal is a failure even with WILL_FAIL, and PASS_REGULAR_EXPRESSION
 // overrides the exit code.
-void judge(const VerdictRules& rules, const ProcessExit& ending, AttemptReport& report);
+void apply_verdict_rules(const VerdictRules& rules, const ProcessExit& process_exit,
+                         AttemptReport& report);
 
 // Returns the failure report for a test whose process exited before the test had a result.
 // `response` is what is known so far. A message in it, such as why the process could not start, is
 // kept.
-[[nodiscard]] AttemptReport report_of_crash(AttemptReport response, const ProcessExit& ending,
-                                            Duration duration);
+[[nodiscard]] AttemptReport crash_report(AttemptReport response, const ProcessExit& process_exit,
+                                         Duration duration);
 
 // The prefix of the error message for a program that cannot be executed. Clients check for this
 // prefix in a worker's result, to distinguish that case from a program that ran and failed.
 inline constexpr std::string_view kCannotRun = "cannot run ";
 
 // Returns a text such as "exit code 3" or "signal 11 (SIGSEGV)".
-[[nodiscard]] std::string describe(const ProcessExit& ending);
+[[nodiscard]] std::string describe(const ProcessExit& process_exit);
 [[nodiscard]] std::string_view name_of_signal(int number);
 // Returns the exit code as a shell shows it: 128 + the signal number for a killed process.
-[[nodiscard]] uint32_t code_of(const ProcessExit& ending);
+[[nodiscard]] uint32_t shell_exit_code(const ProcessExit& process_exit);
 
 using Environment = std::map<std::string, std::string, std::less<>>;
 
@@ -53,6 +54,6 @@ using Environment = std::map<std::string, std::string, std::less<>>;
 // Fills in the source location, message and detail of a failed test from its output, unless they
 // are already set. Recognizes the formats of GoogleTest, Catch2, doctest and assert(). For other
 // output, it uses the last lines.
-void explain(AttemptReport& report);
+void extract_failure_details(AttemptReport& report);
 
 }  // namespace quorate::runner

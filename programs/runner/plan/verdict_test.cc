@@ -9,7 +9,7 @@ namespace {
 struct VerdictRow {
   const char* what;
   VerdictRules rules;
-  ProcessExit ending;
+  ProcessExit process_exit;
   Outcome outcome;
 };
 
@@ -21,7 +21,7 @@ VerdictRules will_fail() {
 
 VerdictRules with_pass(bool also_will_fail = false) {
   VerdictRules rules;
-  rules.pass = {"ok"};
+  rules.pass_patterns = {"ok"};
   rules.will_fail = also_will_fail;
   return rules;
 }
@@ -41,9 +41,9 @@ ProcessExit ending(int code, int signal = 0) {
 
 ProcessExit found(bool pass, bool fail, bool skip, int code = 0) {
   ProcessExit made = ending(code);
-  made.found_pass = pass;
-  made.found_fail = fail;
-  made.found_skip = skip;
+  made.matched_pass_pattern = pass;
+  made.matched_fail_pattern = fail;
+  made.matched_skip_pattern = skip;
   return made;
 }
 
@@ -71,7 +71,7 @@ TEST(verdict, pass_and_fail_rules_have_the_same_precedence_as_in_ctest) {
        Outcome::kPassed}};
   for (const VerdictRow& row : rows) {
     AttemptReport report;
-    judge(row.rules, row.ending, report);
+    apply_verdict_rules(row.rules, row.process_exit, report);
     EXPECT_EQ(name_of(report.outcome), name_of(row.outcome)) << row.what;
   }
 }
@@ -80,14 +80,14 @@ TEST(environment, modifications_are_applied_after_the_variables_are_set) {
   const Environment inherited = {{"PATH", "/bin"}, {"HOME", "/root"}, {"A", "old"}};
   LaunchSpec command;
   command.environment = {"A=1", "LIST=x"};
-  command.modifications = {"PATH=path_list_prepend:/mine",
-                           "PATH=path_list_append:/last",
-                           "HOME=unset:",
-                           "A=string_append:2",
-                           "B=set:b=c:d",
-                           "LIST=cmake_list_append:y",
-                           "NEW=path_list_append:/one",
-                           "LIST=reset:"};
+  command.environment_modifications = {"PATH=path_list_prepend:/mine",
+                                       "PATH=path_list_append:/last",
+                                       "HOME=unset:",
+                                       "A=string_append:2",
+                                       "B=set:b=c:d",
+                                       "LIST=cmake_list_append:y",
+                                       "NEW=path_list_append:/one",
+                                       "LIST=reset:"};
   const Environment expected = {
       {"PATH", "/mine:/bin:/last"}, {"A", "12"}, {"B", "b=c:d"}, {"LIST", "x"}, {"NEW", "/one"}};
   EXPECT_EQ(environment_of(command, inherited), expected);
@@ -110,8 +110,8 @@ TEST(explain, the_failed_assertion_and_its_location_are_extracted_from_test_outp
   for (const ExplainRow& row : rows) {
     AttemptReport report;
     report.output = row.output;
-    explain(report);
-    EXPECT_EQ(report.place, row.place) << row.output;
+    extract_failure_details(report);
+    EXPECT_EQ(report.location, row.place) << row.output;
     EXPECT_EQ(report.message, row.message) << row.output;
     EXPECT_FALSE(report.detail.empty());
   }

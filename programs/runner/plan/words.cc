@@ -12,10 +12,10 @@ constexpr int64_t kMinute = 60;
 constexpr int64_t kHour = 3'600;
 
 // Returns true for a UTF-8 continuation byte.
-bool continues(char byte) { return (static_cast<uint8_t>(byte) & 0xC0U) == 0x80; }
+bool is_utf8_continuation(char byte) { return (static_cast<uint8_t>(byte) & 0xC0U) == 0x80; }
 
-std::string decimal(int64_t whole, int64_t part, size_t digits) {
-  std::string text = std::to_string(part);
+std::string format_decimal(int64_t whole, int64_t fraction, size_t digits) {
+  std::string text = std::to_string(fraction);
   return std::to_string(whole) + "." + std::string(digits - text.size(), '0') + text;
 }
 
@@ -46,7 +46,7 @@ int64_t millis_of(Duration duration) {
 
 }  // namespace
 
-std::string in_words(uint64_t count) {
+std::string humanize(uint64_t count) {
   std::string text = std::to_string(count);
   for (size_t at = text.size(); at > 3; at -= 3) {
     text.insert(at - 3, ",");
@@ -54,19 +54,19 @@ std::string in_words(uint64_t count) {
   return text;
 }
 
-std::string in_words(uint64_t count, std::string_view noun) {
-  return in_words(count) + " " + std::string(noun) + (count == 1 ? "" : "s");
+std::string humanize(uint64_t count, std::string_view noun) {
+  return humanize(count) + " " + std::string(noun) + (count == 1 ? "" : "s");
 }
 
-std::string in_words(Duration duration) {
+std::string humanize(Duration duration) {
   const int64_t millis = millis_of(duration);
   const int64_t seconds = (millis + 500) / 1'000;
   if (millis < 95) {
-    return decimal(0, (millis + 5) / 10, 2) + " s";
+    return format_decimal(0, (millis + 5) / 10, 2) + " s";
   }
   if (millis < 9'950) {
     const int64_t tenths = (millis + 50) / 100;
-    return decimal(tenths / 10, tenths % 10, 1) + " s";
+    return format_decimal(tenths / 10, tenths % 10, 1) + " s";
   }
   if (seconds < kMinute) {
     return std::to_string(seconds) + " s";
@@ -80,27 +80,27 @@ std::string in_words(Duration duration) {
 
 std::string in_seconds(Duration duration) {
   const int64_t millis = millis_of(duration);
-  return decimal(millis / 1'000, millis % 1'000, 3);
+  return format_decimal(millis / 1'000, millis % 1'000, 3);
 }
 
 size_t width_of(std::string_view text) {
   size_t width = 0;
   for (const char byte : text) {
-    if (!continues(byte)) {
+    if (!is_utf8_continuation(byte)) {
       ++width;
     }
   }
   return width;
 }
 
-std::string without_begin(std::string_view text, size_t width) {
+std::string truncate_begin(std::string_view text, size_t width) {
   size_t left = width_of(text);
   if (left <= width) {
     return std::string(text);
   }
   size_t at = 0;
-  while (at < text.size() && (left >= width || continues(text[at]))) {
-    if (!continues(text[at])) {
+  while (at < text.size() && (left >= width || is_utf8_continuation(text[at]))) {
+    if (!is_utf8_continuation(text[at])) {
       --left;
     }
     ++at;
@@ -108,20 +108,21 @@ std::string without_begin(std::string_view text, size_t width) {
   return "…" + std::string(text.substr(at));
 }
 
-std::string without_end(std::string_view text, size_t width) {
+std::string truncate_end(std::string_view text, size_t width) {
   if (width_of(text) <= width) {
     return std::string(text);
   }
   size_t at = 0;
-  for (size_t taken = 0; at < text.size() && (taken + 1 < width || continues(text[at])); ++at) {
-    if (!continues(text[at])) {
+  for (size_t taken = 0; at < text.size() && (taken + 1 < width || is_utf8_continuation(text[at]));
+       ++at) {
+    if (!is_utf8_continuation(text[at])) {
       ++taken;
     }
   }
   return std::string(text.substr(0, at)) + "…";
 }
 
-std::vector<std::string> lines_of(std::string_view text) {
+std::vector<std::string> split_lines(std::string_view text) {
   std::vector<std::string> lines;
   while (!text.empty()) {
     const size_t end = text.find('\n');
@@ -131,7 +132,7 @@ std::vector<std::string> lines_of(std::string_view text) {
   return lines;
 }
 
-std::string plain_text(std::string_view text) {
+std::string strip_control_codes(std::string_view text) {
   std::string plain;
   for (size_t at = 0; at < text.size();) {
     const char c = text[at];

@@ -23,21 +23,21 @@ void BlockingPopWorkload::start() {
   workers_.resize(kPopWorkers);
   for (size_t at = 0; at < workers_.size(); ++at) {
     workers_[at].uses_list = at % 2 == 0;
-    pop_later(workers_[at]);
+    schedule_pop(workers_[at]);
   }
-  push_later();
+  schedule_push();
 }
 
 std::string BlockingPopWorkload::queue_name(bool is_list) const {
   const SimulationPlan& plan = cluster_.plan();
   if (is_list) {
-    return key_in(plan, GroupId(1), "jobs");
+    return key_in_group(plan, GroupId(1), "jobs");
   }
-  return key_in(plan, GroupId(static_cast<uint32_t>(plan.groups)), "ranked_jobs");
+  return key_in_group(plan, GroupId(static_cast<uint32_t>(plan.groups)), "ranked_jobs");
 }
 
-void BlockingPopWorkload::push_later() {
-  world_.after(pause(), [this] { push(); });
+void BlockingPopWorkload::schedule_push() {
+  world_.schedule_after(think_time(), [this] { push(); });
 }
 
 void BlockingPopWorkload::push() {
@@ -45,41 +45,41 @@ void BlockingPopWorkload::push() {
     return;
   }
   if (producer_ == nullptr || !producer_->is_open()) {
-    producer_ = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_, {});
+    producer_ = RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_, {});
   }
   if (producer_ == nullptr) {
-    return push_later();
+    return schedule_push();
   }
-  const std::string job = std::to_string(++jobs_);
+  const std::string job = std::to_string(++job_count_);
   RedisConnection::Words command = {"RPUSH", queue_name(true), job};
   if (prng_.bernoulli(1, 2)) {
     command = {"ZADD", queue_name(false), job, job};
   }
-  producer_->send(command, [this, job = jobs_](const RedisReply* reply) {
+  producer_->send(command, [this, job = job_count_](const RedisReply* reply) {
     if (status_of(reply).ok() && !delivered_.contains(job)) {
       undelivered_.insert(job);
     }
-    push_later();
+    schedule_push();
   });
 }
 
-void BlockingPopWorkload::pop_later(Worker& worker) {
-  world_.after(pause(), [this, &worker] { pop(worker); });
+void BlockingPopWorkload::schedule_pop(Worker& worker) {
+  world_.schedule_after(think_time(), [this, &worker] { pop(worker); });
 }
 
 // Sends one or several blocking pops. Once fault injection has stopped, the pops block without a
 // timeout. If the server then fails to wake a worker, a job stays undelivered and the run fails.
 void BlockingPopWorkload::pop(Worker& worker) {
   if (worker.connection == nullptr || !worker.connection->is_open()) {
-    worker.connection = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
+    worker.connection = RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
                                               {.is_resp3 = prng_.bernoulli(1, 2)});
     worker.last = {};
   }
   if (worker.connection == nullptr) {
-    return pop_later(worker);
+    return schedule_pop(worker);
   }
   if (!stopped_ && prng_.bernoulli(1, 8)) {
-    const Duration stall = world_.between(Duration(), kWorkerStallMax);
+    const Duration stall = world_.random_between(Duration(), kWorkerStallMax);
     worker.connection->stall(stall);
     if (prng_.bernoulli(2, 3)) {
       worker.connection->reset_after(prng_.bernoulli(1, 2) ? stall : stall / 500);
@@ -90,18 +90,18 @@ void BlockingPopWorkload::pop(Worker& worker) {
                                           queue_name(worker.uses_list), timeout};
   for (int64_t left = prng_.bernoulli(1, 4) ? 3 : 1; left > 0; --left) {
     worker.connection->send(command, [this, &worker, left, previous = worker.last,
-                                      asked = world_.now()](const RedisReply* reply) {
+                                      sent_at = world_.now()](const RedisReply* reply) {
       if (reply != nullptr && reply->kind == '-') {
-        complain("a blocking pop got an error: " + reply->text);
+        report_violation("a blocking pop got an error: " + reply->text);
       } else if (reply != nullptr && !reply->elements.empty()) {
-        const Delivery delivery{leading_number(reply->elements.at(1).text), asked};
+        const Delivery delivery{leading_number(reply->elements.at(1).text), sent_at};
         // A worker acknowledges a job by sending its next pop. In a pipeline of pops, only the job
         // from the last pop is acknowledged in this way, so the earlier jobs are not remembered.
         worker.last = left == 1 ? delivery : Delivery();
         on_job(delivery, previous);
       }
       if (left == 1) {
-        pop_later(worker);
+        schedule_pop(worker);
       }
     });
   }
@@ -112,15 +112,16 @@ void BlockingPopWorkload::pop(Worker& worker) {
 void BlockingPopWorkload::on_job(const Delivery& delivery, const Delivery& previous) {
   // An acknowledged job must not be delivered again. But a stalled worker may read an old reply
   // late, so report a violation only if the pop was sent after the job was acknowledged.
-  const auto acknowledged = acknowledged_.find(delivery.job);
-  if (acknowledged != acknowledged_.end() && acknowledged->second < delivery.asked) {
-    complain("job " + std::to_string(delivery.job) + " was delivered after it was acknowledged");
+  const auto acknowledged = acknowledged_at_.find(delivery.job);
+  if (acknowledged != acknowledged_at_.end() && acknowledged->second < delivery.sent_at) {
+    report_violation("job " + std::to_string(delivery.job) +
+                     " was delivered after it was acknowledged");
   }
   world_.count(delivered_.insert(delivery.job).second ? "redis_job_delivered"
                                                       : "redis_job_delivered_again");
   undelivered_.erase(delivery.job);
-  if (previous.job != 0 && world_.now() - previous.asked < kHeldForCertain) {
-    acknowledged_.emplace(previous.job, world_.now());
+  if (previous.job != 0 && world_.now() - previous.sent_at < kHeldForCertain) {
+    acknowledged_at_.emplace(previous.job, world_.now());
   }
 }
 

@@ -27,14 +27,14 @@ class BlockingPopWorkload final : public Workload {
 
   void start() override;
   [[nodiscard]] bool idle() override { return undelivered_.empty(); }
-  [[nodiscard]] std::string unfinished() override {
+  [[nodiscard]] std::string describe_unfinished() override {
     return "job " + std::to_string(*undelivered_.begin()) + " was never delivered";
   }
 
  private:
   struct Delivery {
     int64_t job = 0;  // zero: no job
-    Instant asked;    // when the pop was sent
+    Instant sent_at;  // when the pop was sent
   };
   struct Worker {
     bool uses_list = false;
@@ -42,21 +42,21 @@ class BlockingPopWorkload final : public Workload {
     Delivery last;  // the last job received on this connection
   };
 
-  void push_later();
+  void schedule_push();
   void push();
-  void pop_later(Worker& worker);
+  void schedule_pop(Worker& worker);
   void pop(Worker& worker);
   void on_job(const Delivery& delivery, const Delivery& previous);
   [[nodiscard]] std::string queue_name(bool is_list) const;
 
   std::shared_ptr<RedisConnection> producer_;
   std::vector<Worker> workers_;
-  int64_t jobs_ = 0;
+  int64_t job_count_ = 0;
   std::set<int64_t> undelivered_;  // jobs that were pushed successfully and not yet delivered
   std::set<int64_t> delivered_;
   // When each job was acknowledged, which a worker does by popping its next job. An acknowledged
   // job must not be delivered again.
-  std::map<int64_t, Instant> acknowledged_;
+  std::map<int64_t, Instant> acknowledged_at_;
 };
 
 }  // namespace quorate::sim

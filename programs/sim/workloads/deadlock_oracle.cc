@@ -9,87 +9,88 @@ namespace quorate::sim {
 
 namespace lock = service::lock;
 
-void DeadlockOracle::add(const LockKey& key, const lock::LockDetails& shown) {
-  ASSERT(shown.holders.size() == shown.holder_count && shown.waiters.size() == shown.waiter_count);
+void DeadlockOracle::add(const LockKey& key, const lock::LockDetails& details) {
+  ASSERT(details.holders.size() == details.holder_count &&
+         details.waiters.size() == details.waiter_count);
   const auto [at, is_new] = locks_.try_emplace(key);
   if (!is_new) {
     return;
   }
   Lock& lock = at->second;
-  lock.limit = shown.limit;
-  for (const lock::Holder& holder : shown.holders) {
+  lock.limit = details.limit;
+  for (const lock::Holder& holder : details.holders) {
     lock.holders.push_back({std::string(holder.owner), holder.mode, holder.count, false});
   }
-  for (const lock::Waiter& waiter : shown.waiters) {
+  for (const lock::Waiter& waiter : details.waiters) {
     lock.queue.push_back(
         {std::string(waiter.owner), waiter.mode, waiter.permits, waiter.is_upgrade});
     waits_[{std::string(waiter.owner), key.first}].push_back(key);
   }
 }
 
-void DeadlockOracle::join(const DeadlockOracle& other) {
+void DeadlockOracle::merge(const DeadlockOracle& other) {
   locks_.insert(other.locks_.begin(), other.locks_.end());
   waits_.insert(other.waits_.begin(), other.waits_.end());
 }
 
 // A request to upgrade a held lock is queued ahead of other waiters, but behind earlier upgrades.
-void DeadlockOracle::ask(const lock::Acquire& asked, bool is_upgrade) {
-  const OwnerKey who(asked.who.owner, asked.who.domain.value());
-  for (const lock::Acquire::Item& item : asked.items) {
-    const LockKey key(who.second, item.name);
+void DeadlockOracle::add_hypothetical_wait(const lock::Acquire& request, bool is_upgrade) {
+  const OwnerKey owner_key(request.owner.owner, request.owner.domain.value());
+  for (const lock::Acquire::Item& item : request.items) {
+    const LockKey key(owner_key.second, item.name);
     Lock& lock = locks_[key];
     lock.limit = item.limit;
     const auto at = !is_upgrade
                         ? lock.queue.end()
                         : std::find_if(lock.queue.begin(), lock.queue.end(),
                                        [](const LockRequest& one) { return !one.is_upgrade; });
-    lock.queue.insert(at, {who.first, item.mode, item.permits, is_upgrade});
-    waits_[who].push_back(key);
+    lock.queue.insert(at, {owner_key.first, item.mode, item.permits, is_upgrade});
+    waits_[owner_key].push_back(key);
   }
 }
 
-std::set<DeadlockOracle::OwnerKey> DeadlockOracle::all() const {
-  std::set<OwnerKey> all;
-  for (const auto& [who, keys] : waits_) {
-    all.insert(who);
+std::set<DeadlockOracle::OwnerKey> DeadlockOracle::waiters() const {
+  std::set<OwnerKey> result;
+  for (const auto& [owner_key, keys] : waits_) {
+    result.insert(owner_key);
   }
-  return all;
+  return result;
 }
 
-std::set<DeadlockOracle::OwnerKey> DeadlockOracle::needless() const {
-  std::set<OwnerKey> needless;
-  for (const auto& [who, keys] : waits_) {
-    if (in_the_way(who).empty()) {
-      needless.insert(who);
+std::set<DeadlockOracle::OwnerKey> DeadlockOracle::unblocked_waiters() const {
+  std::set<OwnerKey> unblocked;
+  for (const auto& [owner_key, keys] : waits_) {
+    if (blockers_of(owner_key).empty()) {
+      unblocked.insert(owner_key);
     }
   }
-  return needless;
+  return unblocked;
 }
 
-std::set<std::string> DeadlockOracle::stuck() const {
+std::set<std::string> DeadlockOracle::stuck_owners() const {
   DeadlockOracle rest = *this;
-  for (bool moved = true; moved;) {
-    moved = rest.give_back();
-    for (const auto& [who, keys] : waits_) {
-      if (rest.waits_.contains(who) && rest.in_the_way(who).empty()) {
-        rest.grant(who);
-        moved = true;
+  for (bool progressed = true; progressed;) {
+    progressed = rest.release_non_waiting();
+    for (const auto& [owner_key, keys] : waits_) {
+      if (rest.waits_.contains(owner_key) && rest.blockers_of(owner_key).empty()) {
+        rest.grant(owner_key);
+        progressed = true;
       }
     }
   }
   std::set<std::string> stuck;
-  for (const auto& [who, keys] : rest.waits_) {
-    stuck.insert(who.first);
+  for (const auto& [owner_key, keys] : rest.waits_) {
+    stuck.insert(owner_key.first);
   }
   return stuck;
 }
 
-std::set<std::string> DeadlockOracle::in_cycles() const {
-  const std::set<std::string> stuck = this->stuck();
-  std::map<std::string, std::set<std::string>> before;
-  for (const auto& [who, keys] : waits_) {
-    if (stuck.contains(who.first)) {
-      before[who.first].merge(in_the_way(who));
+std::set<std::string> DeadlockOracle::owners_in_cycles() const {
+  const std::set<std::string> stuck = this->stuck_owners();
+  std::map<std::string, std::set<std::string>> blockers;
+  for (const auto& [owner_key, keys] : waits_) {
+    if (stuck.contains(owner_key.first)) {
+      blockers[owner_key.first].merge(blockers_of(owner_key));
     }
   }
   std::set<std::string> found;
@@ -99,7 +100,7 @@ std::set<std::string> DeadlockOracle::in_cycles() const {
     while (!line.empty()) {
       const std::string one = std::move(line.back());
       line.pop_back();
-      for (const std::string& next : before[one]) {
+      for (const std::string& next : blockers[one]) {
         if (stuck.contains(next) && reached.insert(next).second) {
           line.push_back(next);
         }
@@ -112,74 +113,76 @@ std::set<std::string> DeadlockOracle::in_cycles() const {
   return found;
 }
 
-bool DeadlockOracle::exclude(const LockRequest& one, const LockRequest& other) {
+bool DeadlockOracle::conflicts(const LockRequest& one, const LockRequest& other) {
   return one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared;
 }
 
 // Returns the owners that block `owner`: conflicting waiters ahead of it in the queue, and
 // conflicting holders. For a semaphore, `owner` can block itself, because it keeps its permits
 // while it waits.
-std::set<std::string> DeadlockOracle::in_the_way(const Lock& lock, const std::string& owner) {
+std::set<std::string> DeadlockOracle::blockers_of(const Lock& lock, const std::string& owner) {
   std::set<std::string> names;
-  const auto mine = std::find_if(lock.queue.begin(), lock.queue.end(),
-                                 [&owner](const LockRequest& one) { return one.owner == owner; });
-  const bool has_it =
+  const auto own_request =
+      std::find_if(lock.queue.begin(), lock.queue.end(),
+                   [&owner](const LockRequest& one) { return one.owner == owner; });
+  const bool is_holder =
       std::any_of(lock.holders.begin(), lock.holders.end(),
                   [&owner](const LockRequest& holder) { return holder.owner == owner; });
-  if (has_it && lock.limit == 0 && !mine->is_upgrade) {
+  if (is_holder && lock.limit == 0 && !own_request->is_upgrade) {
     return names;  // a re-entrant acquire never waits
   }
-  for (auto at = lock.queue.begin(); at != mine; ++at) {
-    if (exclude(*at, *mine)) {
+  for (auto at = lock.queue.begin(); at != own_request; ++at) {
+    if (conflicts(*at, *own_request)) {
       names.insert(at->owner);
     }
   }
-  uint64_t used = mine->permits;
+  uint64_t used_permits = own_request->permits;
   for (const LockRequest& holder : lock.holders) {
-    used += holder.permits;
+    used_permits += holder.permits;
   }
   for (const LockRequest& holder : lock.holders) {
-    const bool is_in_the_way =
-        lock.limit != 0 ? used > lock.limit : holder.owner != owner && exclude(holder, *mine);
-    if (is_in_the_way) {
+    const bool is_blocking = lock.limit != 0
+                                 ? used_permits > lock.limit
+                                 : holder.owner != owner && conflicts(holder, *own_request);
+    if (is_blocking) {
       names.insert(holder.owner);
     }
   }
   return names;
 }
 
-std::set<std::string> DeadlockOracle::in_the_way(const OwnerKey& who) const {
+std::set<std::string> DeadlockOracle::blockers_of(const OwnerKey& owner_key) const {
   std::set<std::string> names;
-  for (const LockKey& key : waits_.at(who)) {
-    names.merge(in_the_way(locks_.at(key), who.first));
+  for (const LockKey& key : waits_.at(owner_key)) {
+    names.merge(blockers_of(locks_.at(key), owner_key.first));
   }
   return names;
 }
 
-bool DeadlockOracle::waits(const std::string& owner) const {
+bool DeadlockOracle::is_waiting(const std::string& owner) const {
   const auto first = waits_.lower_bound({owner, 0});
   return first != waits_.end() && first->first.first == owner;
 }
 
-bool DeadlockOracle::give_back() {
-  size_t given = 0;
+bool DeadlockOracle::release_non_waiting() {
+  size_t released = 0;
   for (auto& [key, lock] : locks_) {
-    given +=
-        std::erase_if(lock.holders, [this](const LockRequest& one) { return !waits(one.owner); });
+    released += std::erase_if(lock.holders,
+                              [this](const LockRequest& one) { return !is_waiting(one.owner); });
   }
-  return given != 0;
+  return released != 0;
 }
 
-void DeadlockOracle::grant(const OwnerKey& who) {
-  for (const LockKey& key : waits_.at(who)) {
+void DeadlockOracle::grant(const OwnerKey& owner_key) {
+  for (const LockKey& key : waits_.at(owner_key)) {
     Lock& lock = locks_.at(key);
-    const auto mine =
+    const auto own_request =
         std::find_if(lock.queue.begin(), lock.queue.end(),
-                     [&who](const LockRequest& one) { return one.owner == who.first; });
-    lock.holders.push_back(*mine);
-    lock.queue.erase(mine);
+                     [&owner_key](const LockRequest& one) { return one.owner == owner_key.first; });
+    lock.holders.push_back(*own_request);
+    lock.queue.erase(own_request);
   }
-  waits_.erase(who);
+  waits_.erase(owner_key);
 }
 
 }  // namespace quorate::sim

@@ -27,21 +27,21 @@ class DeadlockOracle {
   using OwnerKey = std::pair<std::string, uint32_t>;  // owner, and the domain in which it waits
 
   // Adds a lock with its holders and waiters. A lock that was added before is left unchanged.
-  void add(const LockKey& key, const service::lock::LockDetails& shown);
+  void add(const LockKey& key, const service::lock::LockDetails& details);
   // Adds the locks and waits of `other`, so that deadlocks across lock domains can be found.
-  void join(const DeadlockOracle& other);
+  void merge(const DeadlockOracle& other);
   // Adds a hypothetical wait, to find out whether it would cause a deadlock. REQUIRES: add() has
   // been called for each requested lock that is currently in use.
-  void ask(const service::lock::Acquire& asked, bool is_upgrade);
+  void add_hypothetical_wait(const service::lock::Acquire& request, bool is_upgrade);
 
-  // all() returns every waiting owner. needless() returns the owners that wait although nothing
-  // blocks them; the lock service should already have granted their requests.
-  [[nodiscard]] std::set<OwnerKey> all() const;
-  [[nodiscard]] std::set<OwnerKey> needless() const;
+  // waiters() returns every waiting owner. unblocked_waiters() returns the owners that wait
+  // although nothing blocks them; the lock service should already have granted their requests.
+  [[nodiscard]] std::set<OwnerKey> waiters() const;
+  [[nodiscard]] std::set<OwnerKey> unblocked_waiters() const;
   // The owners that can never continue.
-  [[nodiscard]] std::set<std::string> stuck() const;
+  [[nodiscard]] std::set<std::string> stuck_owners() const;
   // The stuck owners that are part of a cycle. The other stuck owners wait for one of these.
-  [[nodiscard]] std::set<std::string> in_cycles() const;
+  [[nodiscard]] std::set<std::string> owners_in_cycles() const;
 
  private:
   struct LockRequest {
@@ -56,12 +56,13 @@ class DeadlockOracle {
     std::vector<LockRequest> queue;  // in the order in which they will be served
   };
 
-  [[nodiscard]] static bool exclude(const LockRequest& one, const LockRequest& other);
-  [[nodiscard]] static std::set<std::string> in_the_way(const Lock& lock, const std::string& owner);
-  [[nodiscard]] std::set<std::string> in_the_way(const OwnerKey& who) const;
-  [[nodiscard]] bool waits(const std::string& owner) const;
-  bool give_back();
-  void grant(const OwnerKey& who);
+  [[nodiscard]] static bool conflicts(const LockRequest& one, const LockRequest& other);
+  [[nodiscard]] static std::set<std::string> blockers_of(const Lock& lock,
+                                                         const std::string& owner);
+  [[nodiscard]] std::set<std::string> blockers_of(const OwnerKey& owner_key) const;
+  [[nodiscard]] bool is_waiting(const std::string& owner) const;
+  bool release_non_waiting();
+  void grant(const OwnerKey& owner_key);
 
   std::map<LockKey, Lock> locks_;
   std::map<OwnerKey, std::vector<LockKey>> waits_;

@@ -85,22 +85,23 @@ constexpr WaitsRow kWaitsRows[] = {
 
 TEST(wait_checker, finds_the_owners_that_are_blocked_forever) {
   for (const WaitsRow& row : kWaitsRows) {
-    EXPECT_EQ(text_of(read(row.explanation).stuck()), row.stuck) << row.title;
-    EXPECT_EQ(text_of(read(row.explanation).in_cycles()), row.in_cycles) << row.title;
+    EXPECT_EQ(text_of(read(row.explanation).stuck_owners()), row.stuck) << row.title;
+    EXPECT_EQ(text_of(read(row.explanation).owners_in_cycles()), row.in_cycles) << row.title;
   }
 }
 
 TEST(wait_checker, finds_the_owners_that_wait_for_a_free_lock) {
-  EXPECT_TRUE(read("1 a x | y; 1 b r:x | r:y w").needless().empty());
-  EXPECT_EQ(read("1 a | y").needless(), (std::set<DeadlockOracle::OwnerKey>{{"y", 1}}));
-  EXPECT_EQ(read("1 a r:x | r:y").needless(), (std::set<DeadlockOracle::OwnerKey>{{"y", 1}}));
+  EXPECT_TRUE(read("1 a x | y; 1 b r:x | r:y w").unblocked_waiters().empty());
+  EXPECT_EQ(read("1 a | y").unblocked_waiters(), (std::set<DeadlockOracle::OwnerKey>{{"y", 1}}));
+  EXPECT_EQ(read("1 a r:x | r:y").unblocked_waiters(),
+            (std::set<DeadlockOracle::OwnerKey>{{"y", 1}}));
 }
 
 TEST(wait_checker, adding_a_lock_request_that_closes_a_cycle_reports_a_deadlock) {
   DeadlockOracle waits = read("1 a x; 1 b y | x");
-  EXPECT_TRUE(waits.stuck().empty());
-  waits.ask({.who = {lock::DomainId(1), "y"}, .items = {{.name = "a"}}}, false);
-  EXPECT_EQ(text_of(waits.stuck()), "x y");
+  EXPECT_TRUE(waits.stuck_owners().empty());
+  waits.add_hypothetical_wait({.owner = {lock::DomainId(1), "y"}, .items = {{.name = "a"}}}, false);
+  EXPECT_EQ(text_of(waits.stuck_owners()), "x y");
 }
 
 }  // namespace

@@ -31,22 +31,22 @@ TokenUniquenessChecker::GrantKind tell(const std::string& explanation) {
     if (token == "lost") {
       int64_t ago = 0;
       words >> ago;
-      given.lost(owner, 2, now - Duration::seconds(ago));
+      given.record_lease_loss(owner, 2, now - Duration::seconds(ago));
       continue;
     }
     std::vector<std::string> names;
     for (std::string name; words >> name;) {
       names.push_back(name);
     }
-    lock::Acquire asked{.who = {lock::DomainId(2), owner}};
+    lock::Acquire request{.owner = {lock::DomainId(2), owner}};
     for (const std::string& name : names) {
       const bool is_plain = name.size() < 2 || name[1] != ':';
-      asked.items.push_back({.name = std::string_view(name).substr(is_plain ? 0 : 2),
-                             .mode = is_plain         ? lock::Mode::kExclusive
-                                     : name[0] == 'r' ? lock::Mode::kShared
-                                                      : lock::Mode::kPermits});
+      request.items.push_back({.name = std::string_view(name).substr(is_plain ? 0 : 2),
+                               .mode = is_plain         ? lock::Mode::kExclusive
+                                       : name[0] == 'r' ? lock::Mode::kShared
+                                                        : lock::Mode::kPermits});
     }
-    last = given.note(GroupId(1), asked, Token(std::stoull(token)), now);
+    last = given.record_grant(GroupId(1), request, Token(std::stoull(token)), now);
   }
   return last;
 }
@@ -102,19 +102,19 @@ TEST(token_checker, tokens_are_classified_as_new_reentered_or_granted_twice) {
 TEST(token_checker, a_lock_counts_as_reentered_only_if_its_owner_held_it_continuously) {
   const auto explanation = [](bool is_lost, bool is_taken) {
     TokenUniquenessChecker given;
-    lock::Acquire asked{.who = {lock::DomainId(2), "a"}, .items = {{.name = "x"}}};
-    EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);
+    lock::Acquire request{.owner = {lock::DomainId(2), "a"}, .items = {{.name = "x"}}};
+    EXPECT_EQ(given.record_grant(GroupId(1), request, Token(1), Instant()), kNew);
     if (is_lost) {
-      given.lost("a", 2, Instant());
+      given.record_lease_loss("a", 2, Instant());
     }
     if (is_taken) {
-      const lock::Acquire other{.who = {lock::DomainId(2), "b"}, .items = {{.name = "x"}}};
-      EXPECT_EQ(given.note(GroupId(1), other, Token(2), Instant()), kNew);
+      const lock::Acquire other{.owner = {lock::DomainId(2), "b"}, .items = {{.name = "x"}}};
+      EXPECT_EQ(given.record_grant(GroupId(1), other, Token(2), Instant()), kNew);
     }
-    asked.items.push_back({.name = "y"});
-    EXPECT_EQ(given.note(GroupId(1), asked, Token(3), Instant()), kNew);
-    EXPECT_FALSE(given.was_entered(asked, asked.items[1], Token(3)));
-    return given.was_entered(asked, asked.items[0], Token(3));
+    request.items.push_back({.name = "y"});
+    EXPECT_EQ(given.record_grant(GroupId(1), request, Token(3), Instant()), kNew);
+    EXPECT_FALSE(given.was_reentrant(request, request.items[1], Token(3)));
+    return given.was_reentrant(request, request.items[0], Token(3));
   };
   EXPECT_TRUE(explanation(false, false));
   EXPECT_FALSE(explanation(true, false));
@@ -123,9 +123,9 @@ TEST(token_checker, a_lock_counts_as_reentered_only_if_its_owner_held_it_continu
 
 TEST(token_checker, fencing_tokens_are_tracked_separately_per_raft_group) {
   TokenUniquenessChecker given;
-  const lock::Acquire asked{.who = {lock::DomainId(1), "a"}, .items = {{.name = "x"}}};
-  EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);
-  EXPECT_EQ(given.note(GroupId(2), asked, Token(1), Instant()), kNew);
+  const lock::Acquire request{.owner = {lock::DomainId(1), "a"}, .items = {{.name = "x"}}};
+  EXPECT_EQ(given.record_grant(GroupId(1), request, Token(1), Instant()), kNew);
+  EXPECT_EQ(given.record_grant(GroupId(2), request, Token(1), Instant()), kNew);
 }
 
 }  // namespace

@@ -22,18 +22,18 @@ constexpr uint64_t kChangesPerPage = 3;
 constexpr const char* kOwner = "owner";
 constexpr const char* kBadge = "badge";
 
-std::string ordered_of(std::string_view value, std::string_view field) {
-  std::string ordered;
-  (void)kv::append_ordered(kv::find_field(value, field), ordered);
-  return ordered;
+std::string encode_field(std::string_view value, std::string_view field) {
+  std::string encoded;
+  (void)kv::append_ordered(kv::find_field(value, field), encoded);
+  return encoded;
 }
 
 }  // namespace
 
 IndexWorkload::IndexWorkload(Cluster& cluster)
-    : Workload(cluster, cluster.plan().document_clients),
-      clients_(cluster.plan().document_clients),
-      needs_badges_(prng_.bernoulli(3, 4)) {
+    : Workload(cluster, cluster.plan().index_clients),
+      clients_(cluster.plan().index_clients),
+      needs_badge_index_(prng_.bernoulli(3, 4)) {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
     clients_[i].number = i;
   }
@@ -41,65 +41,65 @@ IndexWorkload::IndexWorkload(Cluster& cluster)
 
 void IndexWorkload::start() {
   for (Client& client : clients_) {
-    rest(client);
+    schedule_next(client);
   }
 }
 
-void IndexWorkload::rest(Client& client) {
+void IndexWorkload::schedule_next(Client& client) {
   const uint64_t step = ++client.step;
   // The watcher (client 0) sometimes sleeps until the group has dropped the changes that it has not
   // read yet. This tests restarting a watch.
   const bool sleeps = client.number == 0 && !stopped_ && prng_.bernoulli(1, 30);
-  const Duration max = sleeps ? Duration::seconds(4) : cluster_.plan().think * 2;
-  world_.after(Duration::nanos(prng_.between(0, max.nanos())), [this, &client, step] {
+  const Duration max = sleeps ? Duration::seconds(4) : cluster_.plan().think_time * 2;
+  world_.schedule_after(Duration::nanos(prng_.between(0, max.nanos())), [this, &client, step] {
     if (client.step == step) {
-      begin(client);
+      begin_operation(client);
     }
   });
 }
 
 void IndexWorkload::next(Client& client, uint64_t step) {
   if (client.step == step) {
-    rest(client);
+    schedule_next(client);
   }
 }
 
-LockFrontend* IndexWorkload::any_lock_frontend() {
+LockFrontend* IndexWorkload::random_lock_frontend() {
   NodeId node;
-  LockFrontend* const frontend = any_frontend<LockFrontend>(node);
+  LockFrontend* const frontend = random_frontend<LockFrontend>(node);
   if (frontend != nullptr) {
-    frontend->kv().define(kSpace, {kHome});
+    frontend->kv().set_partitions(kSpace, {kHome});
   }
   return frontend;
 }
 
-void IndexWorkload::begin(Client& client) {
+void IndexWorkload::begin_operation(Client& client) {
   // The watcher (client 0) keeps running after the other clients have stopped, because it must also
   // see writes that are acknowledged late.
   if (stopped_ && idle() && client.number != 0) {
     return;
   }
   const uint64_t step = ++client.step;
-  world_.after(kDocumentTimeout, [this, &client, step] { next(client, step); });
-  LockFrontend* const via = any_lock_frontend();
-  if (via == nullptr) {
-    rest(client);
+  world_.schedule_after(kDocumentTimeout, [this, &client, step] { next(client, step); });
+  LockFrontend* const frontend = random_lock_frontend();
+  if (frontend == nullptr) {
+    schedule_next(client);
   } else if (client.number == 0) {
     if (watch_is_lost_) {
-      restart_watch(client, *via);
+      restart_watch(client, *frontend);
     } else {
-      watch(client, *via);
+      watch(client, *frontend);
     }
-  } else if (needs_badges_ || prng_.bernoulli(1, 16)) {
-    declare(client, *via);
+  } else if (needs_badge_index_ || prng_.bernoulli(1, 16)) {
+    change_index(client, *frontend);
   } else if (stopped_ || prng_.bernoulli(1, 3)) {
-    compare(client, *via);
+    compare_index_with_scan(client, *frontend);
   } else {
-    write(client, *via);
+    write(client, *frontend);
   }
 }
 
-state::ReadMode IndexWorkload::any_mode() {
+state::ReadMode IndexWorkload::random_read_mode() {
   state::ReadMode mode;
   switch (prng_.below(4)) {
     case 0: mode.consistency = state::Consistency::kFollower; break;
@@ -111,18 +111,18 @@ state::ReadMode IndexWorkload::any_mode() {
 
 // ---- writing -----------------------------------------------------------------------------------
 
-void IndexWorkload::write(Client& client, LockFrontend& via) {
+void IndexWorkload::write(Client& client, LockFrontend& frontend) {
   const std::string key = "d" + std::to_string(prng_.below(kDocuments));
   const uint64_t step = client.step;
   if (prng_.bernoulli(1, 5)) {
-    via.kv().write(kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
-                   [this, &client, step, key](const Result<kv::DeleteResult>& removed,
-                                              const state::AnswerOrigin&) {
-                     if (removed.ok() && removed->count == 1) {
-                       note_written(removed->revision, {key, ""});
-                     }
-                     next(client, step);
-                   });
+    frontend.kv().write(kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
+                        [this, &client, step, key](const Result<kv::DeleteResult>& removed,
+                                                   const state::AnswerOrigin&) {
+                          if (removed.ok() && removed->count == 1) {
+                            record_write(removed->revision, {key, ""});
+                          }
+                          next(client, step);
+                        });
     return;
   }
   std::string value = R"({"owner":"o)" + std::to_string(prng_.below(kDocumentOwners)) +
@@ -131,125 +131,128 @@ void IndexWorkload::write(Client& client, LockFrontend& via) {
     value += R"(,"text":")" + std::string(1'500, 'x') + '"';
   }
   value += '}';
-  via.kv().write(kv::Put{.keyspace = kSpace, .key = key, .value = value}, {.timeout = kTimeout},
-                 [this, &client, step, document = Document(key, value)](
-                     const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
-                   if (written.ok()) {
-                     note_written(written->revision, document);
-                   } else if (written.status().code() == Code::kAlreadyExists) {
-                     world_.count("document_not_unique");
-                   }
-                   next(client, step);
-                 });
+  frontend.kv().write(kv::Put{.keyspace = kSpace, .key = key, .value = value},
+                      {.timeout = kTimeout},
+                      [this, &client, step, document = Document(key, value)](
+                          const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
+                        if (written.ok()) {
+                          record_write(written->revision, document);
+                        } else if (written.status().code() == Code::kAlreadyExists) {
+                          world_.count("document_not_unique");
+                        }
+                        next(client, step);
+                      });
 }
 
-void IndexWorkload::note_written(Revision revision, const Document& document) {
+void IndexWorkload::record_write(Revision revision, const Document& document) {
   world_.count("document_written");
-  newest_ = std::max(newest_, revision);
-  if (revision <= begun_) {
+  newest_revision_ = std::max(newest_revision_, revision);
+  if (revision <= watch_start_) {
     return;  // the watch has restarted after this revision, so it need not see it
   }
-  written_[revision] = document;
-  if (revision <= watched_) {
-    check_for_lost(Revision(revision.value() - 1), revision);
+  acknowledged_writes_[revision] = document;
+  if (revision <= watched_through_) {
+    check_no_missed_changes(Revision(revision.value() - 1), revision);
   }
 }
 
-void IndexWorkload::declare(Client& client, LockFrontend& via) {
+void IndexWorkload::change_index(Client& client, LockFrontend& frontend) {
   const uint64_t step = client.step;
-  auto done = [this, &client, step](const Result<kv::AdminResult>& settled,
+  auto done = [this, &client, step](const Result<kv::AdminResult>& result,
                                     const state::AnswerOrigin&) {
-    needs_badges_ = needs_badges_ && !settled.ok();
-    if (settled.ok() && settled->steps != 0) {
+    needs_badge_index_ = needs_badge_index_ && !result.ok();
+    if (result.ok() && result->steps != 0) {
       world_.count("index_declared");
       check_building();
     }
     next(client, step);
   };
-  if (needs_badges_) {
-    via.kv().send_control(kHome, kv::SetCompression{kSpace, 1, 1'024}, {.timeout = kTimeout},
-                          [](const auto&, const auto&) {});
+  if (needs_badge_index_) {
+    frontend.kv().send_control(kHome, kv::SetCompression{kSpace, 1, 1'024}, {.timeout = kTimeout},
+                               [](const auto&, const auto&) {});
   }
-  if (!needs_badges_ && !stopped_ && prng_.bernoulli(1, 3)) {
-    via.kv().drop_index({.keyspace = kSpace, .index = kOwner}, {.timeout = kTimeout}, done);
-  } else if (!needs_badges_ && prng_.bernoulli(1, 2)) {
-    via.kv().create_index({.keyspace = kSpace, .index = kOwner, .path = kOwner},
-                          {.timeout = kTimeout}, done);
+  if (!needs_badge_index_ && !stopped_ && prng_.bernoulli(1, 3)) {
+    frontend.kv().drop_index({.keyspace = kSpace, .index = kOwner}, {.timeout = kTimeout}, done);
+  } else if (!needs_badge_index_ && prng_.bernoulli(1, 2)) {
+    frontend.kv().create_index({.keyspace = kSpace, .index = kOwner, .path = kOwner},
+                               {.timeout = kTimeout}, done);
   } else {
-    via.kv().create_index({.keyspace = kSpace, .index = kBadge, .path = kBadge, .unique = true},
-                          {.timeout = kTimeout}, done);
+    frontend.kv().create_index(
+        {.keyspace = kSpace, .index = kBadge, .path = kBadge, .unique = true},
+        {.timeout = kTimeout}, done);
   }
 }
 
 // Counts how often an index is seen while it is still being built. The count shows whether the
 // simulation really covers building an index during concurrent writes.
 void IndexWorkload::check_building() {
-  LockFrontend* const via = any_lock_frontend();
-  if (via == nullptr) {
+  LockFrontend* const frontend = random_lock_frontend();
+  if (frontend == nullptr) {
     return;
   }
-  via->kv().indexes({.keyspace = kSpace}, {.timeout = kTimeout},
-                    [this](const Result<kv::IndexList>& list, const state::AnswerOrigin&) {
-                      if (!list.ok()) {
-                        return;
-                      }
-                      for (const kv::IndexList::Index& index : list->indexes) {
-                        if (index.stage == kv::IndexStage::kBuilding) {
-                          world_.count("index_seen_building");
-                        }
-                      }
-                    });
+  frontend->kv().indexes({.keyspace = kSpace}, {.timeout = kTimeout},
+                         [this](const Result<kv::IndexList>& list, const state::AnswerOrigin&) {
+                           if (!list.ok()) {
+                             return;
+                           }
+                           for (const kv::IndexList::Index& index : list->indexes) {
+                             if (index.stage == kv::IndexStage::kBuilding) {
+                               world_.count("index_seen_building");
+                             }
+                           }
+                         });
 }
 
 // ---- comparing an index with a scan -------------------------------------------------------------
 
-void IndexWorkload::compare(Client& client, LockFrontend& via) {
-  const state::ReadMode mode = any_mode();
+void IndexWorkload::compare_index_with_scan(Client& client, LockFrontend& frontend) {
+  const state::ReadMode mode = random_read_mode();
   auto comparison = std::make_shared<IndexScanComparison>();
   comparison->index = prng_.bernoulli(1, 2) ? kOwner : kBadge;
-  comparison->least = mode.consistency == state::Consistency::kEventual ? Revision() : newest_;
+  comparison->min_revision =
+      mode.consistency == state::Consistency::kEventual ? Revision() : newest_revision_;
   const uint64_t step = client.step;
-  const auto end = [this, &client, step](IndexScanComparison& both) {
-    if (--both.answers_left == 0) {
-      end_comparison(both);
+  const auto end = [this, &client, step](IndexScanComparison& results) {
+    if (--results.pending_responses == 0) {
+      end_comparison(results);
       next(client, step);
     }
   };
   // Send the index lookup and the scan together, so that they usually see the same revision.
-  via.kv().find(
+  frontend.kv().find(
       {.keyspace = kSpace, .index = comparison->index}, {.mode = mode, .timeout = kTimeout},
       [this, comparison, end](const Result<kv::FindResult>& hits, const state::AnswerOrigin&) {
-        take_hits(*comparison, hits.status(), hits.ok() ? *hits : kv::FindResult());
+        record_hits(*comparison, hits.status(), hits.ok() ? *hits : kv::FindResult());
         end(*comparison);
       });
-  via.kv().scan(
+  frontend.kv().scan(
       {.keyspace = kSpace}, {.mode = mode, .timeout = kTimeout},
       [this, comparison, end](const Result<kv::ScanPage>& page, const state::AnswerOrigin&) {
-        take_page(*comparison, page.status(), page.ok() ? *page : kv::ScanPage());
+        record_scan_page(*comparison, page.status(), page.ok() ? *page : kv::ScanPage());
         end(*comparison);
       });
 }
 
-void IndexWorkload::take_hits(IndexScanComparison& comparison, const Status& status,
-                              const kv::FindResult& hits) {
+void IndexWorkload::record_hits(IndexScanComparison& comparison, const Status& status,
+                                const kv::FindResult& hits) {
   comparison.failed = comparison.failed || !status.ok() || !hits.resume.empty();
-  comparison.found_at = hits.revision;
+  comparison.lookup_revision = hits.revision;
   for (const kv::IndexHit& hit : hits.hits) {
     const std::string key(hit.key());
-    const std::string place = ordered_of(hit.item.value, comparison.index) + key;
-    comparison.found.push_back(place);
-    if (hit.place != place) {
-      complain("the index " + comparison.index + " returned " + key +
-               " under a value that the document does not have: " +
-               std::string(hit.item.value.substr(0, 40)));
+    const std::string sort_key = encode_field(hit.item.value, comparison.index) + key;
+    comparison.found.push_back(sort_key);
+    if (hit.place != sort_key) {
+      report_violation("the index " + comparison.index + " returned " + key +
+                       " under a value that the document does not have: " +
+                       std::string(hit.item.value.substr(0, 40)));
     }
   }
 }
 
-void IndexWorkload::take_page(IndexScanComparison& comparison, const Status& status,
-                              const kv::ScanPage& page) {
+void IndexWorkload::record_scan_page(IndexScanComparison& comparison, const Status& status,
+                                     const kv::ScanPage& page) {
   comparison.failed = comparison.failed || !status.ok() || !page.resume.empty();
-  comparison.scanned_at = page.revision;
+  comparison.scan_revision = page.revision;
   for (const kv::Item& item : page.items) {
     comparison.scanned.emplace_back(item.key, item.value);
   }
@@ -259,56 +262,57 @@ void IndexWorkload::end_comparison(const IndexScanComparison& comparison) {
   if (comparison.failed) {
     return;
   }
-  if (std::min(comparison.found_at, comparison.scanned_at) < comparison.least) {
-    complain("a read at revision " + std::to_string(comparison.scanned_at.value()) +
-             " began after revision " + std::to_string(comparison.least.value()) +
-             " was acknowledged");
+  if (std::min(comparison.lookup_revision, comparison.scan_revision) < comparison.min_revision) {
+    report_violation("a read at revision " + std::to_string(comparison.scan_revision.value()) +
+                     " began after revision " + std::to_string(comparison.min_revision.value()) +
+                     " was acknowledged");
   }
   check_unique(comparison);
-  if (comparison.found_at != comparison.scanned_at) {
+  if (comparison.lookup_revision != comparison.scan_revision) {
     return;
   }
   std::vector<std::string> expected;
   for (const Document& document : comparison.scanned) {
-    expected.push_back(ordered_of(document.second, comparison.index) + document.first);
+    expected.push_back(encode_field(document.second, comparison.index) + document.first);
   }
   std::sort(expected.begin(), expected.end());
   if (comparison.found != expected) {
-    complain("at revision " + std::to_string(comparison.found_at.value()) + " the index " +
-             comparison.index + " has " + std::to_string(comparison.found.size()) +
-             " documents, which differ from the " + std::to_string(expected.size()) +
-             " found by a scan");
+    report_violation("at revision " + std::to_string(comparison.lookup_revision.value()) +
+                     " the index " + comparison.index + " has " +
+                     std::to_string(comparison.found.size()) +
+                     " documents, which differ from the " + std::to_string(expected.size()) +
+                     " found by a scan");
   }
   world_.count("index_compared");
-  compared_ = compared_ || stopped_;
+  has_compared_ = has_compared_ || stopped_;
 }
 
 // Checks that no two documents have the same value in the field "badge", which has a unique index.
 // Duplicates may exist before the index is fully built, but not once it has served a lookup.
 void IndexWorkload::check_unique(const IndexScanComparison& comparison) {
-  if (comparison.index != kBadge || comparison.found_at != comparison.scanned_at) {
+  if (comparison.index != kBadge || comparison.lookup_revision != comparison.scan_revision) {
     return;
   }
   std::set<std::string> badges;
   for (const Document& document : comparison.scanned) {
-    if (!badges.insert(ordered_of(document.second, kBadge)).second) {
-      complain("the unique field 'badge' of " + document.first + " is a duplicate");
+    if (!badges.insert(encode_field(document.second, kBadge)).second) {
+      report_violation("the unique field 'badge' of " + document.first + " is a duplicate");
     }
   }
 }
 
 // ---- the watch ---------------------------------------------------------------------------------
 
-void IndexWorkload::watch(Client& client, LockFrontend& via) {
-  const state::ReadMode mode = any_mode();
+void IndexWorkload::watch(Client& client, LockFrontend& frontend) {
+  const state::ReadMode mode = random_read_mode();
   const uint64_t step = client.step;
-  via.kv().changes(
-      kHome, {.keyspace = kSpace, .after = watched_, .limit = kChangesPerPage},
+  frontend.kv().changes(
+      kHome, {.keyspace = kSpace, .after = watched_through_, .limit = kChangesPerPage},
       {.mode = mode, .timeout = kTimeout},
       [this, &client, step, mode](const Result<kv::ChangeList>& list, const state::AnswerOrigin&) {
         if (client.step == step) {
           on_changes(mode, list.status(), list.ok() ? *list : kv::ChangeList());
-          rest(client);
+          schedule_next(client);
         }
       });
 }
@@ -321,47 +325,50 @@ void IndexWorkload::on_changes(const state::ReadMode& mode, const Status& status
   }
   if (status.code() == Code::kInvalidArgument &&
       mode.consistency != state::Consistency::kEventual) {
-    complain("revision " + std::to_string(watched_.value()) +
-             " was observed earlier, but the server now rejects a watch from that revision");
+    report_violation(
+        "revision " + std::to_string(watched_through_.value()) +
+        " was observed earlier, but the server now rejects a watch from that revision");
   }
   if (!status.ok()) {
     return;
   }
-  Revision last = watched_;
+  Revision last = watched_through_;
   for (const kv::Change& change : list.changes) {
     if (change.revision <= last || change.revision > list.through) {
-      complain("a watch is out of order: it went from revision " + std::to_string(last.value()) +
-               " to " + std::to_string(change.revision.value()));
+      report_violation("a watch is out of order: it went from revision " +
+                       std::to_string(last.value()) + " to " +
+                       std::to_string(change.revision.value()));
     }
     last = change.revision;
-    seen_[change.revision] = {std::string(change.key), std::string(change.value)};
+    received_changes_[change.revision] = {std::string(change.key), std::string(change.value)};
     world_.count("watch_change");
   }
-  const Revision from = watched_;
-  watched_ = std::max(watched_, list.through);
-  check_for_lost(from, watched_);
+  const Revision from = watched_through_;
+  watched_through_ = std::max(watched_through_, list.through);
+  check_no_missed_changes(from, watched_through_);
 }
 
 // Checks that the watch saw all writes after `from` and up to `through`, with the right values.
-void IndexWorkload::check_for_lost(Revision from, Revision through) {
-  for (auto write = written_.upper_bound(from); write != written_.end() && write->first <= through;
-       ++write) {
-    const auto seen = seen_.find(write->first);
-    if (seen == seen_.end() || seen->second != write->second) {
-      complain(
-          "the watch " +
-          std::string(seen == seen_.end() ? "missed the" : "saw a wrong key or value for the") +
-          " write of " + write->second.first + " at revision " +
-          std::to_string(write->first.value()));
+void IndexWorkload::check_no_missed_changes(Revision from, Revision through) {
+  for (auto write = acknowledged_writes_.upper_bound(from);
+       write != acknowledged_writes_.end() && write->first <= through; ++write) {
+    const auto seen = received_changes_.find(write->first);
+    if (seen == received_changes_.end() || seen->second != write->second) {
+      report_violation("the watch " +
+                       std::string(seen == received_changes_.end()
+                                       ? "missed the"
+                                       : "saw a wrong key or value for the") +
+                       " write of " + write->second.first + " at revision " +
+                       std::to_string(write->first.value()));
     }
   }
 }
 
 // Restarts the watch at the newest revision, after the server has reported that the watch's
 // position was compacted. The watch is not required to see the writes that it skips.
-void IndexWorkload::restart_watch(Client& client, LockFrontend& via) {
+void IndexWorkload::restart_watch(Client& client, LockFrontend& frontend) {
   const uint64_t step = client.step;
-  via.kv().stats_of(
+  frontend.kv().stats_of(
       kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
       [this, &client, step](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
         if (client.step != step) {
@@ -369,24 +376,26 @@ void IndexWorkload::restart_watch(Client& client, LockFrontend& via) {
         }
         if (usage.ok()) {
           watch_is_lost_ = false;
-          watched_ = usage->revision;
-          written_.erase(written_.begin(), written_.upper_bound(watched_));
-          begun_ = watched_;
+          watched_through_ = usage->revision;
+          acknowledged_writes_.erase(acknowledged_writes_.begin(),
+                                     acknowledged_writes_.upper_bound(watched_through_));
+          watch_start_ = watched_through_;
         }
-        rest(client);
+        schedule_next(client);
       });
 }
 
 // ---- the end of the simulation ------------------------------------------------------------------
 
 bool IndexWorkload::idle() {
-  return clients_.empty() || (compared_ && !watch_is_lost_ && watched_ >= newest_);
+  return clients_.empty() ||
+         (has_compared_ && !watch_is_lost_ && watched_through_ >= newest_revision_);
 }
 
-std::string IndexWorkload::unfinished() {
-  return std::string(compared_ ? "" : "no index has been compared with a scan; ") +
-         "the watch is at revision " + std::to_string(watched_.value()) + " of " +
-         std::to_string(newest_.value());
+std::string IndexWorkload::describe_unfinished() {
+  return std::string(has_compared_ ? "" : "no index has been compared with a scan; ") +
+         "the watch is at revision " + std::to_string(watched_through_.value()) + " of " +
+         std::to_string(newest_revision_.value());
 }
 
 }  // namespace quorate::sim

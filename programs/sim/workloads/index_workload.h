@@ -36,7 +36,7 @@ class IndexWorkload final : public Workload {
   // since stop(), and the watcher has caught up. Until then the clients keep reading, and create an
   // index if none exists.
   [[nodiscard]] bool idle() override;
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] std::string describe_unfinished() override;
 
  private:
   using Document = std::pair<std::string, std::string>;  // key, value
@@ -48,47 +48,49 @@ class IndexWorkload final : public Workload {
   // compared.
   struct IndexScanComparison {
     std::string index;
-    Revision least;  // the read must see at least this revision
+    Revision min_revision;  // the read must see at least this revision
     bool failed = false;
-    int answers_left = 2;
-    Revision found_at;
-    Revision scanned_at;
+    int pending_responses = 2;
+    Revision lookup_revision;
+    Revision scan_revision;
     // One string per document that the index returned: its encoded field value followed by its key.
     std::vector<std::string> found;
     std::vector<Document> scanned;
   };
 
-  void rest(Client& client);
-  void begin(Client& client);
-  void write(Client& client, LockFrontend& via);
-  void declare(Client& client, LockFrontend& via);
+  void schedule_next(Client& client);
+  void begin_operation(Client& client);
+  void write(Client& client, LockFrontend& frontend);
+  void change_index(Client& client, LockFrontend& frontend);
   void check_building();
-  void compare(Client& client, LockFrontend& via);
-  void take_hits(IndexScanComparison& comparison, const Status& status, const kv::FindResult& hits);
-  void take_page(IndexScanComparison& comparison, const Status& status, const kv::ScanPage& page);
+  void compare_index_with_scan(Client& client, LockFrontend& frontend);
+  void record_hits(IndexScanComparison& comparison, const Status& status,
+                   const kv::FindResult& hits);
+  void record_scan_page(IndexScanComparison& comparison, const Status& status,
+                        const kv::ScanPage& page);
   void end_comparison(const IndexScanComparison& comparison);
   void check_unique(const IndexScanComparison& comparison);
-  void watch(Client& client, LockFrontend& via);
+  void watch(Client& client, LockFrontend& frontend);
   void on_changes(const state::ReadMode& mode, const Status& status, const kv::ChangeList& list);
-  void check_for_lost(Revision from, Revision through);
-  void restart_watch(Client& client, LockFrontend& via);
-  void note_written(Revision revision, const Document& document);
+  void check_no_missed_changes(Revision from, Revision through);
+  void restart_watch(Client& client, LockFrontend& frontend);
+  void record_write(Revision revision, const Document& document);
   void next(Client& client, uint64_t step);
-  [[nodiscard]] state::ReadMode any_mode();
-  [[nodiscard]] LockFrontend* any_lock_frontend();
+  [[nodiscard]] state::ReadMode random_read_mode();
+  [[nodiscard]] LockFrontend* random_lock_frontend();
 
   std::vector<Client> clients_;
   // The acknowledged writes, by revision. A deletion is stored as a Document without a value.
-  std::map<Revision, Document> written_;
-  std::map<Revision, Document> seen_;  // the changes that the watcher has received
-  Revision newest_;                    // the newest acknowledged revision
-  Revision begun_;                     // the revision at which the watch last restarted
-  Revision watched_;
+  std::map<Revision, Document> acknowledged_writes_;
+  std::map<Revision, Document> received_changes_;  // the changes that the watcher has received
+  Revision newest_revision_;                       // the newest acknowledged revision
+  Revision watch_start_;                           // the revision at which the watch last restarted
+  Revision watched_through_;
   bool watch_is_lost_ = false;  // the watch fell behind the compacted history and must restart
   // While this is set, clients only try to create the unique index on the field "badge". If they
   // wrote first, that would usually fail, because two documents would already share a badge.
-  bool needs_badges_ = false;
-  bool compared_ = false;  // an index has been compared with a scan since stop()
+  bool needs_badge_index_ = false;
+  bool has_compared_ = false;  // an index has been compared with a scan since stop()
 };
 
 }  // namespace quorate::sim

@@ -19,58 +19,59 @@ constexpr Duration kApart = Duration::millis(200);
 // after a network delay.
 constexpr Duration kHandover = Duration::millis(500);
 
-bool is_of_a_key(Kind kind) {
+bool is_key_change(Kind kind) {
   return kind == Kind::kPut || kind == Kind::kDelete || kind == Kind::kExpire;
 }
 
-std::string at(uint64_t revision) { return " at revision " + std::to_string(revision); }
+std::string at_revision(uint64_t revision) { return " at revision " + std::to_string(revision); }
 
 }  // namespace
 
-void KvChecker::learn(GroupId group, const kv::State& state, Index applied, Instant now) {
-  CommittedHistory& truth = truths_[group];
-  truth.revisions.emplace(applied, state.revision().value());
-  const Revision known(truth.events.size());
-  if (truth.gap || state.revision() <= known) {
+void KvChecker::record_changes(GroupId group, const kv::State& state, Index applied, Instant now) {
+  CommittedHistory& history = histories_[group];
+  history.revisions.emplace(applied, state.revision().value());
+  const Revision known_revision(history.events.size());
+  if (history.has_gap || state.revision() <= known_revision) {
     return;
   }
-  if (state.history().begin() > known) {
-    truth.gap = true;
+  if (state.history().begin() > known_revision) {
+    history.has_gap = true;
     return;
   }
   std::deque<std::string> unpacked;
-  state.history().visit(known, [&](kv::ChangeHistory::Entry& entry) {
-    kv::ChangeHistory::open(entry, unpacked);
-    truth.events.push_back({.kind = entry.change.kind,
-                            .is_ours = entry.keyspace.value() == group.value(),
-                            .key = std::string(entry.change.key),
-                            .value = std::string(entry.change.value),
-                            .at = entry.at,
-                            .expires = entry.expires,
-                            .seen = now});
+  state.history().visit(known_revision, [&](kv::ChangeHistory::Entry& entry) {
+    kv::ChangeHistory::decompress_value(entry, unpacked);
+    history.events.push_back({.kind = entry.change.kind,
+                              .in_test_keyspace = entry.keyspace.value() == group.value(),
+                              .key = std::string(entry.change.key),
+                              .value = std::string(entry.change.value),
+                              .applied_at = entry.at,
+                              .expires = entry.expires,
+                              .seen_at = now});
     return true;
   });
 }
 
-uint64_t KvChecker::known(GroupId group) const {
-  const auto found = truths_.find(group);
-  if (found == truths_.end()) {
+uint64_t KvChecker::newest_revision(GroupId group) const {
+  const auto found = histories_.find(group);
+  if (found == histories_.end()) {
     return 0;
   }
   return found->second.events.size();
 }
 
 bool KvChecker::has_gap() const {
-  return std::any_of(truths_.begin(), truths_.end(), [](const auto& it) { return it.second.gap; });
+  return std::any_of(histories_.begin(), histories_.end(),
+                     [](const auto& it) { return it.second.has_gap; });
 }
 
-std::string KvChecker::judge() const {
+std::string KvChecker::check() const {
   for (const auto& [id, group] : groups_) {
-    const auto truth = truths_.find(id);
-    if (truth == truths_.end() || truth->second.gap) {
+    const auto history = histories_.find(id);
+    if (history == histories_.end() || history->second.has_gap) {
       continue;
     }
-    const std::string why = judge(truth->second, group);
+    const std::string why = check(history->second, group);
     if (!why.empty()) {
       return "store of group " + std::to_string(id.value()) + ": " + why;
     }
@@ -78,228 +79,242 @@ std::string KvChecker::judge() const {
   return "";
 }
 
-std::string KvChecker::judge(const CommittedHistory& truth, const GroupObservations& group) const {
-  CheckContext it{truth, group, {}, {}};
-  std::multimap<uint64_t, const ObservedLookup*> searches;
-  for (const ObservedLookup& search : group.searches) {
-    searches.emplace(search.revision, &search);
+std::string KvChecker::check(const CommittedHistory& history,
+                             const GroupObservations& group) const {
+  CheckContext context{history, group, {}, {}};
+  std::multimap<uint64_t, const ObservedLookup*> lookups;
+  for (const ObservedLookup& lookup : group.lookups) {
+    lookups.emplace(lookup.revision, &lookup);
   }
   std::string why;
-  for (uint64_t revision = 1; revision <= truth.events.size() && why.empty(); ++revision) {
-    why = happen(it, revision);
-    const auto [begin, end] = searches.equal_range(revision);
-    for (auto search = begin; search != end && why.empty(); ++search) {
-      why = judge(it, *search->second);
+  for (uint64_t revision = 1; revision <= history.events.size() && why.empty(); ++revision) {
+    why = apply_change(context, revision);
+    const auto [begin, end] = lookups.equal_range(revision);
+    for (auto lookup = begin; lookup != end && why.empty(); ++lookup) {
+      why = check(context, *lookup->second);
     }
   }
-  const auto all = [&](const auto& what) {
-    for (size_t i = 0; i < what.size() && why.empty(); ++i) {
-      why = judge(it, what[i]);
+  const auto all = [&](const auto& observations) {
+    for (size_t i = 0; i < observations.size() && why.empty(); ++i) {
+      why = check(context, observations[i]);
     }
   };
   all(group.observed_writes);
-  all(group.got);
-  all(group.refusals);
-  all(group.watched);
+  all(group.reads);
+  all(group.unique_violations);
+  all(group.watches);
   return why;
 }
 
 // Applies the change with this revision to the checker's model of the keyspace, and checks that the
 // change was valid. Returns a description of the violation, or "".
-std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
-  const CommittedChange& event = it.truth.events[revision - 1];
-  if (!event.is_ours || !is_of_a_key(event.kind)) {
+std::string KvChecker::apply_change(CheckContext& context, uint64_t revision) const {
+  const CommittedChange& event = context.history.events[revision - 1];
+  if (!event.in_test_keyspace || !is_key_change(event.kind)) {
     return "";
   }
-  const auto before = it.keys.find(event.key);
+  const auto before = context.keys.find(event.key);
   if (event.kind == Kind::kExpire &&
-      (before == it.keys.end() || before->second.expires > event.at)) {
-    return event.key + " expired early" + at(revision);
+      (before == context.keys.end() || before->second.expires > event.applied_at)) {
+    return event.key + " expired early" + at_revision(revision);
   }
   if (event.kind == Kind::kExpire) {
-    const Duration life = before->second.life;
-    const Duration lived = event.seen - value_of(before->second.value).made;
-    if (lived < life - life / kSlewShare - kApart) {
-      return event.key + " expired far too early, after " + std::to_string(lived.millis()) +
-             " of " + std::to_string(life.millis()) + " ms" + at(revision);
+    const Duration ttl = before->second.ttl;
+    const Duration age = event.seen_at - document_of(before->second.value).created_at;
+    if (age < ttl - ttl / kSlewShare - kApart) {
+      return event.key + " expired far too early, after " + std::to_string(age.millis()) + " of " +
+             std::to_string(ttl.millis()) + " ms" + at_revision(revision);
     }
   }
-  if (before != it.keys.end()) {
-    const WrittenDocument& old = value_of(before->second.value);
+  if (before != context.keys.end()) {
+    const WrittenDocument& old = document_of(before->second.value);
     if (old.owner) {
-      for (UniqueIndexHold& range : it.ownerships[*old.owner]) {
+      for (UniqueIndexHold& range : context.unique_holds[*old.owner]) {
         if (range.key == event.key) {
           range.end = std::min(range.end, revision);
         }
       }
     }
-    it.keys.erase(before);
+    context.keys.erase(before);
   }
   if (event.kind != Kind::kPut) {
     return "";
   }
-  std::string why = judge_put(it, revision);
-  const WrittenDocument& value = value_of(event.value);
+  std::string why = check_put(context, revision);
+  const WrittenDocument& value = document_of(event.value);
   if (value.owner) {
-    it.ownerships[*value.owner].push_back({.key = event.key, .begin = revision});
+    context.unique_holds[*value.owner].push_back({.key = event.key, .begin = revision});
   }
-  it.keys[event.key] = {event.value, event.expires, life_of(event), revision};
+  context.keys[event.key] = {event.value, event.expires, ttl_of(event), revision};
   return why;
 }
 
-std::string KvChecker::judge_put(const CheckContext& it, uint64_t revision) const {
-  const CommittedChange& event = it.truth.events[revision - 1];
-  const WrittenDocument& value = value_of(event.value);
-  for (const auto& [key, live] : it.keys) {
-    if (value.owner && value_of(live.value).owner == value.owner && live.expires > event.at) {
-      return key + " and " + event.key + " have the same value in a unique index" + at(revision);
+std::string KvChecker::check_put(const CheckContext& context, uint64_t revision) const {
+  const CommittedChange& event = context.history.events[revision - 1];
+  const WrittenDocument& value = document_of(event.value);
+  for (const auto& [key, live] : context.keys) {
+    if (value.owner && document_of(live.value).owner == value.owner &&
+        live.expires > event.applied_at) {
+      return key + " and " + event.key + " have the same value in a unique index" +
+             at_revision(revision);
     }
   }
-  if (it.keys.size() >= keys_max_) {
-    return "more keys than the quota" + at(revision);
+  if (context.keys.size() >= keys_max_) {
+    return "more keys than the quota" + at_revision(revision);
   }
   if (value.part != 0) {
     const uint64_t other = value.part == 1 ? revision + 1 : revision - 1;
-    const bool is_there = other >= 1 && other <= it.truth.events.size();
-    const WrittenDocument beside =
-        is_there ? value_of(it.truth.events[other - 1].value) : WrittenDocument();
-    if (beside.pair != value.pair || beside.part == value.part) {
-      return "a transaction was only partly applied" + at(revision);
+    const bool exists = other >= 1 && other <= context.history.events.size();
+    const WrittenDocument partner =
+        exists ? document_of(context.history.events[other - 1].value) : WrittenDocument();
+    if (partner.transaction_id != value.transaction_id || partner.part == value.part) {
+      return "a transaction was only partly applied" + at_revision(revision);
     }
   }
   return "";
 }
 
-std::string KvChecker::judge(const CheckContext& it, const ObservedLookup& search) const {
-  const std::string name = search.by_owner ? "the unique index" : "an index";
-  if (search.revision < search.floor) {
-    return name + " was read" + at(search.revision) + ", older than the required revision " +
-           std::to_string(search.floor);
+std::string KvChecker::check(const CheckContext& context, const ObservedLookup& lookup) const {
+  const std::string name = lookup.by_owner ? "the unique index" : "an index";
+  if (lookup.revision < lookup.min_revision) {
+    return name + " was read" + at_revision(lookup.revision) +
+           ", older than the required revision " + std::to_string(lookup.min_revision);
   }
   std::set<std::string> seen;
   // The replica had applied this revision, so its clock was at least at the revision's timestamp.
   // Keys that had expired by then must not be in the result.
-  const Stamp now = search.revision == 0 ? Stamp() : it.truth.events[search.revision - 1].at;
-  for (const LookupHit& hit : search.hits) {
-    const auto live = it.keys.find(hit.key);
+  const Stamp now =
+      lookup.revision == 0 ? Stamp() : context.history.events[lookup.revision - 1].applied_at;
+  for (const LookupHit& hit : lookup.hits) {
+    const auto live = context.keys.find(hit.key);
     if (!seen.insert(hit.key).second) {
-      return name + " has " + hit.key + " twice" + at(search.revision);
+      return name + " has " + hit.key + " twice" + at_revision(lookup.revision);
     }
-    if (live == it.keys.end() || live->second.value != hit.value ||
-        live->second.modified != hit.modified) {
-      return name + " shows " + hit.key + " with a wrong value or revision" + at(search.revision);
+    if (live == context.keys.end() || live->second.value != hit.value ||
+        live->second.mod_revision != hit.mod_revision) {
+      return name + " shows " + hit.key + " with a wrong value or revision" +
+             at_revision(lookup.revision);
     }
     if (live->second.expires <= now) {
-      return name + " shows " + hit.key + ", which had expired," + at(search.revision);
+      return name + " shows " + hit.key + ", which had expired," + at_revision(lookup.revision);
     }
   }
-  for (const auto& [key, live] : it.keys) {
-    const WrittenDocument& value = value_of(live.value);
-    const std::optional<uint64_t> field = search.by_owner ? value.owner : value.number;
-    const bool is_due = field && (!search.wanted || *search.wanted == *field);
-    if (is_due != seen.contains(key) && (!is_due || live.expires == Stamp::never())) {
-      return name + (is_due ? " misses " : " wrongly returns ") + key + at(search.revision);
+  for (const auto& [key, live] : context.keys) {
+    const WrittenDocument& value = document_of(live.value);
+    const std::optional<uint64_t> field = lookup.by_owner ? value.owner : value.number;
+    const bool should_match = field && (!lookup.searched_value || *lookup.searched_value == *field);
+    if (should_match != seen.contains(key) && (!should_match || live.expires == Stamp::never())) {
+      return name + (should_match ? " misses " : " wrongly returns ") + key +
+             at_revision(lookup.revision);
     }
   }
   return "";
 }
 
-std::string KvChecker::judge(const CheckContext& it, const ObservedWrite& observed_write) {
-  if (observed_write.revision == 0 || observed_write.revision > it.truth.events.size()) {
-    return observed_write.key + " was written" + at(observed_write.revision) +
+std::string KvChecker::check(const CheckContext& context, const ObservedWrite& observed_write) {
+  if (observed_write.revision == 0 || observed_write.revision > context.history.events.size()) {
+    return observed_write.key + " was written" + at_revision(observed_write.revision) +
            ", which does not exist";
   }
-  const CommittedChange& event = it.truth.events[observed_write.revision - 1];
-  const bool is_same =
-      event.is_ours && event.key == observed_write.key && event.value == observed_write.value;
+  const CommittedChange& event = context.history.events[observed_write.revision - 1];
+  const bool is_same = event.in_test_keyspace && event.key == observed_write.key &&
+                       event.value == observed_write.value;
   if (is_same) {
     return "";
   }
-  return observed_write.key + " was not written" + at(observed_write.revision);
+  return observed_write.key + " was not written" + at_revision(observed_write.revision);
 }
 
-std::string KvChecker::judge(const CheckContext& it, const ObservedRead& got) {
-  if (got.modified > it.truth.events.size()) {
-    return got.key + " was read" + at(got.modified) + ", which does not exist";
+std::string KvChecker::check(const CheckContext& context, const ObservedRead& read) {
+  if (read.mod_revision > context.history.events.size()) {
+    return read.key + " was read" + at_revision(read.mod_revision) + ", which does not exist";
   }
-  if (got.modified != 0) {
-    const CommittedChange& event = it.truth.events[got.modified - 1];
-    if (!event.is_ours || event.key != got.key || event.value != got.value) {
-      return got.key + " was read with a value that it did not have" + at(got.modified);
+  if (read.mod_revision != 0) {
+    const CommittedChange& event = context.history.events[read.mod_revision - 1];
+    if (!event.in_test_keyspace || event.key != read.key || event.value != read.value) {
+      return read.key + " was read with a value that it did not have" +
+             at_revision(read.mod_revision);
     }
-    const Stamp begun = got.floor == 0 ? Stamp() : it.truth.events[got.floor - 1].at;
-    if (event.expires <= std::max(begun, got.asked)) {
-      return got.key + " was read after it had expired" + at(got.floor);
+    const Stamp start_stamp =
+        read.min_revision == 0 ? Stamp() : context.history.events[read.min_revision - 1].applied_at;
+    if (event.expires <= std::max(start_stamp, read.start_stamp)) {
+      return read.key + " was read after it had expired" + at_revision(read.min_revision);
     }
-    const Duration life = life_of(event);
-    if (life > Duration() && got.when > event.seen + life + life / (kSlewShare - 1) + kHandover) {
-      return got.key + " was read long after it had expired" + at(got.floor);
+    const Duration ttl = ttl_of(event);
+    if (ttl > Duration() &&
+        read.started_at > event.seen_at + ttl + ttl / (kSlewShare - 1) + kHandover) {
+      return read.key + " was read long after it had expired" + at_revision(read.min_revision);
     }
   }
-  // Check for a stale read. The read had to see all changes up to revision `got.floor`, so none of
+  // Check for a stale read. The read had to see all changes up to revision `read.floor`, so none of
   // them may be newer than the returned version of the key. A result of "not found" is accepted if
   // the key may have expired or been deleted.
-  for (uint64_t revision = got.floor; revision > got.modified; --revision) {
-    const CommittedChange& event = it.truth.events[revision - 1];
-    if (event.is_ours && event.key == got.key && is_of_a_key(event.kind)) {
+  for (uint64_t revision = read.min_revision; revision > read.mod_revision; --revision) {
+    const CommittedChange& event = context.history.events[revision - 1];
+    if (event.in_test_keyspace && event.key == read.key && is_key_change(event.kind)) {
       const bool may_be_gone = event.kind != Kind::kPut || event.expires != Stamp::never();
-      const bool is_later = std::any_of(
-          it.truth.events.begin() + static_cast<ptrdiff_t>(revision), it.truth.events.end(),
-          [&](const CommittedChange& next) { return next.is_ours && next.key == got.key; });
-      const bool is_stale = got.modified != 0 || (!may_be_gone && !is_later);
+      const bool is_later =
+          std::any_of(context.history.events.begin() + static_cast<ptrdiff_t>(revision),
+                      context.history.events.end(), [&](const CommittedChange& next) {
+                        return next.in_test_keyspace && next.key == read.key;
+                      });
+      const bool is_stale = read.mod_revision != 0 || (!may_be_gone && !is_later);
       if (!is_stale) {
         return "";
       }
-      return got.key + " had a stale read that missed the change" + at(revision);
+      return read.key + " had a stale read that missed the change" + at_revision(revision);
     }
   }
   return "";
 }
 
-std::string KvChecker::judge(const CheckContext& it, const UniqueViolation& refusal) {
+std::string KvChecker::check(const CheckContext& context, const UniqueViolation& violation) {
   // The time of the response is no bound: if a later command of the entry yields, the response is
-  // sent before learn() sees the entry's changes.
-  const auto seen = it.truth.revisions.lower_bound(refusal.entry);
-  const uint64_t last = seen == it.truth.revisions.end() ? it.truth.events.size() : seen->second;
-  const auto held = it.ownerships.find(refusal.owner);
-  if (held != it.ownerships.end()) {
-    for (const UniqueIndexHold& range : held->second) {
-      if (range.key != refusal.key && range.begin <= last && range.end > refusal.floor) {
+  // sent before record_changes() sees the entry's changes.
+  const auto seen = context.history.revisions.lower_bound(violation.entry);
+  const uint64_t last =
+      seen == context.history.revisions.end() ? context.history.events.size() : seen->second;
+  const auto holds = context.unique_holds.find(violation.owner);
+  if (holds != context.unique_holds.end()) {
+    for (const UniqueIndexHold& range : holds->second) {
+      if (range.key != violation.key && range.begin <= last && range.end > violation.min_revision) {
         return "";
       }
     }
   }
-  return refusal.key +
+  return violation.key +
          " was rejected as a duplicate, but no other key had its value between revisions " +
-         std::to_string(refusal.floor) + " and " + std::to_string(last);
+         std::to_string(violation.min_revision) + " and " + std::to_string(last);
 }
 
-std::string KvChecker::judge(const CheckContext& it, const ObservedWatch& watched) {
+std::string KvChecker::check(const CheckContext& context, const ObservedWatch& watch) {
   size_t next = 0;
-  const uint64_t through = std::min<uint64_t>(watched.through, it.truth.events.size());
-  for (uint64_t revision = watched.begin + 1; revision <= through; ++revision) {
-    const CommittedChange& event = it.truth.events[revision - 1];
-    if (!event.is_ours || !is_of_a_key(event.kind) || !event.key.starts_with(watched.prefix)) {
+  const uint64_t through = std::min<uint64_t>(watch.through, context.history.events.size());
+  for (uint64_t revision = watch.begin + 1; revision <= through; ++revision) {
+    const CommittedChange& event = context.history.events[revision - 1];
+    if (!event.in_test_keyspace || !is_key_change(event.kind) ||
+        !event.key.starts_with(watch.prefix)) {
       continue;
     }
-    if (next == watched.changes.size() || watched.changes[next].revision != revision) {
-      return "a watch did not report " + event.key + at(revision) + " in order";
+    if (next == watch.changes.size() || watch.changes[next].revision != revision) {
+      return "a watch did not report " + event.key + at_revision(revision) + " in order";
     }
-    const ObservedChange& heard = watched.changes[next++];
-    if (heard.key != event.key || heard.kind != event.kind || heard.value != event.value) {
-      return "a watch reported " + heard.key + at(revision) + " with a wrong key, kind or value";
+    const ObservedChange& received = watch.changes[next++];
+    if (received.key != event.key || received.kind != event.kind || received.value != event.value) {
+      return "a watch reported " + received.key + at_revision(revision) +
+             " with a wrong key, kind or value";
     }
   }
-  if (next == watched.changes.size()) {
+  if (next == watch.changes.size()) {
     return "";
   }
-  return "a watch reported a change twice or too early" + at(watched.changes[next].revision);
+  return "a watch reported a change twice or too early" + at_revision(watch.changes[next].revision);
 }
 
-const WrittenDocument& KvChecker::value_of(const std::string& text) const {
+const WrittenDocument& KvChecker::document_of(const std::string& text) const {
   static const WrittenDocument kNothing;
-  const auto found = made_.find(text);
-  return found == made_.end() ? kNothing : found->second;
+  const auto found = documents_.find(text);
+  return found == documents_.end() ? kNothing : found->second;
 }
 
 }  // namespace quorate::sim

@@ -39,9 +39,9 @@ namespace quorate::sim {
 struct WrittenDocument {
   std::optional<uint64_t> number;  // the field "n", which has a plain index
   std::optional<uint64_t> owner;   // the field "u", which has a unique index
-  uint64_t pair = 0;               // identifies the transaction that wrote this value and another
+  uint64_t transaction_id = 0;     // identifies the transaction that wrote this value and another
   int part = 0;
-  Instant made;  // when the value was created, just before it was sent
+  Instant created_at;  // when the value was created, just before it was sent
 };
 
 class KvChecker {
@@ -53,27 +53,28 @@ class KvChecker {
     std::string value;
   };
   struct ObservedRead {
-    uint64_t floor = 0;     // the newest revision applied anywhere when the read began
-    Stamp asked;            // when the read began, by the node's clock; zero if clocks are wrong
-    Instant when;           // when the read began, in simulated time
-    uint64_t modified = 0;  // revision of the value that was read; zero if there was none
+    uint64_t min_revision = 0;  // the newest revision applied anywhere when the read began
+    Stamp start_stamp;   // when the read began, by the node's clock; zero if clocks are wrong
+    Instant started_at;  // when the read began, in simulated time
+    uint64_t mod_revision = 0;  // revision of the value that was read; zero if there was none
     std::string key;
     std::string value;
   };
   struct LookupHit {
     std::string key;
     std::string value;
-    uint64_t modified = 0;
+    uint64_t mod_revision = 0;
   };
   struct ObservedLookup {
-    uint64_t floor = 0;
+    uint64_t min_revision = 0;
     uint64_t revision = 0;
     bool by_owner = false;
-    std::optional<uint64_t> wanted;  // the value searched for; if unset, all keys with the field
+    std::optional<uint64_t>
+        searched_value;  // the value searched for; if unset, all keys with the field
     std::vector<LookupHit> hits;
   };
   struct UniqueViolation {  // a write that was rejected by the unique index
-    uint64_t floor = 0;
+    uint64_t min_revision = 0;
     Index entry;  // the log entry that contained the write
     std::string key;
     uint64_t owner = 0;
@@ -93,47 +94,50 @@ class KvChecker {
   };
   struct GroupObservations {
     std::vector<ObservedWrite> observed_writes;
-    std::vector<ObservedRead> got;
-    std::vector<ObservedLookup> searches;
-    std::vector<UniqueViolation> refusals;
-    std::vector<ObservedWatch> watched;
+    std::vector<ObservedRead> reads;
+    std::vector<ObservedLookup> lookups;
+    std::vector<UniqueViolation> unique_violations;
+    std::vector<ObservedWatch> watches;
   };
 
   explicit KvChecker(uint64_t keys_max) : keys_max_(keys_max) {}
 
-  void made(const std::string& text, const WrittenDocument& value) { made_[text] = value; }
+  void record_document(const std::string& text, const WrittenDocument& value) {
+    documents_[text] = value;
+  }
   // Copies any new changes from the replica's change history. These copies are the ground truth
   // against which all responses are checked.
-  void learn(GroupId group, const kv::State& state, Index applied, Instant now);
+  void record_changes(GroupId group, const kv::State& state, Index applied, Instant now);
   // Returns the newest revision that some replica is known to have applied.
-  [[nodiscard]] uint64_t known(GroupId group) const;
-  [[nodiscard]] GroupObservations& of(GroupId group) { return groups_[group]; }
+  [[nodiscard]] uint64_t newest_revision(GroupId group) const;
+  [[nodiscard]] GroupObservations& observations_of(GroupId group) { return groups_[group]; }
   // Runs all checks. Returns the first violation, or "".
-  [[nodiscard]] std::string judge() const;
-  // Replicas keep only their recent changes. Returns true if some were dropped before learn() could
-  // copy them. Such a group is not checked, because the record of its changes is incomplete.
+  [[nodiscard]] std::string check() const;
+  // Replicas keep only their recent changes. Returns true if some were dropped before
+  // record_changes() could copy them. Such a group is not checked, because the record of its
+  // changes is incomplete.
   [[nodiscard]] bool has_gap() const;
 
  private:
   struct CommittedChange {
     Change::Kind kind = Change::Kind::kPut;
-    bool is_ours = false;  // the change is in the keyspace that this workload uses
+    bool in_test_keyspace = false;  // the change is in the keyspace that this workload uses
     std::string key;
     std::string value;
-    Stamp at;
+    Stamp applied_at;
     Stamp expires;
-    Instant seen;
+    Instant seen_at;
   };
   struct CommittedHistory {
     std::map<Index, uint64_t> revisions;  // the revision that was first seen at each applied index
     std::vector<CommittedChange> events;  // events[i] has revision i + 1
-    bool gap = false;
+    bool has_gap = false;
   };
   struct LiveValue {
     std::string value;
     Stamp expires;
-    Duration life;
-    uint64_t modified = 0;
+    Duration ttl;
+    uint64_t mod_revision = 0;
   };
   using Keys = std::map<std::string, LiveValue>;
   // The range of revisions during which a key held one value of the unique index.
@@ -143,34 +147,35 @@ class KvChecker {
     uint64_t end = UINT64_MAX;
   };
   struct CheckContext {
-    const CommittedHistory& truth;
+    const CommittedHistory& history;
     const GroupObservations& group;
     Keys keys;
-    std::map<uint64_t, std::vector<UniqueIndexHold>> ownerships;
+    std::map<uint64_t, std::vector<UniqueIndexHold>> unique_holds;
   };
 
-  [[nodiscard]] std::string judge(const CommittedHistory& truth,
+  [[nodiscard]] std::string check(const CommittedHistory& history,
                                   const GroupObservations& group) const;
-  [[nodiscard]] std::string happen(CheckContext& it, uint64_t revision) const;
-  [[nodiscard]] std::string judge_put(const CheckContext& it, uint64_t revision) const;
-  [[nodiscard]] std::string judge(const CheckContext& it, const ObservedLookup& search) const;
-  [[nodiscard]] static std::string judge(const CheckContext& it,
+  [[nodiscard]] std::string apply_change(CheckContext& context, uint64_t revision) const;
+  [[nodiscard]] std::string check_put(const CheckContext& context, uint64_t revision) const;
+  [[nodiscard]] std::string check(const CheckContext& context, const ObservedLookup& lookup) const;
+  [[nodiscard]] static std::string check(const CheckContext& context,
                                          const ObservedWrite& observed_write);
-  [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedRead& got);
-  [[nodiscard]] static std::string judge(const CheckContext& it, const UniqueViolation& refusal);
-  [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedWatch& watched);
-  [[nodiscard]] const WrittenDocument& value_of(const std::string& text) const;
+  [[nodiscard]] static std::string check(const CheckContext& context, const ObservedRead& read);
+  [[nodiscard]] static std::string check(const CheckContext& context,
+                                         const UniqueViolation& violation);
+  [[nodiscard]] static std::string check(const CheckContext& context, const ObservedWatch& watch);
+  [[nodiscard]] const WrittenDocument& document_of(const std::string& text) const;
   // Returns the TTL with which the key was written, or zero if it never expires.
-  [[nodiscard]] static Duration life_of(const CommittedChange& event) {
+  [[nodiscard]] static Duration ttl_of(const CommittedChange& event) {
     if (event.expires == Stamp::never()) {
       return Duration();
     }
-    return event.expires - event.at;
+    return event.expires - event.applied_at;
   }
 
   const uint64_t keys_max_;
-  std::map<std::string, WrittenDocument> made_;
-  std::map<GroupId, CommittedHistory> truths_;
+  std::map<std::string, WrittenDocument> documents_;
+  std::map<GroupId, CommittedHistory> histories_;
   std::map<GroupId, GroupObservations> groups_;
 };
 

@@ -30,129 +30,132 @@ kv::KeyspaceId keyspace_of(GroupId group) { return kv::KeyspaceId(group.value())
 // to another node, or the node has crashed.
 class KvWorkload::WatcherSink : public kv::Watches::Sink {
  public:
-  WatcherSink(KvWorkload& store, Watcher& watcher)
-      : store_(store), watcher_(watcher), node_(watcher.node) {}
-  void leave() { left_ = true; }
+  WatcherSink(KvWorkload& workload, Watcher& watcher)
+      : workload_(workload), watcher_(watcher), node_(watcher.node) {}
+  void detach() { is_detached_ = true; }
   [[nodiscard]] bool has_room() const override { return true; }
-  [[nodiscard]] bool has_left() const override { return left_; }
+  [[nodiscard]] bool is_disconnected() const override { return is_detached_; }
   void on_start() override {
-    if (hears() && !watcher_.started) {
+    if (is_listening() && !watcher_.started) {
       watcher_.started = true;
-      watcher_.watched.begin = positions().front().after.value();
-      watcher_.watched.through = watcher_.watched.begin;
+      watcher_.watch.begin = positions().front().after.value();
+      watcher_.watch.through = watcher_.watch.begin;
     }
   }
   void on_change(GroupId, const kv::Change& change) override {
-    if (hears()) {
-      watcher_.watched.changes.push_back({change.kind, change.revision.value(),
-                                          std::string(change.key), std::string(change.value)});
+    if (is_listening()) {
+      watcher_.watch.changes.push_back({change.kind, change.revision.value(),
+                                        std::string(change.key), std::string(change.value)});
     }
   }
   void on_page(size_t) override {
-    if (hears()) {
-      watcher_.watched.through = positions().front().after.value();
+    if (is_listening()) {
+      watcher_.watch.through = positions().front().after.value();
     }
   }
   void on_end(const Status& status) override {
-    if (hears()) {
-      left_ = true;
-      store_.on_end(watcher_, status);
+    if (is_listening()) {
+      is_detached_ = true;
+      workload_.on_end(watcher_, status);
     }
   }
 
  private:
-  [[nodiscard]] bool hears() const { return !left_ && store_.cluster_.speaks(node_); }
+  [[nodiscard]] bool is_listening() const {
+    return !is_detached_ && workload_.cluster_.is_alive(node_);
+  }
 
-  KvWorkload& store_;
+  KvWorkload& workload_;
   Watcher& watcher_;
   const NodeId node_;
-  bool left_ = false;
+  bool is_detached_ = false;
 };
 
 KvWorkload::KvWorkload(Cluster& cluster)
-    : Workload(cluster, cluster.plan().store_clients),
-      judge_(kKeysMax),
-      clients_(cluster.plan().store_clients),
+    : Workload(cluster, cluster.plan().kv_clients),
+      checker_(kKeysMax),
+      clients_(cluster.plan().kv_clients),
       watchers_(clients_.empty() ? 0 : kWatchers) {
   for (uint64_t i = 0; i < watchers_.size(); ++i) {
     watchers_[i].number = i + 1;
     watchers_[i].group = GroupId(static_cast<uint32_t>(1 + i % cluster.plan().groups));
     watchers_[i].prefix = i % 3 == 2 ? "k1" : "";
-    watchers_[i].watched.prefix = watchers_[i].prefix;
+    watchers_[i].watch.prefix = watchers_[i].prefix;
   }
 }
 
 void KvWorkload::start() {
   for (Client& client : clients_) {
-    rest(client);
+    schedule_next(client);
   }
   for (Watcher& watcher : watchers_) {
-    follow(watcher);
+    run_watcher(watcher);
   }
 }
 
-void KvWorkload::rest(Client& client) {
+void KvWorkload::schedule_next(Client& client) {
   client.busy = false;
   ++client.operation;
-  world_.after(pause(), [this, &client, operation = client.operation] {
+  world_.schedule_after(think_time(), [this, &client, operation = client.operation] {
     if (client.operation == operation && !stopped_) {
-      begin(client);
+      begin_operation(client);
     }
   });
 }
 
-void KvWorkload::begin(Client& client) {
+void KvWorkload::begin_operation(Client& client) {
   const uint64_t operation = ++client.operation;
   client.group = GroupId(static_cast<uint32_t>(1 + prng_.below(cluster_.plan().groups)));
-  client.node = cluster_.any_entry_node(prng_);
-  client.floor = judge_.known(client.group);
-  if (!cluster_.running(client.node)) {
-    rest(client);
+  client.node = cluster_.random_entry_node(prng_);
+  client.min_revision = checker_.newest_revision(client.group);
+  if (!cluster_.is_running(client.node)) {
+    schedule_next(client);
     return;
   }
   client.busy = true;
   ++operations_;
   // Run the request inside the node's simulated process, so that it is delayed if the node is
   // paused, and dropped if the node dies.
-  world_.after(cluster_.life(client.node), Duration(), [this, &client, operation] {
+  world_.schedule_after(cluster_.incarnation(client.node), Duration(), [this, &client, operation] {
     KvFrontend* const frontend = cluster_.frontend<KvFrontend>(client.node);
-    if (client.operation == operation && frontend != nullptr && cluster_.speaks(client.node)) {
-      const uint64_t step = prepared_[client.group];
+    if (client.operation == operation && frontend != nullptr && cluster_.is_alive(client.node)) {
+      const uint64_t step = setup_steps_done_[client.group];
       if (step < kStepsOfPreparing) {
-        prepare(client, frontend->api(), step);
+        run_setup_step(client, frontend->api(), step);
       } else {
-        act(client, frontend->api());
+        run_random_operation(client, frontend->api());
       }
     }
   });
-  world_.after(cluster_.plan().attempt * 5 / 4, [this, &client, operation] {
+  world_.schedule_after(cluster_.plan().attempt_timeout * 5 / 4, [this, &client, operation] {
     if (client.operation == operation) {
-      rest(client);
+      schedule_next(client);
     }
   });
 }
 
-bool KvWorkload::hears(Client& client, uint64_t operation, NodeId node, const Status& status) {
-  if (client.operation != operation || !cluster_.speaks(node)) {
+bool KvWorkload::accept_response(Client& client, uint64_t operation, NodeId node,
+                                 const Status& status) {
+  if (client.operation != operation || !cluster_.is_alive(node)) {
     return false;
   }
-  if (status.ok() || row_of(status.code()).retry == RetrySafety::kNo) {
+  if (status.ok() || info_of(status.code()).retry == RetrySafety::kNo) {
     ++answered_;
   }
-  rest(client);
+  schedule_next(client);
   return true;
 }
 
 // ---- writes ------------------------------------------------------------------------------------
 
-void KvWorkload::prepare(Client& client, kv::Api& api, uint64_t step) {
+void KvWorkload::run_setup_step(Client& client, kv::Api& api, uint64_t step) {
   const auto done = [this, &client, step, operation = client.operation, node = client.node](
-                        const Result<kv::AdminResult>& settled, const state::AnswerOrigin&) {
-    if (hears(client, operation, node, settled.status())) {
-      prepared(client, step, settled.status());
+                        const Result<kv::AdminResult>& result, const state::AnswerOrigin&) {
+    if (accept_response(client, operation, node, result.status())) {
+      on_setup_step_done(client, step, result.status());
     }
   };
-  const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
+  const kv::WriteOptions options{.timeout = cluster_.plan().attempt_timeout};
   const kv::KeyspaceId keyspace = keyspace_of(client.group);
   switch (step) {
     case 0: api.create_index({keyspace, "numbers", "n", false}, options, done); break;
@@ -165,13 +168,13 @@ void KvWorkload::prepare(Client& client, kv::Api& api, uint64_t step) {
   }
 }
 
-void KvWorkload::prepared(Client& client, uint64_t step, const Status& status) {
-  if (status.ok() && prepared_[client.group] == step) {
-    ++prepared_[client.group];
+void KvWorkload::on_setup_step_done(Client& client, uint64_t step, const Status& status) {
+  if (status.ok() && setup_steps_done_[client.group] == step) {
+    ++setup_steps_done_[client.group];
   }
 }
 
-void KvWorkload::act(Client& client, kv::Api& api) {
+void KvWorkload::run_random_operation(Client& client, kv::Api& api) {
   const uint64_t draw = prng_.below(100);
   if (draw < 42) {
     put(client, api);
@@ -186,13 +189,13 @@ void KvWorkload::act(Client& client, kv::Api& api) {
   } else if (draw < 91) {
     find(client, api);
   } else if (draw < 96) {
-    take_token(client, api);
+    acquire_rate_token(client, api);
   } else {
-    turn_index(client, api);
+    toggle_index(client, api);
   }
 }
 
-WrittenDocument KvWorkload::any_value() {
+WrittenDocument KvWorkload::random_document() {
   WrittenDocument value;
   if (prng_.bernoulli(4, 5)) {
     value.number = prng_.below(kNumbers);
@@ -203,7 +206,7 @@ WrittenDocument KvWorkload::any_value() {
   return value;
 }
 
-std::string KvWorkload::make(WrittenDocument value) {
+std::string KvWorkload::encode_document(WrittenDocument value) {
   std::string text = "{\"id\":" + std::to_string(next_value_++);
   if (value.number) {
     text += ",\"n\":" + std::to_string(*value.number);
@@ -212,42 +215,43 @@ std::string KvWorkload::make(WrittenDocument value) {
     text += ",\"u\":\"o" + std::to_string(*value.owner) + "\"";
   }
   text += ",\"rest\":\"" + std::string(prng_.below(cluster_.plan().value_bytes + 1), 'p') + "\"}";
-  value.made = world_.now();
-  judge_.made(text, value);
+  value.created_at = world_.now();
+  checker_.record_document(text, value);
   return text;
 }
 
 void KvWorkload::put(Client& client, kv::Api& api) {
-  const WrittenDocument value = any_value();
+  const WrittenDocument value = random_document();
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
-  const std::string text = make(value);
-  kv::Expiration lifetime;
-  Duration lasts;
+  const std::string text = encode_document(value);
+  kv::Expiration expiration;
+  Duration ttl;
   if (prng_.bernoulli(1, 4)) {
-    lasts = Duration::millis(prng_.between(200, 1'500));
-    lifetime = kv::Expiration::lasting(lasts);
+    ttl = Duration::millis(prng_.between(200, 1'500));
+    expiration = kv::Expiration::with_ttl(ttl);
   }
   api.write(
       kv::Put{
-          .keyspace = keyspace_of(client.group), .key = key, .value = text, .lifetime = lifetime},
-      {.timeout = cluster_.plan().attempt},
-      [this, &client, operation = client.operation, node = client.node, key, text, value, lasts](
+          .keyspace = keyspace_of(client.group), .key = key, .value = text, .lifetime = expiration},
+      {.timeout = cluster_.plan().attempt_timeout},
+      [this, &client, operation = client.operation, node = client.node, key, text, value, ttl](
           const Result<kv::PutResult>& written, const state::AnswerOrigin& origin) {
-        if (!hears(client, operation, node, written.status())) {
+        if (!accept_response(client, operation, node, written.status())) {
           return;
         }
-        KvChecker::GroupObservations& group = judge_.of(client.group);
+        KvChecker::GroupObservations& group = checker_.observations_of(client.group);
         if (written.ok()) {
           group.observed_writes.push_back({written->revision.value(), key, text});
-          if (lasts > Duration()) {
+          if (ttl > Duration()) {
             // Read the key at about the time at which it expires, before the leader has removed it.
-            world_.after(lasts - Duration::micros(prng_.between(0, 4'000)),
-                         [this, at = client.group, key] { background_read(at, key); });
+            world_.schedule_after(
+                ttl - Duration::micros(prng_.between(0, 4'000)),
+                [this, group_id = client.group, key] { background_read(group_id, key); });
           }
         } else if (written.status().code() == Code::kAlreadyExists) {
           world_.count("store_not_unique");
-          group.refusals.push_back(
-              {client.floor, origin.index, key, value.owner.value_or(kStoreOwners)});
+          group.unique_violations.push_back(
+              {client.min_revision, origin.index, key, value.owner.value_or(kStoreOwners)});
         } else if (written.status().code() == Code::kQuotaExceeded) {
           world_.count("store_quota");
         }
@@ -258,43 +262,43 @@ void KvWorkload::put_many(Client& client, kv::Api& api) {
   const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
   // Append "0" to get a second, different key: "k3" becomes "k30".
   const std::string last = first + "0";
-  const std::string text = make(any_value());
+  const std::string text = encode_document(random_document());
   kv::PutMany command{.keyspace = keyspace_of(client.group)};
-  const std::string other = make(any_value());
+  const std::string other = encode_document(random_document());
   command.items.push_back({.key = first, .value = other});
   command.items.push_back({.key = last, .value = text});
-  api.put_many(
-      command, {.timeout = cluster_.plan().attempt},
-      [this, &client, operation = client.operation, node = client.node, last, text](
-          const Result<kv::PutManyResult>& stored, const state::AnswerOrigin&) {
-        if (hears(client, operation, node, stored.status()) && stored.ok()) {
-          judge_.of(client.group).observed_writes.push_back({stored->revision.value(), last, text});
-        }
-      });
+  api.put_many(command, {.timeout = cluster_.plan().attempt_timeout},
+               [this, &client, operation = client.operation, node = client.node, last, text](
+                   const Result<kv::PutManyResult>& stored, const state::AnswerOrigin&) {
+                 if (accept_response(client, operation, node, stored.status()) && stored.ok()) {
+                   checker_.observations_of(client.group)
+                       .observed_writes.push_back({stored->revision.value(), last, text});
+                 }
+               });
 }
 
 void KvWorkload::put_pair(Client& client, kv::Api& api, bool first) {
   kv::Txn txn{.keyspace = keyspace_of(client.group)};
   std::string texts[2];
   WrittenDocument value;
-  value.pair = next_value_;
+  value.transaction_id = next_value_;
   for (int part = 0; part < 2; ++part) {
     value.number = prng_.below(kNumbers);
     value.part = part + 1;
-    texts[part] = make(value);
+    texts[part] = encode_document(value);
     txn.then.push_back(kv::Put{.keyspace = txn.keyspace, .key = kPair[part], .value = texts[part]});
   }
-  api.txn(txn, {.timeout = cluster_.plan().attempt},
+  api.txn(txn, {.timeout = cluster_.plan().attempt_timeout},
           [this, &client, operation = client.operation, node = client.node, text = texts[1], first](
               const Result<kv::TxnResult>& done, const state::AnswerOrigin&) {
-            if (!hears(client, operation, node, done.status()) || !done.ok()) {
+            if (!accept_response(client, operation, node, done.status()) || !done.ok()) {
               return;
             }
             world_.count("store_txn");
-            judge_.of(client.group)
+            checker_.observations_of(client.group)
                 .observed_writes.push_back({done->revision.value(), std::string(kPair[1]), text});
             if (first) {
-              prepared(client, 2, done.status());
+              on_setup_step_done(client, 2, done.status());
             }
           });
 }
@@ -302,19 +306,19 @@ void KvWorkload::put_pair(Client& client, kv::Api& api, bool first) {
 void KvWorkload::remove(Client& client, kv::Api& api) {
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
   api.write(kv::Delete{.keyspace = keyspace_of(client.group), .key = key},
-            {.timeout = cluster_.plan().attempt},
+            {.timeout = cluster_.plan().attempt_timeout},
             [this, &client, operation = client.operation, node = client.node](
                 const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
-              (void)hears(client, operation, node, removed.status());
+              (void)accept_response(client, operation, node, removed.status());
             });
 }
 
 // Randomly creates or drops the index "late", to test building and removing an index under load.
-void KvWorkload::turn_index(Client& client, kv::Api& api) {
-  const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
+void KvWorkload::toggle_index(Client& client, kv::Api& api) {
+  const kv::WriteOptions options{.timeout = cluster_.plan().attempt_timeout};
   const auto done = [this, &client, operation = client.operation, node = client.node](
-                        const Result<kv::AdminResult>& settled, const state::AnswerOrigin&) {
-    (void)hears(client, operation, node, settled.status());
+                        const Result<kv::AdminResult>& result, const state::AnswerOrigin&) {
+    (void)accept_response(client, operation, node, result.status());
   };
   if (prng_.bernoulli(1, 2)) {
     api.create_index({keyspace_of(client.group), "late", "n", false}, options, done);
@@ -325,7 +329,7 @@ void KvWorkload::turn_index(Client& client, kv::Api& api) {
 
 // Tests the rate limiter. A bucket starts with kBurst tokens and refills by only one token a year.
 // So it must allow exactly kBurst requests during a simulation.
-void KvWorkload::take_token(Client& client, kv::Api& api) {
+void KvWorkload::acquire_rate_token(Client& client, kv::Api& api) {
   RateLimitBucket& bucket = buckets_[client.group];
   if (bucket.sent == kTakesPerBucket) {
     bucket = {.number = bucket.number + 1};
@@ -338,24 +342,24 @@ void KvWorkload::take_token(Client& client, kv::Api& api) {
                     .burst = kBurst,
                     .tokens = 1,
                     .period = Duration::seconds(3600 * 24 * 365)},
-      {.timeout = cluster_.plan().attempt},
+      {.timeout = cluster_.plan().attempt_timeout},
       [this, &client, operation = client.operation, node = client.node, number = bucket.number](
-          const Result<kv::RateLimitResult>& rated, const state::AnswerOrigin&) {
-        if (!hears(client, operation, node, rated.status()) || !rated.ok()) {
+          const Result<kv::RateLimitResult>& result, const state::AnswerOrigin&) {
+        if (!accept_response(client, operation, node, result.status()) || !result.ok()) {
           return;
         }
-        RateLimitBucket& of = buckets_[client.group];
-        if (of.number != number) {
+        RateLimitBucket& rate_bucket = buckets_[client.group];
+        if (rate_bucket.number != number) {
           return;
         }
-        if (rated->allowed) {
-          ++of.allowed;
+        if (result->allowed) {
+          ++rate_bucket.allowed;
         }
-        world_.count(rated->allowed ? "store_token" : "store_no_token");
-        if (of.allowed > kBurst || (!rated->allowed && of.sent <= kBurst)) {
-          complain("a rate limiter with a burst of " + std::to_string(kBurst) + " gave " +
-                   std::to_string(of.allowed) + " tokens for " + std::to_string(of.sent) +
-                   " requests");
+        world_.count(result->allowed ? "store_token" : "store_no_token");
+        if (rate_bucket.allowed > kBurst || (!result->allowed && rate_bucket.sent <= kBurst)) {
+          report_violation("a rate limiter with a burst of " + std::to_string(kBurst) + " gave " +
+                           std::to_string(rate_bucket.allowed) + " tokens for " +
+                           std::to_string(rate_bucket.sent) + " requests");
         }
       });
 }
@@ -367,16 +371,17 @@ void KvWorkload::get(Client& client, kv::Api& api) {
   const auto mode =
       prng_.bernoulli(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
   api.get({keyspace_of(client.group), key},
-          {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
+          {.mode = {.consistency = mode, .staleness_bound = {}},
+           .timeout = cluster_.plan().attempt_timeout},
           [this, &client, operation = client.operation, node = client.node, key,
-           asked = clock_of(client.node),
-           when = world_.now()](const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
-            if (hears(client, operation, node, found.status()) &&
+           start_stamp = clock_of(client.node), started_at = world_.now()](
+              const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
+            if (accept_response(client, operation, node, found.status()) &&
                 (found.ok() || found.status().code() == Code::kNotFound)) {
               const kv::Item item = found.ok() ? found->item : kv::Item();
-              judge_.of(client.group)
-                  .got.push_back({client.floor, asked, when, item.modified.value(), key,
-                                  std::string(item.value)});
+              checker_.observations_of(client.group)
+                  .reads.push_back({client.min_revision, start_stamp, started_at,
+                                    item.modified.value(), key, std::string(item.value)});
             }
           });
 }
@@ -385,10 +390,10 @@ void KvWorkload::get(Client& client, kv::Api& api) {
 // checks must then not rely on the clock.
 Stamp KvWorkload::clock_of(NodeId node) {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
-  const bool is_right = std::none_of(faults.begin(), faults.end(), [](const FaultRule& rule) {
-    return rule.kind == "wrong_clock" || rule.kind == "jump";
-  });
-  if (!is_right) {
+  const bool clocks_are_correct = std::none_of(
+      faults.begin(), faults.end(),
+      [](const FaultRule& rule) { return rule.kind == "wrong_clock" || rule.kind == "jump"; });
+  if (!clocks_are_correct) {
     return Stamp();
   }
   return cluster_.clock(node).wall();
@@ -397,42 +402,43 @@ Stamp KvWorkload::clock_of(NodeId node) {
 // Reads a key without occupying a simulated client, and records the result for the checker. This
 // lets a read be timed to coincide with the key's expiry.
 void KvWorkload::background_read(GroupId group, const std::string& key) {
-  const NodeId node = cluster_.any_entry_node(prng_);
+  const NodeId node = cluster_.random_entry_node(prng_);
   KvFrontend* const frontend = cluster_.frontend<KvFrontend>(node);
-  if (stopped_ || frontend == nullptr || !cluster_.speaks(node)) {
+  if (stopped_ || frontend == nullptr || !cluster_.is_alive(node)) {
     return;
   }
-  frontend->api().get(
-      {keyspace_of(group), key}, {.timeout = cluster_.plan().attempt},
-      [this, group, node, key, floor = judge_.known(group), asked = clock_of(node),
-       when = world_.now()](const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
-        if (cluster_.speaks(node) && found.ok()) {
-          judge_.of(group).got.push_back({floor, asked, when, found->item.modified.value(), key,
-                                          std::string(found->item.value)});
-        }
-      });
+  frontend->api().get({keyspace_of(group), key}, {.timeout = cluster_.plan().attempt_timeout},
+                      [this, group, node, key, min_revision = checker_.newest_revision(group),
+                       start_stamp = clock_of(node), started_at = world_.now()](
+                          const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
+                        if (cluster_.is_alive(node) && found.ok()) {
+                          checker_.observations_of(group).reads.push_back(
+                              {min_revision, start_stamp, started_at, found->item.modified.value(),
+                               key, std::string(found->item.value)});
+                        }
+                      });
 }
 
 void KvWorkload::find(Client& client, kv::Api& api) {
-  KvChecker::ObservedLookup search;
-  search.floor = client.floor;
-  const bool is_late = prng_.bernoulli(1, 4);
-  search.by_owner = !is_late && prng_.bernoulli(1, 3);
+  KvChecker::ObservedLookup lookup;
+  lookup.min_revision = client.min_revision;
+  const bool uses_late_index = prng_.bernoulli(1, 4);
+  lookup.by_owner = !uses_late_index && prng_.bernoulli(1, 3);
   std::string begin;
   std::string end;
   if (prng_.bernoulli(1, 2)) {
-    search.wanted = prng_.below(search.by_owner ? kStoreOwners : kNumbers);
-    const std::string number = std::to_string(*search.wanted);
-    const std::string scalar = search.by_owner ? "\"o" + number + "\"" : number;
+    lookup.searched_value = prng_.below(lookup.by_owner ? kStoreOwners : kNumbers);
+    const std::string number = std::to_string(*lookup.searched_value);
+    const std::string scalar = lookup.by_owner ? "\"o" + number + "\"" : number;
     (void)kv::append_ordered(kv::parse_scalar(scalar), begin);
     end = kv::prefix_end(begin);
   }
   const auto mode =
       prng_.bernoulli(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
   const char* index = "numbers";
-  if (is_late) {
+  if (uses_late_index) {
     index = "late";
-  } else if (search.by_owner) {
+  } else if (lookup.by_owner) {
     index = "owners";
   }
   kv::Find query{.keyspace = keyspace_of(client.group),
@@ -440,72 +446,78 @@ void KvWorkload::find(Client& client, kv::Api& api) {
                  .begin = begin,
                  .end = end,
                  .backwards = prng_.bernoulli(1, 4)};
-  api.find(query, {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
-           [this, &client, operation = client.operation, node = client.node, search, is_late](
-               const Result<kv::FindResult>& hits, const state::AnswerOrigin&) mutable {
-             if (!hears(client, operation, node, hits.status())) {
-               return;
-             }
-             if (hits.ok()) {
-               for (const kv::IndexHit& hit : hits->hits) {
-                 search.hits.push_back({std::string(hit.key()), std::string(hit.item.value),
-                                        hit.item.modified.value()});
-               }
-               search.revision = hits->revision.value();
-               world_.count(is_late ? "store_found_late" : "store_found");
-               judge_.of(client.group).searches.push_back(std::move(search));
-             } else if (!is_late && row_of(hits.status().code()).retry == RetrySafety::kNo) {
-               complain("a query of a ready index was rejected: " + hits.status().to_string());
-             }
-           });
+  api.find(
+      query,
+      {.mode = {.consistency = mode, .staleness_bound = {}},
+       .timeout = cluster_.plan().attempt_timeout},
+      [this, &client, operation = client.operation, node = client.node, lookup, uses_late_index](
+          const Result<kv::FindResult>& hits, const state::AnswerOrigin&) mutable {
+        if (!accept_response(client, operation, node, hits.status())) {
+          return;
+        }
+        if (hits.ok()) {
+          for (const kv::IndexHit& hit : hits->hits) {
+            lookup.hits.push_back(
+                {std::string(hit.key()), std::string(hit.item.value), hit.item.modified.value()});
+          }
+          lookup.revision = hits->revision.value();
+          world_.count(uses_late_index ? "store_found_late" : "store_found");
+          checker_.observations_of(client.group).lookups.push_back(std::move(lookup));
+        } else if (!uses_late_index && info_of(hits.status().code()).retry == RetrySafety::kNo) {
+          report_violation("a query of a ready index was rejected: " + hits.status().to_string());
+        }
+      });
 }
 
 // ---- watches -----------------------------------------------------------------------------------
 
-void KvWorkload::follow(Watcher& watcher) {
-  const bool is_lost = watcher.watcher_sink == nullptr || watcher.watcher_sink->has_left() ||
-                       cluster_.life(watcher.node) != watcher.life ||
+void KvWorkload::run_watcher(Watcher& watcher) {
+  const bool is_lost = watcher.watcher_sink == nullptr || watcher.watcher_sink->is_disconnected() ||
+                       cluster_.incarnation(watcher.node) != watcher.incarnation ||
                        cluster_.is_paused(watcher.node);
   if (is_lost || (!stopped_ && prng_.bernoulli(1, 60))) {
-    open(watcher);
+    open_watch(watcher);
   }
-  world_.after(kFollow, [this, &watcher] { follow(watcher); });
+  world_.schedule_after(kFollow, [this, &watcher] { run_watcher(watcher); });
 }
 
-void KvWorkload::open(Watcher& watcher) {
+void KvWorkload::open_watch(Watcher& watcher) {
   if (watcher.watcher_sink != nullptr) {
-    watcher.watcher_sink->leave();
+    watcher.watcher_sink->detach();
     watcher.watcher_sink.reset();
   }
-  watcher.node = cluster_.any_entry_node(prng_);
-  watcher.life = cluster_.life(watcher.node);
+  watcher.node = cluster_.random_entry_node(prng_);
+  watcher.incarnation = cluster_.incarnation(watcher.node);
   KvFrontend* const frontend = cluster_.frontend<KvFrontend>(watcher.node);
   if (frontend == nullptr || cluster_.is_paused(watcher.node)) {
     return;
   }
   watcher.watcher_sink = std::make_shared<WatcherSink>(*this, watcher);
-  world_.after(watcher.life, Duration(), [this, &watcher, watcher_sink = watcher.watcher_sink] {
-    KvFrontend* const open = cluster_.frontend<KvFrontend>(watcher.node);
-    if (watcher_sink->has_left() || open == nullptr) {
-      return;
-    }
-    kv::Watches::WatchSpec spec{.keyspace = keyspace_of(watcher.group), .prefix = watcher.prefix};
-    if (watcher.started) {
-      world_.count("store_watch_resumed");
-      spec.after.push_back({watcher.group, Revision(watcher.watched.through)});
-    }
-    open->watches().start(std::move(spec), watcher_sink);
-  });
+  world_.schedule_after(
+      watcher.incarnation, Duration(), [this, &watcher, watcher_sink = watcher.watcher_sink] {
+        KvFrontend* const kv_frontend = cluster_.frontend<KvFrontend>(watcher.node);
+        if (watcher_sink->is_disconnected() || kv_frontend == nullptr) {
+          return;
+        }
+        kv::Watches::WatchSpec spec{.keyspace = keyspace_of(watcher.group),
+                                    .prefix = watcher.prefix};
+        if (watcher.started) {
+          world_.count("store_watch_resumed");
+          spec.after.push_back({watcher.group, Revision(watcher.watch.through)});
+        }
+        kv_frontend->watches().start(std::move(spec), watcher_sink);
+      });
 }
 
 void KvWorkload::on_end(Watcher& watcher, const Status& status) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("store_watch_compacted");
-    judge_.of(watcher.group).watched.push_back(std::exchange(watcher.watched, {}));
-    watcher.watched.prefix = watcher.prefix;
+    checker_.observations_of(watcher.group).watches.push_back(std::exchange(watcher.watch, {}));
+    watcher.watch.prefix = watcher.prefix;
     watcher.started = false;
-  } else if (row_of(status.code()).retry == RetrySafety::kNo) {
-    complain("watcher " + std::to_string(watcher.number) + " is refused: " + status.to_string());
+  } else if (info_of(status.code()).retry == RetrySafety::kNo) {
+    report_violation("watcher " + std::to_string(watcher.number) +
+                     " is refused: " + status.to_string());
   }
 }
 
@@ -523,24 +535,25 @@ void KvWorkload::after_event(NodeId id) {
         std::exchange(applied_[{id, group}], replica->applied()) == replica->applied()) {
       continue;
     }
-    const state::LocalReadView here = node->read_here(
-        group, state::ServiceId::kKv, {.consistency = state::Consistency::kEventual, .bound = {}});
-    if (const kv::State* const state = state::typed<kv::State>(here.machine)) {
-      judge_.learn(group, *state, replica->applied(), world_.now());
+    const state::LocalReadView view =
+        node->read_here(group, state::ServiceId::kKv,
+                        {.consistency = state::Consistency::kEventual, .staleness_bound = {}});
+    if (const kv::State* const state = state::machine_cast<kv::State>(view.machine)) {
+      checker_.record_changes(group, *state, replica->applied(), world_.now());
     }
   }
 }
 
-bool KvWorkload::idle() { return unfinished().empty(); }
+bool KvWorkload::idle() { return describe_unfinished().empty(); }
 
-std::string KvWorkload::unfinished() {
+std::string KvWorkload::describe_unfinished() {
   for (const Client& client : clients_) {
     if (client.busy) {
       return "a client at node " + std::to_string(client.node.value());
     }
   }
   for (const Watcher& watcher : watchers_) {
-    if (!watcher.started || watcher.watched.through < judge_.known(watcher.group)) {
+    if (!watcher.started || watcher.watch.through < checker_.newest_revision(watcher.group)) {
       return "watcher " + std::to_string(watcher.number) + " at node " +
              std::to_string(watcher.node.value());
     }
@@ -550,12 +563,12 @@ std::string KvWorkload::unfinished() {
 
 std::string KvWorkload::check() {
   for (Watcher& watcher : watchers_) {
-    judge_.of(watcher.group).watched.push_back(watcher.watched);
+    checker_.observations_of(watcher.group).watches.push_back(watcher.watch);
   }
-  if (judge_.has_gap()) {
+  if (checker_.has_gap()) {
     world_.count("store_gap");
   }
-  return judge_.judge();
+  return checker_.check();
 }
 
 }  // namespace quorate::sim

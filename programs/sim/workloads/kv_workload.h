@@ -30,7 +30,7 @@ class KvWorkload final : public Workload {
   void after_event(NodeId id) override;
   // Returns true if no client has a request in flight, and every watcher has seen all changes.
   [[nodiscard]] bool idle() override;
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] std::string describe_unfinished() override;
   // Returns a description of the first violation, or "".
   [[nodiscard]] std::string check();
   [[nodiscard]] uint64_t operations() const { return operations_; }
@@ -43,17 +43,17 @@ class KvWorkload final : public Workload {
     bool busy = false;
     NodeId node;
     GroupId group;
-    uint64_t floor = 0;  // the newest revision applied anywhere when the request was sent
+    uint64_t min_revision = 0;  // the newest revision applied anywhere when the request was sent
   };
   struct Watcher {
     uint64_t number = 0;
     GroupId group;
     std::string prefix;
     NodeId node;
-    IncarnationId life;
+    IncarnationId incarnation;
     std::shared_ptr<WatcherSink> watcher_sink;
     bool started = false;  // the watch has a revision from which it can resume
-    KvChecker::ObservedWatch watched;
+    KvChecker::ObservedWatch watch;
   };
   struct RateLimitBucket {
     uint64_t number = 0;
@@ -61,12 +61,12 @@ class KvWorkload final : public Workload {
     uint64_t allowed = 0;
   };
 
-  void rest(Client& client);
-  void begin(Client& client);
+  void schedule_next(Client& client);
+  void begin_operation(Client& client);
   // Runs one of the setup steps that precede the random load: creating the two indexes, writing the
   // first pair of keys, and setting the quota. Each is repeated until it succeeds.
-  void prepare(Client& client, kv::Api& api, uint64_t step);
-  void act(Client& client, kv::Api& api);
+  void run_setup_step(Client& client, kv::Api& api, uint64_t step);
+  void run_random_operation(Client& client, kv::Api& api);
   void put(Client& client, kv::Api& api);
   void put_many(Client& client, kv::Api& api);
   void put_pair(Client& client, kv::Api& api, bool first);
@@ -75,23 +75,25 @@ class KvWorkload final : public Workload {
   [[nodiscard]] Stamp clock_of(NodeId node);
   void background_read(GroupId group, const std::string& key);
   void find(Client& client, kv::Api& api);
-  void take_token(Client& client, kv::Api& api);
-  void turn_index(Client& client, kv::Api& api);
-  [[nodiscard]] std::string make(WrittenDocument value);
-  [[nodiscard]] WrittenDocument any_value();
+  void acquire_rate_token(Client& client, kv::Api& api);
+  void toggle_index(Client& client, kv::Api& api);
+  [[nodiscard]] std::string encode_document(WrittenDocument value);
+  [[nodiscard]] WrittenDocument random_document();
   // Returns true if this is the response that the client is waiting for, and then schedules its
   // next operation. Returns false for a late response, or one from a crashed node.
-  [[nodiscard]] bool hears(Client& client, uint64_t operation, NodeId node, const Status& status);
-  void prepared(Client& client, uint64_t step, const Status& status);
+  [[nodiscard]] bool accept_response(Client& client, uint64_t operation, NodeId node,
+                                     const Status& status);
+  void on_setup_step_done(Client& client, uint64_t step, const Status& status);
 
-  void follow(Watcher& watcher);
-  void open(Watcher& watcher);
+  void run_watcher(Watcher& watcher);
+  void open_watch(Watcher& watcher);
   void on_end(Watcher& watcher, const Status& status);
 
-  KvChecker judge_;
+  KvChecker checker_;
   std::vector<Client> clients_;
   std::vector<Watcher> watchers_;
-  std::map<GroupId, uint64_t> prepared_;  // the number of setup steps that have succeeded, by group
+  std::map<GroupId, uint64_t>
+      setup_steps_done_;  // the number of setup steps that have succeeded, by group
   std::map<GroupId, RateLimitBucket> buckets_;
   std::map<std::pair<NodeId, GroupId>, Index> applied_;
   uint64_t next_value_ = 1;

@@ -9,19 +9,19 @@
 
 namespace quorate::sim {
 
-void FencingChecker::write(LockFrontend& via, const LockKey& lock, Token token) {
+void FencingChecker::write(LockFrontend& frontend, const LockKey& lock, Token token) {
   FencedResource& resource = resources_[lock];
-  resource.sent = std::max(resource.sent, token);
+  resource.max_sent_token = std::max(resource.max_sent_token, token);
   const std::string key = "guarded-" + std::to_string(lock.first) + "-" + lock.second;
   const std::string value = std::to_string(token.value());
-  via.kv().write(
+  frontend.kv().write(
       kv::Put{.key = key, .value = value},
       {.timeout = Duration::seconds(1), .fence = {verb::DomainId(lock.first), lock.second, token}},
       [this, lock, token](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
         if (written.ok()) {
           on_written(lock, token, written->revision);
         } else if (written.status().code() == Code::kPreconditionFailed) {
-          on_refused(lock, token);
+          on_write_rejected(lock, token);
         }
       });
 }
@@ -29,19 +29,21 @@ void FencingChecker::write(LockFrontend& via, const LockKey& lock, Token token) 
 void FencingChecker::on_written(const LockKey& lock, Token token, Revision revision) {
   world_.count("lock_fenced_write");
   std::map<Revision, Token>& written = resources_[lock].written;
-  const auto here = written.emplace(revision, token).first;
-  const bool follows = here == written.begin() || std::prev(here)->second <= token;
-  const bool leads = std::next(here) == written.end() || token <= std::next(here)->second;
-  if ((!follows || !leads) && first_violation_.empty()) {
+  const auto position = written.emplace(revision, token).first;
+  const bool is_above_previous =
+      position == written.begin() || std::prev(position)->second <= token;
+  const bool is_below_next =
+      std::next(position) == written.end() || token <= std::next(position)->second;
+  if ((!is_above_previous || !is_below_next) && first_violation_.empty()) {
     first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
                        " was accepted out of order, at revision " +
                        std::to_string(revision.value());
   }
 }
 
-void FencingChecker::on_refused(const LockKey& lock, Token token) {
+void FencingChecker::on_write_rejected(const LockKey& lock, Token token) {
   world_.count("lock_fenced_off");
-  if (token >= resources_[lock].sent && first_violation_.empty()) {
+  if (token >= resources_[lock].max_sent_token && first_violation_.empty()) {
     first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
                        " was rejected although no newer token was used for that lock";
   }
@@ -50,64 +52,68 @@ void FencingChecker::on_refused(const LockKey& lock, Token token) {
 using service::lock::Acquire;
 using service::lock::Mode;
 
-TokenUniquenessChecker::GrantKind TokenUniquenessChecker::note(GroupId group, const Acquire& asked,
-                                                               Token token, Instant now) {
+TokenUniquenessChecker::GrantKind TokenUniquenessChecker::record_grant(GroupId group,
+                                                                       const Acquire& request,
+                                                                       Token token, Instant now) {
   if (!tokens_[group].insert(token).second) {
-    if (may_have_entered(asked, token)) {
+    if (may_be_reentrant(request, token)) {
       return GrantKind::kEntered;
     }
     return GrantKind::kTwice;
   }
-  for (const Acquire::Item& item : asked.items) {
-    const LockKey key(asked.who.domain.value(), std::string(item.name));
+  for (const Acquire::Item& item : request.items) {
+    const LockKey key(request.owner.domain.value(), std::string(item.name));
     observed_tokens_[key][token] = {
-        .owner = std::string(asked.who.owner), .mode = item.mode, .at = now};
+        .owner = std::string(request.owner.owner), .mode = item.mode, .granted_at = now};
   }
   return GrantKind::kNew;
 }
 
-void TokenUniquenessChecker::lost(const std::string& owner, uint32_t domain, Instant asked) {
+void TokenUniquenessChecker::record_lease_loss(const std::string& owner, uint32_t domain,
+                                               Instant sent_at) {
   for (auto& [key, tokens] : observed_tokens_) {
     for (auto& [token, observed_grant] : tokens) {
-      const bool is_meant =
-          key.first == domain && observed_grant.owner == owner && observed_grant.at <= asked;
-      observed_grant.is_over = observed_grant.is_over || is_meant;
+      const bool is_affected = key.first == domain && observed_grant.owner == owner &&
+                               observed_grant.granted_at <= sent_at;
+      observed_grant.is_expired = observed_grant.is_expired || is_affected;
     }
   }
 }
 
-bool TokenUniquenessChecker::was_entered(const Acquire& asked, const Acquire::Item& item,
-                                         Token token) const {
+bool TokenUniquenessChecker::was_reentrant(const Acquire& request, const Acquire::Item& item,
+                                           Token token) const {
   const auto found =
-      observed_tokens_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+      observed_tokens_.find(LockKey(request.owner.domain.value(), std::string(item.name)));
   if (found == observed_tokens_.end() || item.mode == Mode::kPermits) {
     return false;
   }
   const Tokens& tokens = found->second;
   const auto own =
       std::find_if(std::make_reverse_iterator(tokens.lower_bound(token)), tokens.rend(),
-                   [&](const auto& entry) { return entry.second.owner == asked.who.owner; });
-  return own != tokens.rend() && has_still(tokens, std::prev(own.base()));
+                   [&](const auto& entry) { return entry.second.owner == request.owner.owner; });
+  return own != tokens.rend() && still_holds(tokens, std::prev(own.base()));
 }
 
-bool TokenUniquenessChecker::may_have_entered(const Acquire& asked, Token token) const {
-  bool is_of_one = false;
-  for (const Acquire::Item& item : asked.items) {
+bool TokenUniquenessChecker::may_be_reentrant(const Acquire& request, Token token) const {
+  bool matches_a_held_token = false;
+  for (const Acquire::Item& item : request.items) {
     const auto found =
-        observed_tokens_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+        observed_tokens_.find(LockKey(request.owner.domain.value(), std::string(item.name)));
     if (found == observed_tokens_.end()) {
       return false;
     }
     const Tokens& tokens = found->second;
-    const auto is_own = [&](const auto& entry) { return entry.second.owner == asked.who.owner; };
+    const auto is_own = [&](const auto& entry) {
+      return entry.second.owner == request.owner.owner;
+    };
     const auto own =
         std::find_if(std::make_reverse_iterator(tokens.upper_bound(token)), tokens.rend(), is_own);
-    if (own == tokens.rend() || !has_still(tokens, std::prev(own.base()))) {
+    if (own == tokens.rend() || !still_holds(tokens, std::prev(own.base()))) {
       return false;
     }
-    is_of_one = is_of_one || own->first == token;
+    matches_a_held_token = matches_a_held_token || own->first == token;
   }
-  return is_of_one;
+  return matches_a_held_token;
 }
 
 // Returns false if the grant `own` is known to have ended. A later grant of the same lock proves
@@ -116,12 +122,12 @@ bool TokenUniquenessChecker::may_have_entered(const Acquire& asked, Token token)
 // - The same owner upgraded from shared to exclusive, which replaces the token.
 // Other grants to the same owner prove nothing: an owner that still holds the lock gets a new token
 // when it re-acquires the lock together with another lock.
-bool TokenUniquenessChecker::has_still(const Tokens& tokens, Tokens::const_iterator own) {
-  const ObservedGrant& mine = own->second;
-  return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
+bool TokenUniquenessChecker::still_holds(const Tokens& tokens, Tokens::const_iterator own) {
+  const ObservedGrant& own_lock = own->second;
+  return !own_lock.is_expired && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
     const ObservedGrant& later = entry.second;
-    const bool excludes = later.mode == Mode::kExclusive || mine.mode == Mode::kExclusive;
-    return excludes && (later.owner != mine.owner || mine.mode == Mode::kShared);
+    const bool excludes = later.mode == Mode::kExclusive || own_lock.mode == Mode::kExclusive;
+    return excludes && (later.owner != own_lock.owner || own_lock.mode == Mode::kShared);
   });
 }
 
@@ -137,7 +143,7 @@ constexpr uint64_t kPermits = 3;
 
 bool is_exclusive(lock::Mode mode) { return mode == lock::Mode::kExclusive; }
 
-bool exclude(const lock::Acquire::Item& one, const lock::Acquire::Item& other) {
+bool conflicts(const lock::Acquire::Item& one, const lock::Acquire::Item& other) {
   return one.name == other.name &&
          (one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared);
 }
@@ -146,7 +152,7 @@ bool exclude(const lock::Acquire::Item& one, const lock::Acquire::Item& other) {
 
 LockWorkload::LockWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().lock_clients),
-      fenced_(world_),
+      fencing_checker_(world_),
       clients_(cluster.plan().lock_clients) {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
     clients_[i].number = i + 1;
@@ -155,43 +161,43 @@ LockWorkload::LockWorkload(Cluster& cluster)
 
 void LockWorkload::start() {
   for (Client& client : clients_) {
-    rest(client);
+    schedule_next_session(client);
   }
   if (!clients_.empty()) {
     check_waits();
   }
 }
 
-void LockWorkload::rest(Client& client) {
-  client.resting = true;
+void LockWorkload::schedule_next_session(Client& client) {
+  client.is_between_sessions = true;
   client.held.clear();
   client.released_keys.clear();
-  client.valid.clear();
+  client.lease_valid_until.clear();
   ++client.session;
   ++client.step;
-  world_.after(pause(), [this, &client] {
-    if (client.resting && !stopped_) {
-      begin(client);
+  world_.schedule_after(think_time(), [this, &client] {
+    if (client.is_between_sessions && !stopped_) {
+      begin_session(client);
     }
   });
 }
 
-void LockWorkload::begin(Client& client) {
-  client.resting = false;
+void LockWorkload::begin_session(Client& client) {
+  client.is_between_sessions = false;
   client.owner = "c" + std::to_string(client.number) + "." + std::to_string(client.session);
   client.lease = Duration::millis(prng_.between(1'000, 3'000));
   client.steps_left = static_cast<int>(prng_.between(1, 4));
-  client.silent = false;
-  client.node = cluster_.any_entry_node(prng_);
+  client.heartbeats_stopped = false;
+  client.node = cluster_.random_entry_node(prng_);
   send_heartbeat(client, client.session);
   step(client);
 }
 
 LockFrontend* LockWorkload::frontend(Client& client) {
-  if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
-    client.node = cluster_.any_entry_node(prng_);
+  if (!cluster_.is_running(client.node) || cluster_.is_paused(client.node)) {
+    client.node = cluster_.random_entry_node(prng_);
   }
-  if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
+  if (!cluster_.is_running(client.node) || cluster_.is_paused(client.node)) {
     return nullptr;
   }
   return cluster_.frontend<LockFrontend>(client.node);
@@ -200,42 +206,43 @@ LockFrontend* LockWorkload::frontend(Client& client) {
 // ---- leases ------------------------------------------------------------------------------------
 
 void LockWorkload::send_heartbeat(Client& client, uint64_t session) {
-  if (client.session != session || client.resting || client.silent) {
+  if (client.session != session || client.is_between_sessions || client.heartbeats_stopped) {
     return;
   }
-  world_.after(client.lease / 4, [this, &client, session] { send_heartbeat(client, session); });
+  world_.schedule_after(client.lease / 4,
+                        [this, &client, session] { send_heartbeat(client, session); });
   LockFrontend* const via = frontend(client);
-  for (const auto& [domain, until] : client.valid) {
+  for (const auto& [domain, until] : client.lease_valid_until) {
     if (via == nullptr) {
       return;
     }
     via->api().call(lock::Renew{{lock::DomainId(domain), client.owner}}, {},
-                    [this, &client, session, domain = domain, sent = world_.now()](
+                    [this, &client, session, domain = domain, sent_at = world_.now()](
                         const Result<lock::OwnerLease>& answer, const state::AnswerOrigin&) {
                       if (client.session == session) {
-                        on_heartbeat(client, domain, sent, answer.status());
+                        on_heartbeat(client, domain, sent_at, answer.status());
                       }
                     });
   }
 }
 
-void LockWorkload::on_heartbeat(Client& client, uint32_t domain, Instant sent,
+void LockWorkload::on_heartbeat(Client& client, uint32_t domain, Instant sent_at,
                                 const Status& status) {
   if (!status.ok() && status.code() != Code::kLeaseLost) {
     return;
   }
   if (!status.ok()) {
-    check_lease(client, domain, sent);
+    check_lease(client, domain, sent_at);
     std::erase_if(client.held, [&](const HeldLock& held) { return held.key.first == domain; });
-    given_.lost(client.owner, domain, sent);
+    token_checker_.record_lease_loss(client.owner, domain, sent_at);
     world_.count("lock_owner_lost");
     return;
   }
   world_.count("lock_heartbeat");
-  renew(client, domain, sent);
+  renew(client, domain, sent_at);
   for (const HeldLock& held : client.held) {
     if (held.key.first == domain) {
-      check_belief(client, held);
+      check_exclusion(client, held);
     }
   }
 }
@@ -243,11 +250,11 @@ void LockWorkload::on_heartbeat(Client& client, uint32_t domain, Instant sent,
 // Checks that the server did not expire a lease too early. Called when a heartbeat has failed with
 // lease_lost. That response is wrong if the client held a lock when it sent the heartbeat, and the
 // lease is still valid by the client's own clock.
-void LockWorkload::check_lease(const Client& client, uint32_t domain, Instant sent) {
+void LockWorkload::check_lease(const Client& client, uint32_t domain, Instant sent_at) {
   for (const HeldLock& held : client.held) {
-    if (held.key.first == domain && held.since <= sent && believes(client, held)) {
-      complain(client.owner + " lost " + held.key.second + " of domain " + std::to_string(domain) +
-               " before its lease expired");
+    if (held.key.first == domain && held.granted_at <= sent_at && believes_held(client, held)) {
+      report_violation(client.owner + " lost " + held.key.second + " of domain " +
+                       std::to_string(domain) + " before its lease expired");
     }
   }
 }
@@ -255,29 +262,31 @@ void LockWorkload::check_lease(const Client& client, uint32_t domain, Instant se
 // Extends the client's view of its lease after a successful request. If the lease had already
 // expired, the client forgets its old locks. The success does not prove that they survived: the
 // server may have expired the owner, and then recreated it for the client's next acquire.
-void LockWorkload::renew(Client& client, uint32_t domain, Instant sent) {
-  Instant& until = client.valid[domain];
+void LockWorkload::renew(Client& client, uint32_t domain, Instant sent_at) {
+  Instant& until = client.lease_valid_until[domain];
   if (world_.now() >= until) {
     std::erase_if(client.held, [&](const HeldLock& held) { return held.key.first == domain; });
   }
-  until = std::max(until, sent + client.lease);
+  until = std::max(until, sent_at + client.lease);
 }
 
-bool LockWorkload::believes(const Client& client, const HeldLock& held) const {
-  const auto until = client.valid.find(held.key.first);
-  return !client.resting && until != client.valid.end() && world_.now() < until->second;
+bool LockWorkload::believes_held(const Client& client, const HeldLock& held) const {
+  const auto until = client.lease_valid_until.find(held.key.first);
+  return !client.is_between_sessions && until != client.lease_valid_until.end() &&
+         world_.now() < until->second;
 }
 
-void LockWorkload::check_belief(const Client& client, const HeldLock& held) {
-  if (!believes(client, held)) {
+void LockWorkload::check_exclusion(const Client& client, const HeldLock& held) {
+  if (!believes_held(client, held)) {
     return;
   }
   for (const Client& other : clients_) {
-    for (const HeldLock& theirs : other.held) {
-      const bool excludes = is_exclusive(held.mode) || is_exclusive(theirs.mode);
-      if (&other != &client && theirs.key == held.key && excludes && believes(other, theirs)) {
-        complain(client.owner + " and " + other.owner + " both hold " + held.key.second +
-                 " of domain " + std::to_string(held.key.first));
+    for (const HeldLock& other_lock : other.held) {
+      const bool excludes = is_exclusive(held.mode) || is_exclusive(other_lock.mode);
+      if (&other != &client && other_lock.key == held.key && excludes &&
+          believes_held(other, other_lock)) {
+        report_violation(client.owner + " and " + other.owner + " both hold " + held.key.second +
+                         " of domain " + std::to_string(held.key.first));
       }
     }
   }
@@ -291,23 +300,23 @@ void LockWorkload::step(Client& client) {
     if (prng_.bernoulli(1, 6)) {
       abandon(client);
     } else {
-      give_back(client);
+      release_all(client);
     }
     return;
   }
-  world_.after(Duration::nanos(prng_.between(0, cluster_.plan().think.nanos())),
-               [this, &client, step] {
-                 if (client.step == step) {
-                   use(client);
-                 }
-               });
+  world_.schedule_after(Duration::nanos(prng_.between(0, cluster_.plan().think_time.nanos())),
+                        [this, &client, step] {
+                          if (client.step == step) {
+                            use_locks(client);
+                          }
+                        });
 }
 
 void LockWorkload::write(Client& client) {
   LockFrontend* const via = frontend(client);
   for (const HeldLock& held : client.held) {
     if (via != nullptr && held.mode == lock::Mode::kExclusive && prng_.bernoulli(1, 2)) {
-      fenced_.write(*via, held.key, held.token);
+      fencing_checker_.write(*via, held.key, held.token);
     }
   }
 }
@@ -315,66 +324,67 @@ void LockWorkload::write(Client& client) {
 // Provokes a race in which another client is granted lock A just as this client begins to wait for
 // lock B. The client releases A, and requests B as soon as the release is acknowledged. It cannot
 // request B first, because the workload's checks assume that a waiting owner releases nothing.
-void LockWorkload::part_with_one(Client& client) {
+void LockWorkload::release_one(Client& client) {
   LockFrontend* const via = frontend(client);
   if (via == nullptr) {
-    go_on(client);
+    choose_next_action(client);
     return;
   }
   const size_t at = prng_.below(client.held.size());
   const HeldLock held = client.held[at];
-  const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
+  const lock::OwnerRef owner{lock::DomainId(held.key.first), client.owner};
   const uint64_t step = ++client.step;
   client.held.erase(client.held.begin() + static_cast<std::ptrdiff_t>(at));
   client.released_keys.insert(held.key);
   via->api().call(
-      lock::Release{who, held.key.second, 0, held.token}, {.timeout = Duration::seconds(1)},
+      lock::Release{owner, held.key.second, 0, held.token}, {.timeout = Duration::seconds(1)},
       [this, &client, step](const Result<lock::ReleaseResult>& answer, const state::AnswerOrigin&) {
         if (client.step == step && answer.ok()) {
           world_.count("lock_parted_with");
-          go_on(client);
+          choose_next_action(client);
         }
       });
-  world_.after(kLockTimeout, [this, &client, step] {
+  world_.schedule_after(kLockTimeout, [this, &client, step] {
     if (client.step == step) {
-      give_back(client);  // no response to the release, so end the session
+      release_all(client);  // no response to the release, so end the session
     }
   });
 }
 
-void LockWorkload::use(Client& client) {
+void LockWorkload::use_locks(Client& client) {
   write(client);
   if (!client.held.empty() && prng_.bernoulli(1, 3)) {
-    part_with_one(client);
+    release_one(client);
   } else {
-    go_on(client);
+    choose_next_action(client);
   }
 }
 
-void LockWorkload::go_on(Client& client) {
+void LockWorkload::choose_next_action(Client& client) {
   const auto shared =
       std::find_if(client.held.begin(), client.held.end(),
                    [](const HeldLock& held) { return held.mode == lock::Mode::kShared; });
   if (shared != client.held.end() && prng_.bernoulli(1, 4)) {
     client.is_upgrade = true;
     client.names = {shared->key.second};
-    client.asked = {};
-    client.asked.who = {lock::DomainId(shared->key.first), client.owner};
-    client.asked.items = {{.name = client.names.front()}};
+    client.request = {};
+    client.request.owner = {lock::DomainId(shared->key.first), client.owner};
+    client.request.items = {{.name = client.names.front()}};
   } else {
-    choose(client);
+    choose_request(client);
   }
-  ask(client, prng_.bernoulli(1, 5) ? Duration() : Duration::millis(prng_.between(200, 3'000)));
+  send_acquire(client,
+               prng_.bernoulli(1, 5) ? Duration() : Duration::millis(prng_.between(200, 3'000)));
 }
 
-void LockWorkload::choose(Client& client) {
+void LockWorkload::choose_request(Client& client) {
   const SimulationPlan& plan = cluster_.plan();
   client.is_upgrade = false;
   client.names.clear();
-  client.asked = {};
+  client.request = {};
   const auto domain = static_cast<uint32_t>(prng_.below(plan.lock_domains));
-  client.asked.who = {lock::DomainId(domain), client.owner};
-  client.asked.lease = client.lease;
+  client.request.owner = {lock::DomainId(domain), client.owner};
+  client.request.lease = client.lease;
   const size_t count = prng_.bernoulli(1, 4) ? 2 : 1;
   for (int tries = 0; tries < 8 && client.names.size() < count; ++tries) {
     std::string name;
@@ -383,11 +393,11 @@ void LockWorkload::choose(Client& client) {
     } else {
       name = "lock-" + std::to_string(prng_.below(plan.locks));
     }
-    const bool is_had =
+    const bool already_held =
         client.released_keys.contains(LockKey(domain, name)) ||
         std::any_of(client.held.begin(), client.held.end(),
                     [&](const HeldLock& held) { return held.key == LockKey(domain, name); });
-    if (!is_had &&
+    if (!already_held &&
         std::find(client.names.begin(), client.names.end(), name) == client.names.end()) {
       client.names.push_back(name);
     }
@@ -401,29 +411,29 @@ void LockWorkload::choose(Client& client) {
     } else if (prng_.bernoulli(2, 5)) {
       item.mode = lock::Mode::kShared;
     }
-    client.asked.items.push_back(item);
+    client.request.items.push_back(item);
   }
 }
 
-void LockWorkload::ask(Client& client, Duration wait) {
+void LockWorkload::send_acquire(Client& client, Duration wait) {
   LockFrontend* const via = frontend(client);
-  if (client.asked.items.empty() || via == nullptr) {
+  if (client.request.items.empty() || via == nullptr) {
     step(client);
     return;
   }
   const uint64_t step = ++client.step;
-  client.sent = world_.now();
-  client.queued = Instant::never();
+  client.sent_at = world_.now();
+  client.queued_at = Instant::never();
   client.overtakers.clear();
-  client.floors.clear();
-  const uint32_t domain = client.asked.who.domain.value();
+  client.token_floors.clear();
+  const uint32_t domain = client.request.owner.domain.value();
   for (const std::string& name : client.names) {
-    client.floors[LockKey(domain, name)] = observed_tokens_[LockKey(domain, name)].largest;
+    client.token_floors[LockKey(domain, name)] = observed_tokens_[LockKey(domain, name)].largest;
   }
-  client.valid.try_emplace(domain, Instant());
-  client.asked.wait = wait;
+  client.lease_valid_until.try_emplace(domain, Instant());
+  client.request.wait = wait;
   world_.count("lock_asked");
-  note(client, client.is_upgrade ? "upgrades" : "asks for");
+  trace(client, client.is_upgrade ? "upgrades" : "asks for");
   const verb::CallOptions options = {.timeout = Duration::seconds(1)};
   const auto on_end = [this, &client, step](const Result<lock::AcquireResult>& answer,
                                             const state::AnswerOrigin& origin) {
@@ -433,66 +443,68 @@ void LockWorkload::ask(Client& client, Duration wait) {
   };
   const uint64_t id =
       client.is_upgrade
-          ? via->api().call(lock::Upgrade{client.asked.who, client.names.front(), wait}, options,
-                            on_end)
-          : via->api().call(client.asked, options, on_end);
-  const bool leaves = prng_.bernoulli(1, 10);
-  const Duration timeout = leaves ? Duration::millis(prng_.between(5, 400)) : wait + kLockTimeout;
-  world_.after(timeout, [this, &client, step, id, leaves, life = cluster_.life(client.node)] {
+          ? via->api().call(lock::Upgrade{client.request.owner, client.names.front(), wait},
+                            options, on_end)
+          : via->api().call(client.request, options, on_end);
+  const bool cancels_early = prng_.bernoulli(1, 10);
+  const Duration timeout =
+      cancels_early ? Duration::millis(prng_.between(5, 400)) : wait + kLockTimeout;
+  world_.schedule_after(timeout, [this, &client, step, id, cancels_early,
+                                  incarnation = cluster_.incarnation(client.node)] {
     if (client.step != step) {
       return;
     }
-    if (!leaves && cluster_.plan().faults.empty()) {
-      complain(client.owner + " never received the outcome of its wait");
+    if (!cancels_early && cluster_.plan().faults.empty()) {
+      report_violation(client.owner + " never received the outcome of its wait");
     }
-    if (cluster_.running(client.node) && cluster_.life(client.node) == life) {
+    if (cluster_.is_running(client.node) && cluster_.incarnation(client.node) == incarnation) {
       cluster_.frontend<LockFrontend>(client.node)->api().give_up(id);
     }
-    give_back(client);
+    release_all(client);
   });
 }
 
 void LockWorkload::on_answer(Client& client, const Result<lock::AcquireResult>& answer,
                              const state::AnswerOrigin& origin) {
   if (answer.ok()) {
-    granted(client, answer->token);
+    on_granted(client, answer->token);
     return;
   }
   const Status& status = answer.status();
-  world_.count("lock_" + std::string(row_of(status.code()).name));
+  world_.count("lock_" + std::string(info_of(status.code()).name));
   if (status.code() == Code::kDeadlock) {
-    judge_deadlock(client, status, origin);
+    check_deadlock_error(client, status, origin);
   }
   const bool is_known =
-      row_of(status.code()).retry == RetrySafety::kNo && status.code() != Code::kLeaseLost;
+      info_of(status.code()).retry == RetrySafety::kNo && status.code() != Code::kLeaseLost;
   if (is_known) {
     step(client);
   } else {
-    give_back(client);
+    release_all(client);
   }
 }
 
-void LockWorkload::granted(Client& client, Token token) {
-  const uint32_t domain = client.asked.who.domain.value();
-  const bool is_first = is_given_first(client, token);
+void LockWorkload::on_granted(Client& client, Token token) {
+  const uint32_t domain = client.request.owner.domain.value();
+  const bool is_first = is_first_grant(client, token);
   if (is_first) {
-    check_fair(client, token);
+    check_fairness(client, token);
   } else {
     world_.count("lock_entered_again");
   }
-  renew(client, domain, client.sent);
+  renew(client, domain, client.sent_at);
   world_.count("lock_granted");
-  note(client, "has token " + std::to_string(token.value()) + " of");
-  for (const lock::Acquire::Item& item : client.asked.items) {
+  trace(client, "has token " + std::to_string(token.value()) + " of");
+  for (const lock::Acquire::Item& item : client.request.items) {
     const LockKey key(domain, std::string(item.name));
-    if (is_first && token <= client.floors[key]) {
-      complain(client.owner + " got a token for " + key.second + " that is not the newest");
+    if (is_first && token <= client.token_floors[key]) {
+      report_violation(client.owner + " got a token for " + key.second + " that is not the newest");
     }
     Token& largest = observed_tokens_[key].largest;
     largest = std::max(largest, token);
     std::erase_if(client.held, [&](const HeldLock& held) { return held.key == key; });
     client.held.push_back({key, item.mode, token, world_.now()});
-    check_belief(client, client.held.back());
+    check_exclusion(client, client.held.back());
   }
   step(client);
 }
@@ -500,17 +512,17 @@ void LockWorkload::granted(Client& client, Token token) {
 // Checks that fencing tokens are unique, and returns true if this token is new. A token may repeat
 // only if the client has re-acquired a lock that it still holds. Such a request must not have been
 // queued, unless it asked for more permits of a semaphore.
-bool LockWorkload::is_given_first(const Client& client, Token token) {
-  const GroupId group = group_of(client.asked.who.domain.value());
+bool LockWorkload::is_first_grant(const Client& client, Token token) {
+  const GroupId group = group_of(client.request.owner.domain.value());
   const TokenUniquenessChecker::GrantKind kind =
-      given_.note(group, client.asked, token, world_.now());
+      token_checker_.record_grant(group, client.request, token, world_.now());
   const bool may_wait =
-      std::any_of(client.asked.items.begin(), client.asked.items.end(),
+      std::any_of(client.request.items.begin(), client.request.items.end(),
                   [](const lock::Acquire::Item& it) { return it.mode == lock::Mode::kPermits; });
-  const bool is_entered = kind == TokenUniquenessChecker::GrantKind::kEntered &&
-                          (may_wait || client.queued == Instant::never());
-  if (kind != TokenUniquenessChecker::GrantKind::kNew && !is_entered) {
-    complain(client.owner + " got a fencing token that had already been granted");
+  const bool is_reentrant = kind == TokenUniquenessChecker::GrantKind::kEntered &&
+                            (may_wait || client.queued_at == Instant::never());
+  if (kind != TokenUniquenessChecker::GrantKind::kNew && !is_reentrant) {
+    report_violation(client.owner + " got a fencing token that had already been granted");
   }
   return kind == TokenUniquenessChecker::GrantKind::kNew;
 }
@@ -518,66 +530,69 @@ bool LockWorkload::is_given_first(const Client& client, Token token) {
 // Checks fairness: if client A was already queued when client B sent a conflicting request, A must
 // get the smaller token. B's response may arrive before A's, so B's token is saved in A's
 // `overtakers`, and compared when A receives its own token.
-void LockWorkload::check_fair(const Client& client, Token token) {
-  for (const auto& [number, theirs] : client.overtakers) {
-    if (theirs < token) {
-      complain("c" + std::to_string(number) + " overtook " + client.owner +
-               ", which was queued first");
+void LockWorkload::check_fairness(const Client& client, Token token) {
+  for (const auto& [number, other_lock] : client.overtakers) {
+    if (other_lock < token) {
+      report_violation("c" + std::to_string(number) + " overtook " + client.owner +
+                       ", which was queued first");
     }
   }
   if (client.is_upgrade) {
     return;
   }
   for (Client& other : clients_) {
-    const bool was_before = &other != &client && other.queued != Instant::never() &&
-                            other.queued < client.sent && !other.resting &&
-                            other.asked.who.domain == client.asked.who.domain;
+    const bool was_before = &other != &client && other.queued_at != Instant::never() &&
+                            other.queued_at < client.sent_at && !other.is_between_sessions &&
+                            other.request.owner.domain == client.request.owner.domain;
     const bool excludes =
         was_before &&
-        std::any_of(client.asked.items.begin(), client.asked.items.end(), [&](const auto& mine) {
-          return !given_.was_entered(client.asked, mine, token) &&
-                 std::any_of(other.asked.items.begin(), other.asked.items.end(),
-                             [&mine](const auto& theirs) { return exclude(mine, theirs); });
-        });
+        std::any_of(client.request.items.begin(), client.request.items.end(),
+                    [&](const auto& own_lock) {
+                      return !token_checker_.was_reentrant(client.request, own_lock, token) &&
+                             std::any_of(other.request.items.begin(), other.request.items.end(),
+                                         [&own_lock](const auto& other_lock) {
+                                           return conflicts(own_lock, other_lock);
+                                         });
+                    });
     if (excludes) {
       other.overtakers.emplace_back(client.number, token);
     }
   }
 }
 
-void LockWorkload::give_back(Client& client) {
+void LockWorkload::release_all(Client& client) {
   if (LockFrontend* const via = frontend(client)) {
-    const auto heard_by_nobody = [](const auto&, const state::AnswerOrigin&) {};
+    const auto ignore_response = [](const auto&, const state::AnswerOrigin&) {};
     // Release some locks by name, without a token. The client may have lost them by now, and the
     // release must not affect the next holder.
     for (const HeldLock& held : client.held) {
-      const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
+      const lock::OwnerRef owner{lock::DomainId(held.key.first), client.owner};
       if (prng_.bernoulli(1, 2)) {
-        via->api().call(lock::Release{who, held.key.second, 0, {}}, {}, heard_by_nobody);
+        via->api().call(lock::Release{owner, held.key.second, 0, {}}, {}, ignore_response);
       }
     }
-    for (const auto& [domain, until] : client.valid) {
-      const lock::OwnerRef who{lock::DomainId(domain), client.owner};
-      via->api().call(lock::CloseOwner{who}, {}, heard_by_nobody);
+    for (const auto& [domain, until] : client.lease_valid_until) {
+      const lock::OwnerRef owner{lock::DomainId(domain), client.owner};
+      via->api().call(lock::CloseOwner{owner}, {}, ignore_response);
     }
   }
-  rest(client);
+  schedule_next_session(client);
 }
 
 // Simulates a client that stops its heartbeats for longer than its lease. It then writes under its
 // stale tokens, and either releases its locks late or never.
 void LockWorkload::abandon(Client& client) {
   world_.count("lock_abandoned");
-  client.silent = true;
+  client.heartbeats_stopped = true;
   const uint64_t step = ++client.step;
   const Duration sleep = client.lease * prng_.between(1, 4);
-  world_.after(sleep, [this, &client, step] {
+  world_.schedule_after(sleep, [this, &client, step] {
     if (client.step == step) {
       write(client);  // another client probably holds its locks by now
       if (prng_.bernoulli(1, 2)) {
-        give_back(client);
+        release_all(client);
       } else {
-        rest(client);
+        schedule_next_session(client);
       }
     }
   });
@@ -591,42 +606,43 @@ bool LockWorkload::has_fault(std::string_view kind) const {
                      [&](const FaultRule& rule) { return rule.kind == kind; });
 }
 
-bool LockWorkload::idle() { return clients_.empty() || unfinished().empty(); }
+bool LockWorkload::idle() { return clients_.empty() || describe_unfinished().empty(); }
 
 // Describes what has not finished yet, such as locks left behind by clients that are gone. Such
 // locks are tolerated if the simulation injects clock jumps. After a jump, a group's time may stand
 // still until the clocks have caught up, and no lease expires meanwhile.
-std::string LockWorkload::unfinished() {
+std::string LockWorkload::describe_unfinished() {
   for (const Client& client : clients_) {
-    if (!client.resting) {
+    if (!client.is_between_sessions) {
       return client.owner + " has not ended";
     }
   }
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     const lock::State* const state = state_of(GroupId(number));
-    const lock::LockStats usage =
+    const lock::LockStats stats =
         state == nullptr ? lock::LockStats()
                          : std::get<lock::LockStats>(state->query(lock::Stats{}, Stamp()));
-    if (usage.owners + usage.locks != 0 && !has_fault("jump")) {
-      return "group " + std::to_string(number) + " still has " + std::to_string(usage.owners) +
-             " owners and " + std::to_string(usage.locks) + " locks of clients that are gone";
+    if (stats.owners + stats.locks != 0 && !has_fault("jump")) {
+      return "group " + std::to_string(number) + " still has " + std::to_string(stats.owners) +
+             " owners and " + std::to_string(stats.locks) + " locks of clients that are gone";
     }
   }
   return "";
 }
 
-void LockWorkload::note(const Client& client, const std::string& what) {
+void LockWorkload::trace(const Client& client, const std::string& message) {
   if (!world_.tracing()) {
     return;
   }
-  std::string text = client.owner + " " + what;
-  for (const lock::Acquire::Item& item : client.asked.items) {
+  std::string text = client.owner + " " + message;
+  for (const lock::Acquire::Item& item : client.request.items) {
     text += " " + std::string(item.name);
     if (item.mode == lock::Mode::kShared) {
       text += " (shared)";
     }
   }
-  world_.trace(client.node, text + " in domain " + std::to_string(client.asked.who.domain.value()));
+  world_.trace(client.node,
+               text + " in domain " + std::to_string(client.request.owner.domain.value()));
 }
 
 // ---- checks that use the state of the replicas --------------------------------------------------
@@ -639,24 +655,25 @@ constexpr Duration kWaitCheckInterval = Duration::millis(10);
 // simulations without faults and without added latency between zones.
 constexpr Duration kDeadlockMax = Duration::millis(100);
 
-void add(const lock::State& state, uint32_t domain, std::string_view name, DeadlockOracle& waits) {
+void add_lock(const lock::State& state, uint32_t domain, std::string_view name,
+              DeadlockOracle& oracle) {
   const lock::Answer answer = state.query(lock::Info{lock::DomainId(domain), name}, Stamp());
   if (const auto* const details = std::get_if<lock::LockDetails>(&answer)) {
-    waits.add({domain, std::string(name)}, *details);
+    oracle.add({domain, std::string(name)}, *details);
   }
 }
 
 // Returns the holders and waiters of all contended locks in a lock domain, read from one replica's
 // state.
-DeadlockOracle waits_in(const lock::State& state, uint32_t domain) {
-  DeadlockOracle waits;
+DeadlockOracle build_oracle(const lock::State& state, uint32_t domain) {
+  DeadlockOracle oracle;
   const lock::Answer answer = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
   for (const lock::LockSummary& summary : std::get<lock::LockPage>(answer).locks) {
     if (summary.waiters != 0) {
-      add(state, domain, summary.name, waits);
+      add_lock(state, domain, summary.name, oracle);
     }
   }
-  return waits;
+  return oracle;
 }
 
 lock::LockStats usage_of(const lock::State* state) {
@@ -670,7 +687,7 @@ lock::LockStats usage_of(const lock::State* state) {
 
 GroupId LockWorkload::group_of(uint32_t domain) const {
   for (const NodeId id : cluster_.ids()) {
-    if (cluster_.running(id)) {
+    if (cluster_.is_running(id)) {
       return cluster_.frontend<LockFrontend>(id)->api().group_of(lock::DomainId(domain));
     }
   }
@@ -678,7 +695,8 @@ GroupId LockWorkload::group_of(uint32_t domain) const {
 }
 
 const lock::State* LockWorkload::state_of(GroupId group) {
-  return state::typed<lock::State>(newest(group, state::ServiceId::kLock).machine);
+  return state::machine_cast<lock::State>(
+      newest_replica_view(group, state::ServiceId::kLock).machine);
 }
 
 // Records which owners are deadlocked. A deadlock can only arise when an owner begins to wait, so
@@ -695,19 +713,19 @@ void LockWorkload::after_event(NodeId id) {
       applied += group->applied().value();
     }
   }
-  if (std::exchange(applied_[id], applied) == applied) {
+  if (std::exchange(applied_index_sums_[id], applied) == applied) {
     return;
   }
   uint64_t queued = 0;
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     queued += usage_of(state_of(GroupId(number))).queued;
   }
-  if (std::exchange(queued_, queued) != queued) {
-    DeadlockOracle all;
-    for (const DeadlockOracle& waits : waits_by_domain()) {
-      all.join(waits);
+  if (std::exchange(waits_begun_, queued) != queued) {
+    DeadlockOracle merged_oracle;
+    for (const DeadlockOracle& oracle : waits_by_domain()) {
+      merged_oracle.merge(oracle);
     }
-    ever_stuck_.merge(all.stuck());
+    ever_stuck_.merge(merged_oracle.stuck_owners());
   }
 }
 
@@ -717,7 +735,7 @@ std::vector<DeadlockOracle> LockWorkload::waits_by_domain() {
     const lock::State* const state = state_of(GroupId(number));
     for (uint32_t domain = 0; domain < cluster_.plan().lock_domains; ++domain) {
       if (usage_of(state).waits != 0) {
-        found.push_back(waits_in(*state, domain));
+        found.push_back(build_oracle(*state, domain));
       }
     }
   }
@@ -725,33 +743,33 @@ std::vector<DeadlockOracle> LockWorkload::waits_by_domain() {
 }
 
 void LockWorkload::check_waits() {
-  if (!fenced_.first_violation().empty()) {
-    complain(fenced_.first_violation());
+  if (!fencing_checker_.first_violation().empty()) {
+    report_violation(fencing_checker_.first_violation());
   }
-  DeadlockOracle all;
-  for (const DeadlockOracle& waits : waits_by_domain()) {
-    check_domain(waits);
-    all.join(waits);
+  DeadlockOracle merged_oracle;
+  for (const DeadlockOracle& oracle : waits_by_domain()) {
+    check_domain(oracle);
+    merged_oracle.merge(oracle);
   }
-  check_cycles(all.in_cycles());
-  world_.after(kWaitCheckInterval, [this] { check_waits(); });
+  check_cycles(merged_oracle.owners_in_cycles());
+  world_.schedule_after(kWaitCheckInterval, [this] { check_waits(); });
 }
 
-void LockWorkload::check_domain(const DeadlockOracle& waits) {
-  for (const auto& [owner, domain] : waits.all()) {
+void LockWorkload::check_domain(const DeadlockOracle& oracle) {
+  for (const auto& [owner, domain] : oracle.waiters()) {
     for (Client& client : clients_) {
-      if (client.owner == owner && client.queued == Instant::never() &&
-          client.asked.who.domain.value() == domain && !client.resting) {
-        client.queued = world_.now();
+      if (client.owner == owner && client.queued_at == Instant::never() &&
+          client.request.owner.domain.value() == domain && !client.is_between_sessions) {
+        client.queued_at = world_.now();
         world_.count("lock_queued");
       }
     }
   }
-  for (const auto& [owner, domain] : waits.needless()) {
-    complain(owner + " waits for a lock that is available");
+  for (const auto& [owner, domain] : oracle.unblocked_waiters()) {
+    report_violation(owner + " waits for a lock that is available");
   }
-  for (const std::string& owner : waits.stuck()) {
-    complain("a deadlock within one lock domain involves " + owner + " and others");
+  for (const std::string& owner : oracle.stuck_owners()) {
+    report_violation("a deadlock within one lock domain involves " + owner + " and others");
   }
 }
 
@@ -763,49 +781,49 @@ void LockWorkload::check_cycles(const std::set<std::string>& owners) {
     const std::pair key(owner, client == clients_.end() ? 0 : client->step);
     const auto found = stuck_since_.find(key);
     since[key] = found == stuck_since_.end() ? world_.now() : found->second;
-    if (cluster_.plan().faults.empty() && cluster_.plan().distances.empty() &&
+    if (cluster_.plan().faults.empty() && cluster_.plan().zone_round_trips.empty() &&
         world_.now() - since[key] > kDeadlockMax) {
-      complain("a deadlock involving " + owner + " was not resolved in time");
+      report_violation("a deadlock involving " + owner + " was not resolved in time");
     }
   }
   stuck_since_ = std::move(since);
 }
 
-void LockWorkload::judge_deadlock(const Client& client, const Status& status,
-                                  const state::AnswerOrigin& origin) {
-  const bool waited = client.queued != Instant::never();
+void LockWorkload::check_deadlock_error(const Client& client, const Status& status,
+                                        const state::AnswerOrigin& origin) {
+  const bool waited = client.queued_at != Instant::never();
   world_.count(waited ? "lock_deadlock_between_domains" : "lock_deadlock_in_domain");
   if (ever_stuck_.contains(client.owner)) {
     return;  // the deadlock was real, even if this client was never seen queued
   }
   if (waited) {
-    complain(client.owner + " got a false deadlock error: " + status.message());
+    report_violation(client.owner + " got a false deadlock error: " + status.message());
   } else {
-    check_refused(client, status, origin);
+    check_rejection(client, status, origin);
   }
 }
 
 // Called when an acquire was rejected immediately with a deadlock error. Verifies that waiting
 // would really have caused a deadlock. The rejection did not change the lock state, so the check
 // can use the current state, provided that no later log entry has been applied.
-void LockWorkload::check_refused(const Client& client, const Status& status,
-                                 const state::AnswerOrigin& origin) {
-  const GroupId group = group_of(client.asked.who.domain.value());
-  const state::LocalReadView here = newest(group, state::ServiceId::kLock);
-  const auto* const state = state::typed<lock::State>(here.machine);
-  if (state == nullptr || here.origin.index != origin.index) {
+void LockWorkload::check_rejection(const Client& client, const Status& status,
+                                   const state::AnswerOrigin& origin) {
+  const GroupId group = group_of(client.request.owner.domain.value());
+  const state::LocalReadView view = newest_replica_view(group, state::ServiceId::kLock);
+  const auto* const state = state::machine_cast<lock::State>(view.machine);
+  if (state == nullptr || view.origin.index != origin.index) {
     return;
   }
   world_.count("lock_refusal_judged");
-  const uint32_t domain = client.asked.who.domain.value();
-  DeadlockOracle waits = waits_in(*state, domain);
+  const uint32_t domain = client.request.owner.domain.value();
+  DeadlockOracle oracle = build_oracle(*state, domain);
   for (const std::string& name : client.names) {
-    add(*state, domain, name, waits);
+    add_lock(*state, domain, name, oracle);
   }
-  waits.ask(client.asked, client.is_upgrade);
-  if (!waits.stuck().contains(client.owner)) {
-    complain(client.owner +
-             " got a deadlock error for a wait that would not deadlock: " + status.message());
+  oracle.add_hypothetical_wait(client.request, client.is_upgrade);
+  if (!oracle.stuck_owners().contains(client.owner)) {
+    report_violation(client.owner + " got a deadlock error for a wait that would not deadlock: " +
+                     status.message());
   }
 }
 

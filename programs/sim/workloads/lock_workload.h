@@ -64,20 +64,20 @@ class FencingChecker {
 
   explicit FencingChecker(World& world) : world_(world) {}
 
-  // Writes the key that the lock protects, through the node `via` and with the fencing token
+  // Writes the key that the lock protects, through the node `frontend` and with the fencing token
   // `token`. The token comes from an exclusive grant, which may have expired since.
-  void write(LockFrontend& via, const LockKey& lock, Token token);
+  void write(LockFrontend& frontend, const LockKey& lock, Token token);
   // Returns the first violation, or "".
   [[nodiscard]] const std::string& first_violation() const { return first_violation_; }
 
  private:
   struct FencedResource {
-    Token sent;                         // the largest token sent with any write
+    Token max_sent_token;               // the largest token sent with any write
     std::map<Revision, Token> written;  // the acknowledged writes
   };
 
   void on_written(const LockKey& lock, Token token, Revision revision);
-  void on_refused(const LockKey& lock, Token token);
+  void on_write_rejected(const LockKey& lock, Token token);
 
   World& world_;
   std::map<LockKey, FencedResource> resources_;
@@ -104,29 +104,29 @@ class TokenUniquenessChecker {
   using LockKey = FencingChecker::LockKey;
   enum class GrantKind : uint8_t { kNew, kEntered, kTwice };
 
-  // Records that the request `asked` was granted with `token`. Returns whether the token is new, is
-  // repeated because of re-entrance, or was wrongly granted twice. Tokens are unique per group.
-  [[nodiscard]] GrantKind note(GroupId group, const service::lock::Acquire& asked, Token token,
-                               Instant now);
+  // Records that the request `request` was granted with `token`. Returns whether the token is new,
+  // is repeated because of re-entrance, or was wrongly granted twice. Tokens are unique per group.
+  [[nodiscard]] GrantKind record_grant(GroupId group, const service::lock::Acquire& request,
+                                       Token token, Instant now);
   // Returns true if the owner already held the lock `item` when its request was granted with
   // `token`. Such a re-entrant acquire may overtake the waiters.
-  [[nodiscard]] bool was_entered(const service::lock::Acquire& asked,
-                                 const service::lock::Acquire::Item& item, Token token) const;
-  // Records that a request sent at the time `asked` failed because the owner's lease had expired.
+  [[nodiscard]] bool was_reentrant(const service::lock::Acquire& request,
+                                   const service::lock::Acquire::Item& item, Token token) const;
+  // Records that a request sent at the time `request` failed because the owner's lease had expired.
   // The owner has therefore lost all locks that were granted to it before that time.
-  void lost(const std::string& owner, uint32_t domain, Instant asked);
+  void record_lease_loss(const std::string& owner, uint32_t domain, Instant sent_at);
 
  private:
   struct ObservedGrant {
     std::string owner;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
-    Instant at;
-    bool is_over = false;  // the owner has learned that its lease has expired
+    Instant granted_at;
+    bool is_expired = false;  // the owner has learned that its lease has expired
   };
   using Tokens = std::map<Token, ObservedGrant>;
 
-  [[nodiscard]] bool may_have_entered(const service::lock::Acquire& asked, Token token) const;
-  [[nodiscard]] static bool has_still(const Tokens& tokens, Tokens::const_iterator own);
+  [[nodiscard]] bool may_be_reentrant(const service::lock::Acquire& request, Token token) const;
+  [[nodiscard]] static bool still_holds(const Tokens& tokens, Tokens::const_iterator own);
 
   std::map<GroupId, std::set<Token>> tokens_;
   std::map<LockKey, Tokens> observed_tokens_;
@@ -142,7 +142,7 @@ class LockWorkload final : public Workload {
   void after_event(NodeId id) override;
   // Returns true once all clients have ended and no lock or owner is left in the state machines.
   [[nodiscard]] bool idle() override;
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] std::string describe_unfinished() override;
 
  private:
   using LockKey = FencingChecker::LockKey;
@@ -150,7 +150,7 @@ class LockWorkload final : public Workload {
     LockKey key;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
     Token token;
-    Instant since;  // when it was granted
+    Instant granted_at;  // when it was granted
   };
   struct Client {
     uint32_t number = 0;
@@ -160,21 +160,22 @@ class LockWorkload final : public Workload {
     NodeId node;
     Duration lease;
     int steps_left = 0;
-    bool silent = false;  // the client has stopped sending heartbeats
-    bool resting = true;
-    std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
+    bool heartbeats_stopped = false;  // the client has stopped sending heartbeats
+    bool is_between_sessions = true;
+    std::map<uint32_t, Instant>
+        lease_valid_until;  // until when the client relies on its lease, by domain
     std::vector<HeldLock> held;
     std::set<LockKey>
         released_keys;  // locks that this session has released and will not request again
     // The acquire or upgrade request that is in progress.
-    service::lock::Acquire asked;
-    std::vector<std::string> names;  // owns the strings that `asked` points to
+    service::lock::Acquire request;
+    std::vector<std::string> names;  // owns the strings that `request` points to
     bool is_upgrade = false;
-    Instant sent;
+    Instant sent_at;
     // For each lock, the largest token seen before the request was sent. The granted token must be
     // larger.
-    std::map<LockKey, Token> floors;
-    Instant queued;  // when the request was first seen in a lock's queue
+    std::map<LockKey, Token> token_floors;
+    Instant queued_at;  // when the request was first seen in a lock's queue
     // Conflicting requests that seem to have overtaken this one, as (client number, token). They
     // were sent after this request was queued, but were answered first. That is fair only if this
     // request was in fact granted before them, so it must receive a smaller token.
@@ -184,56 +185,57 @@ class LockWorkload final : public Workload {
     Token largest;
   };
 
-  void rest(Client& client);
-  void begin(Client& client);
+  void schedule_next_session(Client& client);
+  void begin_session(Client& client);
   void send_heartbeat(Client& client, uint64_t session);
-  void on_heartbeat(Client& client, uint32_t domain, Instant sent, const Status& status);
-  void renew(Client& client, uint32_t domain, Instant sent);
-  void check_lease(const Client& client, uint32_t domain, Instant sent);
+  void on_heartbeat(Client& client, uint32_t domain, Instant sent_at, const Status& status);
+  void renew(Client& client, uint32_t domain, Instant sent_at);
+  void check_lease(const Client& client, uint32_t domain, Instant sent_at);
   void step(Client& client);
-  void use(Client& client);
+  void use_locks(Client& client);
   void write(Client& client);
-  void part_with_one(Client& client);
-  void go_on(Client& client);
-  void choose(Client& client);
-  void ask(Client& client, Duration wait);
+  void release_one(Client& client);
+  void choose_next_action(Client& client);
+  void choose_request(Client& client);
+  void send_acquire(Client& client, Duration wait);
   void on_answer(Client& client, const Result<service::lock::AcquireResult>& answer,
                  const state::AnswerOrigin& origin);
-  void granted(Client& client, Token token);
-  void give_back(Client& client);
+  void on_granted(Client& client, Token token);
+  void release_all(Client& client);
   void abandon(Client& client);
   [[nodiscard]] LockFrontend* frontend(Client& client);
 
   void check_waits();
-  void check_domain(const DeadlockOracle& waits);
+  void check_domain(const DeadlockOracle& oracle);
   void check_cycles(const std::set<std::string>& owners);
   // Returns the holders and waiters of each domain, read from the most up-to-date replicas.
   [[nodiscard]] std::vector<DeadlockOracle> waits_by_domain();
   // Returns the lock state machine of the group's most up-to-date replica, or null if none is
   // running.
   [[nodiscard]] const service::lock::State* state_of(GroupId group);
-  void judge_deadlock(const Client& client, const Status& status,
-                      const state::AnswerOrigin& origin);
-  void check_refused(const Client& client, const Status& status, const state::AnswerOrigin& origin);
-  void check_belief(const Client& client, const HeldLock& held);
-  [[nodiscard]] bool is_given_first(const Client& client, Token token);
-  void check_fair(const Client& client, Token token);
-  [[nodiscard]] bool believes(const Client& client, const HeldLock& held) const;
+  void check_deadlock_error(const Client& client, const Status& status,
+                            const state::AnswerOrigin& origin);
+  void check_rejection(const Client& client, const Status& status,
+                       const state::AnswerOrigin& origin);
+  void check_exclusion(const Client& client, const HeldLock& held);
+  [[nodiscard]] bool is_first_grant(const Client& client, Token token);
+  void check_fairness(const Client& client, Token token);
+  [[nodiscard]] bool believes_held(const Client& client, const HeldLock& held) const;
   [[nodiscard]] GroupId group_of(uint32_t domain) const;
   [[nodiscard]] bool has_fault(std::string_view kind) const;
-  void note(const Client& client, const std::string& what);
+  void trace(const Client& client, const std::string& message);
 
-  FencingChecker fenced_;
+  FencingChecker fencing_checker_;
   std::vector<Client> clients_;
   std::map<LockKey, ObservedTokens> observed_tokens_;
-  TokenUniquenessChecker given_;
+  TokenUniquenessChecker token_checker_;
   // When each deadlocked request was first seen. A request is identified by its owner's name and
   // its sequence number (Client::step).
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;
   std::set<std::string> ever_stuck_;  // the owners that were ever seen in a deadlock
   // Per node, the sum of its applied indexes. The deadlock check runs only if this has changed.
-  std::map<NodeId, uint64_t> applied_;
-  uint64_t queued_ = 0;  // waits begun in all groups, at the last check
+  std::map<NodeId, uint64_t> applied_index_sums_;
+  uint64_t waits_begun_ = 0;  // waits begun in all groups, at the last check
 };
 
 }  // namespace quorate::sim

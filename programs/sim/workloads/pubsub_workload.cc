@@ -22,8 +22,8 @@ void PubSubWorkload::start() {
   }
   for (uint32_t at = 0; at < kChannels; ++at) {
     const GroupId group(1 + at % static_cast<uint32_t>(plan.groups));
-    channels_[at].name = key_in(plan, group, "channel" + std::to_string(at));
-    publish_later(channels_[at]);
+    channels_[at].name = key_in_group(plan, group, "channel" + std::to_string(at));
+    schedule_publish(channels_[at]);
   }
   subscribers_.resize(kSubscriberCount);
   for (Subscriber& subscriber : subscribers_) {
@@ -31,7 +31,7 @@ void PubSubWorkload::start() {
   }
   trackers_.resize(kTrackerCount);
   for (TrackingClient& tracker : trackers_) {
-    track_later(tracker);
+    schedule_tracked_read(tracker);
   }
 }
 
@@ -40,7 +40,7 @@ size_t PubSubWorkload::index_of(std::string_view name) const {
                              channels_.begin());
 }
 
-std::string PubSubWorkload::unfinished() {
+std::string PubSubWorkload::describe_unfinished() {
   for (size_t at = 0; at < kChannels; ++at) {
     const Channel& channel = channels_[at];
     for (const Subscriber& subscriber : subscribers_) {
@@ -69,8 +69,8 @@ std::string PubSubWorkload::unfinished() {
 
 // ---- publishers ---------------------------------------------------------------------------------
 
-void PubSubWorkload::publish_later(Channel& channel) {
-  world_.after(pause(), [this, &channel] { publish(channel); });
+void PubSubWorkload::schedule_publish(Channel& channel) {
+  world_.schedule_after(think_time(), [this, &channel] { publish(channel); });
 }
 
 void PubSubWorkload::publish(Channel& channel) {
@@ -78,10 +78,11 @@ void PubSubWorkload::publish(Channel& channel) {
     return;
   }
   if (!is_connected(channel.publisher)) {
-    channel.publisher = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_, {});
+    channel.publisher =
+        RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_, {});
   }
   if (channel.publisher == nullptr) {
-    return publish_later(channel);
+    return schedule_publish(channel);
   }
   const size_t number = channel.is_acknowledged.size();
   channel.is_acknowledged.push_back(false);
@@ -93,7 +94,7 @@ void PubSubWorkload::publish(Channel& channel) {
     if (status_of(reply).ok()) {
       channel.counter = reply->number;
     }
-    publish_later(channel);
+    schedule_publish(channel);
   });
 }
 
@@ -103,16 +104,16 @@ void PubSubWorkload::run_subscriber(Subscriber& subscriber) {
   if (stopped_) {
     return;
   }
-  world_.after(pause() * 4, [this, &subscriber] { run_subscriber(subscriber); });
+  world_.schedule_after(think_time() * 4, [this, &subscriber] { run_subscriber(subscriber); });
   if (!is_connected(subscriber.connection)) {
-    subscriber = {RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
+    subscriber = {RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
                                         {.is_resp3 = prng_.bernoulli(1, 2)}),
                   prng_.bernoulli(1, 3),
                   {}};
     if (subscriber.connection != nullptr) {
       subscriber.connection->on_push(
           [this, &subscriber](const RedisReply& push) { on_push(subscriber, push); });
-      toggle(subscriber, 0);
+      toggle_subscription(subscriber, 0);
     }
     return;
   }
@@ -120,15 +121,15 @@ void PubSubWorkload::run_subscriber(Subscriber& subscriber) {
   if (choice < 2) {
     subscriber.connection->reset();
   } else if (choice < 10) {
-    subscriber.connection->stall(world_.between(Duration(), Duration::seconds(1)));
+    subscriber.connection->stall(world_.random_between(Duration(), Duration::seconds(1)));
   } else if (choice < 50) {
-    toggle(subscriber, prng_.below(kChannels));
+    toggle_subscription(subscriber, prng_.below(kChannels));
   }
 }
 
 // Subscribes to the channel or unsubscribes from it. With PSUBSCRIBE, the pattern is simply the
 // channel's name.
-void PubSubWorkload::toggle(Subscriber& subscriber, size_t channel) {
+void PubSubWorkload::toggle_subscription(Subscriber& subscriber, size_t channel) {
   Subscription& subscription = subscriber.subscriptions[channel];
   std::string command = subscriber.uses_patterns ? "P" : "";
   if (subscription.state == Subscription::State::kNone) {
@@ -149,7 +150,7 @@ void PubSubWorkload::toggle(Subscriber& subscriber, size_t channel) {
 void PubSubWorkload::on_push(Subscriber& subscriber, const RedisReply& push) {
   const size_t index = push.elements.size() < 3 ? kChannels : index_of(push.elements[1].text);
   if (index == kChannels) {
-    return complain("a subscriber received an unexpected reply: " + push.text);
+    return report_violation("a subscriber received an unexpected reply: " + push.text);
   }
   const Channel& channel = channels_[index];
   Subscription& subscription = subscriber.subscriptions[index];
@@ -162,13 +163,13 @@ void PubSubWorkload::on_push(Subscriber& subscriber, const RedisReply& push) {
   } else if (kind.ends_with("unsubscribe") && state == State::kLeaving) {
     subscription.state = State::kNone;
     if (const std::string gap = find_gap(channel, subscription, subscription.end); !gap.empty()) {
-      complain(gap);
+      report_violation(gap);
     }
   } else if ((kind == "subscribe" || kind == "psubscribe") && state == State::kJoining) {
     subscription.state = State::kActive;
     subscription.begin = channel.is_acknowledged.size();
   } else {
-    complain("a subscriber of " + channel.name + " received an unexpected " + kind);
+    report_violation("a subscriber of " + channel.name + " received an unexpected " + kind);
   }
 }
 
@@ -179,13 +180,13 @@ void PubSubWorkload::on_message(const Channel& channel, Subscription& subscripti
   world_.count("redis_message");
   const std::string message = "message " + std::to_string(number) + " of " + channel.name;
   if (number >= channel.is_acknowledged.size() || !subscription.received.insert(number).second) {
-    return complain(message + " was received more often than it was sent");
+    return report_violation(message + " was received more often than it was sent");
   }
   if (channel.is_acknowledged[number] && *subscription.received.rbegin() > number) {
-    return complain(message + " was received after a later one");
+    return report_violation(message + " was received after a later one");
   }
   if (const std::string gap = find_gap(channel, subscription, number); !gap.empty()) {
-    return complain(gap);
+    return report_violation(gap);
   }
   if (channel.is_acknowledged[number] || number >= subscription.begin) {
     subscription.begin = number + 1;
@@ -204,22 +205,22 @@ std::string PubSubWorkload::find_gap(const Channel& channel, const Subscription&
 
 // ---- trackers -----------------------------------------------------------------------------------
 
-void PubSubWorkload::track_later(TrackingClient& tracker) {
+void PubSubWorkload::schedule_tracked_read(TrackingClient& tracker) {
   if (!stopped_) {
-    world_.after(pause(), [this, &tracker] { track(tracker); });
+    world_.schedule_after(think_time(), [this, &tracker] { tracked_read(tracker); });
   }
 }
 
 // Reads a counter and caches it, as a client with CLIENT TRACKING does. This tests that an
 // invalidation never arrives before the reply that it invalidates. If that happened, the stale
 // value would stay cached, and the workload's final check would report it.
-void PubSubWorkload::track(TrackingClient& tracker) {
+void PubSubWorkload::tracked_read(TrackingClient& tracker) {
   if (!is_connected(tracker.connection)) {
-    tracker = {
-        RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_, {.is_resp3 = true}),
-        {}};
+    tracker = {RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
+                                     {.is_resp3 = true}),
+               {}};
     if (tracker.connection == nullptr) {
-      return track_later(tracker);
+      return schedule_tracked_read(tracker);
     }
     tracker.connection->on_push(
         [this, &tracker](const RedisReply& push) { on_invalidation(tracker, push); });
@@ -228,19 +229,19 @@ void PubSubWorkload::track(TrackingClient& tracker) {
                                       if (!status_of(reply).ok()) {
                                         tracker.connection->reset();
                                       }
-                                      track_later(tracker);
+                                      schedule_tracked_read(tracker);
                                     });
   }
   const size_t index = prng_.below(kChannels);
   if (tracker.cached[index]) {
-    return track_later(tracker);
+    return schedule_tracked_read(tracker);
   }
   tracker.connection->send(
       {"GET", channels_[index].name}, [this, &tracker, index](const RedisReply* reply) {
         if (status_of(reply).ok()) {
           tracker.cached[index] = reply->kind == '_' ? 0 : leading_number(reply->text);
         }
-        track_later(tracker);
+        schedule_tracked_read(tracker);
       });
 }
 

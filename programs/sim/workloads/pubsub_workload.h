@@ -31,8 +31,8 @@ class PubSubWorkload final : public Workload {
   explicit PubSubWorkload(Cluster& cluster) : Workload(cluster, cluster.plan().redis_clients) {}
 
   void start() override;
-  [[nodiscard]] bool idle() override { return unfinished().empty(); }
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] bool idle() override { return describe_unfinished().empty(); }
+  [[nodiscard]] std::string describe_unfinished() override;
 
  private:
   static constexpr size_t kChannels = 2;
@@ -60,19 +60,19 @@ class PubSubWorkload final : public Workload {
     std::array<std::optional<int64_t>, kChannels> cached;
   };
 
-  void publish_later(Channel& channel);
+  void schedule_publish(Channel& channel);
   void publish(Channel& channel);
 
   void run_subscriber(Subscriber& subscriber);
-  void toggle(Subscriber& subscriber, size_t channel);
+  void toggle_subscription(Subscriber& subscriber, size_t channel);
   void on_push(Subscriber& subscriber, const RedisReply& push);
   void on_message(const Channel& channel, Subscription& subscription, size_t number);
   // Describes the first acknowledged message before `end` that has not arrived, or returns "".
   [[nodiscard]] static std::string find_gap(const Channel& channel,
                                             const Subscription& subscription, size_t end);
 
-  void track_later(TrackingClient& tracker);
-  void track(TrackingClient& tracker);
+  void schedule_tracked_read(TrackingClient& tracker);
+  void tracked_read(TrackingClient& tracker);
   void on_invalidation(TrackingClient& tracker, const RedisReply& push);
 
   // Returns kChannels if there is no such channel.

@@ -16,10 +16,10 @@ constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
 
 // Schedules the next request. Half of the requests are sent after only a millisecond, in order to
 // reach a node before its local copy of the queue settings reflects the previous request.
-void QueueAdminWorkload::attempt_later() {
+void QueueAdminWorkload::schedule_attempt() {
   ++attempt_;
-  world_.after(Duration::millis(prng_.bernoulli(1, 2) ? 1 : prng_.between(1, 600)),
-               [this] { attempt(); });
+  world_.schedule_after(Duration::millis(prng_.bernoulli(1, 2) ? 1 : prng_.between(1, 600)),
+                        [this] { attempt(); });
 }
 
 void QueueAdminWorkload::attempt() {
@@ -50,9 +50,9 @@ void QueueAdminWorkload::attempt() {
 template <class Verb>
 void QueueAdminWorkload::send(const Verb& verb) {
   NodeId node;
-  QueueAdminFrontend* const via = any_frontend<QueueAdminFrontend>(node);
-  if (via == nullptr) {
-    return attempt_later();
+  QueueAdminFrontend* const frontend = random_frontend<QueueAdminFrontend>(node);
+  if (frontend == nullptr) {
+    return schedule_attempt();
   }
   const auto on_result = [this, attempt = attempt_](const Result<typename Verb::Answer>& answer,
                                                     const state::AnswerOrigin&) {
@@ -60,10 +60,10 @@ void QueueAdminWorkload::send(const Verb& verb) {
       on_answer(answer);
     }
   };
-  world_.after(kAdministratorTimeout, [on_result] {
+  world_.schedule_after(kAdministratorTimeout, [on_result] {
     on_result(Status(Code::kUnknownOutcome, "the node does not respond"), {});
   });
-  via->queues.call(verb, {.timeout = Duration::seconds(1)}, on_result);
+  frontend->queues.call(verb, {.timeout = Duration::seconds(1)}, on_result);
 }
 
 template <class Answer>
@@ -71,37 +71,39 @@ void QueueAdminWorkload::on_answer(const Result<Answer>& answer) {
   if (answer.ok()) {
     return advance();
   }
-  const bool is_final = row_of(answer.status().code()).retry == RetrySafety::kNo;
-  if (is_final && is_sure_) {
-    return complain("a request about " + queue_ + " was refused: " + answer.status().to_string());
+  const bool is_final = info_of(answer.status().code()).retry == RetrySafety::kNo;
+  if (is_final && all_outcomes_known_) {
+    return report_violation("a request about " + queue_ +
+                            " was refused: " + answer.status().to_string());
   }
-  is_sure_ = false;
+  all_outcomes_known_ = false;
   if (is_final) {
     begin_round();
   } else {
-    attempt_later();
+    schedule_attempt();
   }
 }
 
 void QueueAdminWorkload::on_answer(const Result<queue::QueueDetails>& details) {
-  if (!details.ok() && row_of(details.status().code()).retry != RetrySafety::kNo) {
-    return attempt_later();
+  if (!details.ok() && info_of(details.status().code()).retry != RetrySafety::kNo) {
+    return schedule_attempt();
   }
-  bool is_right = false;
+  bool is_expected = false;
   if (step_ == AdminStep::kSeeGone) {
-    is_right = !is_sure_ || details.status().code() == Code::kNotFound;
+    is_expected = !all_outcomes_known_ || details.status().code() == Code::kNotFound;
   } else if (details.ok()) {
     const uint64_t sent = step_ == AdminStep::kSeeFull ? std::size(kAdministeredKeys) : 0;
-    is_right = details->settings.lease == kAdministeredLease &&
-               details->settings.partitions == cluster_.plan().groups &&
-               (is_sure_ ? details->counts.waiting == sent : details->counts.waiting >= sent);
+    is_expected =
+        details->settings.lease == kAdministeredLease &&
+        details->settings.partitions == cluster_.plan().groups &&
+        (all_outcomes_known_ ? details->counts.waiting == sent : details->counts.waiting >= sent);
   }
-  if (!is_right) {
-    return complain("after step " + std::to_string(static_cast<int>(step_)) + ", " + queue_ +
-                    (details.ok()
-                         ? " has " + std::to_string(details->counts.waiting) + " messages in " +
-                               std::to_string(details->settings.partitions) + " partitions"
-                         : " cannot be read: " + details.status().to_string()));
+  if (!is_expected) {
+    return report_violation(
+        "after step " + std::to_string(static_cast<int>(step_)) + ", " + queue_ +
+        (details.ok() ? " has " + std::to_string(details->counts.waiting) + " messages in " +
+                            std::to_string(details->settings.partitions) + " partitions"
+                      : " cannot be read: " + details.status().to_string()));
   }
   advance();
 }
@@ -112,14 +114,14 @@ void QueueAdminWorkload::advance() {
     return begin_round();
   }
   step_ = static_cast<AdminStep>(static_cast<uint8_t>(step_) + 1);
-  attempt_later();
+  schedule_attempt();
 }
 
 void QueueAdminWorkload::begin_round() {
   queue_ = "administered-" + std::to_string(++round_);
   step_ = AdminStep::kCreate;
-  is_sure_ = true;
-  attempt_later();
+  all_outcomes_known_ = true;
+  schedule_attempt();
 }
 
 }  // namespace quorate::sim

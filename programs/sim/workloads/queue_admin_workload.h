@@ -38,7 +38,7 @@ class QueueAdminWorkload final : public Workload {
  public:
   explicit QueueAdminWorkload(Cluster& cluster) : Workload(cluster, 1) {}
 
-  void start() override { attempt_later(); }
+  void start() override { schedule_attempt(); }
 
  private:
   enum class AdminStep : uint8_t {
@@ -52,7 +52,7 @@ class QueueAdminWorkload final : public Workload {
     kSeeGone
   };
 
-  void attempt_later();
+  void schedule_attempt();
   void attempt();
   template <class Verb>
   void send(const Verb& verb);
@@ -65,8 +65,8 @@ class QueueAdminWorkload final : public Workload {
   uint64_t round_ = 0;
   std::string queue_ = "administered-0";
   AdminStep step_ = AdminStep::kCreate;
-  uint64_t attempt_ = 0;  // numbers the attempts; responses to earlier ones are ignored
-  bool is_sure_ = true;   // no command of this round has an unknown outcome
+  uint64_t attempt_ = 0;            // numbers the attempts; responses to earlier ones are ignored
+  bool all_outcomes_known_ = true;  // no command of this round has an unknown outcome
 };
 
 }  // namespace quorate::sim

@@ -30,18 +30,18 @@ std::string body_of(uint64_t number) {
 
 QueueWorkload::QueueWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().queue_clients),
-      clients_(cluster.plan().queue_clients),
+      client_count_(cluster.plan().queue_clients),
       fences_(std::size(kNames)) {}
 
 void QueueWorkload::start() {
-  for (uint32_t client = 0; client < clients_; ++client) {
+  for (uint32_t client = 0; client < client_count_; ++client) {
     if (client % 2 == 0) {
       produce(client);
     } else {
       consume(client);
     }
   }
-  if (clients_ != 0) {
+  if (client_count_ != 0) {
     redrive();
   }
 }
@@ -63,19 +63,19 @@ void QueueWorkload::produce(uint32_t client) {
   }
   messages_.emplace(message.number, message);
   unacknowledged_.insert(message.number);
-  send(message.number, cluster_.any_entry_node(prng_));
-  world_.after(pause(), [this, client] { produce(client); });
+  send(message.number, cluster_.random_entry_node(prng_));
+  world_.schedule_after(think_time(), [this, client] { produce(client); });
 }
 
 // Repeats the request until the message is known to be accepted, however long that takes.
 void QueueWorkload::send(uint64_t number, NodeId node) {
   TrackedMessage& message = messages_.at(number);
-  if (message.is_taken) {
+  if (message.is_accepted) {
     return;
   }
-  world_.after(kQueueTimeout, [this, number, node] { send(number, node); });
-  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
-  if (via == nullptr) {
+  world_.schedule_after(kQueueTimeout, [this, number, node] { send(number, node); });
+  QueueFrontend* const frontend = random_frontend<QueueFrontend>(node);
+  if (frontend == nullptr) {
     return;
   }
   const std::string text = std::to_string(number);
@@ -87,16 +87,16 @@ void QueueWorkload::send(uint64_t number, NodeId node) {
   } else {
     sent.delay = Duration();
   }
-  via->api().call(
+  frontend->api().call(
       queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
       [this, number](const Result<queue::ProduceResult>& produced, const state::AnswerOrigin&) {
         if (!produced.ok()) {
           return;
         }
-        TrackedMessage& taken = messages_.at(number);
-        taken.is_taken = true;
-        if (taken.id.none()) {
-          taken.id = produced->messages.front().id;
+        TrackedMessage& tracked = messages_.at(number);
+        tracked.is_accepted = true;
+        if (tracked.id.none()) {
+          tracked.id = produced->messages.front().id;
         }
         world_.count(produced->messages.front().is_new ? "queue_taken" : "queue_known");
       });
@@ -106,9 +106,9 @@ void QueueWorkload::send(uint64_t number, NodeId node) {
 
 void QueueWorkload::consume(uint32_t client) {
   NodeId node;
-  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
-  if (via == nullptr) {
-    world_.after(Duration::millis(50), [this, client] { consume(client); });
+  QueueFrontend* const frontend = random_frontend<QueueFrontend>(node);
+  if (frontend == nullptr) {
+    world_.schedule_after(Duration::millis(50), [this, client] { consume(client); });
     return;
   }
   const size_t at = prng_.below(std::size(kNames));
@@ -120,34 +120,35 @@ void QueueWorkload::consume(uint32_t client) {
   if (!token.none()) {
     fence = {{}, kLock, token};
   }
-  const auto heard = std::make_shared<bool>(false);
+  const auto responded = std::make_shared<bool>(false);
   const queue::Consume command{.queue = kNames[at],
                                .limit = 1 + prng_.below(4),
                                .lease = Duration::millis(prng_.between(200, 1'500))};
-  const uint64_t wait = via->api().call(
+  const uint64_t wait = frontend->api().call(
       command,
       {.timeout = Duration::seconds(1),
        .fence = fence,
-       .until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
+       .wait_until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
       [=, this](const Result<queue::ConsumeResult>& delivered, const state::AnswerOrigin& origin) {
-        if (!std::exchange(*heard, true)) {
+        if (!std::exchange(*responded, true)) {
           on_consumed(client, at, token, delivered, origin);
         }
       });
   // One consumer in ten disconnects early. The others give up after a timeout, because the node may
   // have crashed.
-  const bool leaves = prng_.bernoulli(1, 10);
-  world_.after(leaves ? Duration::millis(prng_.between(1, 300)) : kQueueTimeout * 2,
-               [=, this, life = cluster_.life(node)] {
-                 if (std::exchange(*heard, true)) {
-                   return;
-                 }
-                 if (cluster_.running(node) && cluster_.life(node) == life) {
-                   cluster_.frontend<QueueFrontend>(node)->api().give_up(wait);
-                 }
-                 world_.count("queue_left");
-                 consume(client);
-               });
+  const bool cancels_early = prng_.bernoulli(1, 10);
+  world_.schedule_after(
+      cancels_early ? Duration::millis(prng_.between(1, 300)) : kQueueTimeout * 2,
+      [=, this, incarnation = cluster_.incarnation(node)] {
+        if (std::exchange(*responded, true)) {
+          return;
+        }
+        if (cluster_.is_running(node) && cluster_.incarnation(node) == incarnation) {
+          cluster_.frontend<QueueFrontend>(node)->api().give_up(wait);
+        }
+        world_.count("queue_left");
+        consume(client);
+      });
 }
 
 void QueueWorkload::on_consumed(uint32_t client, size_t at, Token token,
@@ -155,43 +156,46 @@ void QueueWorkload::on_consumed(uint32_t client, size_t at, Token token,
                                 const state::AnswerOrigin& origin) {
   if (delivered.ok() && !delivered->messages.empty()) {
     if (!token.none()) {
-      fences_[at].used[origin.index] = std::max(fences_[at].used[origin.index], token);
+      fences_[at].max_token_by_index[origin.index] =
+          std::max(fences_[at].max_token_by_index[origin.index], token);
     }
     for (const queue::MessageView& view : delivered->messages) {
       const auto found = messages_.find(std::stoull(std::string(view.body)));
       if (found == messages_.end() || found->second.queue != at ||
           view.body != body_of(found->first)) {
-        complain("a queue delivered a message that was not sent to it: " + std::string(view.body));
+        report_violation("a queue delivered a message that was not sent to it: " +
+                         std::string(view.body));
         return;
       }
       check_delivery(found->second, view, origin.index);
-      const LeasedMessage taken{found->first, delivered->receipt_of(view), token};
-      world_.after(Duration::millis(prng_.between(0, stopped_ ? 50 : 800)),
-                   [this, taken] { ack_or_nack(taken); });
+      const LeasedMessage leased{found->first, delivered->receipt_of(view), token};
+      world_.schedule_after(Duration::millis(prng_.between(0, stopped_ ? 50 : 800)),
+                            [this, leased] { ack_or_nack(leased); });
     }
   }
-  world_.after(pause(), [this, client] { consume(client); });
+  world_.schedule_after(think_time(), [this, client] { consume(client); });
 }
 
 void QueueWorkload::check_delivery(TrackedMessage& message, const queue::MessageView& view,
-                                   Index at) {
+                                   Index log_index) {
   world_.count(view.deliveries > 1 ? "queue_redelivered" : "queue_delivered");
   const std::string name = "message " + std::to_string(message.number);
-  if (message.done != Index() && message.done < at) {
-    complain(name + " was delivered after it was acknowledged");
+  if (message.ack_index != Index() && message.ack_index < log_index) {
+    report_violation(name + " was delivered after it was acknowledged");
   }
   // A message must keep its id. The exception is the queue named "strict", which dead-letters
   // messages: redriving such a message gives it a new id.
   if (message.queue != kStrict && !message.id.none() && message.id != view.id) {
-    complain(name + " was enqueued twice");
+    report_violation(name + " was enqueued twice");
   }
   message.id = view.id;
-  if (view.delivery > message.last) {
-    message.last = view.delivery;
-    message.last_at = at;
+  if (view.delivery > message.last_delivery) {
+    message.last_delivery = view.delivery;
+    message.last_delivery_index = log_index;
   }
-  if (message.done != Index() && view.delivery > message.done_by && at < message.done) {
-    complain(name + " was acknowledged with a stale receipt");
+  if (message.ack_index != Index() && view.delivery > message.acked_delivery &&
+      log_index < message.ack_index) {
+    report_violation(name + " was acknowledged with a stale receipt");
   }
   check_order(message);
 }
@@ -206,100 +210,104 @@ void QueueWorkload::check_order(const TrackedMessage& message) {
     const TrackedMessage& other = messages_.at(number);
     if (other.queue == message.queue && other.key == message.key && !other.id.none() &&
         other.id < message.id) {
-      complain("message " + std::to_string(message.number) + " overtook message " +
-               std::to_string(number) + " with the same key");
+      report_violation("message " + std::to_string(message.number) + " overtook message " +
+                       std::to_string(number) + " with the same key");
     }
   }
 }
 
-void QueueWorkload::ack_or_nack(const LeasedMessage& taken) {
+void QueueWorkload::ack_or_nack(const LeasedMessage& leased) {
   const uint64_t choice = stopped_ ? 9 : prng_.below(10);
   NodeId node;
-  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
-  if (choice == 0 || via == nullptr) {
+  QueueFrontend* const frontend = random_frontend<QueueFrontend>(node);
+  if (choice == 0 || frontend == nullptr) {
     world_.count("queue_forsaken");
     return;
   }
   if (choice > 2) {
-    acknowledge(taken);
+    acknowledge(leased);
     return;
   }
-  const std::string_view name = kNames[messages_.at(taken.message).queue];
+  const std::string_view name = kNames[messages_.at(leased.message).queue];
   const auto undelivered = [](const Result<queue::SettleResult>&, const state::AnswerOrigin&) {};
   if (choice == 1) {
     Duration delay;
     if (prng_.bernoulli(1, 2)) {
       delay = Duration::millis(100);
     }
-    via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, undelivered);
+    frontend->api().call(queue::Nack{name, {leased.receipt}, delay, false}, {}, undelivered);
   } else {
-    via->api().call(queue::Extend{name, {taken.receipt}, Duration::seconds(1)}, {}, undelivered);
-    world_.after(Duration::millis(500), [this, taken] { ack_or_nack(taken); });
+    frontend->api().call(queue::Extend{name, {leased.receipt}, Duration::seconds(1)}, {},
+                         undelivered);
+    world_.schedule_after(Duration::millis(500), [this, leased] { ack_or_nack(leased); });
   }
 }
 
-void QueueWorkload::acknowledge(const LeasedMessage& taken) {
+void QueueWorkload::acknowledge(const LeasedMessage& leased) {
   NodeId node;
-  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
-  if (via == nullptr) {
+  QueueFrontend* const frontend = random_frontend<QueueFrontend>(node);
+  if (frontend == nullptr) {
     return;
   }
-  TrackedMessage& message = messages_.at(taken.message);
+  TrackedMessage& message = messages_.at(leased.message);
   unacknowledged_.erase(message.number);
   verb::Fence fence;
-  if (!taken.token.none()) {
-    fence = {{}, kLock, taken.token};
+  if (!leased.token.none()) {
+    fence = {{}, kLock, leased.token};
   }
-  via->api().call(
-      queue::Ack{kNames[message.queue], {taken.receipt}},
+  frontend->api().call(
+      queue::Ack{kNames[message.queue], {leased.receipt}},
       {.timeout = Duration::seconds(1), .fence = fence},
-      [this, taken](const Result<queue::SettleResult>& settled, const state::AnswerOrigin& origin) {
-        if (settled.ok()) {
-          on_acknowledged(taken, origin.index);
+      [this, leased](const Result<queue::SettleResult>& ack_result,
+                     const state::AnswerOrigin& origin) {
+        if (ack_result.ok()) {
+          on_acknowledged(leased, origin.index);
         } else {
-          world_.count("queue_ack_" + std::string(row_of(settled.status().code()).name));
+          world_.count("queue_ack_" + std::string(info_of(ack_result.status().code()).name));
         }
       });
 }
 
-void QueueWorkload::on_acknowledged(const LeasedMessage& taken, Index at) {
+void QueueWorkload::on_acknowledged(const LeasedMessage& leased, Index log_index) {
   world_.count("queue_acknowledged");
-  TrackedMessage& message = messages_.at(taken.message);
+  TrackedMessage& message = messages_.at(leased.message);
   const std::string name = "message " + std::to_string(message.number);
-  if (message.done != Index()) {
-    complain(name + " was acknowledged twice");
+  if (message.ack_index != Index()) {
+    report_violation(name + " was acknowledged twice");
   }
-  if (message.last > taken.receipt.delivery && message.last_at < at) {
-    complain(name + " was acknowledged with a stale receipt");
+  if (message.last_delivery > leased.receipt.delivery && message.last_delivery_index < log_index) {
+    report_violation(name + " was acknowledged with a stale receipt");
   }
-  const std::map<Index, Token>& used = fences_[message.queue].used;
-  for (auto each = used.begin(); each != used.end() && each->first < at; ++each) {
-    if (!taken.token.none() && each->second > taken.token) {
-      complain(name + " was acknowledged with a stale fencing token");
+  const std::map<Index, Token>& tokens = fences_[message.queue].max_token_by_index;
+  for (auto each = tokens.begin(); each != tokens.end() && each->first < log_index; ++each) {
+    if (!leased.token.none() && each->second > leased.token) {
+      report_violation(name + " was acknowledged with a stale fencing token");
     }
   }
-  message.done = at;
-  message.done_by = taken.receipt.delivery;
+  message.ack_index = log_index;
+  message.acked_delivery = leased.receipt.delivery;
 }
 
 // ---- operators ----------------------------------------------------------------------------------
 
 void QueueWorkload::redrive() {
-  world_.after(Duration::seconds(1), [this] { redrive(); });
+  world_.schedule_after(Duration::seconds(1), [this] { redrive(); });
   NodeId node;
-  if (QueueFrontend* const via = any_frontend<QueueFrontend>(node)) {
+  if (QueueFrontend* const frontend = random_frontend<QueueFrontend>(node)) {
     const auto undelivered = [](const Result<queue::ConfigureResult>&, const state::AnswerOrigin&) {
     };
-    via->api().call(queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax},
-                    {}, undelivered);
-    via->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {}, undelivered);
-    via->api().call(
+    frontend->api().call(
+        queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax}, {},
+        undelivered);
+    frontend->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {},
+                         undelivered);
+    frontend->api().call(
         queue::Configure{.queue = kNames[kSpread], .deliveries_max = 0, .partitions = kPartitions},
         {}, [this](const Result<queue::ConfigureResult>& done, const state::AnswerOrigin&) {
           has_partitions_ = has_partitions_ || done.ok();
           world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
         });
-    via->api().call(
+    frontend->api().call(
         queue::Redrive{kNames[kStrict], {}}, {},
         [this](const Result<queue::BulkOperationResult>& moved, const state::AnswerOrigin&) {
           if (moved.ok() && moved->count != 0) {
@@ -309,32 +317,32 @@ void QueueWorkload::redrive() {
   }
 }
 
-uint64_t QueueWorkload::left_in(std::string_view name) {
-  uint64_t left = 0;
+uint64_t QueueWorkload::messages_left_in(std::string_view name) {
+  uint64_t remaining = 0;
   for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
-    const state::LocalReadView here = newest(GroupId(group), state::ServiceId::kQueue);
-    if (const auto* const state = state::typed<queue::State>(here.machine)) {
-      const queue::Answer answer = state->query(queue::Info{name}, here.now);
+    const state::LocalReadView view = newest_replica_view(GroupId(group), state::ServiceId::kQueue);
+    if (const auto* const state = state::machine_cast<queue::State>(view.machine)) {
+      const queue::Answer answer = state->query(queue::Info{name}, view.now);
       if (const auto* const details = std::get_if<queue::QueueDetails>(&answer)) {
         const queue::MessageCounts& counts = details->counts;
-        left += counts.waiting + counts.delayed + counts.in_flight + counts.dead;
+        remaining += counts.waiting + counts.delayed + counts.in_flight + counts.dead;
       }
     }
   }
-  return left;
+  return remaining;
 }
 
 // Returns "" if the queues are empty and an Ack was sent for every message. A message that
 // disappeared without an Ack is reported as lost.
-std::string QueueWorkload::unfinished() {
+std::string QueueWorkload::describe_unfinished() {
   for (const auto& [number, message] : messages_) {
-    if (!message.is_taken) {
+    if (!message.is_accepted) {
       return "message " + std::to_string(number) + " was never accepted by its queue";
     }
   }
   for (const std::string_view name : kNames) {
-    if (const uint64_t left = left_in(name); left != 0) {
-      return std::string(name) + " still has " + std::to_string(left) + " messages";
+    if (const uint64_t remaining = messages_left_in(name); remaining != 0) {
+      return std::string(name) + " still has " + std::to_string(remaining) + " messages";
     }
   }
   for (const auto& [number, message] : messages_) {

@@ -39,8 +39,8 @@ class QueueWorkload final : public Workload {
   explicit QueueWorkload(Cluster& cluster);
 
   void start() override;
-  [[nodiscard]] bool idle() override { return clients_ == 0 || unfinished().empty(); }
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] bool idle() override { return client_count_ == 0 || describe_unfinished().empty(); }
+  [[nodiscard]] std::string describe_unfinished() override;
 
  private:
   struct TrackedMessage {
@@ -49,12 +49,13 @@ class QueueWorkload final : public Workload {
     std::string key = {};
     // The id that the queue assigned; unset until a client sees it.
     service::queue::MessageId id = {};
-    bool is_taken = false;  // the queue has confirmed the message to its producer
-    Index done = {};        // log index of the successful Ack; zero if none is known
-    service::queue::DeliveryNumber last = {};  // the newest delivery that a consumer has seen
-    Index last_at = {};
+    bool is_accepted = false;  // the queue has confirmed the message to its producer
+    Index ack_index = {};      // log index of the successful Ack; zero if none is known
+    service::queue::DeliveryNumber last_delivery =
+        {};  // the newest delivery that a consumer has seen
+    Index last_delivery_index = {};
     // The delivery number in the receipt of the successful Ack.
-    service::queue::DeliveryNumber done_by = {};
+    service::queue::DeliveryNumber acked_delivery = {};
   };
   struct LeasedMessage {
     uint64_t message = 0;
@@ -62,7 +63,8 @@ class QueueWorkload final : public Workload {
     Token token;  // the consumer's fencing token; unset if it used no fence
   };
   struct FenceUsage {
-    std::map<Index, Token> used;  // the largest fencing token of a Consume at each log index
+    std::map<Index, Token>
+        max_token_by_index;  // the largest fencing token of a Consume at each log index
   };
 
   void produce(uint32_t client);
@@ -71,16 +73,17 @@ class QueueWorkload final : public Workload {
   void on_consumed(uint32_t client, size_t queue, Token token,
                    const Result<service::queue::ConsumeResult>& delivered,
                    const state::AnswerOrigin& origin);
-  void check_delivery(TrackedMessage& message, const service::queue::MessageView& view, Index at);
+  void check_delivery(TrackedMessage& message, const service::queue::MessageView& view,
+                      Index log_index);
   void check_order(const TrackedMessage& message);
-  void ack_or_nack(const LeasedMessage& taken);
-  void acknowledge(const LeasedMessage& taken);
-  void on_acknowledged(const LeasedMessage& taken, Index at);
+  void ack_or_nack(const LeasedMessage& leased);
+  void acknowledge(const LeasedMessage& leased);
+  void on_acknowledged(const LeasedMessage& leased, Index log_index);
   void redrive();
   // Returns the number of messages left in the queue, according to the most up-to-date replicas.
-  [[nodiscard]] uint64_t left_in(std::string_view queue);
+  [[nodiscard]] uint64_t messages_left_in(std::string_view queue);
 
-  const uint64_t clients_;
+  const uint64_t client_count_;
   std::map<uint64_t, TrackedMessage> messages_;
   std::set<uint64_t> unacknowledged_;  // the messages for which no Ack has been sent yet
   std::vector<FenceUsage> fences_;     // one per queue

@@ -18,7 +18,7 @@ namespace {
 
 constexpr uint16_t kRedisPort = 6379;
 
-bool controls_access(const SimulationPlan& plan) { return plan.redis_clients != 0; }
+bool has_access_control(const SimulationPlan& plan) { return plan.redis_clients != 0; }
 
 resp::CommandTable::Families simulated_commands() {
   static const std::vector<std::span<const resp::CommandSpec>> kFamilies = resp::core_families();
@@ -49,7 +49,7 @@ class RedisFrontend final : public Frontend,
     for (uint32_t number = 1; number <= deps.plan.groups; ++number) {
       groups.emplace_back(number);
     }
-    kv_.define({}, groups);
+    kv_.set_partitions({}, groups);
   }
 
   void close_connections() override { frontend_.close_connections(); }
@@ -58,14 +58,14 @@ class RedisFrontend final : public Frontend,
  private:
   resp::Frontend::Options options_of(const Dependencies& deps) {
     resp::Frontend::Options options;
-    options.process = deps.life.value();
-    options.gate = controls_access(deps.plan) ? this : nullptr;
-    options.server.at_end_of_turn = [&timer = deps.timer](UniqueFunction<void()> callback) {
+    options.process = deps.incarnation.value();
+    options.authenticator = has_access_control(deps.plan) ? this : nullptr;
+    options.server.defer_to_end_of_turn = [&timer = deps.timer](UniqueFunction<void()> callback) {
       timer.defer(std::move(callback));
     };
     // Give half of the simulated server processes a tiny output buffer, so that a slow client
     // causes backpressure after a few replies.
-    if (deps.life.value() % 2 == 0) {
+    if (deps.incarnation.value() % 2 == 0) {
       options.server.unread_bytes_max = 512;
     }
     return options;
@@ -78,16 +78,17 @@ class RedisFrontend final : public Frontend,
   }
   bool leads(GroupId id) override {
     const node::Group* const group = node_.group(id);
-    return group != nullptr && group->leads();
+    return group != nullptr && group->is_leader();
   }
 
-  void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
+  void authenticate(const listener::Credentials& credentials, std::string_view,
+                    Admitted done) override {
     const Caller::Grant grant{.every_scope = true,
                               .prefix = credentials.user == kGuest ? credentials.user : "",
                               .rights = rights::kAll};
     done(std::make_shared<const Caller>(credentials.user, std::vector{grant}));
   }
-  void note(std::string_view, std::string_view, std::string_view, std::string_view) override {}
+  void audit(std::string_view, std::string_view, std::string_view, std::string_view) override {}
 
   node::Node& node_;
   kv::Api kv_;
@@ -106,7 +107,7 @@ std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& deps
 std::optional<RedisReply> parse_reply(std::string_view& bytes) {
   std::string_view rest = bytes;
   redis::ReplyElement part;
-  if (!redis::take_part(rest, part)) {
+  if (!redis::consume_element(rest, part)) {
     return std::nullopt;
   }
   RedisReply reply{part.kind, std::string(part.text), part.number, {}};
@@ -135,13 +136,13 @@ Status status_of(const RedisReply* reply) {
 
 int64_t leading_number(std::string_view text) {
   int64_t number = 0;
-  if (read_whole(text.substr(0, text.find(':')), number)) {
+  if (parse_whole_number(text.substr(0, text.find(':')), number)) {
     return number;
   }
   return -1;
 }
 
-std::string key_in(const SimulationPlan& plan, GroupId group, std::string_view name) {
+std::string key_in_group(const SimulationPlan& plan, GroupId group, std::string_view name) {
   for (uint64_t number = 0;; ++number) {
     std::string tag = "{" + std::to_string(number) + "}";
     if (1 + slot_of(tag) * plan.groups / kSlots == group.value()) {
@@ -156,9 +157,10 @@ std::string key_in(const SimulationPlan& plan, GroupId group, std::string_view n
 // so they are delayed while that process is paused.
 class RedisConnection::ServerEnd final : public listener::Stream {
  public:
-  explicit ServerEnd(std::shared_ptr<RedisConnection> link)
-      : link_(std::move(link)), buffer_bytes_(size_t{64} << link_->prng_.below(10)) {
-    link_->server_ = this;
+  explicit ServerEnd(std::shared_ptr<RedisConnection> connection)
+      : connection_(std::move(connection)),
+        buffer_bytes_(size_t{64} << connection_->prng_.below(10)) {
+    connection_->server_ = this;
   }
 
   void handshake(UniqueFunction<void(const listener::IoError&)> done) override {
@@ -166,67 +168,68 @@ class RedisConnection::ServerEnd final : public listener::Stream {
         [done = std::move(done)](const listener::IoError& error, size_t) mutable { done(error); },
         {}, 0);
   }
-  void read_some(boost::asio::mutable_buffer into, Done done) override {
-    into_ = into;
-    reading_ = std::move(done);
-    if (!arrived_.empty() || has_peer_left_) {
-      link_->schedule_upstream();
+  void read_some(boost::asio::mutable_buffer buffer, Done done) override {
+    read_buffer_ = buffer;
+    read_done_ = std::move(done);
+    if (!arrived_.empty() || peer_closed_) {
+      connection_->schedule_upstream();
     }
   }
-  void write(std::vector<boost::asio::const_buffer> pieces, Done done) override {
-    writing_ = std::move(done);
+  void write(std::vector<boost::asio::const_buffer> buffers, Done done) override {
+    write_done_ = std::move(done);
     writing_bytes_ = 0;
-    for (const boost::asio::const_buffer& piece : pieces) {
-      writing_bytes_ += transmit(piece);
+    for (const boost::asio::const_buffer& buffer : buffers) {
+      writing_bytes_ += transmit(buffer);
     }
     continue_write();
   }
-  size_t write_now(boost::asio::const_buffer bytes) override {
-    const size_t room = buffer_bytes_ - std::min(buffer_bytes_, link_->in_flight_.size());
-    if (has_peer_left_) {
+  size_t try_write(boost::asio::const_buffer bytes) override {
+    const size_t free_bytes =
+        buffer_bytes_ - std::min(buffer_bytes_, connection_->in_flight_.size());
+    if (peer_closed_) {
       return 0;
     }
-    return transmit(boost::asio::buffer(bytes, room));
+    return transmit(boost::asio::buffer(bytes, free_bytes));
   }
-  void finish_writing() override { close(); }
+  void shutdown_write() override { close(); }
   void close() override {
-    if (std::exchange(link_->server_, nullptr) == nullptr) {
+    if (std::exchange(connection_->server_, nullptr) == nullptr) {
       return;
     }
-    for (Done* const pending : {&reading_, &writing_}) {
+    for (Done* const pending : {&read_done_, &write_done_}) {
       if (*pending) {
         complete(std::exchange(*pending, nullptr), boost::asio::error::operation_aborted, 0);
       }
     }
-    if (link_->prng_.bernoulli(1, 2)) {
-      link_->in_flight_.resize(link_->prng_.below(link_->in_flight_.size() + 1));
+    if (connection_->prng_.bernoulli(1, 2)) {
+      connection_->in_flight_.resize(connection_->prng_.below(connection_->in_flight_.size() + 1));
     }
-    link_->schedule_downstream();
+    connection_->schedule_downstream();
   }
-  bool peer_left() override { return has_peer_left_; }
-  size_t unacknowledged() override { return link_->in_flight_.size() + lost_bytes_; }
+  bool is_peer_closed() override { return peer_closed_; }
+  size_t unacknowledged_bytes() override { return connection_->in_flight_.size() + lost_bytes_; }
   std::string peer() const override { return "192.0.2.1:4000"; }
 
   // Delivers bytes from the client. The read callback may destroy this object, so it is called
   // last.
   void on_arrival(std::string_view bytes, bool is_last) {
     arrived_.append(bytes);
-    has_peer_left_ = is_last;
+    peer_closed_ = is_last;
     continue_write();
-    if (!reading_ || (arrived_.empty() && !has_peer_left_)) {
+    if (!read_done_ || (arrived_.empty() && !peer_closed_)) {
       return;
     }
-    const size_t size = arrived_.copy(static_cast<char*>(into_.data()), into_.size());
+    const size_t size = arrived_.copy(static_cast<char*>(read_buffer_.data()), read_buffer_.size());
     arrived_.erase(0, size);
     const listener::IoError end = boost::asio::error::eof;
-    std::exchange(reading_, nullptr)(size == 0 ? end : listener::IoError(), size);
+    std::exchange(read_done_, nullptr)(size == 0 ? end : listener::IoError(), size);
   }
   // Completes the pending write once its remaining bytes fit into the simulated send buffer.
   void continue_write() {
-    if (writing_ && has_peer_left_) {
-      complete(std::exchange(writing_, nullptr), boost::asio::error::broken_pipe, 0);
-    } else if (writing_ && link_->in_flight_.size() <= buffer_bytes_) {
-      complete(std::exchange(writing_, nullptr), {}, writing_bytes_);
+    if (write_done_ && peer_closed_) {
+      complete(std::exchange(write_done_, nullptr), boost::asio::error::broken_pipe, 0);
+    } else if (write_done_ && connection_->in_flight_.size() <= buffer_bytes_) {
+      complete(std::exchange(write_done_, nullptr), {}, writing_bytes_);
     }
   }
 
@@ -234,28 +237,29 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   // Sends bytes to the client, unless the server has crashed. That check is needed because a
   // process keeps running until the end of the event in which its crash is simulated.
   size_t transmit(boost::asio::const_buffer bytes) {
-    if (link_->cluster_.speaks(link_->node_)) {
-      link_->in_flight_.append(static_cast<const char*>(bytes.data()), bytes.size());
-      link_->schedule_downstream();
+    if (connection_->cluster_.is_alive(connection_->node_)) {
+      connection_->in_flight_.append(static_cast<const char*>(bytes.data()), bytes.size());
+      connection_->schedule_downstream();
     } else {
       lost_bytes_ += bytes.size();
     }
     return bytes.size();
   }
   void complete(Done done, listener::IoError error, size_t size) {
-    link_->world_.after(link_->life_, Duration(),
-                        [done = std::move(done), error, size]() mutable { done(error, size); });
+    connection_->world_.schedule_after(
+        connection_->incarnation_, Duration(),
+        [done = std::move(done), error, size]() mutable { done(error, size); });
   }
 
-  const std::shared_ptr<RedisConnection> link_;
+  const std::shared_ptr<RedisConnection> connection_;
   const size_t buffer_bytes_;
   // The server's connection owns this object, so a reference cycle in the server fails the run.
-  const std::shared_ptr<const void> leak_token_ = link_->cluster_.leak_token();
+  const std::shared_ptr<const void> leak_token_ = connection_->cluster_.leak_token();
   std::string arrived_;
-  bool has_peer_left_ = false;
-  boost::asio::mutable_buffer into_;
-  Done reading_;
-  Done writing_;
+  bool peer_closed_ = false;
+  boost::asio::mutable_buffer read_buffer_;
+  Done read_done_;
+  Done write_done_;
   size_t writing_bytes_ = 0;
   size_t lost_bytes_ = 0;
 };
@@ -264,13 +268,13 @@ class RedisConnection::ServerEnd final : public listener::Stream {
 
 std::shared_ptr<RedisConnection> RedisConnection::open(Cluster& cluster, NodeId node, Prng& prng,
                                                        const Login& login) {
-  if (!cluster.speaks(node)) {
+  if (!cluster.is_alive(node)) {
     return nullptr;
   }
   auto connection = std::make_shared<RedisConnection>(cluster, node, prng.fork());
   cluster.frontend<RedisFrontend>(node)->server().adopt(std::make_unique<ServerEnd>(connection),
                                                         kRedisPort);
-  if (controls_access(cluster.plan())) {
+  if (has_access_control(cluster.plan())) {
     connection->send({"AUTH", std::string(login.user), "secret"}, [](const RedisReply*) {});
   }
   if (login.is_resp3) {
@@ -283,7 +287,7 @@ RedisConnection::RedisConnection(Cluster& cluster, NodeId node, Prng prng)
     : cluster_(cluster),
       world_(cluster.world()),
       node_(node),
-      life_(cluster.life(node)),
+      incarnation_(cluster.incarnation(node)),
       prng_(prng) {}
 
 void RedisConnection::send(const Words& words, OnReply on_reply) {
@@ -294,7 +298,7 @@ void RedisConnection::send(const Words& words, OnReply on_reply) {
     command.bulk(word);
   }
   if (on_reply) {
-    awaited_.push_back(std::move(on_reply));
+    pending_replies_.push_back(std::move(on_reply));
   }
   schedule_upstream();
 }
@@ -309,7 +313,7 @@ void RedisConnection::send_all(const std::vector<Words>& commands, OnReply on_re
 void RedisConnection::stall(Duration time) { stalled_until_ = world_.now() + time; }
 
 void RedisConnection::close_when_idle() {
-  if (awaited_.empty()) {
+  if (pending_replies_.empty()) {
     reset();
   } else {
     state_ = State::kClosing;
@@ -322,32 +326,34 @@ void RedisConnection::reset() {
   }
   unsent_.resize(prng_.below(unsent_.size() + 1));
   schedule_upstream();
-  if (!awaited_.empty()) {
+  if (!pending_replies_.empty()) {
     world_.count("redis_connection_broken");
-    world_.after(Duration(), [awaited = std::exchange(awaited_, {})]() mutable {
-      for (OnReply& on_reply : awaited) {
-        on_reply(nullptr);
-      }
-    });
+    world_.schedule_after(Duration(),
+                          [pending_replies = std::exchange(pending_replies_, {})]() mutable {
+                            for (OnReply& on_reply : pending_replies) {
+                              on_reply(nullptr);
+                            }
+                          });
   }
 }
 
 void RedisConnection::reset_after(Duration delay) {
-  world_.after(delay, [self = shared_from_this()] { self->reset(); });
+  world_.schedule_after(delay, [self = shared_from_this()] { self->reset(); });
 }
 
 void RedisConnection::schedule_upstream() {
   if (server_ != nullptr && !std::exchange(is_upstream_scheduled_, true)) {
-    world_.after(life_, delay(), [self = shared_from_this()] { self->carry_upstream(); });
+    world_.schedule_after(incarnation_, random_delay(),
+                          [self = shared_from_this()] { self->deliver_upstream(); });
   }
 }
 
-void RedisConnection::carry_upstream() {
+void RedisConnection::deliver_upstream() {
   is_upstream_scheduled_ = false;
   if (server_ == nullptr) {
     return;
   }
-  const std::string segment = unsent_.substr(0, segment_of(unsent_.size()));
+  const std::string segment = unsent_.substr(0, random_segment_size(unsent_.size()));
   unsent_.erase(0, segment.size());
   if (!unsent_.empty()) {
     schedule_upstream();
@@ -357,18 +363,18 @@ void RedisConnection::carry_upstream() {
 
 void RedisConnection::schedule_downstream() {
   if (is_open() && !std::exchange(is_downstream_scheduled_, true)) {
-    world_.at(std::max(world_.now() + delay(), stalled_until_),
-              [self = shared_from_this()] { self->carry_downstream(); });
+    world_.schedule_at(std::max(world_.now() + random_delay(), stalled_until_),
+                       [self = shared_from_this()] { self->deliver_downstream(); });
   }
 }
 
-void RedisConnection::carry_downstream() {
+void RedisConnection::deliver_downstream() {
   is_downstream_scheduled_ = false;
   if (!is_open() || world_.now() < stalled_until_) {
     return schedule_downstream();
   }
-  const size_t size = segment_of(in_flight_.size());
-  world_.fold(hash64(std::string_view(in_flight_).substr(0, size), 0));
+  const size_t size = random_segment_size(in_flight_.size());
+  world_.mix_into_hash(hash64(std::string_view(in_flight_).substr(0, size), 0));
   received_.append(in_flight_, 0, size);
   in_flight_.erase(0, size);
   if (server_ != nullptr) {
@@ -377,7 +383,7 @@ void RedisConnection::carry_downstream() {
   dispatch_replies();
   if (!in_flight_.empty()) {
     schedule_downstream();
-  } else if (server_ == nullptr || (state_ == State::kClosing && awaited_.empty())) {
+  } else if (server_ == nullptr || (state_ == State::kClosing && pending_replies_.empty())) {
     reset();
   }
 }
@@ -391,23 +397,24 @@ void RedisConnection::dispatch_replies() {
     if (!reply) {
       break;
     }
-    if (reply->kind != '>' && !awaited_.empty()) {
-      OnReply on_reply = std::move(awaited_.front());
-      awaited_.pop_front();
+    if (reply->kind != '>' && !pending_replies_.empty()) {
+      OnReply on_reply = std::move(pending_replies_.front());
+      pending_replies_.pop_front();
       on_reply(&*reply);
     } else if (on_push_) {
       on_push_(*reply);
     } else {
-      cluster_.complain("a Redis client received a reply without a command: " + reply->text);
+      cluster_.report_violation("a Redis client received a reply without a command: " +
+                                reply->text);
     }
   }
   received_.erase(0, received_.size() - rest.size());
 }
 
-Duration RedisConnection::delay() { return Duration::nanos(prng_.between(20'000, 200'000)); }
+Duration RedisConnection::random_delay() { return Duration::nanos(prng_.between(20'000, 200'000)); }
 
 // Returns how many of the waiting bytes arrive in one TCP segment: usually all, sometimes a part.
-size_t RedisConnection::segment_of(size_t size) {
+size_t RedisConnection::random_segment_size(size_t size) {
   if (size > 1 && prng_.bernoulli(1, 8)) {
     return 1 + prng_.below(size - 1);
   }

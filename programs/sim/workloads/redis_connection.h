@@ -37,7 +37,8 @@ struct RedisReply {
 [[nodiscard]] int64_t leading_number(std::string_view text);
 
 // Prefixes the name with a hash tag that places the key in this group.
-[[nodiscard]] std::string key_in(const SimulationPlan& plan, GroupId group, std::string_view name);
+[[nodiscard]] std::string key_in_group(const SimulationPlan& plan, GroupId group,
+                                       std::string_view name);
 
 // A user who may access only keys that begin with "guest". Access control is enabled in plans that
 // set `redis_clients`.
@@ -87,17 +88,17 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
   enum class State : uint8_t { kOpen, kClosing, kClosed };
 
   void schedule_upstream();
-  void carry_upstream();
+  void deliver_upstream();
   void schedule_downstream();
-  void carry_downstream();
+  void deliver_downstream();
   void dispatch_replies();
-  [[nodiscard]] Duration delay();
-  [[nodiscard]] size_t segment_of(size_t size);
+  [[nodiscard]] Duration random_delay();
+  [[nodiscard]] size_t random_segment_size(size_t size);
 
   Cluster& cluster_;
   World& world_;
   const NodeId node_;
-  const IncarnationId life_;  // the server's process, in which the server's events run
+  const IncarnationId incarnation_;  // the server's process, in which the server's events run
   Prng prng_;
   State state_ = State::kOpen;
   ServerEnd* server_ = nullptr;  // null once the server has closed its end
@@ -107,7 +108,7 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
   bool is_upstream_scheduled_ = false;
   bool is_downstream_scheduled_ = false;
   Instant stalled_until_;
-  std::deque<OnReply> awaited_;
+  std::deque<OnReply> pending_replies_;
   OnPush on_push_;
 };
 

@@ -34,7 +34,9 @@ constexpr char kAddingScript[] = R"(
   return sum)";
 constexpr char kReadingScript[] = "return redis.call('HGET', KEYS[1], 'n')";
 
-CollectionType shape_of(uint32_t key) { return static_cast<CollectionType>(key % kShapes); }
+CollectionType collection_type_of(uint32_t key) {
+  return static_cast<CollectionType>(key % kShapes);
+}
 
 // A command of a pipeline, and the text of the reply that it must get; "" stands for a null reply.
 struct ExpectedReply {
@@ -67,49 +69,49 @@ RedisWorkload::RedisWorkload(Cluster& cluster)
       clients_(cluster.plan().redis_clients),
       histories_(kNumberKeys) {
   for (uint32_t key = 0; key < kNumberKeys; ++key) {
-    names_.push_back(key_in(cluster.plan(), group_of(key), "number" + std::to_string(key)));
+    names_.push_back(key_in_group(cluster.plan(), group_of(key), "number" + std::to_string(key)));
   }
 }
 
 void RedisWorkload::start() {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
     clients_[i].number = i + 1;
-    rest(clients_[i]);
+    schedule_next(clients_[i]);
   }
   if (!clients_.empty()) {
-    audit();
+    check_machine_invariants();
   }
 }
 
-void RedisWorkload::rest(Client& client) {
-  ++resting_;
-  world_.after(pause(), [this, &client] {
+void RedisWorkload::schedule_next(Client& client) {
+  ++idle_clients_;
+  world_.schedule_after(think_time(), [this, &client] {
     if (!stopped_) {
-      --resting_;
-      begin(client);
+      --idle_clients_;
+      begin_operation(client);
     }
   });
 }
 
-void RedisWorkload::begin(Client& client) {
+void RedisWorkload::begin_operation(Client& client) {
   const uint64_t choice = prng_.below(100);
   if (choice < 2) {
-    return exceed_rights(client);
+    return attempt_forbidden_access(client);
   }
-  const bool stays =
+  const bool keeps_connection =
       client.connection != nullptr && client.connection->is_open() && prng_.bernoulli(7, 8);
-  if (!stays && !connect(client)) {
-    return rest(client);
+  if (!keeps_connection && !connect(client)) {
+    return schedule_next(client);
   }
   if (prng_.bernoulli(1, 100)) {
-    client.connection->reset_after(world_.between(Duration(), Duration::millis(3)));
+    client.connection->reset_after(world_.random_between(Duration(), Duration::millis(3)));
   } else if (prng_.bernoulli(1, 20)) {
-    client.connection->stall(pause());
+    client.connection->stall(think_time());
   }
   if (choice < 10) {
     send_pipeline(client);
   } else {
-    operate(client, static_cast<uint32_t>(prng_.below(kNumberKeys)));
+    run_operation(client, static_cast<uint32_t>(prng_.below(kNumberKeys)));
   }
 }
 
@@ -117,7 +119,7 @@ bool RedisWorkload::connect(Client& client, std::string_view user) {
   if (client.connection != nullptr) {
     client.connection->close_when_idle();
   }
-  client.connection = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
+  client.connection = RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
                                             {.user = user, .is_resp3 = client.number % 2 == 0});
   return client.connection != nullptr;
 }
@@ -128,49 +130,51 @@ GroupId RedisWorkload::group_of(uint32_t key) const {
 
 // ---- operations on one key ----------------------------------------------------------------------
 
-void RedisWorkload::operate(Client& client, uint32_t key) {
+void RedisWorkload::run_operation(Client& client, uint32_t key) {
   HistoryOperation operation;
   operation.client = client.number;
   operation.start = world_.now();
-  std::vector<Words> commands = {reading(key)};
+  std::vector<Words> commands = {read_command(key)};
   if (!prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
-    commands = change(key, operation);
-  } else if (shape_of(key) == CollectionType::kHash && prng_.bernoulli(2, 3)) {
+    commands = write_commands(key, operation);
+  } else if (collection_type_of(key) == CollectionType::kHash && prng_.bernoulli(2, 3)) {
     commands = {{"EVAL_RO", kReadingScript, "1", names_[key]}};
   }
-  const Words once = commands.back().front() == "ONCE" ? commands.back() : Words();
-  client.connection->send_all(
-      commands, [this, &client, key, operation, once](const RedisReply* reply) {
-        const Status status = status_of(reply);
-        const bool may_fail = !once.empty() && row_of(status.code()).retry != RetrySafety::kNo;
-        if (reply != nullptr && !status.ok() && !may_fail) {
-          return complain("a command on " + names_[key] + " got an error: " + reply->text);
-        }
-        record(key, operation, reply);
-        if (status.ok() && !once.empty()) {
-          repeat(client, once, reply->text);
-        } else {
-          rest(client);
-        }
-      });
+  const Words once_command = commands.back().front() == "ONCE" ? commands.back() : Words();
+  client.connection->send_all(commands, [this, &client, key, operation,
+                                         once_command](const RedisReply* reply) {
+    const Status status = status_of(reply);
+    const bool may_fail = !once_command.empty() && info_of(status.code()).retry != RetrySafety::kNo;
+    if (reply != nullptr && !status.ok() && !may_fail) {
+      return report_violation("a command on " + names_[key] + " got an error: " + reply->text);
+    }
+    record(key, operation, reply);
+    if (status.ok() && !once_command.empty()) {
+      repeat_idempotent(client, once_command, reply->text);
+    } else {
+      schedule_next(client);
+    }
+  });
 }
 
-std::vector<RedisWorkload::Words> RedisWorkload::change(uint32_t key, HistoryOperation& operation) {
+std::vector<RedisWorkload::Words> RedisWorkload::write_commands(uint32_t key,
+                                                                HistoryOperation& operation) {
   const std::string& name = names_[key];
   operation.kind = OpKind::kAdd;
   operation.argument = 1;
-  if (shape_of(key) == CollectionType::kHash) {
+  if (collection_type_of(key) == CollectionType::kHash) {
     if (prng_.bernoulli(1, 3)) {
       return {{"HINCRBY", name, "n", "1"}};
     }
     if (prng_.bernoulli(1, 5)) {
-      return {{"ONCE", "script" + std::to_string(++numbers_), "EVAL", kAddingScript, "1", name}};
+      return {
+          {"ONCE", "script" + std::to_string(++unique_counter_), "EVAL", kAddingScript, "1", name}};
     }
     return {{"EVAL", kAddingScript, "1", name}};
   }
-  if (shape_of(key) == CollectionType::kSet) {
+  if (collection_type_of(key) == CollectionType::kSet) {
     operation.kind = OpKind::kWrite;
-    operation.argument = ++numbers_;
+    operation.argument = ++unique_counter_;
     Words add = {"SADD", name + ":next"};
     for (int64_t member = 0; member < kSetMembers; ++member) {
       add.push_back(std::to_string(operation.argument) + ":" + std::to_string(member));
@@ -186,50 +190,53 @@ std::vector<RedisWorkload::Words> RedisWorkload::change(uint32_t key, HistoryOpe
   return {push};
 }
 
-RedisWorkload::Words RedisWorkload::reading(uint32_t key) const {
+RedisWorkload::Words RedisWorkload::read_command(uint32_t key) const {
   const std::string& name = names_[key];
   const Words reads[kShapes] = {{"LLEN", name}, {"HGET", name, "n"}, {"SMEMBERS", name}};
   return reads[key % kShapes];
 }
 
-void RedisWorkload::repeat(Client& client, const Words& command, const std::string& first_reply) {
+void RedisWorkload::repeat_idempotent(Client& client, const Words& command,
+                                      const std::string& first_reply) {
   if (!connect(client)) {
-    return rest(client);
+    return schedule_next(client);
   }
-  client.connection->send(command, [this, &client, first_reply](const RedisReply* again) {
-    if (again != nullptr && row_of(status_of(again).code()).retry == RetrySafety::kNo) {
+  client.connection->send(command, [this, &client, first_reply](const RedisReply* second_reply) {
+    if (second_reply != nullptr &&
+        info_of(status_of(second_reply).code()).retry == RetrySafety::kNo) {
       world_.count("redis_repeated_by_key");
-      if (again->text != first_reply) {
-        complain("a script replied " + first_reply + ", and then " + again->text + " to ONCE");
+      if (second_reply->text != first_reply) {
+        report_violation("a script replied " + first_reply + ", and then " + second_reply->text +
+                         " to ONCE");
       }
     }
-    rest(client);
+    schedule_next(client);
   });
 }
 
 void RedisWorkload::record(uint32_t key, HistoryOperation operation, const RedisReply* reply) {
   const Status status = status_of(reply);
   operation.end = world_.now();
-  operation.unknown = status.code() == Code::kUnknownOutcome;
+  operation.outcome_unknown = status.code() == Code::kUnknownOutcome;
   if (status.ok() && operation.kind == OpKind::kDelete) {
     operation.ok = reply->number == 1;
   } else if (status.ok() && operation.kind != OpKind::kWrite) {
-    operation.result = value_in(key, *reply);
+    operation.result = value_from_reply(key, *reply);
   }
-  if (status.ok() || (operation.unknown && operation.kind != OpKind::kRead)) {
+  if (status.ok() || (operation.outcome_unknown && operation.kind != OpKind::kRead)) {
     world_.count(status.ok() ? "redis_run" : "redis_unknown");
     histories_[key].push_back(operation);
   }
 }
 
-int64_t RedisWorkload::value_in(uint32_t key, const RedisReply& reply) {
+int64_t RedisWorkload::value_from_reply(uint32_t key, const RedisReply& reply) {
   if (reply.kind == '_' || reply.text == "0") {
     return kAbsent;
   }
   int64_t value = leading_number(reply.text);
-  if (shape_of(key) == CollectionType::kList) {
+  if (collection_type_of(key) == CollectionType::kList) {
     value = value % kListStep == 0 ? value / kListStep : -1;
-  } else if (shape_of(key) == CollectionType::kSet) {
+  } else if (collection_type_of(key) == CollectionType::kSet) {
     if (reply.elements.size() == kSetMembers) {
       value = leading_number(reply.elements[0].text);
     } else {
@@ -242,7 +249,7 @@ int64_t RedisWorkload::value_in(uint32_t key, const RedisReply& reply) {
     }
   }
   if (value < 0) {
-    complain(names_[key] + " was read in an intermediate state: " + reply.text);
+    report_violation(names_[key] + " was read in an intermediate state: " + reply.text);
   }
   return value;
 }
@@ -257,11 +264,11 @@ void RedisWorkload::after_event(NodeId id) {
   const auto key = static_cast<uint32_t>(prng_.below(kNumberKeys));
   node::Node& node = *cluster_.node(id);
   const node::Group* const group = node.group(group_of(key));
-  if (group == nullptr || !group->state().is_occupied() || cluster_.is_paused(id)) {
+  if (group == nullptr || !group->state().has_paused_command() || cluster_.is_paused(id)) {
     return;
   }
   world_.count("redis_read_in_pause");
-  const Words words = reading(key);
+  const Words words = read_command(key);
   std::string command;
   redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
   std::string body;
@@ -269,11 +276,11 @@ void RedisWorkload::after_event(NodeId id) {
   node.query(
       {group_of(key), state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
       [this, key](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
-        const Result<kv::RedisBatchResult> ran =
+        const Result<kv::RedisBatchResult> result =
             kv::result_of<kv::RedisBatchResult>(status, answer);
-        std::string_view bytes = ran.ok() ? ran->replies : "";
+        std::string_view bytes = result.ok() ? result->replies : "";
         if (const std::optional<RedisReply> reply = parse_reply(bytes)) {
-          (void)value_in(key, *reply);
+          (void)value_from_reply(key, *reply);
         }
       });
 }
@@ -281,14 +288,14 @@ void RedisWorkload::after_event(NodeId id) {
 // Periodically checks the internal invariants of each leader's state machine. A leader runs a
 // script to record its writes for the log, and then rolls it back. This check detects a rollback
 // that restores the records but not the data derived from them, such as the expiry index.
-void RedisWorkload::audit() {
+void RedisWorkload::check_machine_invariants() {
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     if (const NodeId leader = cluster_.leader_of(GroupId(number)); !leader.none()) {
       cluster_.node(leader)->group(GroupId(number))->machine().check_invariants();
     }
   }
   if (!stopped_) {
-    world_.after(kAuditEvery, [this] { audit(); });
+    world_.schedule_after(kAuditEvery, [this] { check_machine_invariants(); });
   }
 }
 
@@ -306,47 +313,47 @@ std::string RedisWorkload::check() {
 
 // No other client uses the keys of a pipeline, so each reply is known in advance.
 void RedisWorkload::send_pipeline(Client& client) {
-  const std::string name = "pipeline" + std::to_string(++numbers_);
-  const std::string keys[] = {key_in(cluster_.plan(), group_of(0), name + "a"),
-                              key_in(cluster_.plan(), group_of(1), name + "b")};
+  const std::string name = "pipeline" + std::to_string(++unique_counter_);
+  const std::string keys[] = {key_in_group(cluster_.plan(), group_of(0), name + "a"),
+                              key_in_group(cluster_.plan(), group_of(1), name + "b")};
   int64_t values[] = {0, 0};
   RedisConnection& connection = *client.connection;
   for (int64_t left = prng_.between(2, kPipelineCommandsMax); left > 0; --left) {
-    const uint64_t which = prng_.below(std::size(keys));
-    const ExpectedReply next = next_in_pipeline(prng_, keys[which], values[which]);
+    const uint64_t key_index = prng_.below(std::size(keys));
+    const ExpectedReply next = next_in_pipeline(prng_, keys[key_index], values[key_index]);
     connection.send(next.command, [this, &connection, next](const RedisReply* reply) {
       if (reply == nullptr || reply->text == next.reply) {
         return;
       }
       if (next.command[0] == "KV.MPUT" &&
-          row_of(status_of(reply).code()).retry != RetrySafety::kNo) {
+          info_of(status_of(reply).code()).retry != RetrySafety::kNo) {
         return connection.reset();  // the later replies cannot be predicted
       }
-      complain("in a pipeline, " + next.command[0] + " replied '" + reply->text + "' instead of '" +
-               next.reply + "'");
+      report_violation("in a pipeline, " + next.command[0] + " replied '" + reply->text +
+                       "' instead of '" + next.reply + "'");
     });
   }
   connection.send_all({{"DEL", keys[0]}, {"DEL", keys[1]}},
                       [this, &client](const RedisReply* reply) {
                         world_.count("redis_pipeline", reply == nullptr ? 0 : 1);
-                        rest(client);
+                        schedule_next(client);
                       });
 }
 
 // Checks that a script cannot read a key to which its user has no rights. The hash tag puts the
 // forbidden key into the same slot as the declared key, so that only access control can reject it.
-void RedisWorkload::exceed_rights(Client& client) {
+void RedisWorkload::attempt_forbidden_access(Client& client) {
   if (!connect(client, kGuest)) {
-    return rest(client);
+    return schedule_next(client);
   }
   const Words script = {"EVAL", "return redis.pcall('GET', '{' .. KEYS[1] .. '}secret')", "1",
                         std::string(kGuest)};
   client.connection->send(script, [this, &client](const RedisReply* reply) {
     if (status_of(reply).ok()) {
-      complain("a script read a key that its user is not permitted to access");
+      report_violation("a script read a key that its user is not permitted to access");
     }
     client.connection->reset();
-    rest(client);
+    schedule_next(client);
   });
 }
 

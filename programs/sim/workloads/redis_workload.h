@@ -34,8 +34,8 @@ class RedisWorkload final : public Workload {
 
   void start() override;
   void after_event(NodeId id) override;
-  [[nodiscard]] bool idle() override { return resting_ == clients_.size(); }
-  [[nodiscard]] std::string unfinished() override { return "a command has no reply"; }
+  [[nodiscard]] bool idle() override { return idle_clients_ == clients_.size(); }
+  [[nodiscard]] std::string describe_unfinished() override { return "a command has no reply"; }
   // Returns a description of a history that is not linearizable, or "".
   [[nodiscard]] std::string check();
 
@@ -46,27 +46,27 @@ class RedisWorkload final : public Workload {
     std::shared_ptr<RedisConnection> connection;
   };
 
-  void rest(Client& client);
-  void begin(Client& client);
+  void schedule_next(Client& client);
+  void begin_operation(Client& client);
   // Replaces the client's connection. Returns false if the chosen node is not running.
   [[nodiscard]] bool connect(Client& client, std::string_view user = "admin");
-  void operate(Client& client, uint32_t key);
-  [[nodiscard]] std::vector<Words> change(uint32_t key, HistoryOperation& operation);
-  [[nodiscard]] Words reading(uint32_t key) const;
-  void repeat(Client& client, const Words& command, const std::string& first_reply);
+  void run_operation(Client& client, uint32_t key);
+  [[nodiscard]] std::vector<Words> write_commands(uint32_t key, HistoryOperation& operation);
+  [[nodiscard]] Words read_command(uint32_t key) const;
+  void repeat_idempotent(Client& client, const Words& command, const std::string& first_reply);
   void record(uint32_t key, HistoryOperation operation, const RedisReply* reply);
-  [[nodiscard]] int64_t value_in(uint32_t key, const RedisReply& reply);
+  [[nodiscard]] int64_t value_from_reply(uint32_t key, const RedisReply& reply);
   void send_pipeline(Client& client);
-  void exceed_rights(Client& client);
-  void audit();
+  void attempt_forbidden_access(Client& client);
+  void check_machine_invariants();
 
   [[nodiscard]] GroupId group_of(uint32_t key) const;
 
   std::vector<Client> clients_;
-  size_t resting_ = 0;
+  size_t idle_clients_ = 0;
   std::vector<std::string> names_;                        // by key
   std::vector<std::vector<HistoryOperation>> histories_;  // by key
-  int64_t numbers_ = 0;                                   // a counter for unique values and names
+  int64_t unique_counter_ = 0;                            // a counter for unique values and names
 };
 
 }  // namespace quorate::sim

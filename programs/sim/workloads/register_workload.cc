@@ -35,7 +35,7 @@ RedisConnection::Words read_prefix(const state::ReadMode& mode) {
     case state::Consistency::kLinearizable: break;
     case state::Consistency::kFollower: return {"READ", "FOLLOWER"};
     case state::Consistency::kBounded:
-      return {"READ", "BOUNDED", std::to_string(mode.bound.millis())};
+      return {"READ", "BOUNDED", std::to_string(mode.staleness_bound.millis())};
     case state::Consistency::kEventual: return {"READ", "EVENTUAL"};
   }
   return {};
@@ -51,7 +51,7 @@ RegisterWorkload::RegisterWorkload(Cluster& cluster)
     clients_[i].number = i + 1;
   }
   for (uint32_t key = 0; key < histories_.size(); ++key) {
-    names_.push_back(key_in(cluster.plan(), group_of(key), "register" + std::to_string(key)));
+    names_.push_back(key_in_group(cluster.plan(), group_of(key), "register" + std::to_string(key)));
   }
 }
 
@@ -63,7 +63,7 @@ bool RegisterWorkload::is_in_redis(uint32_t key) const {
   if (!cluster_.has_services()) {
     return false;
   }
-  if (cluster_.plan().releases != 0) {
+  if (cluster_.plan().mixed_releases != 0) {
     return !is_counter(key);
   }
   return key % 8 < 6;
@@ -73,42 +73,43 @@ bool RegisterWorkload::is_in_redis(uint32_t key) const {
 
 void RegisterWorkload::start() {
   for (Client& client : clients_) {
-    rest(client);
+    schedule_next(client);
   }
 }
 
-void RegisterWorkload::rest(Client& client) {
-  Duration rest = pause() * client.pauses;
+void RegisterWorkload::schedule_next(Client& client) {
+  Duration rest = think_time() * client.pause_factor;
   // All clients pause together at the beginning of each period, so that groups become idle and stop
   // their heartbeats.
   const Duration period = Duration::seconds(8);
-  const int64_t into = (world_.now() - Instant()).nanos() % period.nanos();
-  const int64_t idle = period.nanos() / 100 * static_cast<int64_t>(cluster_.plan().idle_percent);
-  if (into < idle) {
-    rest = rest + Duration::nanos(idle - into);
+  const int64_t period_offset = (world_.now() - Instant()).nanos() % period.nanos();
+  const int64_t idle_nanos =
+      period.nanos() / 100 * static_cast<int64_t>(cluster_.plan().idle_percent);
+  if (period_offset < idle_nanos) {
+    rest = rest + Duration::nanos(idle_nanos - period_offset);
   }
-  world_.after(rest, [this, &client] { begin(client); });
+  world_.schedule_after(rest, [this, &client] { begin_operation(client); });
 }
 
 // Starts one request, or a short pipeline of requests. The client then pauses in proportion to the
 // number of requests, so that the average load stays the same.
-void RegisterWorkload::begin(Client& client) {
+void RegisterWorkload::begin_operation(Client& client) {
   if (stopped_) {
     return;
   }
   if (prng_.bernoulli(1, 8)) {
     client.node = NodeId();
   }
-  client.pauses = prng_.bernoulli(1, 8) ? prng_.between(2, 4) : 1;
-  for (int64_t count = 0; count < client.pauses; ++count) {
+  client.pause_factor = prng_.bernoulli(1, 8) ? prng_.between(2, 4) : 1;
+  for (int64_t count = 0; count < client.pause_factor; ++count) {
     Request& request = add_request(client, static_cast<uint32_t>(prng_.below(histories_.size())));
     request.is_awaited = true;
-    request.give_up = world_.now() + kGiveUpAfter;
-    ++client.awaited;
+    request.give_up_at = world_.now() + kGiveUpAfter;
+    ++client.pending_requests;
     if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
       choose_read(request);
     } else {
-      choose_write(request, client.pauses == 1);
+      choose_write(request, client.pause_factor == 1);
     }
     attempt(request);
   }
@@ -136,21 +137,21 @@ void RegisterWorkload::choose_read(Request& request) {
     request.mode.consistency = state::Consistency::kFollower;
   } else if (draw < 9) {
     request.mode.consistency = state::Consistency::kBounded;
-    request.mode.bound = kBounds[prng_.below(std::size(kBounds))];
+    request.mode.staleness_bound = kBounds[prng_.below(std::size(kBounds))];
   } else {
     request.mode.consistency = state::Consistency::kEventual;
   }
 }
 
 // Chooses a random write. A transaction is chosen only if the write is not part of a pipeline
-// (`is_alone`), because the EXEC of one request would cancel the WATCH of another.
-void RegisterWorkload::choose_write(Request& request, bool is_alone) {
-  const uint64_t way = prng_.below(4);
-  if (way == 0) {
+// (`is_unpipelined`), because the EXEC of one request would cancel the WATCH of another.
+void RegisterWorkload::choose_write(Request& request, bool is_unpipelined) {
+  const uint64_t choice = prng_.below(4);
+  if (choice == 0) {
     request.dedup = DedupMode::kKey;
-  } else if (way == 1 && is_in_redis(request.key)) {
-    request.is_transaction = is_alone;
-  } else if (way == 1) {
+  } else if (choice == 1 && is_in_redis(request.key)) {
+    request.is_transaction = is_unpipelined;
+  } else if (choice == 1) {
     request.dedup = DedupMode::kNone;
   }
   HistoryOperation& op = request.op;
@@ -164,20 +165,20 @@ void RegisterWorkload::choose_write(Request& request, bool is_alone) {
     op.argument = 1;
     return;
   }
-  written_to_.push_back(request.key);
-  op.argument = static_cast<int64_t>(written_to_.size());
+  register_by_value_.push_back(request.key);
+  op.argument = static_cast<int64_t>(register_by_value_.size());
   op.kind = draw < 5 ? OpKind::kWrite : OpKind::kCas;
   // Let a compare-and-swap usually expect the last known value, so that it often succeeds.
-  const std::vector<HistoryOperation>& past = histories_[request.key];
+  const std::vector<HistoryOperation>& history = histories_[request.key];
   if (op.kind == OpKind::kCas) {
     const bool expects_absent =
-        past.empty() || past.back().kind == OpKind::kDelete || prng_.bernoulli(1, 10);
+        history.empty() || history.back().kind == OpKind::kDelete || prng_.bernoulli(1, 10);
     if (expects_absent) {
       op.expected = kAbsent;
-    } else if (past.back().kind == OpKind::kRead) {
-      op.expected = past.back().result;
+    } else if (history.back().kind == OpKind::kRead) {
+      op.expected = history.back().result;
     } else {
-      op.expected = past.back().argument;
+      op.expected = history.back().argument;
     }
   }
 }
@@ -197,15 +198,15 @@ std::string RegisterWorkload::text_of(int64_t value) const {
 void RegisterWorkload::attempt(Request& request) {
   Client& client = *request.client;
   if (client.node.none()) {
-    client.node = cluster_.any_entry_node(prng_);
+    client.node = cluster_.random_entry_node(prng_);
   }
-  if (!cluster_.speaks(client.node)) {
+  if (!cluster_.is_alive(client.node)) {
     return retry(request);
   }
   const AttemptId attempt{request.id, ++request.attempt, client.node};
-  world_.after(cluster_.plan().attempt * kTimeoutPerMille / 1000, [this, attempt] {
-    if (Request* const late = find(attempt)) {
-      on_timeout(*late);
+  world_.schedule_after(cluster_.plan().attempt_timeout * kTimeoutPerMille / 1000, [this, attempt] {
+    if (Request* const pending = find(attempt)) {
+      on_timeout(*pending);
     }
   });
   if (is_in_redis(request.key) && !request.is_cached) {
@@ -213,7 +214,7 @@ void RegisterWorkload::attempt(Request& request) {
   }
   // Run the call inside the node's simulated process, so that it is delayed if the node is paused,
   // and dropped if the node dies.
-  world_.after(cluster_.life(client.node), Duration(), [this, attempt] {
+  world_.schedule_after(cluster_.incarnation(client.node), Duration(), [this, attempt] {
     const Request* const current = find(attempt);
     if (current != nullptr && current->is_cached) {
       read_cached(*current, attempt);
@@ -225,17 +226,17 @@ void RegisterWorkload::attempt(Request& request) {
 
 RegisterWorkload::Request* RegisterWorkload::find(const AttemptId& attempt) {
   const auto found = requests_.find(attempt.request);
-  const bool counts = found != requests_.end() && found->second.attempt == attempt.number;
-  return counts ? &found->second : nullptr;
+  const bool is_current = found != requests_.end() && found->second.attempt == attempt.number;
+  return is_current ? &found->second : nullptr;
 }
 
 void RegisterWorkload::retry(Request& request) {
   request.client->node = NodeId();
   const AttemptId waiting{request.id, ++request.attempt, NodeId()};
-  world_.after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, waiting] {
+  world_.schedule_after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, waiting] {
     Request& again = *find(waiting);
-    if (world_.now() >= again.give_up) {
-      end_unknown(again);
+    if (world_.now() >= again.give_up_at) {
+      end_with_unknown_outcome(again);
     } else {
       attempt(again);
     }
@@ -269,7 +270,7 @@ void RegisterWorkload::send_to_node(const Request& request, const AttemptId& att
   const auto done = [this, attempt](const Status& status, std::string_view bytes,
                                     const state::AnswerOrigin& origin) {
     Request* const current = find(attempt);
-    if (current == nullptr || !cluster_.speaks(attempt.node)) {
+    if (current == nullptr || !cluster_.is_alive(attempt.node)) {
       return;
     }
     if (!status.ok()) {
@@ -277,7 +278,8 @@ void RegisterWorkload::send_to_node(const Request& request, const AttemptId& att
     }
     const Result<RegisterAnswer> answer = decode_register_answer(bytes);
     if (!answer.ok()) {
-      return complain("cannot decode the response of a register: " + answer.status().to_string());
+      return report_violation("cannot decode the response of a register: " +
+                              answer.status().to_string());
     }
     check_monotonic(*current, attempt.node, origin);
     on_result(*current, answer->ok, answer->value);
@@ -292,7 +294,8 @@ void RegisterWorkload::send_to_node(const Request& request, const AttemptId& att
   node::Node& node = *cluster_.node(attempt.node);
   const SimulationPlan& plan = cluster_.plan();
   if (op.kind == OpKind::kRead) {
-    return node.query({group_of(request.key), kRegisters, request.mode, body, plan.attempt}, done);
+    return node.query({group_of(request.key), kRegisters, request.mode, body, plan.attempt_timeout},
+                      done);
   }
   state::Command command;
   command.group = group_of(request.key);
@@ -303,8 +306,8 @@ void RegisterWorkload::send_to_node(const Request& request, const AttemptId& att
     command.key = state::IdempotencyKey::of(std::to_string(request.id));
   }
   command.body = body;
-  command.timeout = plan.attempt;
-  command.level = plan.releases != 0 && op.kind == OpKind::kAdd ? Cluster::kNewerLevel : 0;
+  command.timeout = plan.attempt_timeout;
+  command.level = plan.mixed_releases != 0 && op.kind == OpKind::kAdd ? Cluster::kNewerLevel : 0;
   node.propose(command, done);
 }
 
@@ -312,7 +315,7 @@ void RegisterWorkload::read_cached(const Request& request, const AttemptId& atte
   const auto done = [this, attempt](const Status& status, std::string_view bytes,
                                     const state::AnswerOrigin&) {
     Request* const current = find(attempt);
-    if (current == nullptr || !cluster_.speaks(attempt.node)) {
+    if (current == nullptr || !cluster_.is_alive(attempt.node)) {
       return;
     }
     const Result<kv::GetResult> found = kv::result_of<kv::GetResult>(status, bytes);
@@ -328,10 +331,10 @@ void RegisterWorkload::read_cached(const Request& request, const AttemptId& atte
   std::string body;
   kv::encode(kv::Get{.key = name}, body);
   const state::Query query{
-      group_of(request.key), state::ServiceId::kKv, {}, body, cluster_.plan().attempt};
+      group_of(request.key), state::ServiceId::kKv, {}, body, cluster_.plan().attempt_timeout};
   coherence::CacheFront& cache = cluster_.node(attempt.node)->cache();
-  cache.set_region(0, {.entries_max = cluster_.plan().cache_lines});  // lost in a restart
-  cache.read({query, service::cache::line_of({}, name)}, done);
+  cache.set_region(0, {.entries_max = cluster_.plan().cache_capacity});  // lost in a restart
+  cache.read({query, service::cache::cache_line_of({}, name)}, done);
 }
 
 // ---- through a Redis connection -----------------------------------------------------------------
@@ -362,21 +365,21 @@ RegisterWorkload::Words RegisterWorkload::command_of(const Request& request) con
   if (request.dedup == DedupMode::kKey) {
     words = {"ONCE", std::to_string(request.id)};
   }
-  const auto with = [&words](const Words& more) {
+  const auto with_prefix = [&words](const Words& more) {
     words.insert(words.end(), more.begin(), more.end());
     return std::move(words);
   };
   switch (op.kind) {
-    case OpKind::kRead: return with({"GET", name});
-    case OpKind::kWrite: return with({"SET", name, text_of(op.argument)});
-    case OpKind::kDelete: return with({"DEL", name});
-    case OpKind::kAdd: return with({"INCR", name});
+    case OpKind::kRead: return with_prefix({"GET", name});
+    case OpKind::kWrite: return with_prefix({"SET", name, text_of(op.argument)});
+    case OpKind::kDelete: return with_prefix({"DEL", name});
+    case OpKind::kAdd: return with_prefix({"INCR", name});
     case OpKind::kCas: break;
   }
   if (op.expected == kAbsent) {
-    return with({"SET", name, text_of(op.argument), "NX"});
+    return with_prefix({"SET", name, text_of(op.argument), "NX"});
   }
-  return with({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
+  return with_prefix({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
 }
 
 void RegisterWorkload::watch_and_swap(const Request& request, const AttemptId& attempt) {
@@ -415,8 +418,9 @@ void RegisterWorkload::on_reply(const AttemptId& attempt, const RedisReply* repl
       (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound)) {
     return on_result(*request, false, 0);
   }
-  if (!status.ok() && row_of(status.code()).retry == RetrySafety::kNo) {
-    return complain("a command on " + names_[request->key] + " was refused: " + reply->text);
+  if (!status.ok() && info_of(status.code()).retry == RetrySafety::kNo) {
+    return report_violation("a command on " + names_[request->key] +
+                            " was refused: " + reply->text);
   }
   if (!status.ok()) {
     return on_failure(*request, status);
@@ -438,17 +442,18 @@ void RegisterWorkload::on_reply(const AttemptId& attempt, const RedisReply* repl
 
 void RegisterWorkload::on_failure(Request& request, const Status& status) {
   if (world_.tracing()) {
-    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + show(request.op) + ": " +
-                               status.to_string());
+    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " +
+                               format_operation(request.op) + ": " + status.to_string());
   }
-  const RetrySafety advice = row_of(status.code()).retry;
-  if (request.op.kind == OpKind::kRead || (advice == RetrySafety::kSafe && request.is_awaited)) {
+  const RetrySafety retry_safety = info_of(status.code()).retry;
+  if (request.op.kind == OpKind::kRead ||
+      (retry_safety == RetrySafety::kSafe && request.is_awaited)) {
     return retry(request);
   }
-  if (advice == RetrySafety::kSafe) {
+  if (retry_safety == RetrySafety::kSafe) {
     return end(request);  // the write had no effect, and its client no longer waits
   }
-  if (advice == RetrySafety::kWithKey && request.dedup == DedupMode::kKey) {
+  if (retry_safety == RetrySafety::kWithKey && request.dedup == DedupMode::kKey) {
     world_.count("retried_by_key");
     return retry(request);
   }
@@ -458,7 +463,7 @@ void RegisterWorkload::on_failure(Request& request, const Status& status) {
       return end(request);  // the write had no effect; an earlier attempt might have had one
     }
   }
-  end_unknown(request);
+  end_with_unknown_outcome(request);
 }
 
 void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
@@ -468,19 +473,21 @@ void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
   op.end = world_.now();
   ++answered_;
   if (world_.tracing()) {
-    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + show(op));
+    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + format_operation(op));
   }
   if (request.mode.consistency == state::Consistency::kEventual) {
     world_.count("eventual_read");
-    const auto place = static_cast<uint64_t>(value) - 1;
-    const bool was_written = place < written_to_.size() && written_to_[place] == request.key;
+    const auto value_index = static_cast<uint64_t>(value) - 1;
+    const bool was_written =
+        value_index < register_by_value_.size() && register_by_value_[value_index] == request.key;
     if (!is_counter(request.key) && value != kAbsent && !was_written) {
-      complain("an eventual read saw a value that nobody wrote: " + show(op));
+      report_violation("an eventual read saw a value that nobody wrote: " + format_operation(op));
     }
     return end(request);
   }
   if (request.mode.consistency == state::Consistency::kBounded) {
-    const int64_t bound = request.mode.bound.nanos() / 1000 * (1000 + kBoundSlackPerMille);
+    const int64_t bound =
+        request.mode.staleness_bound.nanos() / 1000 * (1000 + kBoundSlackPerMille);
     op.start = Instant::from_nanos(std::max<int64_t>(0, op.start.nanos() - bound));
     world_.count("bounded_read");
   }
@@ -488,24 +495,26 @@ void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
   end(request);
 }
 
-void RegisterWorkload::check_monotonic(const Request& request, NodeId asked,
+void RegisterWorkload::check_monotonic(const Request& request, NodeId queried_node,
                                        const state::AnswerOrigin& origin) {
-  if (request.mode.consistency != state::Consistency::kEventual || origin.node != asked) {
+  if (request.mode.consistency != state::Consistency::kEventual || origin.node != queried_node) {
     return;
   }
   const GroupId group = group_of(request.key);
-  Index& seen = seen_index_[{cluster_.life(asked), group, cluster_.birth(asked, group)}];
+  Index& seen = seen_index_[{cluster_.incarnation(queried_node), group,
+                             cluster_.replica_incarnation(queried_node, group)}];
   if (origin.index < seen) {
-    complain("eventual reads of one process went back in time: " + show(request.op));
+    report_violation("eventual reads of one process went back in time: " +
+                     format_operation(request.op));
   }
   seen = origin.index;
 }
 
-void RegisterWorkload::end_unknown(Request& request) {
+void RegisterWorkload::end_with_unknown_outcome(Request& request) {
   if (request.op.kind != OpKind::kRead) {
-    ++unknown_;
+    ++unknown_outcomes_;
     world_.count("unknown_outcome");
-    request.op.unknown = true;
+    request.op.outcome_unknown = true;
     request.op.end = world_.now();
     histories_[request.key].push_back(request.op);
   }
@@ -518,28 +527,29 @@ void RegisterWorkload::end(Request& request) {
 }
 
 void RegisterWorkload::release_client(Request& request) {
-  if (std::exchange(request.is_awaited, false) && --request.client->awaited == 0) {
-    rest(*request.client);
+  if (std::exchange(request.is_awaited, false) && --request.client->pending_requests == 0) {
+    schedule_next(*request.client);
   }
 }
 
 // ---- the end of a run ---------------------------------------------------------------------------
 
-void RegisterWorkload::finish() {
+void RegisterWorkload::start_final_reads() {
   stopped_ = true;
   for (uint32_t key = 0; key < histories_.size(); ++key) {
     attempt(add_request(clients_[key % clients_.size()], key));
   }
 }
 
-std::string RegisterWorkload::unfinished() {
+std::string RegisterWorkload::describe_unfinished() {
   const Request& request = requests_.begin()->second;
-  return "register " + std::to_string(request.key) + " still waits for " + show(request.op);
+  return "register " + std::to_string(request.key) + " still waits for " +
+         format_operation(request.op);
 }
 
 std::string RegisterWorkload::check() {
   while (!requests_.empty()) {
-    end_unknown(requests_.begin()->second);
+    end_with_unknown_outcome(requests_.begin()->second);
   }
   for (uint32_t key = 0; key < histories_.size(); ++key) {
     const LinearizabilityResult verdict = check_linearizable(histories_[key]);
@@ -548,7 +558,7 @@ std::string RegisterWorkload::check() {
              std::to_string(group_of(key).value()) + ": " + verdict.explanation;
     }
     if (verdict.kind == LinearizabilityResult::Kind::kUndecided) {
-      ++undecided_;
+      ++undecided_histories_;
     }
   }
   return "";

@@ -34,14 +34,14 @@ class RegisterWorkload final : public Workload {
 
   void start() override;
   // Reads every register once; idle() is true when all reads have been answered.
-  void finish();
+  void start_final_reads();
   [[nodiscard]] bool idle() override { return requests_.empty(); }
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] std::string describe_unfinished() override;
   // Checks the recorded reads and writes for consistency. Returns the first violation, or "".
   [[nodiscard]] std::string check();
   [[nodiscard]] uint64_t operations() const { return operations_; }
-  [[nodiscard]] uint64_t unknown() const { return unknown_; }
-  [[nodiscard]] uint64_t undecided() const { return undecided_; }
+  [[nodiscard]] uint64_t unknown_outcomes() const { return unknown_outcomes_; }
+  [[nodiscard]] uint64_t undecided_histories() const { return undecided_histories_; }
   [[nodiscard]] uint64_t answered() const { return answered_; }
 
  private:
@@ -57,8 +57,8 @@ class RegisterWorkload final : public Workload {
     uint32_t number = 0;
     NodeId node;  // the node that the client uses; if unset, a random one is chosen
     std::shared_ptr<RedisConnection> connection;
-    size_t awaited = 0;  // requests that must end before the client pauses
-    int64_t pauses = 1;  // scales the next pause; equals the number of requests just sent
+    size_t pending_requests = 0;  // requests that must end before the client pauses
+    int64_t pause_factor = 1;     // scales the next pause; equals the number of requests just sent
   };
   struct Request {
     uint64_t id = 0;
@@ -69,8 +69,8 @@ class RegisterWorkload final : public Workload {
     DedupMode dedup = DedupMode::kSlot;
     bool is_cached = false;       // a read through the node's cache
     bool is_transaction = false;  // a write in MULTI; a compare-and-swap also uses WATCH
-    bool is_awaited = false;      // the client still waits for it; see Client::awaited
-    Instant give_up = Instant::never();
+    bool is_awaited = false;      // the client still waits for it; see Client::pending_requests
+    Instant give_up_at = Instant::never();
     uint64_t attempt = 0;
   };
   // Identifies the attempt to which a response belongs. Only the latest attempt counts.
@@ -80,11 +80,11 @@ class RegisterWorkload final : public Workload {
     NodeId node;
   };
 
-  void rest(Client& client);
-  void begin(Client& client);
+  void schedule_next(Client& client);
+  void begin_operation(Client& client);
   Request& add_request(Client& client, uint32_t key);
   void choose_read(Request& request);
-  void choose_write(Request& request, bool is_alone);
+  void choose_write(Request& request, bool is_unpipelined);
   void attempt(Request& request);
   void retry(Request& request);
   void on_timeout(Request& request);
@@ -98,8 +98,9 @@ class RegisterWorkload final : public Workload {
 
   void on_failure(Request& request, const Status& status);
   void on_result(Request& request, bool ok, int64_t value);
-  void check_monotonic(const Request& request, NodeId asked, const state::AnswerOrigin& origin);
-  void end_unknown(Request& request);
+  void check_monotonic(const Request& request, NodeId queried_node,
+                       const state::AnswerOrigin& origin);
+  void end_with_unknown_outcome(Request& request);
   void end(Request& request);
   void release_client(Request& request);
 
@@ -118,13 +119,15 @@ class RegisterWorkload final : public Workload {
   std::vector<std::string> names_;                        // the key of each register in Redis
   std::vector<std::vector<HistoryOperation>> histories_;  // by register
   // The highest log index at which a replica has served an eventual read. Later reads must not see
-  // a lower index. The key is (process, group, incarnation of the replica from Cluster::birth()).
+  // a lower index. The key is (process, group, incarnation of the replica from
+  // Cluster::replica_incarnation()).
   std::map<std::tuple<IncarnationId, GroupId, uint64_t>, Index> seen_index_;
-  std::vector<uint32_t> written_to_;  // for each unique value, the register that it was written to
+  std::vector<uint32_t>
+      register_by_value_;  // for each unique value, the register that it was written to
   uint64_t operations_ = 0;
   uint64_t answered_ = 0;
-  uint64_t unknown_ = 0;
-  uint64_t undecided_ = 0;
+  uint64_t unknown_outcomes_ = 0;
+  uint64_t undecided_histories_ = 0;
 };
 
 }  // namespace quorate::sim

@@ -19,21 +19,22 @@ namespace {
 
 template <class M>
 void add_machine(const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
-  registry.add(M::kService, [] { return state::host<M>(); });
+  registry.add(M::kService, [] { return state::make_machine_adapter<M>(); });
 }
 
 void add_queues(const SimulationPlan&, state::SpillDisk& disk, state::Registry& registry) {
   // Use small blocks, so that most message bodies are written to spill files and read back.
   const service::queue::State::Options options = {.disk = &disk, .spill_block_bytes = 4096};
   registry.add(state::ServiceId::kQueue,
-               [options] { return state::host<service::queue::State>(options); });
+               [options] { return state::make_machine_adapter<service::queue::State>(options); });
 }
 
-void add_keys(const SimulationPlan& plan, state::SpillDisk&, state::Registry& registry) {
+void add_kv(const SimulationPlan& plan, state::SpillDisk&, state::Registry& registry) {
   kv::State::Options options;
   options.cleanup_items = plan.cleanup_items;
   options.make_interpreter = redis::make_lua;
-  registry.add(state::ServiceId::kKv, [options] { return state::host<kv::State>(options); });
+  registry.add(state::ServiceId::kKv,
+               [options] { return state::make_machine_adapter<kv::State>(options); });
 }
 
 template <class D>
@@ -46,40 +47,42 @@ constexpr ServiceDefinition kSimulated[] = {
          [](const SimulationPlan& plan) {
            return plan.cached_percent + plan.write_back_clients != 0;
          },
-     .add =
+     .register_machine =
          [](const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
-           registry.add(state::ServiceId::kCache, [] { return state::host<coherence::State>(); });
+           registry.add(state::ServiceId::kCache,
+                        [] { return state::make_machine_adapter<coherence::State>(); });
          },
-     .cached =
+     .add_caching_rules =
          [](coherence::CachingRules& rules) {
-           rules.add(state::ServiceId::kKv, service::cache::kv_rule());
+           rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
          }},
     {.is_used =
-         [](const SimulationPlan& plan) { return plan.lock_clients + plan.document_clients != 0; },
-     .add = add_machine<service::lock::State>,
-     .open = open_frontend<LockFrontend>},
+         [](const SimulationPlan& plan) { return plan.lock_clients + plan.index_clients != 0; },
+     .register_machine = add_machine<service::lock::State>,
+     .open_frontend = open_frontend<LockFrontend>},
     {.is_used = [](const SimulationPlan&) { return true; },
-     .add = add_queues,
-     .open = open_frontend<QueueAdminFrontend>},
+     .register_machine = add_queues,
+     .open_frontend = open_frontend<QueueAdminFrontend>},
     {.is_used = [](const SimulationPlan& plan) { return plan.queue_clients != 0; },
-     .open = open_frontend<VerbFrontend<service::queue::State>>},
+     .open_frontend = open_frontend<VerbFrontend<service::queue::State>>},
     {.is_used = [](const SimulationPlan& plan) { return plan.stream_workers != 0; },
-     .add = add_machine<service::stream::State>,
-     .open = open_frontend<VerbFrontend<service::stream::State>>},
+     .register_machine = add_machine<service::stream::State>,
+     .open_frontend = open_frontend<VerbFrontend<service::stream::State>>},
     {.is_used = [](const SimulationPlan& plan) { return plan.task_workers != 0; },
-     .add = add_machine<service::task::State>,
-     .open = open_frontend<VerbFrontend<service::task::State>>},
+     .register_machine = add_machine<service::task::State>,
+     .open_frontend = open_frontend<VerbFrontend<service::task::State>>},
     {.is_used = [](const SimulationPlan&) { return true; },
-     .add = add_keys,
-     .open = open_redis_frontend},
-    {.is_used = [](const SimulationPlan& plan) { return plan.store_clients != 0; },
-     .open = open_frontend<KvFrontend>},
+     .register_machine = add_kv,
+     .open_frontend = open_redis_frontend},
+    {.is_used = [](const SimulationPlan& plan) { return plan.kv_clients != 0; },
+     .open_frontend = open_frontend<KvFrontend>},
     {.is_used = [](const SimulationPlan& plan) { return plan.write_back_clients != 0; },
-     .add =
+     .register_machine =
          [](const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
-           registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+           registry.add(state::ServiceId::kMeta,
+                        [] { return state::make_machine_adapter<meta::State>(); });
          },
-     .open = open_frontend<VerbFrontend<service::cache::Verbs>>},
+     .open_frontend = open_frontend<VerbFrontend<service::cache::Verbs>>},
 };
 
 }  // namespace

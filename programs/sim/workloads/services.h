@@ -38,7 +38,7 @@ class KvFrontend final : public Frontend {
  public:
   explicit KvFrontend(node::Node& node) : api_(node), watches_(api_) {
     for (uint32_t number = 1; number <= node.groups(); ++number) {
-      api_.define(kv::KeyspaceId(number), {GroupId(number)});
+      api_.set_partitions(kv::KeyspaceId(number), {GroupId(number)});
     }
   }
 

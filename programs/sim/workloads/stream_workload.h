@@ -40,13 +40,14 @@ class StreamWorkload final : public Workload {
   void start() override;
   // After this call, no job is submitted and no worker is killed. Existing jobs keep running.
   void stop() override;
-  [[nodiscard]] bool idle() override { return workers_.empty() || unfinished().empty(); }
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] bool idle() override { return workers_.empty() || describe_unfinished().empty(); }
+  [[nodiscard]] std::string describe_unfinished() override;
 
  private:
-  // One response of the cluster about a job, with the log index (`at`) at which it was produced.
+  // One response of the cluster about a job, with the log index (`log_index`) at which it was
+  // produced.
   struct JobObservation {
-    Index at;
+    Index log_index;
     Token token;  // the fencing token of the attempt
     uint64_t checkpoint = 0;
     bool is_end = false;
@@ -62,63 +63,63 @@ class StreamWorkload final : public Workload {
     bool is_submitted = false;    // the submission was acknowledged
     bool may_have_ended = false;  // a request to cancel or end the job has been sent
     uint64_t failures = 0;
-    std::vector<JobObservation> events = {};
+    std::vector<JobObservation> observations = {};
     // The state of each completed checkpoint, by number.
     std::map<uint64_t, std::string> states = {};
   };
   struct Attempt {
     uint64_t job = 0;
-    uint64_t complete = 0;  // the newest checkpoint that is known to be complete
-    uint64_t sent = 0;
-    Instant since = {};
+    uint64_t completed_checkpoint = 0;  // the newest checkpoint that is known to be complete
+    uint64_t sent_checkpoint = 0;
+    Instant started_at = {};
   };
   struct Worker {
-    IncarnationId life = {};
+    IncarnationId incarnation = {};
     std::string name = {};
     std::string_view pool = {};
     uint64_t slots = 1;
     Duration lease = {};
-    Instant heard = {};  // when the last acknowledged heartbeat was sent; zero: never
+    Instant last_acked_at = {};  // when the last acknowledged heartbeat was sent; zero: never
     std::map<Token, Attempt> attempts = {};
     // Jobs that the cluster has assigned to this worker but that the worker has not received, each
     // with the time when this was first noticed.
-    std::map<Token, Instant> missing = {};
+    std::map<Token, Instant> missing_since = {};
   };
 
   struct HeartbeatTimes {
-    Instant sent;
-    Instant heard;  // Worker::heard when this was sent
+    Instant sent_at;
+    Instant last_acked_at;  // Worker::last_acked_at when this was sent
   };
 
   void submit();
   void cancel();
 
-  void begin(Worker& worker);
-  void disturb(Worker& worker);
+  void start_worker(Worker& worker);
+  void inject_worker_failure(Worker& worker);
   void request_jobs(Worker& worker);
-  void on_taken(Worker& worker, const service::stream::LeasedJobs& taken);
+  void on_jobs_leased(Worker& worker, const service::stream::LeasedJobs& leased);
   void send_heartbeat(Worker& worker);
-  void on_heartbeat(Worker& worker, const HeartbeatTimes& beat,
+  void on_heartbeat(Worker& worker, const HeartbeatTimes& times,
                     const Result<service::stream::HeartbeatResult>& heartbeat_result);
-  void work(Worker& worker, Token token);
-  void complete(Worker& worker, Token token, uint64_t number);
-  void end(Worker& worker, Token token, service::stream::AttemptOutcome outcome);
+  void run_attempt(Worker& worker, Token token);
+  void complete_checkpoint(Worker& worker, Token token, uint64_t number);
+  void end_attempt(Worker& worker, Token token, service::stream::AttemptOutcome outcome);
   void return_job(Worker& worker, std::string_view job, Token token);
 
-  void note(uint64_t job, const JobObservation& event);
-  void note_state(uint64_t job, uint64_t number, std::string_view state);
+  void record_observation(uint64_t job, const JobObservation& event);
+  void record_checkpoint_state(uint64_t job, uint64_t number, std::string_view state);
   // Describes a job that is still waiting or running according to the most up-to-date replicas, or
   // returns "".
-  [[nodiscard]] std::string active();
+  [[nodiscard]] std::string describe_active_job();
   // Schedules the action to run in the worker's process after `delay`. The action is dropped if the
   // worker dies, and postponed while the worker is stalled.
-  void later(const Worker& worker, Duration delay, World::Action action) {
-    world_.after(worker.life, delay, std::move(action));
+  void schedule_in_worker(const Worker& worker, Duration delay, World::Action action) {
+    world_.schedule_after(worker.incarnation, delay, std::move(action));
   }
 
   std::vector<Worker> workers_;
   std::map<uint64_t, TrackedJob> jobs_;  // by number
-  uint64_t last_life_ = 0;
+  uint64_t last_incarnation_ = 0;
 };
 
 }  // namespace quorate::sim

@@ -29,7 +29,7 @@ void TaskWorkload::start() {
   for (size_t i = 0; i < workers_.size(); ++i) {
     workers_[i].name = "worker-" + std::to_string(i);
     workers_[i].pool = kPools[i % std::size(kPools)];
-    begin(workers_[i]);
+    start_worker(workers_[i]);
   }
   if (!workers_.empty()) {
     submit();
@@ -39,7 +39,7 @@ void TaskWorkload::start() {
 void TaskWorkload::stop() {
   stopped_ = true;
   for (const Worker& worker : workers_) {
-    world_.resume(worker.life);
+    world_.resume(worker.incarnation);
   }
 }
 
@@ -51,7 +51,7 @@ void TaskWorkload::submit() {
   if (stopped_) {
     return;
   }
-  world_.after(pause() * 8, [this] { submit(); });
+  world_.schedule_after(think_time() * 8, [this] { submit(); });
   const uint64_t number = runs_.size() + 1;
   TrackedRun& run = runs_[number];
   run.name = std::to_string(number);
@@ -68,33 +68,35 @@ void TaskWorkload::submit() {
     }
     task.needs_success = prng_.bernoulli(1, 2);
     while (at > 0 && prng_.bernoulli(1, 3)) {
-      task.after.emplace_back(static_cast<uint32_t>(1 + prng_.below(at)));
+      task.dependencies.emplace_back(static_cast<uint32_t>(1 + prng_.below(at)));
     }
   }
   send(number);
   if (prng_.bernoulli(1, 10)) {
-    world_.after(Duration::millis(prng_.between(1, 1'500)), [this, number] { cancel(number); });
+    world_.schedule_after(Duration::millis(prng_.between(1, 1'500)),
+                          [this, number] { cancel(number); });
   }
 }
 
 // Submits the run's tasks in several batches, and repeats each batch until it is acknowledged.
 void TaskWorkload::send(uint64_t number) {
   TrackedRun& run = runs_.at(number);
-  if (run.sent == run.tasks.size()) {
+  if (run.acknowledged_tasks == run.tasks.size()) {
     return;
   }
-  world_.after(kAgain, [this, number] { send(number); });
+  world_.schedule_after(kAgain, [this, number] { send(number); });
   NodeId node;
-  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
-  if (via == nullptr) {
+  TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
+  if (frontend == nullptr) {
     return;
   }
-  const uint64_t end = run.sent + 1 + prng_.below(run.tasks.size() - run.sent);
-  task::Submit part{.run = run.name, .pool = run.pool, .first = run.sent + 1};
+  const uint64_t end =
+      run.acknowledged_tasks + 1 + prng_.below(run.tasks.size() - run.acknowledged_tasks);
+  task::Submit part{.run = run.name, .pool = run.pool, .first = run.acknowledged_tasks + 1};
   part.last = end == run.tasks.size();
-  part.plan.retries = run.retries;
-  part.plan.backoff = Duration::millis(50);
-  for (uint64_t at = run.sent; at < end; ++at) {
+  part.settings.retries = run.retries;
+  part.settings.backoff = Duration::millis(50);
+  for (uint64_t at = run.acknowledged_tasks; at < end; ++at) {
     const TrackedTask& task = run.tasks[at];
     task::Submit::Task& sent = part.tasks.emplace_back();
     sent.name = run.name;
@@ -102,23 +104,23 @@ void TaskWorkload::send(uint64_t number) {
     if (!task.lock.empty()) {
       sent.locks = {task.lock};
     }
-    (task.needs_success ? sent.after_success : sent.after) = task.after;
+    (task.needs_success ? sent.after_success : sent.after) = task.dependencies;
   }
-  via->api().call(
+  frontend->api().call(
       part, {.timeout = kFleetTimeout},
       [this, number, end](const Result<task::SubmitResult>& answer, const state::AnswerOrigin&) {
         TrackedRun& sent = runs_.at(number);
-        if (answer.ok() && end > sent.sent) {
+        if (answer.ok() && end > sent.acknowledged_tasks) {
           world_.count(answer->known > 0 ? "task_known" : "task_submitted");
-          const bool is_first = std::exchange(sent.sent, end) == 0;
+          const bool is_first = std::exchange(sent.acknowledged_tasks, end) == 0;
           if (is_first) {
-            follow(number);
+            follow_events(number);
           }
           send(number);
         } else if (!answer.ok() && sent.is_cancelled &&
                    answer.status().code() == Code::kPreconditionFailed) {
           // The run was cancelled, so its remaining tasks can no longer be submitted.
-          sent.tasks.resize(sent.sent);
+          sent.tasks.resize(sent.acknowledged_tasks);
         }
       });
 }
@@ -127,51 +129,52 @@ void TaskWorkload::cancel(uint64_t number) {
   TrackedRun& run = runs_.at(number);
   run.is_cancelled = true;
   NodeId node;
-  if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
-    via->api().call(task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
-                    [this](const Result<task::CancelResult>& answer, const state::AnswerOrigin&) {
-                      world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
-                    });
+  if (TaskFrontend* const frontend = random_frontend<TaskFrontend>(node)) {
+    frontend->api().call(
+        task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
+        [this](const Result<task::CancelResult>& answer, const state::AnswerOrigin&) {
+          world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
+        });
   }
 }
 
 // ---- clients that follow the events of a run ----------------------------------------------------
 
-void TaskWorkload::follow(uint64_t number) {
+void TaskWorkload::follow_events(uint64_t number) {
   TrackedRun& run = runs_.at(number);
-  if (run.is_over) {
+  if (run.has_ended) {
     return;
   }
   NodeId node;
-  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
-  if (via == nullptr) {
-    world_.after(Duration::millis(50), [this, number] { follow(number); });
+  TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
+  if (frontend == nullptr) {
+    world_.schedule_after(Duration::millis(50), [this, number] { follow_events(number); });
     return;
   }
-  const auto heard = std::make_shared<bool>(false);
+  const auto responded = std::make_shared<bool>(false);
   const state::ReadMode mode = {.consistency = prng_.bernoulli(1, 2)
                                                    ? state::Consistency::kEventual
                                                    : state::Consistency::kLinearizable,
-                                .bound = {}};
-  via->api().call(
+                                .staleness_bound = {}};
+  frontend->api().call(
       task::ListEvents{.run = run.name,
                        .pool = run.pool,
-                       .after = run.seen,
+                       .after = run.last_seen_event,
                        .only_ends = true,
                        .limit = 1 + prng_.below(4)},
-      {.timeout = kFleetTimeout, .mode = mode, .until = world_.now() + Duration::millis(500)},
-      [this, number, heard](const Result<task::EventPage>& page, const state::AnswerOrigin&) {
-        if (std::exchange(*heard, true)) {
+      {.timeout = kFleetTimeout, .mode = mode, .wait_until = world_.now() + Duration::millis(500)},
+      [this, number, responded](const Result<task::EventPage>& page, const state::AnswerOrigin&) {
+        if (std::exchange(*responded, true)) {
           return;
         }
         if (page.ok()) {
           on_events(number, *page);
         }
-        world_.after(pause(), [this, number] { follow(number); });
+        world_.schedule_after(think_time(), [this, number] { follow_events(number); });
       });
-  world_.after(kFleetTimeout * 2, [this, number, heard] {
-    if (!std::exchange(*heard, true)) {
-      follow(number);
+  world_.schedule_after(kFleetTimeout * 2, [this, number, responded] {
+    if (!std::exchange(*responded, true)) {
+      follow_events(number);
     }
   });
 }
@@ -179,15 +182,15 @@ void TaskWorkload::follow(uint64_t number) {
 void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
   TrackedRun& run = runs_.at(number);
   for (const task::TaskView& view : page.tasks) {
-    if (view.sequence <= run.seen || !run.ended.insert(view.task).second) {
-      complain("the completion of a task of run " + run.name + " was seen twice");
+    if (view.sequence <= run.last_seen_event || !run.ended.insert(view.task).second) {
+      report_violation("the completion of a task of run " + run.name + " was seen twice");
       return;
     }
-    run.seen = view.sequence;
+    run.last_seen_event = view.sequence;
   }
-  if (page.ended && !std::exchange(run.is_over, true)) {
-    if (run.ended.size() < run.sent) {
-      complain("run " + run.name + " has ended, but a task's completion event is missing");
+  if (page.ended && !std::exchange(run.has_ended, true)) {
+    if (run.ended.size() < run.acknowledged_tasks) {
+      report_violation("run " + run.name + " has ended, but a task's completion event is missing");
       return;
     }
     world_.count("task_run_ended");
@@ -198,24 +201,24 @@ void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
 void TaskWorkload::audit(uint64_t number, uint64_t after) {
   TrackedRun& run = runs_.at(number);
   NodeId node;
-  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
-  if (via == nullptr) {
-    world_.after(Duration::millis(50), [this, number, after] { audit(number, after); });
+  TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
+  if (frontend == nullptr) {
+    world_.schedule_after(Duration::millis(50), [this, number, after] { audit(number, after); });
     return;
   }
-  via->api().call(
+  frontend->api().call(
       task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
       [this, number, after](const Result<task::AuditPage>& page, const state::AnswerOrigin&) {
         if (!page.ok()) {
-          world_.after(kAgain, [this, number, after] { audit(number, after); });
+          world_.schedule_after(kAgain, [this, number, after] { audit(number, after); });
           return;
         }
         TrackedRun& ended = runs_.at(number);
-        if (page->submitted != page->ended || page->submitted < ended.sent) {
-          complain("run " + ended.name + " has unfinished tasks");
+        if (page->submitted != page->ended || page->submitted < ended.acknowledged_tasks) {
+          report_violation("run " + ended.name + " has unfinished tasks");
         }
-        for (const task::AuditEntry& proof : page->tasks) {
-          check_proof(ended, proof, proofs_[number]);
+        for (const task::AuditEntry& entry : page->tasks) {
+          check_audit_entry(ended, entry, audit_entries_[number]);
         }
         if (page->more) {
           audit(number, page->tasks.back().task.value());
@@ -223,43 +226,43 @@ void TaskWorkload::audit(uint64_t number, uint64_t after) {
       });
 }
 
-void TaskWorkload::check_proof(TrackedRun& run, const task::AuditEntry& proof,
-                               std::map<TaskNumber, task::AuditEntry>& proofs) {
-  proofs[proof.task] = proof;
-  const std::string name = "task " + std::to_string(proof.task.value()) + " of run " + run.name;
-  if (proof.verdict == task::Verdict::kNone) {
-    complain(name + " has no verdict");
+void TaskWorkload::check_audit_entry(TrackedRun& run, const task::AuditEntry& entry,
+                                     std::map<TaskNumber, task::AuditEntry>& audit_entries) {
+  audit_entries[entry.task] = entry;
+  const std::string name = "task " + std::to_string(entry.task.value()) + " of run " + run.name;
+  if (entry.verdict == task::Verdict::kNone) {
+    report_violation(name + " has no verdict");
   }
   world_.count("task_" +
-               std::string(verb::kNamesOf<task::Verdict>[static_cast<size_t>(proof.verdict)]));
-  if (proof.superseded != 0) {
+               std::string(verb::kNamesOf<task::Verdict>[static_cast<size_t>(entry.verdict)]));
+  if (entry.superseded != 0) {
     world_.count("task_superseded");
   }
   const auto lease = std::find_if(leases_.begin(), leases_.end(), [&](const auto& each) {
-    return each.first.second.task == proof.task && each.first.second.token == proof.token &&
+    return each.first.second.task == entry.task && each.first.second.token == entry.token &&
            runs_.at(each.second.run).name == run.name;
   });
-  const bool was_reported = task::is_success(proof.verdict) || task::is_failure(proof.verdict);
-  if (was_reported && (lease == leases_.end() || lease->second.reported != proof.verdict)) {
-    complain(name + " has a result that no worker reported");
+  const bool was_reported = task::is_success(entry.verdict) || task::is_failure(entry.verdict);
+  if (was_reported && (lease == leases_.end() || lease->second.reported_verdict != entry.verdict)) {
+    report_violation(name + " has a result that no worker reported");
   }
-  if (proof.token.none() || proof.task.value() > run.tasks.size()) {
+  if (entry.token.none() || entry.task.value() > run.tasks.size()) {
     return;
   }
-  for (const TaskNumber other : run.tasks[proof.task.value() - 1].after) {
-    const auto before = proofs.find(other);
-    if (before == proofs.end() || before->second.counted > proof.token) {
-      complain(name + " started before one of its dependencies had ended");
+  for (const TaskNumber other : run.tasks[entry.task.value() - 1].dependencies) {
+    const auto before = audit_entries.find(other);
+    if (before == audit_entries.end() || before->second.counted > entry.token) {
+      report_violation(name + " started before one of its dependencies had ended");
     }
   }
 }
 
-std::string TaskWorkload::unfinished() {
+std::string TaskWorkload::describe_unfinished() {
   for (const auto& [number, run] : runs_) {
-    if (run.sent < run.tasks.size()) {
+    if (run.acknowledged_tasks < run.tasks.size()) {
       return "run " + run.name + " is not submitted";
     }
-    if (!run.tasks.empty() && !run.is_over) {
+    if (!run.tasks.empty() && !run.has_ended) {
       return "run " + run.name + " has not ended: " + std::to_string(run.ended.size()) + " of " +
              std::to_string(run.tasks.size()) + " tasks have ended";
     }

@@ -44,8 +44,8 @@ class TaskWorkload final : public Workload {
   // Stops submitting runs and killing workers. Existing runs continue, and idle() tells when they
   // have finished.
   void stop() override;
-  [[nodiscard]] bool idle() override { return workers_.empty() || unfinished().empty(); }
-  [[nodiscard]] std::string unfinished() override;
+  [[nodiscard]] bool idle() override { return workers_.empty() || describe_unfinished().empty(); }
+  [[nodiscard]] std::string describe_unfinished() override;
 
  private:
   using AttemptId = service::task::AttemptId;
@@ -58,89 +58,92 @@ class TaskWorkload final : public Workload {
   struct TrackedTask {
     uint64_t cpu = 1;
     std::string lock = {};
-    std::vector<TaskNumber> after = {};
+    std::vector<TaskNumber> dependencies = {};
     bool needs_success = false;  // the tasks in `after` must succeed, not just end
-    AttemptId counted = {};
+    AttemptId accepted_attempt = {};
   };
   struct TrackedRun {
     std::string name = {};
     std::string_view pool = {};
     std::vector<TrackedTask> tasks = {};
     uint64_t retries = 0;
-    uint64_t sent = 0;          // how many of the tasks the cluster has acknowledged
-    bool is_cancelled = false;  // a user has asked to cancel the run
-    Sequence seen = {};         // the last event seen by the client that follows the run
+    uint64_t acknowledged_tasks = 0;  // how many of the tasks the cluster has acknowledged
+    bool is_cancelled = false;        // a user has asked to cancel the run
+    Sequence last_seen_event = {};    // the last event seen by the client that follows the run
     std::set<TaskNumber> ended = {};
-    bool is_over = false;
+    bool has_ended = false;
   };
   // An attempt (one execution of a task) that a worker has received. `is_certain` means that the
   // cluster cannot have reassigned the task: the worker has not died, lost its lease or been told
   // to stop the attempt.
   struct Lease {
     uint64_t run = 0;
-    Index at = {};
+    Index log_index = {};
     bool is_certain = true;
     Sequence instance = {};  // the worker's registration when it got the attempt
-    service::task::Verdict reported = {};
+    service::task::Verdict reported_verdict = {};
   };
   struct Worker {
-    IncarnationId life = {};
+    IncarnationId incarnation = {};
     std::string name = {};
     std::string_view pool = {};
     uint64_t cpu = 1;
     Sequence instance = {};
-    uint64_t takes = 0;
-    bool is_pushed = false;  // the worker is in push mode, and fetches its tasks with FetchAssigned
-    Sequence last = {};      // the cursor for FetchAssigned: the newest lease received
-    Instant heard = {};      // when the last acknowledged heartbeat was sent; zero: never
+    uint64_t lease_request_number = 0;
+    bool is_push_mode =
+        false;           // the worker is in push mode, and fetches its tasks with FetchAssigned
+    Sequence last = {};  // the cursor for FetchAssigned: the newest lease received
+    Instant last_acked_at = {};  // when the last acknowledged heartbeat was sent; zero: never
     std::set<AttemptId> running = {};
     std::set<AttemptId> done = {};  // finished; the results are on the worker's simulated disk
     std::set<AttemptId> stopping = {};
-    std::set<AttemptId> refused =
+    std::set<AttemptId> cancelled_early =
         {};  // attempts that were cancelled before the worker received them
   };
 
   void submit();
   void send(uint64_t number);
   void cancel(uint64_t number);
-  void follow(uint64_t number);
+  void follow_events(uint64_t number);
   void on_events(uint64_t number, const service::task::EventPage& page);
   void audit(uint64_t number, uint64_t after);
-  void check_proof(TrackedRun& run, const service::task::AuditEntry& proof,
-                   std::map<TaskNumber, service::task::AuditEntry>& proofs);
+  void check_audit_entry(TrackedRun& run, const service::task::AuditEntry& entry,
+                         std::map<TaskNumber, service::task::AuditEntry>& audit_entries);
 
-  void begin(Worker& worker);
-  void disturb(Worker& worker);
-  void enlist(Worker& worker);
+  void start_worker(Worker& worker);
+  void inject_worker_failure(Worker& worker);
+  void register_worker(Worker& worker);
   void request_tasks(Worker& worker);
-  void on_taken(Worker& worker, const service::task::LeaseResult& taken, Index at);
+  void on_tasks_leased(Worker& worker, const service::task::LeaseResult& result, Index log_index);
   void check_locks(const Worker& worker, const AttemptId& attempt);
   [[nodiscard]] bool is_registered(const Worker& worker) const;
   void stop_process(Worker& worker, const AttemptId& attempt);
   void confirm_stop(const Worker& worker, const AttemptId& attempt);
   void send_heartbeat(Worker& worker);
-  void on_heartbeat(Worker& worker, Instant sent,
-                    const Result<service::task::HeartbeatResult>& heartbeat_result, Index at);
-  void check_living(const Worker& worker, const std::vector<AttemptId>& living, Index at);
+  void on_heartbeat(Worker& worker, Instant sent_at,
+                    const Result<service::task::HeartbeatResult>& heartbeat_result,
+                    Index log_index);
+  void check_live_attempts(const Worker& worker, const std::vector<AttemptId>& live_attempts,
+                           Index log_index);
   void finish(Worker& worker, const AttemptId& attempt);
   void report(Worker& worker);
   void on_disposition(const AttemptKey& attempt, service::task::ResultDisposition disposition,
-                      Index at);
+                      Index log_index);
   // Exempts the worker's attempts from the checks that assume it still owns their tasks, because
   // the cluster may have given those tasks to other workers.
-  void doubt(const Worker& worker);
+  void mark_leases_uncertain(const Worker& worker);
 
   [[nodiscard]] TrackedTask& task_of(const AttemptKey& attempt);
   // Schedules the action to run in the worker's process after `delay`. The action is dropped if the
   // worker dies, and postponed while the worker is stalled.
-  void later(const Worker& worker, Duration delay, World::Action action) {
-    world_.after(worker.life, delay, std::move(action));
+  void schedule_in_worker(const Worker& worker, Duration delay, World::Action action) {
+    world_.schedule_after(worker.incarnation, delay, std::move(action));
   }
 
   std::vector<Worker> workers_;
   std::map<uint64_t, TrackedRun> runs_;  // by run number, which is also the run's name
   std::map<AttemptKey, Lease> leases_;
-  std::map<uint64_t, std::map<TaskNumber, service::task::AuditEntry>> proofs_;
+  std::map<uint64_t, std::map<TaskNumber, service::task::AuditEntry>> audit_entries_;
 };
 
 }  // namespace quorate::sim

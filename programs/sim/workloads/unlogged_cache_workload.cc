@@ -30,7 +30,7 @@ UnloggedCacheWorkload::UnloggedCacheWorkload(Cluster& cluster)
 
 void UnloggedCacheWorkload::start() {
   for (Client& client : clients_) {
-    rest(client);
+    schedule_next(client);
   }
 }
 
@@ -38,48 +38,48 @@ std::string UnloggedCacheWorkload::key_of(const Client& client) {
   return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
 }
 
-void UnloggedCacheWorkload::rest(Client& client) {
-  world_.after(pause(), [this, &client, step = ++client.step] {
+void UnloggedCacheWorkload::schedule_next(Client& client) {
+  world_.schedule_after(think_time(), [this, &client, step = ++client.step] {
     if (client.step == step && !stopped_) {
-      begin(client);
+      begin_operation(client);
     }
   });
 }
 
 // Sends a request to a random node. The request runs inside the node's simulated process, so it is
 // delayed if the node is paused, and dropped if the node dies.
-void UnloggedCacheWorkload::begin(Client& client) {
-  const NodeId id = cluster_.any_entry_node(prng_);
-  if (!cluster_.running(id)) {
-    return rest(client);
+void UnloggedCacheWorkload::begin_operation(Client& client) {
+  const NodeId id = cluster_.random_entry_node(prng_);
+  if (!cluster_.is_running(id)) {
+    return schedule_next(client);
   }
-  const bool reads = prng_.bernoulli(kUnloggedReadsPercent, 100);
+  const bool is_read = prng_.bernoulli(kUnloggedReadsPercent, 100);
   const uint64_t step = ++client.step;
-  world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
-    if (client.step == step && cluster_.speaks(id)) {
-      if (reads) {
+  world_.schedule_after(cluster_.incarnation(id), Duration(), [this, &client, id, step, is_read] {
+    if (client.step == step && cluster_.is_alive(id)) {
+      if (is_read) {
         read(client, *cluster_.node(id));
       } else {
         write(client, *cluster_.node(id));
       }
     }
   });
-  world_.after(kUnloggedTimeout, [this, &client, step, reads] {
+  world_.schedule_after(kUnloggedTimeout, [this, &client, step, is_read] {
     if (client.step == step) {
-      if (!reads) {
+      if (!is_read) {
         client = Client{client.number, client.step, client.epoch + 1};
       }
-      rest(client);
+      schedule_next(client);
     }
   });
 }
 
-state::Done UnloggedCacheWorkload::answered(Client& client, Answered take) {
-  return [this, &client, step = client.step, take = std::move(take)](
+state::Done UnloggedCacheWorkload::wrap_callback(Client& client, Answered callback) {
+  return [this, &client, step = client.step, callback = std::move(callback)](
              const Status& status, std::string_view answer, const state::AnswerOrigin&) mutable {
     if (client.step == step) {
-      take(status, answer);
-      rest(client);
+      callback(status, answer);
+      schedule_next(client);
     }
   };
 }
@@ -96,17 +96,17 @@ void UnloggedCacheWorkload::write(Client& client, node::Node& node) {
   request.group = GroupId(1 + client.number % static_cast<uint32_t>(cluster_.plan().groups));
   request.service = state::ServiceId::kCache;
   request.body = body;
-  request.timeout = cluster_.plan().attempt;
-  node.cache().change(request,
-                      answered(client, [this, &client](const Status& status, std::string_view) {
-                        if (status.ok()) {
-                          world_.count("unlogged_written");
-                          client.acknowledged = client.written;
-                          client.floor = std::max(client.floor, client.written);
-                        } else if (status.code() == Code::kUnknownOutcome) {
-                          client = Client{client.number, client.step, client.epoch + 1};
-                        }
-                      }));
+  request.timeout = cluster_.plan().attempt_timeout;
+  node.cache().write_unlogged(
+      request, wrap_callback(client, [this, &client](const Status& status, std::string_view) {
+        if (status.ok()) {
+          world_.count("unlogged_written");
+          client.acknowledged = client.written;
+          client.min_value = std::max(client.min_value, client.written);
+        } else if (status.code() == Code::kUnknownOutcome) {
+          client = Client{client.number, client.step, client.epoch + 1};
+        }
+      }));
 }
 
 void UnloggedCacheWorkload::read(Client& client, node::Node& node) {
@@ -114,37 +114,39 @@ void UnloggedCacheWorkload::read(Client& client, node::Node& node) {
   const std::string key = key_of(owner);
   std::string body;
   coherence::encode(HomeRequest{.region = kUnloggedRegion, .key = key}, body);
-  coherence::CacheableRead question;
-  question.line = coherence::line_of_key(kUnloggedRegion, key);
-  question.region = kUnloggedRegion;
-  question.query.group = GroupId(1 + owner.number % static_cast<uint32_t>(cluster_.plan().groups));
-  question.query.service = state::ServiceId::kCache;
-  question.query.body = body;
-  question.query.timeout = cluster_.plan().attempt;
+  coherence::CacheableRead read_request;
+  read_request.line = coherence::line_of_key(kUnloggedRegion, key);
+  read_request.region = kUnloggedRegion;
+  read_request.query.group =
+      GroupId(1 + owner.number % static_cast<uint32_t>(cluster_.plan().groups));
+  read_request.query.service = state::ServiceId::kCache;
+  read_request.query.body = body;
+  read_request.query.timeout = cluster_.plan().attempt_timeout;
   node.cache().read(
-      question, answered(client, [this, &owner, epoch = owner.epoch, floor = owner.floor,
-                                  acknowledged = owner.acknowledged](const Status& status,
-                                                                     std::string_view answer) {
+      read_request,
+      wrap_callback(client, [this, &owner, epoch = owner.epoch, min_value = owner.min_value,
+                             acknowledged = owner.acknowledged](const Status& status,
+                                                                std::string_view answer) {
         const Result<HomeAnswer> found =
             status.ok() ? coherence::decode_home_answer(answer) : Result<HomeAnswer>(status);
         if (found.ok()) {
           const bool has_value = found->state == HomeAnswer::KeyState::kValue;
-          judge(owner, epoch, floor, acknowledged,
-                has_value ? std::strtoull(std::string(found->value).c_str(), nullptr, 10) : 0);
+          check_read(owner, epoch, min_value, acknowledged,
+                     has_value ? std::strtoull(std::string(found->value).c_str(), nullptr, 10) : 0);
         }
       }));
 }
 
-void UnloggedCacheWorkload::judge(Client& owner, uint64_t epoch, uint64_t floor,
-                                  uint64_t acknowledged, uint64_t seen) {
+void UnloggedCacheWorkload::check_read(Client& owner, uint64_t epoch, uint64_t min_value,
+                                       uint64_t acknowledged, uint64_t seen) {
   world_.count(seen != 0 ? "unlogged_read" : "unlogged_missing");
-  if (seen != 0 && seen < floor) {
-    complain("stale read of a memory-only cache value: " + std::to_string(seen) +
-             " was read from the key of client " + std::to_string(owner.number) +
-             ", but the value must be at least " + std::to_string(floor));
+  if (seen != 0 && seen < min_value) {
+    report_violation("stale read of a memory-only cache value: " + std::to_string(seen) +
+                     " was read from the key of client " + std::to_string(owner.number) +
+                     ", but the value must be at least " + std::to_string(min_value));
   }
   if (owner.epoch == epoch) {
-    owner.floor = std::max(owner.floor, seen != 0 ? seen : acknowledged + 1);
+    owner.min_value = std::max(owner.min_value, seen != 0 ? seen : acknowledged + 1);
   }
 }
 

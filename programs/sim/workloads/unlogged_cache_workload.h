@@ -38,16 +38,17 @@ class UnloggedCacheWorkload final : public Workload {
     uint64_t epoch = 0;
     uint64_t written = 0;
     uint64_t acknowledged = 0;
-    uint64_t floor = 0;  // the minimum that later reads must return
+    uint64_t min_value = 0;  // the minimum that later reads must return
   };
   using Answered = UniqueFunction<void(const Status& status, std::string_view answer)>;
 
-  void rest(Client& client);
-  void begin(Client& client);
+  void schedule_next(Client& client);
+  void begin_operation(Client& client);
   void write(Client& client, node::Node& node);
   void read(Client& client, node::Node& node);
-  void judge(Client& owner, uint64_t epoch, uint64_t floor, uint64_t acknowledged, uint64_t seen);
-  [[nodiscard]] state::Done answered(Client& client, Answered take);
+  void check_read(Client& owner, uint64_t epoch, uint64_t min_value, uint64_t acknowledged,
+                  uint64_t seen);
+  [[nodiscard]] state::Done wrap_callback(Client& client, Answered callback);
   [[nodiscard]] static std::string key_of(const Client& client);
 
   std::vector<Client> clients_;

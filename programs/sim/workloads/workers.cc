@@ -22,46 +22,47 @@ constexpr Duration kWorkerMargin = Duration::millis(20);
 
 // Starts a new worker process. `worker.done` is kept, because it stands for the results that the
 // previous process wrote to its disk.
-void TaskWorkload::begin(Worker& worker) {
-  worker.life = world_.begin_life();
+void TaskWorkload::start_worker(Worker& worker) {
+  worker.incarnation = world_.begin_incarnation();
   worker.cpu = 2 + prng_.below(3);
   worker.instance = {};
-  worker.takes = 0;
-  worker.heard = {};
-  worker.is_pushed = false;
+  worker.lease_request_number = 0;
+  worker.last_acked_at = {};
+  worker.is_push_mode = false;
   worker.running.clear();
   worker.stopping.clear();
-  worker.refused.clear();
-  later(worker, pause(), [this, &worker] {
-    enlist(worker);
+  worker.cancelled_early.clear();
+  schedule_in_worker(worker, think_time(), [this, &worker] {
+    register_worker(worker);
     report(worker);
   });
-  later(worker, Duration::millis(prng_.between(1'000, 8'000)),
-        [this, &worker] { disturb(worker); });
+  schedule_in_worker(worker, Duration::millis(prng_.between(1'000, 8'000)),
+                     [this, &worker] { inject_worker_failure(worker); });
 }
 
 // Injects a worker failure: the worker stalls for at least its lease, or it is killed and
 // restarted.
-void TaskWorkload::disturb(Worker& worker) {
+void TaskWorkload::inject_worker_failure(Worker& worker) {
   if (stopped_) {
     return;
   }
   if (prng_.bernoulli(1, 2)) {
     world_.count("task_worker_stalled");
-    const IncarnationId life = worker.life;
-    world_.pause(life);
-    world_.after(kWorkerLease * prng_.between(1, 3), [this, life] { world_.resume(life); });
-    later(worker, Duration::millis(prng_.between(1'000, 5'000)),
-          [this, &worker] { disturb(worker); });
+    const IncarnationId incarnation = worker.incarnation;
+    world_.pause(incarnation);
+    world_.schedule_after(kWorkerLease * prng_.between(1, 3),
+                          [this, incarnation] { world_.resume(incarnation); });
+    schedule_in_worker(worker, Duration::millis(prng_.between(1'000, 5'000)),
+                       [this, &worker] { inject_worker_failure(worker); });
     return;
   }
   world_.count("task_worker_killed");
-  world_.end_life(worker.life);
-  doubt(worker);
-  begin(worker);
+  world_.end_incarnation(worker.incarnation);
+  mark_leases_uncertain(worker);
+  start_worker(worker);
 }
 
-void TaskWorkload::doubt(const Worker& worker) {
+void TaskWorkload::mark_leases_uncertain(const Worker& worker) {
   for (const std::set<AttemptId>* const all : {&worker.running, &worker.done}) {
     for (const AttemptId& attempt : *all) {
       leases_.at({worker.pool, attempt}).is_certain = false;
@@ -69,32 +70,32 @@ void TaskWorkload::doubt(const Worker& worker) {
   }
 }
 
-void TaskWorkload::enlist(Worker& worker) {
+void TaskWorkload::register_worker(Worker& worker) {
   NodeId node;
-  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
-  if (via == nullptr) {
-    later(worker, Duration::millis(50), [this, &worker] { enlist(worker); });
+  TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
+  if (frontend == nullptr) {
+    schedule_in_worker(worker, Duration::millis(50), [this, &worker] { register_worker(worker); });
     return;
   }
-  const auto heard = std::make_shared<bool>(false);
-  via->api().call(
+  const auto responded = std::make_shared<bool>(false);
+  frontend->api().call(
       task::Register{
           .worker = worker.name, .pool = worker.pool, .cpu = worker.cpu, .lease = kWorkerLease},
       {.timeout = kWorkerTimeout},
-      [this, &worker, heard, life = worker.life](const Result<task::RegisterResult>& answer,
-                                                 const state::AnswerOrigin&) {
-        if (!world_.alive(life) || !answer.ok() || std::exchange(*heard, true)) {
+      [this, &worker, responded, incarnation = worker.incarnation](
+          const Result<task::RegisterResult>& answer, const state::AnswerOrigin&) {
+        if (!world_.alive(incarnation) || !answer.ok() || std::exchange(*responded, true)) {
           return;
         }
         worker.instance = answer->instance;
-        later(worker, {}, [this, &worker] {
+        schedule_in_worker(worker, {}, [this, &worker] {
           request_tasks(worker);
           send_heartbeat(worker);
         });
       });
-  later(worker, kWorkerTimeout * 2, [this, &worker, heard] {
-    if (!std::exchange(*heard, true)) {
-      enlist(worker);
+  schedule_in_worker(worker, kWorkerTimeout * 2, [this, &worker, responded] {
+    if (!std::exchange(*responded, true)) {
+      register_worker(worker);
     }
   });
 }
@@ -103,96 +104,104 @@ void TaskWorkload::enlist(Worker& worker) {
 
 void TaskWorkload::request_tasks(Worker& worker) {
   NodeId node;
-  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
-  if (via == nullptr || worker.instance.none()) {
-    later(worker, Duration::millis(50), [this, &worker] { request_tasks(worker); });
+  TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
+  if (frontend == nullptr || worker.instance.none()) {
+    schedule_in_worker(worker, Duration::millis(50), [this, &worker] { request_tasks(worker); });
     return;
   }
-  ++worker.takes;
-  const bool is_next = worker.is_pushed && !prng_.bernoulli(1, 4);
-  worker.is_pushed = is_next;  // after a LeaseTasks, its response says whether push mode is on
-  const auto heard = std::make_shared<bool>(false);
-  const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
-                             const Result<task::LeaseResult>& taken,
+  ++worker.lease_request_number;
+  const bool uses_fetch_assigned = worker.is_push_mode && !prng_.bernoulli(1, 4);
+  worker.is_push_mode =
+      uses_fetch_assigned;  // after a LeaseTasks, its response says whether push mode is on
+  const auto responded = std::make_shared<bool>(false);
+  const auto on_answer = [this, &worker, responded, incarnation = worker.incarnation,
+                          number = worker.lease_request_number](
+                             const Result<task::LeaseResult>& result,
                              const state::AnswerOrigin& origin) {
-    if (!world_.alive(life) || world_.paused(life) || number != worker.takes ||
-        std::exchange(*heard, true)) {
+    if (!world_.alive(incarnation) || world_.paused(incarnation) ||
+        number != worker.lease_request_number || std::exchange(*responded, true)) {
       return;
     }
-    if (taken.ok()) {
-      worker.last = taken->last;
+    if (result.ok()) {
+      worker.last = result->last;
       // In push mode, the cluster assigns tasks by itself and the worker fetches them with
       // FetchAssigned, using `last` as a cursor. A response may have no cursor, for example after a
       // timeout. The worker then goes back to asking with LeaseTasks. That request lists the
       // attempts that the worker holds, so that the cluster can detect assignments that never
       // arrived.
-      worker.is_pushed = !taken->last.none();
-      on_taken(worker, *taken, origin.index);
-    } else if (taken.status().code() == Code::kNotFound) {
-      doubt(worker);
+      worker.is_push_mode = !result->last.none();
+      on_tasks_leased(worker, *result, origin.index);
+    } else if (result.status().code() == Code::kNotFound) {
+      mark_leases_uncertain(worker);
       worker.instance = {};
-      worker.is_pushed = false;
-      later(worker, pause(), [this, &worker] { enlist(worker); });
+      worker.is_push_mode = false;
+      schedule_in_worker(worker, think_time(), [this, &worker] { register_worker(worker); });
       return;
     }
-    later(worker, pause(), [this, &worker] { request_tasks(worker); });
+    schedule_in_worker(worker, think_time(), [this, &worker] { request_tasks(worker); });
   };
   const verb::CallOptions options = {
-      .timeout = kWorkerTimeout, .until = world_.now() + Duration::millis(prng_.between(0, 700))};
+      .timeout = kWorkerTimeout,
+      .wait_until = world_.now() + Duration::millis(prng_.between(0, 700))};
   uint64_t wait = 0;
-  if (is_next) {
-    wait =
-        via->api().call(task::FetchAssigned{worker.name, worker.pool, worker.instance, worker.last},
-                        options, on_answer);
+  if (uses_fetch_assigned) {
+    wait = frontend->api().call(
+        task::FetchAssigned{worker.name, worker.pool, worker.instance, worker.last}, options,
+        on_answer);
   } else {
     task::LeaseTasks command{.worker = worker.name,
                              .pool = worker.pool,
                              .instance = worker.instance,
-                             .number = worker.takes,
+                             .number = worker.lease_request_number,
                              .limit = 1 + prng_.below(3),
                              .push = prng_.bernoulli(1, 2)};
     command.held.assign(worker.running.begin(), worker.running.end());
     command.held.insert(command.held.end(), worker.done.begin(), worker.done.end());
-    wait = via->api().call(command, options, on_answer);
+    wait = frontend->api().call(command, options, on_answer);
   }
-  later(worker, kWorkerTimeout * 2, [=, this, &worker, node_life = cluster_.life(node)] {
-    if (std::exchange(*heard, true)) {
-      return;
-    }
-    if (cluster_.running(node) && cluster_.life(node) == node_life) {
-      cluster_.frontend<TaskFrontend>(node)->api().give_up(wait);
-    }
-    world_.count("task_take_unheard");
-    worker.is_pushed = false;
-    request_tasks(worker);
-  });
+  schedule_in_worker(
+      worker, kWorkerTimeout * 2,
+      [=, this, &worker, node_incarnation = cluster_.incarnation(node)] {
+        if (std::exchange(*responded, true)) {
+          return;
+        }
+        if (cluster_.is_running(node) && cluster_.incarnation(node) == node_incarnation) {
+          cluster_.frontend<TaskFrontend>(node)->api().give_up(wait);
+        }
+        world_.count("task_take_unheard");
+        worker.is_push_mode = false;
+        request_tasks(worker);
+      });
 }
 
-void TaskWorkload::on_taken(Worker& worker, const task::LeaseResult& taken, Index at) {
-  for (const task::LeasedTask& given : taken.tasks) {
-    if (worker.refused.contains(given.attempt)) {
+void TaskWorkload::on_tasks_leased(Worker& worker, const task::LeaseResult& result,
+                                   Index log_index) {
+  for (const task::LeasedTask& leased_task : result.tasks) {
+    if (worker.cancelled_early.contains(leased_task.attempt)) {
       continue;
     }
-    const uint64_t run = std::stoull(std::string(given.name));
-    world_.count(given.tries > 0 ? "task_taken_again" : "task_taken");
-    if (leases_.contains({worker.pool, given.attempt})) {
-      complain("the same task attempt was assigned to two workers");
+    const uint64_t run = std::stoull(std::string(leased_task.name));
+    world_.count(leased_task.tries > 0 ? "task_taken_again" : "task_taken");
+    if (leases_.contains({worker.pool, leased_task.attempt})) {
+      report_violation("the same task attempt was assigned to two workers");
       return;
     }
-    leases_[{worker.pool, given.attempt}] = {.run = run, .at = at, .instance = worker.instance};
-    world_.count(worker.is_pushed ? "task_pushed" : "task_asked_for");
-    check_locks(worker, given.attempt);
-    worker.running.insert(given.attempt);
-    later(worker, Duration::millis(prng_.between(1, prng_.bernoulli(1, 8) ? 2'000 : 200)),
-          [this, &worker, attempt = given.attempt] { finish(worker, attempt); });
+    leases_[{worker.pool, leased_task.attempt}] = {
+        .run = run, .log_index = log_index, .instance = worker.instance};
+    world_.count(worker.is_push_mode ? "task_pushed" : "task_asked_for");
+    check_locks(worker, leased_task.attempt);
+    worker.running.insert(leased_task.attempt);
+    schedule_in_worker(worker,
+                       Duration::millis(prng_.between(1, prng_.bernoulli(1, 8) ? 2'000 : 200)),
+                       [this, &worker, attempt = leased_task.attempt] { finish(worker, attempt); });
   }
 }
 
 // Returns true if the worker's lease is certainly still valid, so that the cluster cannot have
 // given its tasks to others.
 bool TaskWorkload::is_registered(const Worker& worker) const {
-  return !worker.instance.none() && worker.heard != Instant() &&
-         world_.now() + kWorkerMargin < worker.heard + kWorkerLease;
+  return !worker.instance.none() && worker.last_acked_at != Instant() &&
+         world_.now() + kWorkerMargin < worker.last_acked_at + kWorkerLease;
 }
 
 // Called when a worker starts an attempt. Checks that no other running attempt in the pool has the
@@ -207,9 +216,9 @@ void TaskWorkload::check_locks(const Worker& worker, const AttemptId& attempt) {
       continue;
     }
     for (const AttemptId& running : other.running) {
-      const AttemptKey named = {other.pool, running};
-      if (leases_.at(named).instance == other.instance && task_of(named).lock == lock) {
-        complain("two running tasks hold the same lock");
+      const AttemptKey attempt_key = {other.pool, running};
+      if (leases_.at(attempt_key).instance == other.instance && task_of(attempt_key).lock == lock) {
+        report_violation("two running tasks hold the same lock");
       }
     }
   }
@@ -219,56 +228,58 @@ void TaskWorkload::check_locks(const Worker& worker, const AttemptId& attempt) {
 
 void TaskWorkload::send_heartbeat(Worker& worker) {
   if (worker.instance.none()) {
-    return;  // not registered; enlist() restarts the heartbeats
+    return;  // not registered; register_worker() restarts the heartbeats
   }
-  later(worker, kHeartbeatInterval, [this, &worker, instance = worker.instance] {
+  schedule_in_worker(worker, kHeartbeatInterval, [this, &worker, instance = worker.instance] {
     if (worker.instance == instance) {
       send_heartbeat(worker);
     }
   });
   NodeId node;
-  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
-  if (via == nullptr) {
+  TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
+  if (frontend == nullptr) {
     return;
   }
   const std::vector<AttemptId> held(worker.running.begin(), worker.running.end());
-  via->api().call(task::Heartbeat{worker.name, worker.pool, worker.instance, held},
-                  {.timeout = kHeartbeatInterval},
-                  [this, &worker, held, life = worker.life, instance = worker.instance,
-                   sent = world_.now()](const Result<task::HeartbeatResult>& heartbeat_result,
-                                        const state::AnswerOrigin& origin) {
-                    if (!world_.alive(life) || world_.paused(life) || worker.instance != instance) {
-                      return;
-                    }
-                    if (heartbeat_result.ok()) {
-                      std::vector<AttemptId> living;
-                      std::copy_if(held.begin(), held.end(), std::back_inserter(living),
-                                   [&](const AttemptId& attempt) {
-                                     const auto& stop = heartbeat_result->stop;
-                                     return std::find(stop.begin(), stop.end(), attempt) ==
-                                            stop.end();
-                                   });
-                      check_living(worker, living, origin.index);
-                    }
-                    on_heartbeat(worker, sent, heartbeat_result, origin.index);
-                  });
+  frontend->api().call(
+      task::Heartbeat{worker.name, worker.pool, worker.instance, held},
+      {.timeout = kHeartbeatInterval},
+      [this, &worker, held, incarnation = worker.incarnation, instance = worker.instance,
+       sent_at = world_.now()](const Result<task::HeartbeatResult>& heartbeat_result,
+                               const state::AnswerOrigin& origin) {
+        if (!world_.alive(incarnation) || world_.paused(incarnation) ||
+            worker.instance != instance) {
+          return;
+        }
+        if (heartbeat_result.ok()) {
+          std::vector<AttemptId> live_attempts;
+          std::copy_if(held.begin(), held.end(), std::back_inserter(live_attempts),
+                       [&](const AttemptId& attempt) {
+                         const auto& stop = heartbeat_result->stop;
+                         return std::find(stop.begin(), stop.end(), attempt) == stop.end();
+                       });
+          check_live_attempts(worker, live_attempts, origin.index);
+        }
+        on_heartbeat(worker, sent_at, heartbeat_result, origin.index);
+      });
 }
 
-void TaskWorkload::on_heartbeat(Worker& worker, Instant sent,
+void TaskWorkload::on_heartbeat(Worker& worker, Instant sent_at,
                                 const Result<task::HeartbeatResult>& heartbeat_result, Index) {
   if (heartbeat_result.ok()) {
-    worker.heard = std::max(worker.heard, sent);
+    worker.last_acked_at = std::max(worker.last_acked_at, sent_at);
     for (const AttemptId& attempt : heartbeat_result->stop) {
       if (worker.running.contains(attempt)) {
         stop_process(worker, attempt);
       } else if (!worker.done.contains(attempt)) {
-        worker.refused.insert(attempt);
+        worker.cancelled_early.insert(attempt);
         confirm_stop(worker, attempt);
       }
     }
   } else if (heartbeat_result.status().code() == Code::kNotFound) {
-    if (worker.heard != Instant() && world_.now() + kWorkerMargin < worker.heard + kWorkerLease) {
-      complain(worker.name + " was declared dead before its lease expired");
+    if (worker.last_acked_at != Instant() &&
+        world_.now() + kWorkerMargin < worker.last_acked_at + kWorkerLease) {
+      report_violation(worker.name + " was declared dead before its lease expired");
     }
     world_.count("task_worker_lost");
   }
@@ -282,7 +293,7 @@ void TaskWorkload::stop_process(Worker& worker, const AttemptId& attempt) {
   }
   world_.count("task_stopped");
   leases_.at({worker.pool, attempt}).is_certain = false;
-  later(worker, Duration::millis(prng_.between(0, 400)), [this, &worker, attempt] {
+  schedule_in_worker(worker, Duration::millis(prng_.between(0, 400)), [this, &worker, attempt] {
     worker.stopping.erase(attempt);
     if (worker.running.erase(attempt) != 0) {
       confirm_stop(worker, attempt);
@@ -294,20 +305,22 @@ void TaskWorkload::stop_process(Worker& worker, const AttemptId& attempt) {
 // tasks (LeaseTasks) lists the worker's attempts, and a missing attempt counts as stopped too.
 void TaskWorkload::confirm_stop(const Worker& worker, const AttemptId& attempt) {
   NodeId node;
-  if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
-    via->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
-                    {.timeout = kWorkerTimeout},
-                    [](const Result<task::ReportResult>&, const state::AnswerOrigin&) {});
+  if (TaskFrontend* const frontend = random_frontend<TaskFrontend>(node)) {
+    frontend->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
+                         {.timeout = kWorkerTimeout},
+                         [](const Result<task::ReportResult>&, const state::AnswerOrigin&) {});
   }
 }
 
-// Checks a heartbeat response, which says that the worker still owned the task attempts in `living`
-// at log index `at`. Up to that index, no newer attempt may have received the same task or lock.
-// Together, the attempts in `living` must not exceed the worker's CPU capacity.
-void TaskWorkload::check_living(const Worker& worker, const std::vector<AttemptId>& living,
-                                Index at) {
+// Checks a heartbeat response, which says that the worker still owned the task attempts in
+// `live_attempts` at log index `log_index`. Up to that index, no newer attempt may have received
+// the same task or lock. Together, the attempts in `live_attempts` must not exceed the worker's CPU
+// capacity.
+void TaskWorkload::check_live_attempts(const Worker& worker,
+                                       const std::vector<AttemptId>& live_attempts,
+                                       Index log_index) {
   uint64_t cpu = 0;
-  for (const AttemptId& attempt : living) {
+  for (const AttemptId& attempt : live_attempts) {
     const Lease& lease = leases_.at({worker.pool, attempt});
     const TrackedTask& task = task_of({worker.pool, attempt});
     if (!lease.is_certain) {
@@ -315,18 +328,19 @@ void TaskWorkload::check_living(const Worker& worker, const std::vector<AttemptI
     }
     cpu += task.cpu;
     for (const auto& [other, later_lease] : leases_) {
-      if (later_lease.at <= lease.at || later_lease.at > at || other.first != worker.pool) {
+      if (later_lease.log_index <= lease.log_index || later_lease.log_index > log_index ||
+          other.first != worker.pool) {
         continue;
       }
       if (other.second.run == attempt.run && other.second.task == attempt.task) {
-        complain("two workers have the same task");
+        report_violation("two workers have the same task");
       } else if (!task.lock.empty() && task_of(other).lock == task.lock) {
-        complain("two workers have the same lock");
+        report_violation("two workers have the same lock");
       }
     }
   }
   if (cpu > worker.cpu) {
-    complain(worker.name + " has tasks beyond its CPU capacity");
+    report_violation(worker.name + " has tasks beyond its CPU capacity");
   }
 }
 
@@ -337,38 +351,41 @@ void TaskWorkload::finish(Worker& worker, const AttemptId& attempt) {
     return;  // the attempt was stopped before it finished
   }
   worker.done.insert(attempt);
-  leases_.at({worker.pool, attempt}).reported =
+  leases_.at({worker.pool, attempt}).reported_verdict =
       prng_.bernoulli(1, 6) ? task::Verdict::kFailed : task::Verdict::kPassed;
 }
 
 void TaskWorkload::report(Worker& worker) {
-  later(worker, Duration::millis(prng_.between(1, 300)), [this, &worker] { report(worker); });
+  schedule_in_worker(worker, Duration::millis(prng_.between(1, 300)),
+                     [this, &worker] { report(worker); });
   NodeId node;
-  TaskFrontend* const via = worker.done.empty() ? nullptr : any_frontend<TaskFrontend>(node);
-  if (via == nullptr) {
+  TaskFrontend* const frontend =
+      worker.done.empty() ? nullptr : random_frontend<TaskFrontend>(node);
+  if (frontend == nullptr) {
     return;
   }
   task::Report command{.pool = worker.pool};
   for (const AttemptId& attempt : worker.done) {
     command.results.push_back({.attempt = attempt,
-                               .verdict = leases_.at({worker.pool, attempt}).reported,
+                               .verdict = leases_.at({worker.pool, attempt}).reported_verdict,
                                .duration = Duration::millis(prng_.between(1, 50))});
   }
-  via->api().call(command, {.timeout = kWorkerTimeout},
-                  [this, &worker, results = command.results, life = worker.life](
-                      const Result<task::ReportResult>& answer, const state::AnswerOrigin& origin) {
-                    for (size_t at = 0; answer.ok() && at < results.size(); ++at) {
-                      on_disposition({worker.pool, results[at].attempt}, answer->dispositions[at],
-                                     origin.index);
-                      if (world_.alive(life)) {
-                        worker.done.erase(results[at].attempt);
-                      }
-                    }
-                  });
+  frontend->api().call(
+      command, {.timeout = kWorkerTimeout},
+      [this, &worker, results = command.results, incarnation = worker.incarnation](
+          const Result<task::ReportResult>& answer, const state::AnswerOrigin& origin) {
+        for (size_t at = 0; answer.ok() && at < results.size(); ++at) {
+          on_disposition({worker.pool, results[at].attempt}, answer->dispositions[at],
+                         origin.index);
+          if (world_.alive(incarnation)) {
+            worker.done.erase(results[at].attempt);
+          }
+        }
+      });
 }
 
 void TaskWorkload::on_disposition(const AttemptKey& attempt, task::ResultDisposition disposition,
-                                  Index at) {
+                                  Index log_index) {
   world_.count(
       "task_result_" +
       std::string(verb::kNamesOf<task::ResultDisposition>[static_cast<size_t>(disposition)]));
@@ -376,15 +393,15 @@ void TaskWorkload::on_disposition(const AttemptKey& attempt, task::ResultDisposi
     return;
   }
   TrackedTask& task = task_of(attempt);
-  if (task.counted != AttemptId() && task.counted != attempt.second) {
-    complain("two results of one task were accepted");
+  if (task.accepted_attempt != AttemptId() && task.accepted_attempt != attempt.second) {
+    report_violation("two results of one task were accepted");
   }
-  task.counted = attempt.second;
+  task.accepted_attempt = attempt.second;
   for (const auto& [other, lease] : leases_) {
     if (other.first == attempt.first && other.second.run == attempt.second.run &&
         other.second.task == attempt.second.task && lease.is_certain &&
-        lease.at > leases_.at(attempt).at && lease.at < at) {
-      complain("the result of a superseded attempt was accepted");
+        lease.log_index > leases_.at(attempt).log_index && lease.log_index < log_index) {
+      report_violation("the result of a superseded attempt was accepted");
     }
   }
 }

@@ -39,12 +39,12 @@ void WriteBackWorkload::configure() {
   if (is_configured_ || stopped_) {
     return;
   }
-  world_.after(Duration::millis(300), [this] { configure(); });
-  const NodeId id = cluster_.any_entry_node(prng_);
-  if (!cluster_.running(id) || cluster_.is_paused(id)) {
+  world_.schedule_after(Duration::millis(300), [this] { configure(); });
+  const NodeId id = cluster_.random_entry_node(prng_);
+  if (!cluster_.is_running(id) || cluster_.is_paused(id)) {
     return;
   }
-  world_.after(cluster_.life(id), Duration(), [this, id] {
+  world_.schedule_after(cluster_.incarnation(id), Duration(), [this, id] {
     // The settings of a cache (region) are stored in the meta group, which must be bootstrapped
     // first. Repeating the bootstrap is harmless.
     meta::Bootstrap cluster;
@@ -61,9 +61,9 @@ void WriteBackWorkload::configure() {
         [this](const Result<service::cache::ConfigureResult>& done, const state::AnswerOrigin&) {
           if (done.ok() && !std::exchange(is_configured_, true)) {
             for (Client& client : clients_) {
-              rest(client);
+              schedule_next(client);
             }
-            move();
+            toggle_region_settings();
           }
         });
   });
@@ -72,67 +72,69 @@ void WriteBackWorkload::configure() {
 // Simulates an administrator who keeps dropping and recreating the cache region's settings through
 // random nodes, without waiting for the outcome. Each change switches the region between keeping
 // new values in the leaders' memory (write-back) and writing them to the Raft log.
-void WriteBackWorkload::move() {
+void WriteBackWorkload::toggle_region_settings() {
   if (stopped_) {
     return;
   }
-  world_.after(world_.between(kSavedAfter, kSavedTimeout), [this] { move(); });
-  const NodeId id = cluster_.any_entry_node(prng_);
-  if (!cluster_.running(id)) {
+  world_.schedule_after(world_.random_between(kSavedAfter, kSavedTimeout),
+                        [this] { toggle_region_settings(); });
+  const NodeId id = cluster_.random_entry_node(prng_);
+  if (!cluster_.is_running(id)) {
     return;
   }
-  world_.after(cluster_.life(id), Duration(), [this, id, removes = prng_.bernoulli(1, 3)] {
-    if (!cluster_.speaks(id)) {
-      return;
-    }
-    const auto count = [this](const auto& done, const state::AnswerOrigin&) {
-      world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
-    };
-    auto& api = cluster_.frontend<CacheFrontend>(id)->api();
-    if (removes) {
-      api.call(service::cache::Drop{kSavedRegion}, {}, count);
-    } else {
-      api.call(kSavedSettings, {}, count);
-    }
-  });
+  world_.schedule_after(cluster_.incarnation(id), Duration(),
+                        [this, id, removes = prng_.bernoulli(1, 3)] {
+                          if (!cluster_.is_alive(id)) {
+                            return;
+                          }
+                          const auto count = [this](const auto& done, const state::AnswerOrigin&) {
+                            world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
+                          };
+                          auto& api = cluster_.frontend<CacheFrontend>(id)->api();
+                          if (removes) {
+                            api.call(service::cache::Drop{kSavedRegion}, {}, count);
+                          } else {
+                            api.call(kSavedSettings, {}, count);
+                          }
+                        });
 }
 
 std::string WriteBackWorkload::key_of(const Client& client) {
   return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
 }
 
-void WriteBackWorkload::rest(Client& client) {
-  world_.after(pause(), [this, &client, step = ++client.step] {
+void WriteBackWorkload::schedule_next(Client& client) {
+  world_.schedule_after(think_time(), [this, &client, step = ++client.step] {
     if (client.step == step && !stopped_) {
-      begin(client);
+      begin_operation(client);
     }
   });
 }
 
 // Sends a request to a random node. The request runs inside the node's simulated process, so it is
 // delayed if the node is paused, and dropped if the node dies.
-void WriteBackWorkload::begin(Client& client) {
-  const NodeId id = cluster_.any_entry_node(prng_);
-  if (!cluster_.running(id)) {
-    return rest(client);
+void WriteBackWorkload::begin_operation(Client& client) {
+  const NodeId id = cluster_.random_entry_node(prng_);
+  if (!cluster_.is_running(id)) {
+    return schedule_next(client);
   }
-  const bool reads = prng_.bernoulli(kSavedReadsPercent, 100);
+  const bool is_read = prng_.bernoulli(kSavedReadsPercent, 100);
   const uint64_t step = ++client.step;
-  world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
-    if (client.step == step && cluster_.speaks(id)) {
-      if (reads) {
+  world_.schedule_after(cluster_.incarnation(id), Duration(), [this, &client, id, step, is_read] {
+    if (client.step == step && cluster_.is_alive(id)) {
+      if (is_read) {
         read(client, *cluster_.frontend<CacheFrontend>(id));
       } else {
         write(client, *cluster_.frontend<CacheFrontend>(id));
       }
     }
   });
-  world_.after(kSavedTimeout, [this, &client, step, reads] {
+  world_.schedule_after(kSavedTimeout, [this, &client, step, is_read] {
     if (client.step == step) {
-      if (!reads) {
+      if (!is_read) {
         client = Client{client.number, client.step, client.epoch + 1};
       }
-      rest(client);
+      schedule_next(client);
     }
   });
 }
@@ -142,7 +144,7 @@ void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
   const std::string value = std::to_string(++client.written);
   frontend.api().call(
       service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
-      {.timeout = cluster_.plan().attempt},
+      {.timeout = cluster_.plan().attempt_timeout},
       [this, &client, step = client.step](const Result<service::cache::PutResult>& written,
                                           const state::AnswerOrigin&) {
         if (client.step != step) {
@@ -151,10 +153,10 @@ void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
         if (written.ok()) {
           world_.count("saved_later_written");
           client.floors[coherence::term_of_number(written->version)] = client.written;
-        } else if (row_of(written.status().code()).retry != RetrySafety::kSafe) {
+        } else if (info_of(written.status().code()).retry != RetrySafety::kSafe) {
           client = Client{client.number, client.step, client.epoch + 1};
         }
-        rest(client);
+        schedule_next(client);
       });
 }
 
@@ -162,7 +164,8 @@ void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
   frontend.api().call(
-      service::cache::Get{.region = kSavedRegion, .key = key}, {.timeout = cluster_.plan().attempt},
+      service::cache::Get{.region = kSavedRegion, .key = key},
+      {.timeout = cluster_.plan().attempt_timeout},
       [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
           const Result<service::cache::Entry>& entry, const state::AnswerOrigin&) {
         if (client.step != step) {
@@ -171,16 +174,16 @@ void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
         if (entry.ok()) {
           const Term term = coherence::term_of_number(entry->version);
           const uint64_t seen = std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
-          judge(owner, floors, term, seen);
+          check_read(owner, floors, term, seen);
           if (owner.epoch == epoch) {
             owner.floors[term] = std::max(owner.floors[term], seen);
           }
         }
         if (entry.status().code() == Code::kNotFound) {
-          judge(owner, floors, Term(), 0);
+          check_read(owner, floors, Term(), 0);
         }
         world_.count(entry.ok() ? "saved_later_read" : "saved_later_missing");
-        rest(client);
+        schedule_next(client);
       });
 }
 
@@ -188,13 +191,14 @@ void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
 // that was only in a leader's memory may be lost with that leader, so reads in another term may
 // return less. A value that reached the Raft log is recorded under term zero, and no read in any
 // term may return less.
-void WriteBackWorkload::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
+void WriteBackWorkload::check_read(const Client& owner, const Floors& floors, Term term,
+                                   uint64_t seen) {
   for (const auto& [floor_term, floor] : floors) {
     if ((floor_term == term || floor_term.none()) && seen < floor) {
-      complain("stale read of a write-back cache value: " + std::to_string(seen) +
-               " was read from the key of client " + std::to_string(owner.number) +
-               ", expected at least " + std::to_string(floor) + ", in term " +
-               std::to_string(term.value()));
+      report_violation("stale read of a write-back cache value: " + std::to_string(seen) +
+                       " was read from the key of client " + std::to_string(owner.number) +
+                       ", expected at least " + std::to_string(floor) + ", in term " +
+                       std::to_string(term.value()));
     }
   }
 }

@@ -46,12 +46,12 @@ class WriteBackWorkload final : public Workload {
   };
 
   void configure();
-  void move();
-  void rest(Client& client);
-  void begin(Client& client);
+  void toggle_region_settings();
+  void schedule_next(Client& client);
+  void begin_operation(Client& client);
   void write(Client& client, CacheFrontend& frontend);
   void read(Client& client, CacheFrontend& frontend);
-  void judge(const Client& owner, const Floors& floors, Term term, uint64_t seen);
+  void check_read(const Client& owner, const Floors& floors, Term term, uint64_t seen);
   [[nodiscard]] static std::string key_of(const Client& client);
 
   std::vector<Client> clients_;

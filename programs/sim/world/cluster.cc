@@ -19,31 +19,32 @@ constexpr Duration kPollInterval = Duration::millis(5);
 
 Cluster::Cluster(World& world, const SimulationPlan& plan, ServiceDefinitions services)
     : world_(world), plan_(plan), services_(services), network_(world), prng_(world.fork_prng()) {
-  network_.set_model(plan.link);
+  network_.set_parameters(plan.link);
   network_.set_round_trip([&plan](NodeId from, NodeId to) { return plan.round_trip(from, to); });
   const bool placement = plan.placement != 0;
   for (uint64_t i = 1; i <= plan.nodes + (placement ? 0 : plan.spares); ++i) {
     add_machine();
   }
   if (!placement) {
-    world_.after(kPlacementInterval, [this] { place(); });
+    world_.schedule_after(kPlacementInterval, [this] { create_member_replicas(); });
   }
 }
 
 void Cluster::add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const {
   registry.add(kRegisters, [is_newer]() -> std::unique_ptr<state::AnyMachine> {
     if (is_newer) {
-      return state::host<RegisterMachine>();
+      return state::make_machine_adapter<RegisterMachine>();
     }
-    return state::host<OlderRegisterMachine>();
+    return state::make_machine_adapter<OlderRegisterMachine>();
   });
   for (const ServiceDefinition& service : services_) {
-    if (service.add != nullptr && service.is_used(plan_)) {
-      service.add(plan_, disk, registry);
+    if (service.register_machine != nullptr && service.is_used(plan_)) {
+      service.register_machine(plan_, disk, registry);
     }
   }
   if (plan_.placement != 0) {
-    registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    registry.add(state::ServiceId::kMeta,
+                 [] { return state::make_machine_adapter<meta::State>(); });
   }
 }
 
@@ -52,12 +53,12 @@ void Cluster::add_machine() {
   ids_.push_back(id);
   machines_.push_back(std::make_unique<Machine>(world_));
   Machine* const machine = machines_.back().get();
-  machine->image.set_model(plan_.disk);
+  machine->image.set_parameters(plan_.disk);
   machine->clock.set_drift(prng_.between(-plan_.drift_ppm, plan_.drift_ppm));
-  machine->births.resize(plan_.groups + 1);
+  machine->replica_incarnations.resize(plan_.groups + 1);
 }
 
-NodeId Cluster::admit() {
+NodeId Cluster::add_spare_node() {
   if (machines_.size() >= plan_.nodes + plan_.spares) {
     return {};
   }
@@ -66,7 +67,7 @@ NodeId Cluster::admit() {
 }
 
 void Cluster::retire(NodeId id) {
-  end(id, CrashKind::kKill);
+  kill_process(id, CrashKind::kKill);
   machine(id).retired = true;
   std::erase(ids_, id);
 }
@@ -85,22 +86,22 @@ Cluster::Process::~Process() {
   node.reset();
 }
 
-Cluster::~Cluster() { end_all(); }
+Cluster::~Cluster() { kill_all(); }
 
-void Cluster::end_all() {
+void Cluster::kill_all() {
   for (const std::unique_ptr<Machine>& machine : machines_) {
     machine->process.reset();
   }
 }
 
-node::Options Cluster::options_of(NodeId id, uint64_t start) const {
+node::Options Cluster::options_of(NodeId id, uint64_t start_number) const {
   node::Options options;
   options.id = id;
   options.groups = static_cast<uint32_t>(plan_.groups);
   options.replication_factor = static_cast<uint32_t>(plan_.replication);
   if (!is_spare(id)) {
     for (uint32_t i = 1; i <= plan_.nodes; ++i) {
-      options.initial.push_back({NodeId(i), Network::address_of(NodeId(i)), "", ""});
+      options.initial_members.push_back({NodeId(i), Network::address_of(NodeId(i)), "", ""});
     }
   }
   options.raft.quiet_after = plan_.quiet_after;
@@ -109,7 +110,7 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.raft.election_timeout_max = plan_.lease * 2;
   // One in three process starts uses longer timeouts, to test clusters whose nodes are configured
   // differently.
-  if (plan_.mixed_presets != 0 && (start + id.value()) % 3 == 0) {
+  if (plan_.mixed_presets != 0 && (start_number + id.value()) % 3 == 0) {
     options.raft.election_timeout_min = options.raft.election_timeout_min * 2;
     options.raft.election_timeout_max = options.raft.election_timeout_max * 2;
   }
@@ -120,73 +121,75 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.snapshot_log_bytes = plan_.snapshot_log_bytes;
   options.snapshot_machine_percent = 0;
   options.snapshot_step_bytes = plan_.chunk_bytes;
-  // A node with many busy groups processes them in batches (node::Options::crowd). Force batching
-  // in half of the processes, so that the event loop is tested both with and without it.
-  if ((start + id.value()) % 2 == 0) {
-    options.crowd = 1;
-    options.block = 2;
+  // A node with many busy groups processes them in batches (node::Options::crowded_group_count).
+  // Force batching in half of the processes, so that the event loop is tested both with and without
+  // it.
+  if ((start_number + id.value()) % 2 == 0) {
+    options.crowded_group_count = 1;
+    options.groups_per_block = 2;
   }
-  options.yield_points_per_turn = static_cast<uint32_t>(1 + (start + id.value()) % 3);
+  options.yield_points_per_turn = static_cast<uint32_t>(1 + (start_number + id.value()) % 3);
   for (const ServiceDefinition& service : services_) {
-    if (service.cached != nullptr && service.is_used(plan_)) {
-      service.cached(options.cache.rules);
+    if (service.add_caching_rules != nullptr && service.is_used(plan_)) {
+      service.add_caching_rules(options.cache.rules);
     }
   }
-  options.seed = mix64(start * 1000 + id.value());
+  options.seed = mix64(start_number * 1000 + id.value());
   return options;
 }
 
 bool Cluster::start(NodeId id) {
-  Machine& m = machine(id);
-  if (m.process != nullptr || m.retired) {
-    return m.process != nullptr;
+  Machine& host = machine(id);
+  if (host.process != nullptr || host.retired) {
+    return host.process != nullptr;
   }
   // After a power cut the machine reboots, and its monotonic clock restarts at a new value. If only
   // the process was killed, the clock keeps running.
-  if (std::exchange(m.is_off, false)) {
-    m.clock.boot(prng_);
-    ++m.boots;
+  if (std::exchange(host.is_off, false)) {
+    host.clock.boot(prng_);
+    ++host.boot_count;
   }
   auto process = std::make_unique<Process>();
-  process->life = world_.begin_life();
-  process->clock = std::make_unique<Clock>(m.clock);
-  process->timer = std::make_unique<Timer>(world_, m.clock, process->life);
-  process->net = std::make_unique<Net>(network_, id, process->life);
-  process->disk = std::make_unique<Disk>(m.image, process->life);
-  node::Options options = options_of(id, ++m.starts);
-  options.boot = m.boots;
-  m.is_newer = plan_.releases != 0 && m.wants_newer;
-  m.has_run_newer = m.has_run_newer || m.is_newer;
+  process->incarnation = world_.begin_incarnation();
+  process->clock = std::make_unique<Clock>(host.clock);
+  process->timer = std::make_unique<Timer>(world_, host.clock, process->incarnation);
+  process->net = std::make_unique<Net>(network_, id, process->incarnation);
+  process->disk = std::make_unique<Disk>(host.image, process->incarnation);
+  node::Options options = options_of(id, ++host.start_count);
+  options.boot_id = host.boot_count;
+  host.runs_newer_release = plan_.mixed_releases != 0 && host.wants_newer_release;
+  host.has_run_newer = host.has_run_newer || host.runs_newer_release;
   process->spill = std::make_unique<node::SpillFiles>(*process->disk, 0);
-  process->registry = state::Registry(m.is_newer ? kNewerLevel : state::kFormatLevel);
-  add_services(process->registry, m.is_newer || plan_.releases == 0, *process->spill);
+  process->registry = state::Registry(host.runs_newer_release ? kNewerLevel : state::kFormatLevel);
+  add_services(process->registry, host.runs_newer_release || plan_.mixed_releases == 0,
+               *process->spill);
   Result<std::unique_ptr<node::Node>> opened = node::Node::open(
       {*process->clock, *process->timer, *process->disk, *process->net, process->registry},
       options);
-  if (!opened.ok() || m.image.frozen()) {
+  if (!opened.ok() || host.image.frozen()) {
     // A frozen disk means that a simulated power cut happened during startup. In that case, ignore
     // the result of open().
     const Status status =
-        m.image.frozen() ? Status(Code::kUnavailable, "crashed") : opened.status();
-    world_.end_life(process->life);
+        host.image.frozen() ? Status(Code::kUnavailable, "crashed") : opened.status();
+    world_.end_incarnation(process->incarnation);
     if (opened.ok()) {
       opened->reset();
     }
     process.reset();
-    m.image.process_exit();
-    open_failed(id, status);
+    host.image.process_exit();
+    on_open_failed(id, status);
     return false;
   }
   process->node = std::move(*opened);
-  lives_.resize(process->life.value() + 1);
-  lives_[process->life.value()] = id;
-  m.process = std::move(process);
-  m.refused = false;
-  enter(id, *m.process);
-  count_births(m);
+  node_by_incarnation_.resize(process->incarnation.value() + 1);
+  node_by_incarnation_[process->incarnation.value()] = id;
+  host.process = std::move(process);
+  host.refused_to_start = false;
+  init_process(id, *host.process);
+  update_replica_incarnations(host);
   if (world_.tracing()) {
     world_.trace(id, "started");
-    for (const std::string& note : m.process->node->storage().notes()) {
+    for (const std::string& note : host.process->node->storage().startup_messages()) {
       world_.trace(id, "recovery: " + note);
     }
   }
@@ -195,13 +198,13 @@ bool Cluster::start(NodeId id) {
 
 // Sets up a new process and opens its client frontends. If the simulation uses automatic replica
 // placement, starts it. Otherwise gives the node the addresses of its peers.
-void Cluster::enter(NodeId id, Process& process) {
+void Cluster::init_process(NodeId id, Process& process) {
   for (const ServiceDefinition& service : services_) {
-    if (service.open != nullptr && service.is_used(plan_)) {
+    if (service.open_frontend != nullptr && service.is_used(plan_)) {
       process.frontends.push_back(
-          service.open({plan_, *process.node, *process.timer, process.life}));
+          service.open_frontend({plan_, *process.node, *process.timer, process.incarnation}));
       if (process.frontends.back()->needs_polls()) {
-        poll(process.life, *process.frontends.back());
+        poll(process.incarnation, *process.frontends.back());
       }
     }
   }
@@ -209,9 +212,9 @@ void Cluster::enter(NodeId id, Process& process) {
     node::PlacementOptions options;
     options.self = {Network::address_of(id), "", ""};
     if (plan_.zones == 0) {
-      options.site.zone = "";
+      options.location.zone = "";
     } else {
-      options.site.zone = "z" + std::to_string(plan_.zone_of(id));
+      options.location.zone = "z" + std::to_string(plan_.zone_of(id));
     }
     options.evict_after = plan_.replace_after;
     options.dead_after = Duration::seconds(2);
@@ -228,21 +231,22 @@ void Cluster::enter(NodeId id, Process& process) {
   }
 }
 
-void Cluster::poll(IncarnationId life, Frontend& frontend) {
+void Cluster::poll(IncarnationId incarnation, Frontend& frontend) {
   frontend.poll(world_.now());
-  world_.after(life, kPollInterval, [this, life, &frontend] { poll(life, frontend); });
+  world_.schedule_after(incarnation, kPollInterval,
+                        [this, incarnation, &frontend] { poll(incarnation, frontend); });
 }
 
-void Cluster::open_failed(NodeId id, const Status& status) {
+void Cluster::on_open_failed(NodeId id, const Status& status) {
   if (world_.tracing()) {
     world_.trace(id, "did not start: " + status.to_string());
   }
   world_.count("open_failed");
-  Machine& m = machine(id);
+  Machine& host = machine(id);
   if (status.code() == Code::kCorrupted) {
-    m.refused = true;
+    host.refused_to_start = true;
     world_.count("disk_refused");
-    if (!m.damaged) {
+    if (!host.is_damaged) {
       first_violation_ = "node " + std::to_string(id.value()) +
                          " reports disk corruption, but none was injected: " + status.to_string();
       world_.stop();
@@ -251,36 +255,36 @@ void Cluster::open_failed(NodeId id, const Status& status) {
   }
   // The start failed for a temporary reason (an injected I/O error, a full disk, a crash during
   // recovery), so try again later.
-  world_.after(Duration::millis(prng_.between(50, 500)), [this, id] { start(id); });
+  world_.schedule_after(Duration::millis(prng_.between(50, 500)), [this, id] { start(id); });
 }
 
-void Cluster::end(NodeId id, CrashKind how) {
-  Machine& m = machine(id);
-  if (m.process == nullptr) {
+void Cluster::kill_process(NodeId id, CrashKind crash_kind) {
+  Machine& host = machine(id);
+  if (host.process == nullptr) {
     return;
   }
-  collect_counters(*m.process->node);
-  if (m.process->spill->budget().in_files != 0) {
+  collect_counters(*host.process->node);
+  if (host.process->spill->budget().file_bytes != 0) {
     world_.count("ended_with_spill");
   }
-  if (const Status& damage = m.process->spill->damage(); !damage.ok()) {
+  if (const Status& damage = host.process->spill->read_error(); !damage.ok()) {
     first_violation_ =
         "a spill file is corrupted, but no corruption was injected: " + damage.to_string();
     world_.stop();
   }
-  world_.end_life(m.process->life);
-  lives_[m.process->life.value()] = NodeId();
+  world_.end_incarnation(host.process->incarnation);
+  node_by_incarnation_[host.process->incarnation.value()] = NodeId();
   // A killed process sends nothing more, not even from its destructors.
-  m.process->net->silence();
-  m.process.reset();
-  if (how == CrashKind::kPowerCut || m.image.frozen()) {
-    m.is_off = true;
-    m.image.crash();
+  host.process->net->mute();
+  host.process.reset();
+  if (crash_kind == CrashKind::kPowerCut || host.image.frozen()) {
+    host.is_off = true;
+    host.image.crash();
   } else {
-    m.image.process_exit();
+    host.image.process_exit();
   }
   if (world_.tracing()) {
-    world_.trace(id, how == CrashKind::kPowerCut ? "power cut" : "killed");
+    world_.trace(id, crash_kind == CrashKind::kPowerCut ? "power cut" : "killed");
   }
 }
 
@@ -289,81 +293,83 @@ void Cluster::end(NodeId id, CrashKind how) {
 // - It activates the highest format level (data format version) that all nodes support.
 // Unlike in production, the level is not persisted. The simulator can therefore still downgrade a
 // node, and check that the node's replicas halt.
-void Cluster::place() {
+void Cluster::create_member_replicas() {
   for (const NodeId id : ids_) {
-    if (running(id)) {
+    if (is_running(id)) {
       uint8_t level = kNewerLevel;
       for (const NodeId peer : ids_) {
         level = std::min(level, node(id)->peers().level_of(peer));
       }
       node(id)->activate_level(level);
     }
-    for (uint32_t g = 0; running(id) && g <= plan_.groups; ++g) {
+    for (uint32_t g = 0; is_running(id) && g <= plan_.groups; ++g) {
       if (const node::Group* const replica = node(id)->group(GroupId(g))) {
-        invite(GroupId(g), replica->raft().config());
+        create_replicas_for(GroupId(g), replica->raft().config());
       }
     }
   }
-  world_.after(kPlacementInterval, [this] { place(); });
+  world_.schedule_after(kPlacementInterval, [this] { create_member_replicas(); });
 }
 
-void Cluster::invite(GroupId group, const raft::Config& config) {
+void Cluster::create_replicas_for(GroupId group, const raft::Config& config) {
   std::vector<NodeId> members = config.voters;
   members.insert(members.end(), config.learners.begin(), config.learners.end());
   for (const NodeId id : members) {
-    if (running(id) && node(id)->group(group) == nullptr) {
-      world_.after(life(id), Duration(), [this, id, group] { node(id)->replicas().create(group); });
+    if (is_running(id) && node(id)->group(group) == nullptr) {
+      world_.schedule_after(incarnation(id), Duration(),
+                            [this, id, group] { node(id)->replicas().create(group); });
     }
   }
 }
 
-// Updates the counters by which checks tell a recreated replica from its predecessor (see birth()).
-// A counter is incremented when the replica is created and again when it is destroyed, so it is odd
-// while the replica exists.
-void Cluster::count_births(Machine& machine) {
-  for (uint32_t g = 0; g < machine.births.size(); ++g) {
-    const bool here = machine.process->node->group(GroupId(g)) != nullptr;
-    if (here != (machine.births[g] % 2 == 1)) {
-      ++machine.births[g];
+// Updates the counters by which checks tell a recreated replica from its predecessor (see
+// replica_incarnation()). A counter is incremented when the replica is created and again when it is
+// destroyed, so it is odd while the replica exists.
+void Cluster::update_replica_incarnations(Machine& machine) {
+  for (uint32_t g = 0; g < machine.replica_incarnations.size(); ++g) {
+    const bool has_replica = machine.process->node->group(GroupId(g)) != nullptr;
+    if (has_replica != (machine.replica_incarnations[g] % 2 == 1)) {
+      ++machine.replica_incarnations[g];
     }
   }
 }
 
-uint64_t Cluster::birth(NodeId id, GroupId group) const {
-  return machine(id).births[group.value()];
+uint64_t Cluster::replica_incarnation(NodeId id, GroupId group) const {
+  return machine(id).replica_incarnations[group.value()];
 }
 
-std::string Cluster::unsettled() {
+std::string Cluster::find_placement_problem() {
   const NodeId leader = leader_of(meta::kMetaGroup);
   const meta::ClusterMap* const map = leader.none() ? nullptr : placement(leader)->map();
   if (map == nullptr) {
     return "the meta group has no leader or no cluster map";
   }
-  for (const meta::Node& one : map->nodes) {
-    if (one.evicted && machine(one.id).retired) {
+  for (const meta::Node& candidate : map->nodes) {
+    if (candidate.evicted && machine(candidate.id).retired) {
       continue;  // lost for good; the group checks below verify that it was replaced
     }
-    if (one.state == meta::NodeState::kJoining || one.state == meta::NodeState::kDraining) {
-      return "node " + std::to_string(one.id.value()) + " is still joining or draining";
+    if (candidate.state == meta::NodeState::kJoining ||
+        candidate.state == meta::NodeState::kDraining) {
+      return "node " + std::to_string(candidate.id.value()) + " is still joining or draining";
     }
-    if (one.state == meta::NodeState::kActive) {
-      const std::string why = unsettled(one.id, *map);
-      if (!why.empty()) {
-        return "node " + std::to_string(one.id.value()) + " " + why;
+    if (candidate.state == meta::NodeState::kActive) {
+      const std::string problem = find_placement_problem(candidate.id, *map);
+      if (!problem.empty()) {
+        return "node " + std::to_string(candidate.id.value()) + " " + problem;
       }
     }
   }
   for (const meta::Group& group : map->groups) {
-    const std::string what = "group " + std::to_string(group.id.value());
-    if (is_exposed(group.wanted, *map)) {
-      return what + " would not survive the loss of one zone";
+    const std::string message = "group " + std::to_string(group.id.value());
+    if (has_zone_majority(group.wanted, *map)) {
+      return message + " would not survive the loss of one zone";
     }
     if (group.reported.members.voters != group.wanted ||
         group.reported.members.learners != group.learners) {
-      return what + " does not have its assigned members";
+      return message + " does not have its assigned members";
     }
     if (!group.preferred.none() && group.reported.leader != group.preferred) {
-      return what + " is not led by its preferred leader";
+      return message + " is not led by its preferred leader";
     }
   }
   return "";
@@ -371,7 +377,8 @@ std::string Cluster::unsettled() {
 
 // Returns true if one zone holds at least half of the voters, so that losing it would stop the
 // group. With fewer than three zones this cannot be avoided, and is not reported.
-bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::ClusterMap& map) const {
+bool Cluster::has_zone_majority(const std::vector<NodeId>& voters,
+                                const meta::ClusterMap& map) const {
   std::set<uint64_t> zones;
   for (const meta::Node& node : map.nodes) {
     if (node.state == meta::NodeState::kActive) {
@@ -379,17 +386,18 @@ bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::ClusterM
     }
   }
   return zones.size() >= 3 && std::ranges::any_of(zones, [&](uint64_t zone) {
-           const auto is_in = [&](NodeId voter) { return plan_.zone_of(voter) == zone; };
-           return 2 * static_cast<size_t>(std::ranges::count_if(voters, is_in)) >= voters.size();
+           const auto is_in_zone = [&](NodeId voter) { return plan_.zone_of(voter) == zone; };
+           return 2 * static_cast<size_t>(std::ranges::count_if(voters, is_in_zone)) >=
+                  voters.size();
          });
 }
 
-std::string Cluster::unsettled(NodeId id, const meta::ClusterMap& map) {
-  if (!running(id)) {
-    return refused(id) ? "" : "is not running";
+std::string Cluster::find_placement_problem(NodeId id, const meta::ClusterMap& map) {
+  if (!is_running(id)) {
+    return refused_to_start(id) ? "" : "is not running";
   }
-  const meta::ClusterMap* const seen = placement(id)->map();
-  if (seen == nullptr || !(*seen == map)) {
+  const meta::ClusterMap* const cluster_map = placement(id)->map();
+  if (cluster_map == nullptr || !(*cluster_map == map)) {
     return "does not have the current cluster map";
   }
   for (const meta::Group& group : map.groups) {
@@ -398,11 +406,12 @@ std::string Cluster::unsettled(NodeId id, const meta::ClusterMap& map) {
       return "does not match the replica assignment of group " + std::to_string(group.id.value());
     }
   }
-  for (const GroupId suspect : node(id)->identity().suspects) {
-    const node::Group* const here = node(id)->group(suspect);
+  for (const GroupId suspect : node(id)->identity().suspect_groups) {
+    const node::Group* const local_group = node(id)->group(suspect);
     return "is still marked as having possibly lost data of group " +
            std::to_string(suspect.value()) +
-           (here == nullptr ? ", of which it has no replica" : ": " + here->raft().describe());
+           (local_group == nullptr ? ", of which it has no replica"
+                                   : ": " + local_group->raft().describe());
   }
   return "";
 }
@@ -416,9 +425,9 @@ void Cluster::collect_counters(const node::Node& node) {
   world_.count("snapshot_installed", counters.snapshots_installed);
   world_.count("log_read", counters.log_reads);
   world_.count("forwarded", counters.forwarded);
-  world_.count("displaced", counters.displaced);
-  world_.count("repeated", counters.repeated);
-  world_.count("command_paused", counters.pauses);
+  world_.count("displaced", counters.commands_displaced);
+  world_.count("repeated", counters.commands_resent);
+  world_.count("command_paused", counters.command_yields);
   world_.count("trial", counters.speculations);
   world_.count("trial_stopped", counters.speculations_stopped);
   world_.count("read_by_round", counters.quorum_reads);
@@ -437,26 +446,26 @@ void Cluster::collect_counters(const node::Node& node) {
   }
   world_.count("cache_invalidated", cached.acknowledgements);
   world_.count("cache_refreshed", cached.refreshes);
-  world_.count("cache_write_delayed", cached.home.delayed);
-  world_.count("cache_holder_given_up", cached.home.given_up);
+  world_.count("cache_write_delayed", cached.home.delayed_writes);
+  world_.count("cache_holder_given_up", cached.home.sessions_reset);
   if (cached.home.longest_wait > plan_.lease + raft::Options().heartbeat_interval &&
       first_violation_.empty()) {
-    first_violation_ =
-        "a write had to wait " + show(cached.home.longest_wait) + " for a node that caches its key";
+    first_violation_ = "a write had to wait " + format_sim_time(cached.home.longest_wait) +
+                       " for a node that caches its key";
   }
 }
 
 void Cluster::collect_all_counters() {
   for (const NodeId id : ids_) {
-    if (running(id)) {
+    if (is_running(id)) {
       collect_counters(*node(id));
     }
   }
 }
 
 void Cluster::pause(NodeId id) {
-  if (running(id)) {
-    world_.pause(life(id));
+  if (is_running(id)) {
+    world_.pause(incarnation(id));
     world_.count("paused");
     if (world_.tracing()) {
       world_.trace(id, "paused");
@@ -465,70 +474,72 @@ void Cluster::pause(NodeId id) {
 }
 
 void Cluster::resume(NodeId id) {
-  if (running(id) && world_.paused(life(id))) {
+  if (is_running(id) && world_.paused(incarnation(id))) {
     if (world_.tracing()) {
       world_.trace(id, "resumed");
     }
-    world_.resume(life(id));
+    world_.resume(incarnation(id));
   }
 }
 
-void Cluster::restart_after(NodeId id, CrashKind how, Duration delay) {
-  end(id, how);
-  world_.after(delay, [this, id] { start(id); });
+void Cluster::restart_after(NodeId id, CrashKind crash_kind, Duration delay) {
+  kill_process(id, crash_kind);
+  world_.schedule_after(delay, [this, id] { start(id); });
 }
 
-void Cluster::run_release(NodeId id, bool is_newer) {
-  Machine& m = machine(id);
-  m.wants_newer = is_newer || upgraded_;
-  if (running(id) && m.is_newer != m.wants_newer) {
-    world_.count(m.wants_newer ? "upgraded" : "downgraded");
+void Cluster::switch_release(NodeId id, bool is_newer) {
+  Machine& host = machine(id);
+  host.wants_newer_release = is_newer || upgraded_;
+  if (is_running(id) && host.runs_newer_release != host.wants_newer_release) {
+    world_.count(host.wants_newer_release ? "upgraded" : "downgraded");
     restart_after(id, CrashKind::kKill, Duration::millis(prng_.between(10, 2000)));
   }
 }
 
 void Cluster::upgrade() {
-  upgraded_ = plan_.releases != 0;
+  upgraded_ = plan_.mixed_releases != 0;
   for (const NodeId id : ids_) {
     if (upgraded_) {
-      run_release(id, true);
+      switch_release(id, true);
     }
   }
 }
 
 node::Node* Cluster::node(NodeId id) {
-  Machine& m = machine(id);
-  if (m.process == nullptr) {
+  Machine& host = machine(id);
+  if (host.process == nullptr) {
     return nullptr;
   }
-  return m.process->node.get();
+  return host.process->node.get();
 }
 
 node::PlacementDriver* Cluster::placement(NodeId id) {
-  Machine& m = machine(id);
-  if (m.process == nullptr) {
+  Machine& host = machine(id);
+  if (host.process == nullptr) {
     return nullptr;
   }
-  return m.process->placement.get();
+  return host.process->placement.get();
 }
 
-NodeId Cluster::any_entry_node(Prng& prng) const {
+NodeId Cluster::random_entry_node(Prng& prng) const {
   return ids_[prng.below(plan_.placement != 0 ? ids_.size() : plan_.nodes)];
 }
 
-IncarnationId Cluster::life(NodeId id) const {
-  const Machine& m = machine(id);
-  if (m.process == nullptr) {
+IncarnationId Cluster::incarnation(NodeId id) const {
+  const Machine& host = machine(id);
+  if (host.process == nullptr) {
     return IncarnationId();
   }
-  return m.process->life;
+  return host.process->incarnation;
 }
 
-bool Cluster::running(NodeId id) const { return machine(id).process != nullptr; }
+bool Cluster::is_running(NodeId id) const { return machine(id).process != nullptr; }
 
-bool Cluster::is_paused(NodeId id) const { return running(id) && world_.paused(life(id)); }
+bool Cluster::is_paused(NodeId id) const {
+  return is_running(id) && world_.paused(incarnation(id));
+}
 
-bool Cluster::speaks(NodeId id) const { return running(id) && !machine(id).image.frozen(); }
+bool Cluster::is_alive(NodeId id) const { return is_running(id) && !machine(id).image.frozen(); }
 
 // Several nodes may consider themselves leader, because a deposed leader does not find out
 // immediately. Choose the one with the highest term.
@@ -536,9 +547,9 @@ NodeId Cluster::leader_of(GroupId group) {
   NodeId leader;
   Term newest;
   for (const NodeId id : ids_) {
-    node::Node* const here = node(id);
-    const node::Group* const replica = here == nullptr ? nullptr : here->group(group);
-    if (replica != nullptr && replica->leads() && replica->raft().term() > newest) {
+    node::Node* const local_node = node(id);
+    const node::Group* const replica = local_node == nullptr ? nullptr : local_node->group(group);
+    if (replica != nullptr && replica->is_leader() && replica->raft().term() > newest) {
       newest = replica->raft().term();
       leader = id;
     }
@@ -546,34 +557,34 @@ NodeId Cluster::leader_of(GroupId group) {
   return leader;
 }
 
-NodeId Cluster::node_of(IncarnationId life) const {
-  if (life.value() >= lives_.size()) {
+NodeId Cluster::node_of(IncarnationId incarnation) const {
+  if (incarnation.value() >= node_by_incarnation_.size()) {
     return NodeId();
   }
-  return lives_[life.value()];
+  return node_by_incarnation_[incarnation.value()];
 }
 
-void Cluster::after_event(IncarnationId life) {
-  const NodeId id = node_of(life);
+void Cluster::after_event(IncarnationId incarnation) {
+  const NodeId id = node_of(incarnation);
   if (id.none()) {
     return;
   }
-  Machine& m = machine(id);
+  Machine& host = machine(id);
   if (plan_.placement != 0) {
-    count_births(m);
+    update_replica_incarnations(host);
   }
-  if (m.image.frozen()) {
+  if (host.image.frozen()) {
     // A simulated power cut has frozen the disk during this event. Destroy the process now, which
     // was not possible while its code was running.
     restart_after(id, CrashKind::kPowerCut, Duration::millis(prng_.between(10, 2000)));
-  } else if (m.process->node->failure().reason() == Reason::kOutOfDescriptors) {
+  } else if (host.process->node->failure().reason() == Reason::kOutOfDescriptors) {
     first_violation_ =
         "node " + std::to_string(id.value()) + " failed for lack of file descriptors";
     world_.stop();
-  } else if (!m.process->node->failure().ok()) {
+  } else if (!host.process->node->failure().ok()) {
     world_.count("node_failed");
     if (world_.tracing()) {
-      world_.trace(id, "failed: " + m.process->node->failure().to_string());
+      world_.trace(id, "failed: " + host.process->node->failure().to_string());
     }
     restart_after(id, CrashKind::kKill, Duration::millis(prng_.between(10, 2000)));
   }

@@ -41,7 +41,7 @@ class Frontend {
     const SimulationPlan& plan;
     node::Node& node;
     env::Timer& timer;
-    IncarnationId life;
+    IncarnationId incarnation;
   };
 
   virtual ~Frontend() = default;
@@ -65,12 +65,12 @@ class Frontend {
 struct ServiceDefinition {
   bool (*is_used)(const SimulationPlan& plan);
   // Registers the service's state machine. Null if another ServiceDefinition already registers it.
-  void (*add)(const SimulationPlan& plan, state::SpillDisk& disk,
-              state::Registry& registry) = nullptr;
+  void (*register_machine)(const SimulationPlan& plan, state::SpillDisk& disk,
+                           state::Registry& registry) = nullptr;
   // Creates the frontend for one process. Null if the service needs none.
-  std::unique_ptr<Frontend> (*open)(const Frontend::Dependencies& deps) = nullptr;
+  std::unique_ptr<Frontend> (*open_frontend)(const Frontend::Dependencies& deps) = nullptr;
   // Registers the rule that says which responses of the service may be cached. Null if none may be.
-  void (*cached)(coherence::CachingRules& rules) = nullptr;
+  void (*add_caching_rules)(coherence::CachingRules& rules) = nullptr;
 };
 using ServiceDefinitions = std::span<const ServiceDefinition>;
 
@@ -90,18 +90,18 @@ class Cluster {
   // Starts the machine's process unless it is running. Returns false if the node could not start,
   // for example because its disk is damaged.
   bool start(NodeId id);
-  void end(NodeId id, CrashKind how);
+  void kill_process(NodeId id, CrashKind crash_kind);
   // Ends all processes. A node fails its pending requests when it ends, so this must be called
   // while the workloads that made those requests still exist.
-  void end_all();
+  void kill_all();
   void pause(NodeId id);
   void resume(NodeId id);
   // Ends the process, and starts it again after `delay` unless something else has started it by
   // then.
-  void restart_after(NodeId id, CrashKind how, Duration delay);
+  void restart_after(NodeId id, CrashKind crash_kind, Duration delay);
   // For simulations of rolling upgrades: restarts the node with the newer or the older release,
   // unless it already runs that one.
-  void run_release(NodeId id, bool is_newer);
+  void switch_release(NodeId id, bool is_newer);
   // For simulations of rolling upgrades: moves all nodes to the newer release and prevents further
   // downgrades.
   void upgrade();
@@ -111,22 +111,22 @@ class Cluster {
   // ---- machines, with placement ---------------------------------------------------------------
   // Adds a machine with the next unused node id, and returns that id. Returns an empty id if the
   // plan has no spare machines left.
-  [[nodiscard]] NodeId admit();
+  [[nodiscard]] NodeId add_spare_node();
   // Switches a machine off for good.
   void retire(NodeId id);
 
   // ---- views ----------------------------------------------------------------------------------
   // Returns the node of the machine, or null while its process is not running.
   [[nodiscard]] node::Node* node(NodeId id);
-  [[nodiscard]] IncarnationId life(NodeId id) const;
-  [[nodiscard]] bool running(NodeId id) const;
+  [[nodiscard]] IncarnationId incarnation(NodeId id) const;
+  [[nodiscard]] bool is_running(NodeId id) const;
   [[nodiscard]] bool is_paused(NodeId id) const;
   // Returns true if the process is running and has not crashed in the middle of the current event.
   // After such a simulated crash, the code keeps running until the event ends, but callers must
   // ignore everything that it does.
-  [[nodiscard]] bool speaks(NodeId id) const;
+  [[nodiscard]] bool is_alive(NodeId id) const;
   // Returns true if the node refused to start because of damage on its disk that it cannot repair.
-  [[nodiscard]] bool refused(NodeId id) const { return machine(id).refused; }
+  [[nodiscard]] bool refused_to_start(NodeId id) const { return machine(id).refused_to_start; }
   // Returns true if the newer release has ever run on this machine. Other nodes may then still
   // assume that it supports the newer commands.
   [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
@@ -137,9 +137,9 @@ class Cluster {
   // plans that do not use the service.
   template <class D>
   [[nodiscard]] D* frontend(NodeId id) {
-    const Machine& m = machine(id);
-    for (size_t i = 0; m.process != nullptr && i < m.process->frontends.size(); ++i) {
-      Frontend& frontend = *m.process->frontends[i];
+    const Machine& host = machine(id);
+    for (size_t i = 0; host.process != nullptr && i < host.process->frontends.size(); ++i) {
+      Frontend& frontend = *host.process->frontends[i];
       if (typeid(frontend) == typeid(D)) {
         return &static_cast<D&>(frontend);
       }
@@ -149,14 +149,14 @@ class Cluster {
   // All machines: first the original members of the cluster, then the spares.
   [[nodiscard]] const std::vector<NodeId>& ids() const { return ids_; }
   // A random machine that a client may use.
-  [[nodiscard]] NodeId any_entry_node(Prng& prng) const;
+  [[nodiscard]] NodeId random_entry_node(Prng& prng) const;
   // Returns the incarnation number of the node's replica of the group. It changes whenever the
   // replica is created or destroyed, so a check can discard what it knew about an earlier replica.
-  [[nodiscard]] uint64_t birth(NodeId id, GroupId group) const;
+  [[nodiscard]] uint64_t replica_incarnation(NodeId id, GroupId group) const;
   // Checks that automatic replica placement has converged: every replica is on the node that the
   // cluster map assigns it to, and none is suspected of missing data. Returns the first problem
   // found, or an empty string.
-  [[nodiscard]] std::string unsettled();
+  [[nodiscard]] std::string find_placement_problem();
   [[nodiscard]] bool is_spare(NodeId id) const { return id.value() > plan_.nodes; }
   // Returns the node that acts as the group's leader in the highest term, or none.
   [[nodiscard]] NodeId leader_of(GroupId group);
@@ -174,25 +174,25 @@ class Cluster {
   [[nodiscard]] const std::string& first_violation() const { return first_violation_; }
 
   // Ends the simulation as failed, with this reason.
-  void complain(std::string what) {
-    first_violation_ = std::move(what);
+  void report_violation(std::string message) {
+    first_violation_ = std::move(message);
     world_.stop();
   }
 
   // Must be called after each event. If the process crashed or failed during it, ends the process
   // and schedules a restart.
-  void after_event(IncarnationId life);
+  void after_event(IncarnationId incarnation);
   // Returns the node whose process has this IncarnationId, or zero if there is none.
-  [[nodiscard]] NodeId node_of(IncarnationId life) const;
+  [[nodiscard]] NodeId node_of(IncarnationId incarnation) const;
   // Adds the counters of all running processes to the simulation's totals. The counters of the
   // other processes were added when they ended.
   void collect_all_counters();
-  void expect_damage(NodeId id) { machine(id).damaged = true; }
-  [[nodiscard]] bool damaged(NodeId id) const { return machine(id).damaged; }
+  void expect_damage(NodeId id) { machine(id).is_damaged = true; }
+  [[nodiscard]] bool is_damaged(NodeId id) const { return machine(id).is_damaged; }
 
  private:
   struct Process {
-    IncarnationId life;
+    IncarnationId incarnation;
     std::unique_ptr<Clock> clock;
     std::unique_ptr<Timer> timer;
     std::unique_ptr<Net> net;
@@ -209,36 +209,37 @@ class Cluster {
     DriftingClock clock;
     DiskImage image;
     std::unique_ptr<Process> process;
-    std::vector<uint64_t> births;  // by group; see birth(). Odd while the replica exists.
-    uint64_t starts = 0;
-    uint64_t boots = 0;
-    bool is_off = true;     // the machine must boot before its next process starts
-    bool is_newer = false;  // the last process ran the newer release
-    bool wants_newer = false;
+    std::vector<uint64_t>
+        replica_incarnations;  // by group; see replica_incarnation(). Odd while the replica exists.
+    uint64_t start_count = 0;
+    uint64_t boot_count = 0;
+    bool is_off = true;               // the machine must boot before its next process starts
+    bool runs_newer_release = false;  // the last process ran the newer release
+    bool wants_newer_release = false;
     bool has_run_newer = false;
     bool retired = false;
-    bool refused = false;
-    bool damaged = false;  // a fault has damaged synced bytes, so the node may refuse to start
+    bool refused_to_start = false;
+    bool is_damaged = false;  // a fault has damaged synced bytes, so the node may refuse to start
   };
 
   Machine& machine(NodeId id) { return *machines_.at(id.value() - 1); }
   [[nodiscard]] const Machine& machine(NodeId id) const { return *machines_.at(id.value() - 1); }
-  [[nodiscard]] node::Options options_of(NodeId id, uint64_t start) const;
+  [[nodiscard]] node::Options options_of(NodeId id, uint64_t start_number) const;
   void add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const;
   void add_machine();
-  void enter(NodeId id, Process& process);
-  void poll(IncarnationId life, Frontend& frontend);
-  void count_births(Machine& machine);
-  [[nodiscard]] std::string unsettled(NodeId id, const meta::ClusterMap& map);
-  [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters,
-                                const meta::ClusterMap& map) const;
+  void init_process(NodeId id, Process& process);
+  void poll(IncarnationId incarnation, Frontend& frontend);
+  void update_replica_incarnations(Machine& machine);
+  [[nodiscard]] std::string find_placement_problem(NodeId id, const meta::ClusterMap& map);
+  [[nodiscard]] bool has_zone_majority(const std::vector<NodeId>& voters,
+                                       const meta::ClusterMap& map) const;
   // Stands in for node::PlacementDriver in plans without it: creates a replica on each node that is
   // a member of a group. It reads the membership from every replica, because the leader that
   // proposed a membership change may have died since.
-  void place();
-  void invite(GroupId group, const raft::Config& config);
+  void create_member_replicas();
+  void create_replicas_for(GroupId group, const raft::Config& config);
   void collect_counters(const node::Node& node);
-  void open_failed(NodeId id, const Status& status);
+  void on_open_failed(NodeId id, const Status& status);
 
   World& world_;
   const SimulationPlan& plan_;
@@ -247,7 +248,7 @@ class Cluster {
   bool upgraded_ = false;
   Prng prng_;
   std::vector<std::unique_ptr<Machine>> machines_;  // by number, from 1 on
-  std::vector<NodeId> lives_;  // the node of each process, indexed by IncarnationId
+  std::vector<NodeId> node_by_incarnation_;  // the node of each process, indexed by IncarnationId
   std::vector<NodeId> ids_;
   std::string first_violation_;
   const std::shared_ptr<const void> leak_token_ = std::make_shared<bool>();

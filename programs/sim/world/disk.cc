@@ -10,10 +10,12 @@
 namespace quorate::sim {
 namespace {
 
-Status gone() { return {Code::kUnavailable, "disk: the machine is down"}; }
+Status machine_down_error() { return {Code::kUnavailable, "disk: the machine is down"}; }
 Status input_output_error() { return {Code::kUnavailable, "disk: input/output error"}; }
-Status no_space() { return {Code::kResourceExhausted, "disk: no space left"}; }
-Status no_such(const std::string& path) { return {Code::kNotFound, "disk: no such file: " + path}; }
+Status no_space_error() { return {Code::kResourceExhausted, "disk: no space left"}; }
+Status not_found_error(const std::string& path) {
+  return {Code::kNotFound, "disk: no such file: " + path};
+}
 
 std::string parent_of(const std::string& path) {
   const size_t slash = path.rfind('/');
@@ -23,7 +25,7 @@ std::string parent_of(const std::string& path) {
   return path.substr(0, slash);
 }
 
-std::string clean(const std::string& path) {
+std::string normalize_path(const std::string& path) {
   if (path == "." || path == "/") {
     return "";
   }
@@ -39,54 +41,55 @@ std::string clean(const std::string& path) {
 
 class File : public env::File {
  public:
-  File(DiskImage& image, std::shared_ptr<DiskImage::Inode> inode, IncarnationId life, bool writable)
-      : image_(image), inode_(std::move(inode)), life_(life), writable_(writable) {}
+  File(DiskImage& image, std::shared_ptr<DiskImage::Inode> inode, IncarnationId incarnation,
+       bool writable)
+      : image_(image), inode_(std::move(inode)), incarnation_(incarnation), writable_(writable) {}
 
-  [[nodiscard]] Result<uint64_t> size() override { return uint64_t{inode_->now.size()}; }
+  [[nodiscard]] Result<uint64_t> size() override { return uint64_t{inode_->visible.size()}; }
 
   [[nodiscard]] Result<size_t> read(uint64_t offset, std::span<char> out) override {
-    if (!image_.admit()) {
-      return gone();
+    if (!image_.begin_operation()) {
+      return machine_down_error();
     }
-    if (image_.model_.read_fails_ppm != 0 &&
-        image_.prng_.bernoulli(image_.model_.read_fails_ppm, 1'000'000)) {
+    if (image_.parameters_.read_fails_ppm != 0 &&
+        image_.prng_.bernoulli(image_.parameters_.read_fails_ppm, 1'000'000)) {
       image_.world_.count("read_failed");
       return input_output_error();
     }
-    if (offset >= inode_->now.size()) {
+    if (offset >= inode_->visible.size()) {
       return size_t{0};
     }
-    const size_t n = std::min<size_t>(out.size(), inode_->now.size() - offset);
-    std::copy_n(inode_->now.data() + offset, n, out.data());
+    const size_t n = std::min<size_t>(out.size(), inode_->visible.size() - offset);
+    std::copy_n(inode_->visible.data() + offset, n, out.data());
     return n;
   }
 
-  void write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
+  void write(uint64_t offset, std::vector<std::string_view> buffers, env::SyncMode sync,
              WriteDone done) override;
 
-  [[nodiscard]] Status write_now(uint64_t offset, std::string_view bytes) override {
-    if (!image_.admit()) {
-      return gone();
+  [[nodiscard]] Status write_blocking(uint64_t offset, std::string_view bytes) override {
+    if (!image_.begin_operation()) {
+      return machine_down_error();
     }
     ASSERT(writable_);
-    RETURN_IF_ERROR(image_.check(false));
-    image_.world_.fold(hash64(bytes));
-    return image_.change(*inode_, {offset, std::string(bytes), false, 0});
+    RETURN_IF_ERROR(image_.draw_io_error(false));
+    image_.world_.mix_into_hash(hash64(bytes));
+    return image_.add_unsynced_change(*inode_, {offset, std::string(bytes), false, 0});
   }
 
-  [[nodiscard]] Status sync_now() override {
-    if (!image_.admit()) {
-      return gone();
+  [[nodiscard]] Status sync_blocking() override {
+    if (!image_.begin_operation()) {
+      return machine_down_error();
     }
     return finish_sync();
   }
 
   [[nodiscard]] Status truncate(uint64_t size) override {
-    if (!image_.admit()) {
-      return gone();
+    if (!image_.begin_operation()) {
+      return machine_down_error();
     }
     ASSERT(writable_);
-    return image_.change(*inode_, {size, {}, true, 0});
+    return image_.add_unsynced_change(*inode_, {size, {}, true, 0});
   }
 
  private:
@@ -97,60 +100,61 @@ class File : public env::File {
   };
 
   [[nodiscard]] Status finish_sync() {
-    const Status status = image_.check(true);
+    const Status status = image_.draw_io_error(true);
     if (!status.ok()) {
       std::move(inode_->unsynced.begin(), inode_->unsynced.end(),
                 std::back_inserter(inode_->sync_failed));
       inode_->unsynced.clear();
       return status;
     }
-    image_.cover(*inode_);
+    image_.make_durable(*inode_);
     return {};
   }
-  void complete_first();
+  void complete_oldest_write();
   [[nodiscard]] Status complete(const PendingWrite& submitted);
 
   DiskImage& image_;
   std::shared_ptr<DiskImage::Inode> inode_;
-  IncarnationId life_;
+  IncarnationId incarnation_;
   bool writable_;
   std::deque<PendingWrite> submitted_;
   Instant busy_until_;
   ObjectLifetime lifetime_;
 };
 
-void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
+void File::write(uint64_t offset, std::vector<std::string_view> buffers, env::SyncMode sync,
                  WriteDone done) {
   ASSERT(writable_);
   DiskImage::UnsyncedChange change;
   change.offset = offset;
   size_t size = 0;
-  for (const std::string_view piece : pieces) {
-    size += piece.size();
+  for (const std::string_view buffer : buffers) {
+    size += buffer.size();
   }
   change.bytes.reserve(size);
-  for (const std::string_view piece : pieces) {
-    change.bytes.append(piece);
+  for (const std::string_view buffer : buffers) {
+    change.bytes.append(buffer);
   }
-  const DiskParameters& model = image_.model_;
+  const DiskParameters& parameters = image_.parameters_;
   Prng& prng = image_.prng_;
   int64_t nanos =
-      prng.between(model.write_min.nanos(), model.write_max.nanos()) +
-      static_cast<int64_t>(change.bytes.size() * 1'000'000'000 / model.bytes_per_second);
+      prng.between(parameters.write_min.nanos(), parameters.write_max.nanos()) +
+      static_cast<int64_t>(change.bytes.size() * 1'000'000'000 / parameters.bytes_per_second);
   if (sync == env::SyncMode::kData) {
-    nanos += prng.between(model.sync_min.nanos(), model.sync_max.nanos());
+    nanos += prng.between(parameters.sync_min.nanos(), parameters.sync_max.nanos());
   }
-  image_.world_.fold(hash64(change.bytes));
+  image_.world_.mix_into_hash(hash64(change.bytes));
   change.number = ++image_.writes_begun_;
   submitted_.push_back({change.number, sync, std::move(done)});
   if (!image_.frozen_) {
-    inode_->under_way.push_back(std::move(change));
+    inode_->in_flight.push_back(std::move(change));
   }
   busy_until_ = std::max(busy_until_, image_.world_.now()) + Duration::nanos(nanos);
-  image_.world_.at(life_, busy_until_, lifetime_.guard([this] { complete_first(); }));
+  image_.world_.schedule_at(incarnation_, busy_until_,
+                            lifetime_.guard([this] { complete_oldest_write(); }));
 }
 
-void File::complete_first() {
+void File::complete_oldest_write() {
   PendingWrite submitted = std::move(submitted_.front());
   submitted_.pop_front();
   const Status status = complete(submitted);
@@ -159,26 +163,26 @@ void File::complete_first() {
 }
 
 Status File::complete(const PendingWrite& submitted) {
-  if (!image_.admit()) {
-    return gone();
+  if (!image_.begin_operation()) {
+    return machine_down_error();
   }
   // Find the write by its number. It is not necessarily first in the list: if the file was once
   // closed with writes in progress, those writes remain in the list until the next crash.
-  const auto mine = std::find_if(inode_->under_way.begin(), inode_->under_way.end(),
-                                 [&submitted](const DiskImage::UnsyncedChange& one) {
-                                   return one.number == submitted.number;
-                                 });
-  ASSERT(mine != inode_->under_way.end());
-  DiskImage::UnsyncedChange change = std::move(*mine);
-  inode_->under_way.erase(mine);
-  const Status status = image_.check(false);
+  const auto own_change = std::find_if(inode_->in_flight.begin(), inode_->in_flight.end(),
+                                       [&submitted](const DiskImage::UnsyncedChange& pending) {
+                                         return pending.number == submitted.number;
+                                       });
+  ASSERT(own_change != inode_->in_flight.end());
+  DiskImage::UnsyncedChange change = std::move(*own_change);
+  inode_->in_flight.erase(own_change);
+  const Status status = image_.draw_io_error(false);
   if (!status.ok()) {
     // A failed write leaves a random prefix of its bytes in the page cache.
     change.bytes.resize(image_.prng_.below(change.bytes.size() + 1));
-    (void)image_.change(*inode_, std::move(change));
+    (void)image_.add_unsynced_change(*inode_, std::move(change));
     return status;
   }
-  RETURN_IF_ERROR(image_.change(*inode_, std::move(change)));
+  RETURN_IF_ERROR(image_.add_unsynced_change(*inode_, std::move(change)));
   if (submitted.sync != env::SyncMode::kData) {
     return Status();
   }
@@ -187,11 +191,11 @@ Status File::complete(const PendingWrite& submitted) {
 
 // ---- DiskImage ---------------------------------------------------------------------------------
 
-bool DiskImage::admit() {
+bool DiskImage::begin_operation() {
   if (frozen_) {
     return false;
   }
-  if (freeze_after_ > 0 && --freeze_after_ == 0) {
+  if (operations_until_power_cut_ > 0 && --operations_until_power_cut_ == 0) {
     frozen_ = true;
     world_.count("crash_inside_event");
     return false;
@@ -199,11 +203,11 @@ bool DiskImage::admit() {
   return true;
 }
 
-Status DiskImage::check(bool sync) {
+Status DiskImage::draw_io_error(bool sync) {
   if (sync) {
     ++stats_.syncs;
   }
-  const uint32_t ppm = sync ? model_.sync_fails_ppm : model_.write_fails_ppm;
+  const uint32_t ppm = sync ? parameters_.sync_fails_ppm : parameters_.write_fails_ppm;
   if (ppm > 0 && prng_.bernoulli(ppm, 1'000'000)) {
     world_.count(sync ? "sync_failed" : "write_failed");
     return input_output_error();
@@ -212,7 +216,7 @@ Status DiskImage::check(bool sync) {
 }
 
 Status DiskImage::check_descriptors() {
-  const uint32_t ppm = model_.out_of_descriptors_ppm;
+  const uint32_t ppm = parameters_.out_of_descriptors_ppm;
   if (ppm > 0 && prng_.bernoulli(ppm, 1'000'000)) {
     world_.count("out_of_descriptors");
     return Status(Reason::kOutOfDescriptors);
@@ -221,32 +225,32 @@ Status DiskImage::check_descriptors() {
 }
 
 Status DiskImage::grow(Inode& inode, uint64_t size) {
-  if (size <= inode.now.size()) {
+  if (size <= inode.visible.size()) {
     return {};
   }
-  const uint64_t more = size - inode.now.size();
-  if (bytes_ + more > model_.capacity_bytes) {
-    ++stats_.full;
+  const uint64_t extra_bytes = size - inode.visible.size();
+  if (bytes_ + extra_bytes > parameters_.capacity_bytes) {
+    ++stats_.disk_full_errors;
     world_.count("disk_full");
-    return no_space();
+    return no_space_error();
   }
-  bytes_ += more;
+  bytes_ += extra_bytes;
   return {};
 }
 
-Status DiskImage::change(Inode& inode, UnsyncedChange change) {
+Status DiskImage::add_unsynced_change(Inode& inode, UnsyncedChange change) {
   if (change.truncate) {
     RETURN_IF_ERROR(grow(inode, change.offset));
-    bytes_ -= inode.now.size() - std::min<uint64_t>(inode.now.size(), change.offset);
+    bytes_ -= inode.visible.size() - std::min<uint64_t>(inode.visible.size(), change.offset);
   } else {
     RETURN_IF_ERROR(grow(inode, change.offset + change.bytes.size()));
   }
-  put(inode.now, change);
+  apply_to_content(inode.visible, change);
   inode.unsynced.push_back(std::move(change));
   return {};
 }
 
-void DiskImage::put(std::string& content, const UnsyncedChange& change) {
+void DiskImage::apply_to_content(std::string& content, const UnsyncedChange& change) {
   if (change.truncate) {
     content.resize(change.offset, '\0');
     return;
@@ -259,14 +263,14 @@ void DiskImage::put(std::string& content, const UnsyncedChange& change) {
             content.begin() + static_cast<std::ptrdiff_t>(change.offset));
 }
 
-void DiskImage::cover(Inode& inode) {
+void DiskImage::make_durable(Inode& inode) {
   constexpr size_t kNewest = 16;
   for (const UnsyncedChange& change : inode.unsynced) {
-    put(inode.durable, change);
-    inode.newest.push_back({change.offset, change.offset + change.bytes.size()});
+    apply_to_content(inode.durable, change);
+    inode.recently_synced.push_back({change.offset, change.offset + change.bytes.size()});
   }
-  while (inode.newest.size() > kNewest) {
-    inode.newest.pop_front();
+  while (inode.recently_synced.size() > kNewest) {
+    inode.recently_synced.pop_front();
   }
   inode.unsynced.clear();
 }
@@ -274,7 +278,7 @@ void DiskImage::cover(Inode& inode) {
 void DiskImage::crash() {
   resolve_unsynced();
   frozen_ = false;
-  freeze_after_ = 0;
+  operations_until_power_cut_ = 0;
 }
 
 void DiskImage::process_exit() {
@@ -282,18 +286,18 @@ void DiskImage::process_exit() {
     crash();
     return;
   }
-  freeze_after_ = 0;
+  operations_until_power_cut_ = 0;
   // Only the process exits, not the machine, so the kernel still finishes some pending writes.
-  for (const auto& [path, inode] : now_) {
+  for (const auto& [path, inode] : visible_) {
     if (inode == nullptr) {
       continue;
     }
-    for (UnsyncedChange& one : inode->under_way) {
+    for (UnsyncedChange& pending : inode->in_flight) {
       if (prng_.bernoulli(1, 2)) {
-        (void)change(*inode, std::move(one));
+        (void)add_unsynced_change(*inode, std::move(pending));
       }
     }
-    inode->under_way.clear();
+    inode->in_flight.clear();
   }
 }
 
@@ -301,7 +305,7 @@ void DiskImage::resolve_unsynced() {
   // First decide which unsynced writes survive the crash, and then which directory changes do.
   // Process each file only once, even if it is reachable by both its durable and its current name.
   std::vector<InodeRef> inodes;
-  for (const Tree* tree : {&durable_, &now_}) {
+  for (const Tree* tree : {&durable_, &visible_}) {
     for (const auto& [path, inode] : *tree) {
       if (inode != nullptr && std::find(inodes.begin(), inodes.end(), inode) == inodes.end()) {
         inodes.push_back(inode);
@@ -311,11 +315,11 @@ void DiskImage::resolve_unsynced() {
   for (const InodeRef& inode : inodes) {
     resolve_unsynced(*inode);
   }
-  settle_names();
+  resolve_directory_ops();
   bytes_ = 0;
-  for (const auto& [path, inode] : now_) {
+  for (const auto& [path, inode] : visible_) {
     if (inode != nullptr) {
-      bytes_ += inode->now.size();
+      bytes_ += inode->visible.size();
     }
   }
 }
@@ -323,10 +327,10 @@ void DiskImage::resolve_unsynced() {
 void DiskImage::resolve_unsynced(Inode& inode) {
   std::vector<UnsyncedChange> changes = std::move(inode.sync_failed);
   std::move(inode.unsynced.begin(), inode.unsynced.end(), std::back_inserter(changes));
-  std::move(inode.under_way.begin(), inode.under_way.end(), std::back_inserter(changes));
+  std::move(inode.in_flight.begin(), inode.in_flight.end(), std::back_inserter(changes));
   inode.sync_failed.clear();
   inode.unsynced.clear();
-  inode.under_way.clear();
+  inode.in_flight.clear();
   if (changes.size() > 1 && prng_.bernoulli(1, 3)) {
     for (size_t i = changes.size() - 1; i > 0; --i) {
       std::swap(changes[i], changes[prng_.below(i + 1)]);
@@ -334,29 +338,29 @@ void DiskImage::resolve_unsynced(Inode& inode) {
     world_.count("writes_reordered");
   }
   for (const UnsyncedChange& change : changes) {
-    settle_change(inode, change);
+    resolve_change(inode, change);
   }
-  inode.now = inode.durable;
+  inode.visible = inode.durable;
 }
 
-void DiskImage::settle_change(Inode& inode, const UnsyncedChange& change) {
+void DiskImage::resolve_change(Inode& inode, const UnsyncedChange& change) {
   const uint64_t draw = prng_.below(1000);
-  if (draw < model_.crash_keeps_per_mille) {
-    put(inode.durable, change);
+  if (draw < parameters_.crash_keeps_per_mille) {
+    apply_to_content(inode.durable, change);
     return;
   }
-  if (draw >= model_.crash_keeps_per_mille + model_.crash_tears_per_mille || change.truncate ||
-      change.bytes.size() < 2) {
+  if (draw >= parameters_.crash_keeps_per_mille + parameters_.crash_tears_per_mille ||
+      change.truncate || change.bytes.size() < 2) {
     world_.count("write_lost");
     return;
   }
   world_.count("write_torn");
   const size_t cut = prng_.below(change.bytes.size());
-  const uint64_t shape = prng_.below(4);
-  if (shape <= 1) {
-    put(inode.durable, {change.offset, change.bytes.substr(0, cut), false, 0});
-  } else if (shape == 2) {
-    put(inode.durable, {change.offset + cut, change.bytes.substr(cut), false, 0});
+  const uint64_t tear_kind = prng_.below(4);
+  if (tear_kind <= 1) {
+    apply_to_content(inode.durable, {change.offset, change.bytes.substr(0, cut), false, 0});
+  } else if (tear_kind == 2) {
+    apply_to_content(inode.durable, {change.offset + cut, change.bytes.substr(cut), false, 0});
   } else {
     // The write is torn sector by sector, as on a real disk.
     constexpr uint64_t kSector = 512;
@@ -364,7 +368,8 @@ void DiskImage::settle_change(Inode& inode, const UnsyncedChange& change) {
     for (uint64_t at = change.offset; at < end;) {
       const uint64_t next = std::min(end, (at / kSector + 1) * kSector);
       if (prng_.bernoulli(1, 2)) {
-        put(inode.durable, {at, change.bytes.substr(at - change.offset, next - at), false, 0});
+        apply_to_content(inode.durable,
+                         {at, change.bytes.substr(at - change.offset, next - at), false, 0});
       }
       at = next;
     }
@@ -373,15 +378,15 @@ void DiskImage::settle_change(Inode& inode, const UnsyncedChange& change) {
 
 // Keeps or loses each unsynced create, rename and remove at random. A change is always lost if an
 // earlier change to the same path, or to a parent directory, was lost.
-void DiskImage::settle_names() {
+void DiskImage::resolve_directory_ops() {
   std::vector<std::string> lost;
-  const auto hit = [&lost](const std::string& path) {
+  const auto is_lost = [&lost](const std::string& path) {
     return std::any_of(lost.begin(), lost.end(), [&path](const std::string& name) {
       return path == name || path.starts_with(name + "/");
     });
   };
-  for (const DirectoryOp& change : names_unsynced_) {
-    if (hit(change.source) || hit(change.target) || !prng_.bernoulli(1, 2)) {
+  for (const DirectoryOp& change : unsynced_directory_ops_) {
+    if (is_lost(change.source) || is_lost(change.target) || !prng_.bernoulli(1, 2)) {
       world_.count("name_lost");
       lost.push_back(change.source);
       if (!change.target.empty()) {
@@ -391,8 +396,8 @@ void DiskImage::settle_names() {
     }
     apply(durable_, change);
   }
-  names_unsynced_.clear();
-  now_ = durable_;
+  unsynced_directory_ops_.clear();
+  visible_ = durable_;
 }
 
 void DiskImage::apply(Tree& tree, const DirectoryOp& change) {
@@ -407,23 +412,26 @@ void DiskImage::apply(Tree& tree, const DirectoryOp& change) {
   }
 }
 
-void DiskImage::rename_change(DirectoryOp change) {
-  apply(now_, change);
-  names_unsynced_.push_back(std::move(change));
+void DiskImage::add_directory_op(DirectoryOp change) {
+  apply(visible_, change);
+  unsynced_directory_ops_.push_back(std::move(change));
 }
 
-std::string DiskImage::rot(const std::string& part) { return damage(part, 1); }
+std::string DiskImage::flip_bit(const std::string& path_fragment) {
+  return damage(path_fragment, 1);
+}
 
-std::string DiskImage::garble(const std::string& part) {
+std::string DiskImage::overwrite_with_garbage(const std::string& path_fragment) {
   // Garble at most 16 bytes, which is less than the smallest WAL record. If the WAL stores a record
   // twice, one copy then stays intact.
-  return damage(part, 2 + prng_.below(15));
+  return damage(path_fragment, 2 + prng_.below(15));
 }
 
-std::string DiskImage::damage(const std::string& part, size_t bytes) {
+std::string DiskImage::damage(const std::string& path_fragment, size_t bytes) {
   std::vector<std::pair<std::string, InodeRef>> files;
   for (const auto& [path, inode] : durable_) {
-    if (inode != nullptr && !inode->durable.empty() && path.find(part) != std::string::npos) {
+    if (inode != nullptr && !inode->durable.empty() &&
+        path.find(path_fragment) != std::string::npos) {
       files.emplace_back(path, inode);
     }
   }
@@ -436,7 +444,7 @@ std::string DiskImage::damage(const std::string& part, size_t bytes) {
     for (size_t i = at; i < at + bytes; ++i) {
       const int flip = bytes == 1 ? 1 << prng_.below(8) : 1 + static_cast<int>(prng_.below(255));
       inode->durable[i] = static_cast<char>(inode->durable[i] ^ flip);
-      inode->now[i] = inode->durable[i];
+      inode->visible[i] = inode->durable[i];
     }
     world_.count(bytes == 1 ? "bit_rotted" : "bytes_garbled");
     return path + "@" + std::to_string(at);
@@ -448,64 +456,65 @@ std::string DiskImage::damage(const std::string& part, size_t bytes) {
 // span of more than one byte must also not overlap the most recently synced writes, because WAL
 // recovery would mistake such damage for a torn write.
 bool DiskImage::may_damage(const Inode& inode, ByteRange span) const {
-  if (span.end > std::min(inode.now.size(), inode.durable.size()) ||
-      !std::equal(inode.now.begin() + static_cast<std::ptrdiff_t>(span.first),
-                  inode.now.begin() + static_cast<std::ptrdiff_t>(span.end),
+  if (span.end > std::min(inode.visible.size(), inode.durable.size()) ||
+      !std::equal(inode.visible.begin() + static_cast<std::ptrdiff_t>(span.first),
+                  inode.visible.begin() + static_cast<std::ptrdiff_t>(span.end),
                   inode.durable.begin() + static_cast<std::ptrdiff_t>(span.first))) {
     return false;
   }
   return span.end - span.first == 1 ||
-         std::none_of(inode.newest.begin(), inode.newest.end(), [&](const ByteRange& newest) {
-           return newest.first < span.end && span.first < newest.end;
-         });
+         std::none_of(inode.recently_synced.begin(), inode.recently_synced.end(),
+                      [&](const ByteRange& newest) {
+                        return newest.first < span.end && span.first < newest.end;
+                      });
 }
 
 void DiskImage::wipe() {
-  now_.clear();
+  visible_.clear();
   durable_.clear();
-  names_unsynced_.clear();
+  unsynced_directory_ops_.clear();
   bytes_ = 0;
   frozen_ = false;
-  freeze_after_ = 0;
+  operations_until_power_cut_ = 0;
 }
 
 // ---- Disk --------------------------------------------------------------------------------------
 
 Status Disk::make_directory(const std::string& raw) {
-  if (!image_.admit()) {
-    return gone();
+  if (!image_.begin_operation()) {
+    return machine_down_error();
   }
   RETURN_IF_ERROR(image_.check_descriptors());
-  const std::string path = clean(raw);
+  const std::string path = normalize_path(raw);
   if (path.empty()) {
     return {};
   }
-  const auto it = image_.now_.find(path);
-  if (it != image_.now_.end()) {
+  const auto it = image_.visible_.find(path);
+  if (it != image_.visible_.end()) {
     if (it->second != nullptr) {
       return Status(Code::kAlreadyExists, "disk: is a file: " + path);
     }
     return Status();
   }
   const std::string parent = parent_of(path);
-  if (!parent.empty() && !image_.now_.contains(parent)) {
-    return no_such(parent);
+  if (!parent.empty() && !image_.visible_.contains(parent)) {
+    return not_found_error(parent);
   }
-  image_.rename_change({DiskImage::DirectoryOpKind::kDirectory, path, "", nullptr});
+  image_.add_directory_op({DiskImage::DirectoryOpKind::kDirectory, path, "", nullptr});
   return {};
 }
 
 Result<std::vector<std::string>> Disk::list(const std::string& raw) {
-  if (!image_.admit()) {
-    return gone();
+  if (!image_.begin_operation()) {
+    return machine_down_error();
   }
   RETURN_IF_ERROR(image_.check_descriptors());
-  const std::string path = clean(raw);
-  if (!path.empty() && !image_.now_.contains(path)) {
-    return no_such(path);
+  const std::string path = normalize_path(raw);
+  if (!path.empty() && !image_.visible_.contains(path)) {
+    return not_found_error(path);
   }
   std::vector<std::string> names;
-  for (const auto& [name, inode] : image_.now_) {
+  for (const auto& [name, inode] : image_.visible_) {
     if (parent_of(name) == path) {
       names.push_back(path.empty() ? name : name.substr(path.size() + 1));
     }
@@ -514,68 +523,69 @@ Result<std::vector<std::string>> Disk::list(const std::string& raw) {
 }
 
 Result<std::unique_ptr<env::File>> Disk::open(const std::string& path, env::OpenMode mode) {
-  if (!image_.admit()) {
-    return gone();
+  if (!image_.begin_operation()) {
+    return machine_down_error();
   }
   RETURN_IF_ERROR(image_.check_descriptors());
-  const auto it = image_.now_.find(path);
+  const auto it = image_.visible_.find(path);
   const bool writable = mode != env::OpenMode::kRead;
-  if (it != image_.now_.end()) {
+  if (it != image_.visible_.end()) {
     if (it->second == nullptr) {
       return Status(Code::kInvalidArgument, "disk: is a directory: " + path);
     }
-    return std::unique_ptr<env::File>(std::make_unique<File>(image_, it->second, life_, writable));
+    return std::unique_ptr<env::File>(
+        std::make_unique<File>(image_, it->second, incarnation_, writable));
   }
   const std::string parent = parent_of(path);
-  if (mode != env::OpenMode::kCreate || (!parent.empty() && !image_.now_.contains(parent))) {
-    return no_such(path);
+  if (mode != env::OpenMode::kCreate || (!parent.empty() && !image_.visible_.contains(parent))) {
+    return not_found_error(path);
   }
   auto inode = std::make_shared<DiskImage::Inode>();
-  image_.rename_change({DiskImage::DirectoryOpKind::kCreate, path, "", inode});
-  return std::unique_ptr<env::File>(std::make_unique<File>(image_, inode, life_, writable));
+  image_.add_directory_op({DiskImage::DirectoryOpKind::kCreate, path, "", inode});
+  return std::unique_ptr<env::File>(std::make_unique<File>(image_, inode, incarnation_, writable));
 }
 
 Status Disk::rename(const std::string& source, const std::string& target) {
-  if (!image_.admit()) {
-    return gone();
+  if (!image_.begin_operation()) {
+    return machine_down_error();
   }
-  const auto it = image_.now_.find(source);
-  if (it == image_.now_.end() || it->second == nullptr) {
-    return no_such(source);
+  const auto it = image_.visible_.find(source);
+  if (it == image_.visible_.end() || it->second == nullptr) {
+    return not_found_error(source);
   }
-  const auto replaced = image_.now_.find(target);
-  if (replaced != image_.now_.end() && replaced->second != nullptr) {
-    image_.bytes_ -= replaced->second->now.size();
+  const auto replaced = image_.visible_.find(target);
+  if (replaced != image_.visible_.end() && replaced->second != nullptr) {
+    image_.bytes_ -= replaced->second->visible.size();
   }
-  image_.rename_change({DiskImage::DirectoryOpKind::kRename, source, target, it->second});
+  image_.add_directory_op({DiskImage::DirectoryOpKind::kRename, source, target, it->second});
   return {};
 }
 
 Status Disk::remove(const std::string& path) {
-  if (!image_.admit()) {
-    return gone();
+  if (!image_.begin_operation()) {
+    return machine_down_error();
   }
-  const auto it = image_.now_.find(path);
-  if (it == image_.now_.end()) {
-    return no_such(path);
+  const auto it = image_.visible_.find(path);
+  if (it == image_.visible_.end()) {
+    return not_found_error(path);
   }
   if (it->second != nullptr) {
-    image_.bytes_ -= it->second->now.size();
+    image_.bytes_ -= it->second->visible.size();
   }
-  image_.rename_change({DiskImage::DirectoryOpKind::kRemove, path, "", it->second});
+  image_.add_directory_op({DiskImage::DirectoryOpKind::kRemove, path, "", it->second});
   return {};
 }
 
 Status Disk::sync_directory(const std::string& raw) {
-  if (!image_.admit()) {
-    return gone();
+  if (!image_.begin_operation()) {
+    return machine_down_error();
   }
-  RETURN_IF_ERROR(image_.check(true));
-  const std::string path = clean(raw);
+  RETURN_IF_ERROR(image_.draw_io_error(true));
+  const std::string path = normalize_path(raw);
   // Syncing a directory makes only its own creates, renames and removes durable. Changes in other
   // directories stay unsynced.
   std::vector<DiskImage::DirectoryOp> kept;
-  for (DiskImage::DirectoryOp& change : image_.names_unsynced_) {
+  for (DiskImage::DirectoryOp& change : image_.unsynced_directory_ops_) {
     const bool covered = parent_of(change.source) == path ||
                          (!change.target.empty() && parent_of(change.target) == path);
     if (covered) {
@@ -584,23 +594,24 @@ Status Disk::sync_directory(const std::string& raw) {
       kept.push_back(std::move(change));
     }
   }
-  image_.names_unsynced_ = std::move(kept);
+  image_.unsynced_directory_ops_ = std::move(kept);
   return {};
 }
 
 void Disk::rename_durably(const std::string& source, const std::string& target, RenameDone done) {
-  const DiskParameters& model = image_.model_;
-  const auto some = [this](Duration min, Duration max) {
+  const DiskParameters& parameters = image_.parameters_;
+  const auto random_between = [this](Duration min, Duration max) {
     return Duration::nanos(image_.prng_.between(min.nanos(), max.nanos()));
   };
-  const Instant renamed = image_.world_.now() + some(model.write_min, model.write_max);
-  const Instant synced = renamed + some(model.sync_min, model.sync_max);
+  const Instant renamed =
+      image_.world_.now() + random_between(parameters.write_min, parameters.write_max);
+  const Instant synced = renamed + random_between(parameters.sync_min, parameters.sync_max);
   const auto status = std::make_shared<Status>();
-  image_.world_.at(life_, renamed, lifetime_.guard([this, source, target, status] {
+  image_.world_.schedule_at(incarnation_, renamed, lifetime_.guard([this, source, target, status] {
     *status = rename(source, target);
   }));
-  image_.world_.at(
-      life_, synced,
+  image_.world_.schedule_at(
+      incarnation_, synced,
       lifetime_.guard([this, parent = parent_of(target), status, done = std::move(done)]() mutable {
         done(status->ok() ? sync_directory(parent) : *status);
       }));

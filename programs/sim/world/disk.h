@@ -8,8 +8,8 @@
 // survive), in any order, as env/disk.h permits. If a sync fails, no later sync makes its changes
 // durable. Linux treats dirty pages in the same way after a failed writeback.
 //
-// arm_freeze(n) schedules a crash in the middle of a simulator event (one callback). After n more
-// disk operations the image freezes in the state that a power cut would leave. Every later
+// schedule_power_cut(n) schedules a crash in the middle of a simulator event (one callback). After
+// n more disk operations the image freezes in the state that a power cut would leave. Every later
 // operation of the process fails, and the Cluster kills the process when the event is over. In this
 // way, sequences of blocking steps (write, sync, rename, sync the directory) can be interrupted
 // too.
@@ -53,15 +53,15 @@ struct DiskParameters {
 
 struct DiskStats {
   uint64_t syncs = 0;
-  uint64_t full = 0;
+  uint64_t disk_full_errors = 0;
 };
 
 class DiskImage {
  public:
   explicit DiskImage(World& world) : world_(world), prng_(world.fork_prng()) {}
 
-  void set_model(const DiskParameters& model) { model_ = model; }
-  [[nodiscard]] const DiskParameters& model() const { return model_; }
+  void set_parameters(const DiskParameters& parameters) { parameters_ = parameters; }
+  [[nodiscard]] const DiskParameters& parameters() const { return parameters_; }
   [[nodiscard]] const DiskStats& stats() const { return stats_; }
 
   // ---- faults ---------------------------------------------------------------------------------
@@ -72,38 +72,38 @@ class DiskImage {
   // cache and are not lost.
   void process_exit();
   // Schedules a power cut at the given number of disk operations from now. Zero cancels it.
-  void arm_freeze(uint64_t operations) { freeze_after_ = operations; }
+  void schedule_power_cut(uint64_t operations) { operations_until_power_cut_ = operations; }
   [[nodiscard]] bool frozen() const { return frozen_; }
-  // Flips one bit in a synced, non-zero byte of a file whose path contains `part`. Returns
+  // Flips one bit in a synced, non-zero byte of a file whose path contains `path_fragment`. Returns
   // "path@offset", or "" if it found no such byte.
-  std::string rot(const std::string& part);
-  // Like rot(), but overwrites several bytes with garbage. It spares the most recently synced
+  std::string flip_bit(const std::string& path_fragment);
+  // Like flip_bit(), but overwrites several bytes with garbage. It spares the most recently synced
   // writes, because recovery would mistake damage there for a torn write: the WAL records that a
   // sync has completed only with its next write.
-  std::string garble(const std::string& part);
+  std::string overwrite_with_garbage(const std::string& path_fragment);
   void wipe();
-  // copy() saves the contents of the machine's disk, and put_back() restores them. REQUIRES: no
+  // copy() saves the contents of the machine's disk, and restore() restores them. REQUIRES: no
   // process uses the image.
   using Copy = std::map<std::string, std::optional<std::string>>;  // a directory has no content
   [[nodiscard]] Copy copy() const {
     Copy copy;
-    for (const auto& [path, inode] : now_) {
-      copy.emplace(path, inode == nullptr ? std::optional<std::string>() : inode->now);
+    for (const auto& [path, inode] : visible_) {
+      copy.emplace(path, inode == nullptr ? std::optional<std::string>() : inode->visible);
     }
     return copy;
   }
-  void put_back(const Copy& copy) {
+  void restore(const Copy& copy) {
     wipe();
     for (const auto& [path, content] : copy) {
       InodeRef inode;
       if (content.has_value()) {
         inode = std::make_shared<Inode>();
-        inode->now = inode->durable = *content;
+        inode->visible = inode->durable = *content;
         bytes_ += content->size();
       }
-      now_.emplace(path, std::move(inode));
+      visible_.emplace(path, std::move(inode));
     }
-    durable_ = now_;
+    durable_ = visible_;
   }
 
   // ---- views ----------------------------------------------------------------------------------
@@ -124,12 +124,12 @@ class DiskImage {
     uint64_t end = 0;
   };
   struct Inode {
-    std::string now;
+    std::string visible;
     std::string durable;
     std::vector<UnsyncedChange> unsynced;     // completed, but not covered by a sync
     std::vector<UnsyncedChange> sync_failed;  // their sync failed; no later sync makes them durable
-    std::vector<UnsyncedChange> under_way;    // submitted, but not completed
-    std::deque<ByteRange> newest;             // the byte ranges of the most recently synced writes
+    std::vector<UnsyncedChange> in_flight;    // submitted, but not completed
+    std::deque<ByteRange> recently_synced;    // the byte ranges of the most recently synced writes
   };
   using InodeRef = std::shared_ptr<Inode>;
   enum class DirectoryOpKind : uint8_t { kCreate, kRename, kRemove, kDirectory };
@@ -144,38 +144,38 @@ class DiskImage {
 
   // Called before each disk operation. Counts down to a scheduled power cut, and returns false once
   // it has happened.
-  bool admit();
-  [[nodiscard]] Status check(bool sync);
+  bool begin_operation();
+  [[nodiscard]] Status draw_io_error(bool sync);
   [[nodiscard]] Status check_descriptors();
   void resolve_unsynced();
   void resolve_unsynced(Inode& inode);
-  void settle_names();
-  void settle_change(Inode& inode, const UnsyncedChange& change);
+  void resolve_directory_ops();
+  void resolve_change(Inode& inode, const UnsyncedChange& change);
   Status grow(Inode& inode, uint64_t size);
-  Status change(Inode& inode, UnsyncedChange change);
-  void cover(Inode& inode);
-  std::string damage(const std::string& part, size_t bytes);
+  Status add_unsynced_change(Inode& inode, UnsyncedChange change);
+  void make_durable(Inode& inode);
+  std::string damage(const std::string& path_fragment, size_t bytes);
   [[nodiscard]] bool may_damage(const Inode& inode, ByteRange span) const;
-  static void put(std::string& content, const UnsyncedChange& change);
+  static void apply_to_content(std::string& content, const UnsyncedChange& change);
   static void apply(Tree& tree, const DirectoryOp& change);
-  void rename_change(DirectoryOp change);
+  void add_directory_op(DirectoryOp change);
 
   World& world_;
   Prng prng_;
-  DiskParameters model_;
+  DiskParameters parameters_;
   DiskStats stats_;
-  Tree now_;
+  Tree visible_;
   Tree durable_;
-  std::vector<DirectoryOp> names_unsynced_;
+  std::vector<DirectoryOp> unsynced_directory_ops_;
   uint64_t writes_begun_ = 0;
   uint64_t bytes_ = 0;
-  uint64_t freeze_after_ = 0;
+  uint64_t operations_until_power_cut_ = 0;
   bool frozen_ = false;
 };
 
 class Disk : public env::Disk {
  public:
-  Disk(DiskImage& image, IncarnationId life) : image_(image), life_(life) {}
+  Disk(DiskImage& image, IncarnationId incarnation) : image_(image), incarnation_(incarnation) {}
 
   [[nodiscard]] Status make_directory(const std::string& path) override;
   [[nodiscard]] Result<std::vector<std::string>> list(const std::string& path) override;
@@ -189,7 +189,7 @@ class Disk : public env::Disk {
 
  private:
   DiskImage& image_;
-  IncarnationId life_;
+  IncarnationId incarnation_;
   ObjectLifetime lifetime_;
 };
 

@@ -29,14 +29,14 @@ class disk : public ::testing::Test {
 
   World world{11};
   DiskImage image{world};
-  IncarnationId life = world.begin_life();
-  Disk files{image, life};
+  IncarnationId incarnation = world.begin_incarnation();
+  Disk files{image, incarnation};
 };
 
 TEST_F(disk, a_synced_file_with_a_synced_name_survives_every_crash) {
   auto file = make("a");
-  ASSERT_TRUE(file->write_now(0, "hello").ok());
-  ASSERT_TRUE(file->sync_now().ok());
+  ASSERT_TRUE(file->write_blocking(0, "hello").ok());
+  ASSERT_TRUE(file->sync_blocking().ok());
   ASSERT_TRUE(files.sync_directory("").ok());
   for (int i = 0; i < 50; ++i) {
     image.crash();
@@ -49,9 +49,9 @@ TEST_F(disk, an_unsynced_write_is_kept_lost_or_torn) {
   for (int i = 0; i < 300; ++i) {
     image.wipe();
     auto file = make("a");
-    ASSERT_TRUE(file->sync_now().ok());
+    ASSERT_TRUE(file->sync_blocking().ok());
     ASSERT_TRUE(files.sync_directory("").ok());
-    ASSERT_TRUE(file->write_now(0, "ab").ok());
+    ASSERT_TRUE(file->write_blocking(0, "ab").ok());
     image.crash();
     seen.insert(read("a"));
   }
@@ -63,8 +63,8 @@ TEST_F(disk, a_name_without_a_synced_directory_may_be_lost) {
   for (int i = 0; i < 100; ++i) {
     image.wipe();
     auto file = make("a");
-    ASSERT_TRUE(file->write_now(0, "x").ok());
-    ASSERT_TRUE(file->sync_now().ok());
+    ASSERT_TRUE(file->write_blocking(0, "x").ok());
+    ASSERT_TRUE(file->sync_blocking().ok());
     image.crash();
     lost += read("a") == "<none>" ? 1 : 0;
   }
@@ -78,8 +78,8 @@ TEST_F(disk, a_completed_durable_rename_survives_a_crash) {
     image.wipe();
     {
       auto file = make("old");
-      ASSERT_TRUE(file->write_now(0, "x").ok());
-      ASSERT_TRUE(file->sync_now().ok());
+      ASSERT_TRUE(file->write_blocking(0, "x").ok());
+      ASSERT_TRUE(file->sync_blocking().ok());
       ASSERT_TRUE(files.sync_directory("").ok());
     }
     bool done = false;
@@ -102,8 +102,8 @@ TEST_F(disk, a_rename_is_all_or_nothing) {
     image.wipe();
     for (const char* name : {"old", "new"}) {
       auto file = make(name);
-      ASSERT_TRUE(file->write_now(0, name).ok());
-      ASSERT_TRUE(file->sync_now().ok());
+      ASSERT_TRUE(file->write_blocking(0, name).ok());
+      ASSERT_TRUE(file->sync_blocking().ok());
     }
     ASSERT_TRUE(files.sync_directory("").ok());
     ASSERT_TRUE(files.rename("new", "old").ok());
@@ -140,16 +140,16 @@ TEST_F(disk, a_later_sync_does_not_make_the_writes_of_a_failed_sync_durable) {
   int lost = 0;
   for (int i = 0; i < 60; ++i) {
     image.wipe();
-    image.set_model({});
+    image.set_parameters({});
     auto file = make("a");
     ASSERT_TRUE(files.sync_directory("").ok());
-    ASSERT_TRUE(file->write_now(0, "xy").ok());
+    ASSERT_TRUE(file->write_blocking(0, "xy").ok());
     DiskParameters failing;
     failing.sync_fails_ppm = 1'000'000;
-    image.set_model(failing);
-    EXPECT_FALSE(file->sync_now().ok());
-    image.set_model({});
-    EXPECT_TRUE(file->sync_now().ok());
+    image.set_parameters(failing);
+    EXPECT_FALSE(file->sync_blocking().ok());
+    image.set_parameters({});
+    EXPECT_TRUE(file->sync_blocking().ok());
     image.crash();
     lost += read("a") != "xy" ? 1 : 0;
   }
@@ -159,23 +159,23 @@ TEST_F(disk, a_later_sync_does_not_make_the_writes_of_a_failed_sync_durable) {
 TEST_F(disk, a_full_disk_refuses_appends_but_accepts_overwrites) {
   DiskParameters small;
   small.capacity_bytes = 10;
-  image.set_model(small);
+  image.set_parameters(small);
   auto file = make("a");
-  EXPECT_TRUE(file->write_now(0, "0123456789").ok());
-  EXPECT_EQ(file->write_now(5, "0123456789").code(), Code::kResourceExhausted);
-  EXPECT_TRUE(file->write_now(0, "9876543210").ok());
+  EXPECT_TRUE(file->write_blocking(0, "0123456789").ok());
+  EXPECT_EQ(file->write_blocking(5, "0123456789").code(), Code::kResourceExhausted);
+  EXPECT_TRUE(file->write_blocking(0, "9876543210").ok());
   ASSERT_TRUE(files.remove("a").ok());
-  EXPECT_TRUE(make("b")->write_now(0, "0123456789").ok());
+  EXPECT_TRUE(make("b")->write_blocking(0, "0123456789").ok());
 }
 
 TEST_F(disk, a_scheduled_disk_freeze_fails_all_operations_from_the_chosen_one_on) {
   auto file = make("a");
   ASSERT_TRUE(files.sync_directory("").ok());
-  ASSERT_TRUE(file->write_now(0, "old").ok());
-  ASSERT_TRUE(file->sync_now().ok());
-  image.arm_freeze(2);
-  EXPECT_TRUE(file->write_now(0, "new").ok());
-  EXPECT_FALSE(file->sync_now().ok());
+  ASSERT_TRUE(file->write_blocking(0, "old").ok());
+  ASSERT_TRUE(file->sync_blocking().ok());
+  image.schedule_power_cut(2);
+  EXPECT_TRUE(file->write_blocking(0, "new").ok());
+  EXPECT_FALSE(file->sync_blocking().ok());
   EXPECT_TRUE(image.frozen());
   EXPECT_FALSE(files.rename("a", "b").ok());
   file.reset();
@@ -186,14 +186,14 @@ TEST_F(disk, a_scheduled_disk_freeze_fails_all_operations_from_the_chosen_one_on
 }
 
 TEST_F(disk, bit_rot_flips_one_synced_bit) {
-  EXPECT_EQ(image.rot(""), "");
+  EXPECT_EQ(image.flip_bit(""), "");
   ASSERT_TRUE(files.make_directory("wal").ok());
   auto file = make("wal/x");
-  ASSERT_TRUE(file->write_now(0, "abc").ok());
-  ASSERT_TRUE(file->sync_now().ok());
-  EXPECT_EQ(image.rot(""), "") << "a file without a durable name is not rotted";
+  ASSERT_TRUE(file->write_blocking(0, "abc").ok());
+  ASSERT_TRUE(file->sync_blocking().ok());
+  EXPECT_EQ(image.flip_bit(""), "") << "a file without a durable name is not rotted";
   ASSERT_TRUE(files.sync_directory("wal").ok());
-  EXPECT_NE(image.rot("wal"), "");
+  EXPECT_NE(image.flip_bit("wal"), "");
   EXPECT_NE(read("wal/x"), "abc");
 }
 
@@ -203,13 +203,13 @@ TEST_F(disk, injected_corruption_spares_the_recently_synced_bytes) {
   ASSERT_TRUE(files.sync_directory("wal").ok());
   const std::string piece(64, 'a');
   for (uint64_t i = 0; i < 16; ++i) {
-    ASSERT_TRUE(file->write_now(i * 64, piece).ok());
-    ASSERT_TRUE(file->sync_now().ok());
+    ASSERT_TRUE(file->write_blocking(i * 64, piece).ok());
+    ASSERT_TRUE(file->sync_blocking().ok());
   }
-  EXPECT_EQ(image.garble("wal"), "");
-  ASSERT_TRUE(file->write_now(16 * 64, piece).ok());
-  ASSERT_TRUE(file->sync_now().ok());
-  while (image.garble("wal").empty()) {
+  EXPECT_EQ(image.overwrite_with_garbage("wal"), "");
+  ASSERT_TRUE(file->write_blocking(16 * 64, piece).ok());
+  ASSERT_TRUE(file->sync_blocking().ok());
+  while (image.overwrite_with_garbage("wal").empty()) {
   }
   EXPECT_NE(read("wal/x").substr(0, 64), piece);
   EXPECT_EQ(read("wal/x").substr(64), std::string(16 * 64, 'a'));

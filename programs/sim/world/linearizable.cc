@@ -38,23 +38,24 @@ class LinearizationSet {
   // Adds a possible linearization. Returns false if the set already has it, or makes it redundant.
   bool insert(const PartialLinearization& c, const Slots& unknown) {
     std::vector<Slots>& used = groups_[{c.state, c.done & ~unknown}];
-    const Slots mine = c.done & unknown;
+    const Slots applied_unknown = c.done & unknown;
     for (const Slots& other : used) {
-      if ((other & ~mine).none()) {
+      if ((other & ~applied_unknown).none()) {
         return false;
       }
     }
     size_ += 1;
-    size_ -= std::erase_if(used, [&mine](const Slots& other) { return (mine & ~other).none(); });
-    used.push_back(mine);
+    size_ -= std::erase_if(
+        used, [&applied_unknown](const Slots& other) { return (applied_unknown & ~other).none(); });
+    used.push_back(applied_unknown);
     return true;
   }
   [[nodiscard]] std::vector<PartialLinearization> all() const {
     std::vector<PartialLinearization> out;
     out.reserve(size_);
     for (const auto& [group, used] : groups_) {
-      for (const Slots& mine : used) {
-        out.push_back({group.state, group.done | mine});
+      for (const Slots& applied_unknown : used) {
+        out.push_back({group.state, group.done | applied_unknown});
       }
     }
     return out;
@@ -68,23 +69,24 @@ class LinearizationSet {
 
 // Applies the operation to a key whose value is `state`, and returns the new value. Returns nullopt
 // if the operation's recorded response is impossible for `state`.
-std::optional<int64_t> effect(const HistoryOperation& op, int64_t state) {
+std::optional<int64_t> apply_operation(const HistoryOperation& op, int64_t state) {
   switch (op.kind) {
     case OpKind::kRead:
-      return op.unknown || op.result == state ? std::optional(state) : std::nullopt;
+      return op.outcome_unknown || op.result == state ? std::optional(state) : std::nullopt;
     case OpKind::kWrite: return op.argument;
     case OpKind::kDelete:
-      return op.unknown || op.ok == (state != kAbsent) ? std::optional(kAbsent) : std::nullopt;
+      return op.outcome_unknown || op.ok == (state != kAbsent) ? std::optional(kAbsent)
+                                                               : std::nullopt;
     case OpKind::kCas: {
       const bool swaps = state == op.expected;
-      if (!op.unknown && op.ok != swaps) {
+      if (!op.outcome_unknown && op.ok != swaps) {
         return std::nullopt;
       }
       return swaps ? op.argument : state;
     }
     case OpKind::kAdd: {
       const int64_t sum = (state == kAbsent ? 0 : state) + op.argument;
-      if (op.unknown || op.result == sum) {
+      if (op.outcome_unknown || op.result == sum) {
         return sum;
       }
       return std::nullopt;
@@ -120,7 +122,7 @@ class LinearizationSearch {
   [[nodiscard]] bool start(uint32_t op);
   [[nodiscard]] bool finish(uint32_t op);
   [[nodiscard]] bool extend(const PartialLinearization& from, size_t slot, LinearizationSet& out);
-  [[nodiscard]] bool has_twin_before(size_t slot, const Slots& open) const;
+  [[nodiscard]] bool has_earlier_equivalent(size_t slot, const Slots& candidates) const;
   bool absorb(PartialLinearization& c) const;
   [[nodiscard]] std::string explanation(uint32_t op) const;
 
@@ -129,8 +131,8 @@ class LinearizationSearch {
   std::vector<PartialLinearization> configurations_ = {PartialLinearization{}};
   std::vector<uint32_t> op_of_slot_ = std::vector<uint32_t>(kSlots);
   std::vector<size_t> slot_of_op_;
-  Slots under_way_;
-  Slots unknown_;
+  Slots pending_;
+  Slots unknown_outcome_;
   size_t configurations_max_ = 1;
 };
 
@@ -139,21 +141,22 @@ LinearizabilityResult LinearizationSearch::run() {
   slot_of_op_.resize(history_.size());
   for (uint32_t i = 0; i < history_.size(); ++i) {
     // A read that got no response says nothing about the value.
-    if (history_[i].unknown && history_[i].kind == OpKind::kRead) {
+    if (history_[i].outcome_unknown && history_[i].kind == OpKind::kRead) {
       continue;
     }
     points.push_back({history_[i].start, false, i});
-    if (!history_[i].unknown) {
+    if (!history_[i].outcome_unknown) {
       points.push_back({history_[i].end, true, i});
     }
   }
   std::sort(points.begin(), points.end());
   LinearizabilityResult verdict;
   for (const CallOrReturn& point : points) {
-    const bool within = point.is_return ? finish(point.op) : start(point.op);
-    if (!within) {
+    const bool within_limits = point.is_return ? finish(point.op) : start(point.op);
+    if (!within_limits) {
       verdict.kind = LinearizabilityResult::Kind::kUndecided;
-      verdict.explanation = "too many possible linearizations at " + show(history_[point.op]);
+      verdict.explanation =
+          "too many possible linearizations at " + format_operation(history_[point.op]);
       break;
     }
     if (configurations_.empty()) {
@@ -168,17 +171,17 @@ LinearizabilityResult LinearizationSearch::run() {
 
 bool LinearizationSearch::start(uint32_t op) {
   size_t slot = 0;
-  while (slot < kSlots && under_way_[slot]) {
+  while (slot < kSlots && pending_[slot]) {
     ++slot;
   }
   if (slot == kSlots) {
     return false;
   }
-  under_way_.set(slot);
-  unknown_.set(slot, history_[op].unknown);
+  pending_.set(slot);
+  unknown_outcome_.set(slot, history_[op].outcome_unknown);
   op_of_slot_[slot] = op;
   slot_of_op_[op] = slot;
-  if (!history_[op].unknown) {
+  if (!history_[op].outcome_unknown) {
     for (PartialLinearization& c : configurations_) {
       absorb(c);
     }
@@ -191,7 +194,7 @@ bool LinearizationSearch::finish(uint32_t op) {
   LinearizationSet next;
   for (const PartialLinearization& c : configurations_) {
     if (c.done[slot]) {
-      next.insert(c, unknown_);
+      next.insert(c, unknown_outcome_);
     } else if (!extend(c, slot, next)) {
       return false;
     }
@@ -200,7 +203,7 @@ bool LinearizationSearch::finish(uint32_t op) {
   for (PartialLinearization& c : configurations_) {
     c.done.reset(slot);
   }
-  under_way_.reset(slot);
+  pending_.reset(slot);
   configurations_max_ = std::max(configurations_max_, configurations_.size());
   return true;
 }
@@ -215,39 +218,40 @@ bool LinearizationSearch::extend(const PartialLinearization& from, size_t slot,
   // anything reads it. So the search never lets an unconditional write follow such an unread write.
   // `seen[1]` holds the configurations that end with an unread write, and `seen[0]` all others.
   struct SearchStep {
-    PartialLinearization past;
-    bool unseen_write;
+    PartialLinearization configuration;
+    bool has_unobserved_write;
   };
   LinearizationSet seen[2];
-  seen[0].insert(from, unknown_);
-  std::deque<SearchStep> work{{from, false}};
-  while (!work.empty()) {
+  seen[0].insert(from, unknown_outcome_);
+  std::deque<SearchStep> queue{{from, false}};
+  while (!queue.empty()) {
     if (seen[0].size() + seen[1].size() + out.size() > limits_.configurations_max) {
       return false;
     }
-    const SearchStep step = work.front();
-    work.pop_front();
-    const Slots open = under_way_ & ~step.past.done;
-    for (size_t i = open._Find_first(); i < kSlots; i = open._Find_next(i)) {
+    const SearchStep step = queue.front();
+    queue.pop_front();
+    const Slots candidates = pending_ & ~step.configuration.done;
+    for (size_t i = candidates._Find_first(); i < kSlots; i = candidates._Find_next(i)) {
       const HistoryOperation& op = history_[op_of_slot_[i]];
-      if (step.unseen_write &&
-          (op.kind == OpKind::kWrite || (op.unknown && op.kind == OpKind::kDelete))) {
+      if (step.has_unobserved_write &&
+          (op.kind == OpKind::kWrite || (op.outcome_unknown && op.kind == OpKind::kDelete))) {
         continue;
       }
-      const std::optional<int64_t> state = effect(op, step.past.state);
+      const std::optional<int64_t> state = apply_operation(op, step.configuration.state);
       // Skip an operation that would not change the value, such as a read. absorb() has already
       // applied those with a known outcome, and applying the others gains nothing.
-      if (!state || (*state == step.past.state && i != slot) || has_twin_before(i, open)) {
+      if (!state || (*state == step.configuration.state && i != slot) ||
+          has_earlier_equivalent(i, candidates)) {
         continue;
       }
-      PartialLinearization after{*state, step.past.done};
+      PartialLinearization after{*state, step.configuration.done};
       after.done.set(i);
       const bool absorbed = absorb(after);
-      const bool unseen_write = op.unknown && !absorbed;
+      const bool has_unobserved_write = op.outcome_unknown && !absorbed;
       if (after.done[slot]) {
-        out.insert(after, unknown_);
-      } else if (seen[unseen_write ? 1 : 0].insert(after, unknown_)) {
-        work.push_back({after, unseen_write});
+        out.insert(after, unknown_outcome_);
+      } else if (seen[has_unobserved_write ? 1 : 0].insert(after, unknown_outcome_)) {
+        queue.push_back({after, has_unobserved_write});
       }
     }
   }
@@ -256,15 +260,15 @@ bool LinearizationSearch::extend(const PartialLinearization& from, size_t slot,
 
 // Pending operations with an unknown outcome and the same effect are interchangeable, so the search
 // tries only the first of them. Returns true if an earlier slot holds such an equivalent operation.
-bool LinearizationSearch::has_twin_before(size_t slot, const Slots& open) const {
-  if (!unknown_[slot]) {
+bool LinearizationSearch::has_earlier_equivalent(size_t slot, const Slots& candidates) const {
+  if (!unknown_outcome_[slot]) {
     return false;
   }
-  const HistoryOperation& mine = history_[op_of_slot_[slot]];
-  for (size_t i = open._Find_first(); i < slot; i = open._Find_next(i)) {
+  const HistoryOperation& operation = history_[op_of_slot_[slot]];
+  for (size_t i = candidates._Find_first(); i < slot; i = candidates._Find_next(i)) {
     const HistoryOperation& other = history_[op_of_slot_[i]];
-    if (unknown_[i] && other.kind == mine.kind && other.argument == mine.argument &&
-        other.expected == mine.expected) {
+    if (unknown_outcome_[i] && other.kind == operation.kind &&
+        other.argument == operation.argument && other.expected == operation.expected) {
       return true;
     }
   }
@@ -275,9 +279,9 @@ bool LinearizationSearch::has_twin_before(size_t slot, const Slots& open) const 
 // such as a read that returned this value. Returns true if there was such an operation.
 bool LinearizationSearch::absorb(PartialLinearization& c) const {
   bool absorbed = false;
-  const Slots open = under_way_ & ~c.done & ~unknown_;
-  for (size_t i = open._Find_first(); i < kSlots; i = open._Find_next(i)) {
-    if (effect(history_[op_of_slot_[i]], c.state) == std::optional(c.state)) {
+  const Slots candidates = pending_ & ~c.done & ~unknown_outcome_;
+  for (size_t i = candidates._Find_first(); i < kSlots; i = candidates._Find_next(i)) {
+    if (apply_operation(history_[op_of_slot_[i]], c.state) == std::optional(c.state)) {
       c.done.set(i);
       absorbed = true;
     }
@@ -287,23 +291,25 @@ bool LinearizationSearch::absorb(PartialLinearization& c) const {
 
 std::string LinearizationSearch::explanation(uint32_t op) const {
   const HistoryOperation& culprit = history_[op];
-  std::string text = "no linearization explains " + show(culprit) + "\n  beside:";
-  std::vector<uint32_t> near;
+  std::string text = "no linearization explains " + format_operation(culprit) + "\n  beside:";
+  std::vector<uint32_t> nearby_ops;
   for (uint32_t i = 0; i < history_.size(); ++i) {
     if (i != op && history_[i].start <= culprit.end) {
-      near.push_back(i);
+      nearby_ops.push_back(i);
     }
   }
-  std::sort(near.begin(), near.end(),
+  std::sort(nearby_ops.begin(), nearby_ops.end(),
             [this](uint32_t a, uint32_t b) { return history_[a].start > history_[b].start; });
-  near.resize(std::min<size_t>(near.size(), 16));
-  for (const uint32_t i : near) {
-    text += "\n    " + show(history_[i]);
+  nearby_ops.resize(std::min<size_t>(nearby_ops.size(), 16));
+  for (const uint32_t i : nearby_ops) {
+    text += "\n    " + format_operation(history_[i]);
   }
   return text;
 }
 
-std::string show_value(int64_t value) { return value == kAbsent ? "none" : std::to_string(value); }
+std::string format_value(int64_t value) {
+  return value == kAbsent ? "none" : std::to_string(value);
+}
 
 }  // namespace
 
@@ -312,25 +318,27 @@ LinearizabilityResult check_linearizable(const std::vector<HistoryOperation>& hi
   return LinearizationSearch(history, limits).run();
 }
 
-std::string show(const HistoryOperation& op) {
-  std::string text = "c" + std::to_string(op.client) + " [" + show(op.start - Instant()) + ".." +
-                     (op.unknown ? "?" : show(op.end - Instant())) + "] ";
+std::string format_operation(const HistoryOperation& op) {
+  std::string text = "c" + std::to_string(op.client) + " [" +
+                     format_sim_time(op.start - Instant()) + ".." +
+                     (op.outcome_unknown ? "?" : format_sim_time(op.end - Instant())) + "] ";
   std::string outcome = "no";
-  if (op.unknown) {
+  if (op.outcome_unknown) {
     outcome = "unknown";
   } else if (op.ok) {
     outcome = "ok";
   }
   switch (op.kind) {
-    case OpKind::kRead: return text + "read : " + (op.unknown ? "unknown" : show_value(op.result));
-    case OpKind::kWrite: return text + "write " + show_value(op.argument) + " : " + outcome;
+    case OpKind::kRead:
+      return text + "read : " + (op.outcome_unknown ? "unknown" : format_value(op.result));
+    case OpKind::kWrite: return text + "write " + format_value(op.argument) + " : " + outcome;
     case OpKind::kDelete: return text + "delete : " + outcome;
     case OpKind::kCas:
-      return text + "cas " + show_value(op.expected) + " -> " + show_value(op.argument) + " : " +
-             outcome;
+      return text + "cas " + format_value(op.expected) + " -> " + format_value(op.argument) +
+             " : " + outcome;
     case OpKind::kAdd:
-      return text + "add " + show_value(op.argument) + " : " +
-             (op.unknown ? "unknown" : show_value(op.result));
+      return text + "add " + format_value(op.argument) + " : " +
+             (op.outcome_unknown ? "unknown" : format_value(op.result));
   }
   return text;
 }

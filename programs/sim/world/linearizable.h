@@ -49,7 +49,7 @@ struct HistoryOperation {
   int64_t expected = 0;
   int64_t result = 0;
   bool ok = false;
-  bool unknown = false;  // the client does not know whether it took effect
+  bool outcome_unknown = false;  // the client does not know whether it took effect
   uint32_t client = 0;
   Instant start;
   Instant end;  // ignored if unknown
@@ -74,6 +74,6 @@ struct SearchLimits {
                                                        const SearchLimits& limits = {});
 
 // Formats an operation for reports: "c3 [1.2s..1.3s] cas 4 -> 9 : ok".
-[[nodiscard]] std::string show(const HistoryOperation& operation);
+[[nodiscard]] std::string format_operation(const HistoryOperation& operation);
 
 }  // namespace quorate::sim

@@ -25,8 +25,8 @@ std::vector<HistoryOperation> parse(const std::string& text) {
     words >> start >> end >> kind >> a >> b >> c;
     HistoryOperation op;
     op.start = Instant() + Duration::seconds(std::stoll(start));
-    op.unknown = end == "?";
-    op.end = op.unknown ? op.start : Instant() + Duration::seconds(std::stoll(end));
+    op.outcome_unknown = end == "?";
+    op.end = op.outcome_unknown ? op.start : Instant() + Duration::seconds(std::stoll(end));
     if (kind == "read") {
       op.result = value(a);
     } else if (kind == "write") {
@@ -119,9 +119,10 @@ std::vector<HistoryOperation> honest_history(uint64_t seed, size_t operations, i
     op.end = Instant::from_nanos(end);
     op.kind = static_cast<OpKind>(prng.below(4));
     op.argument = static_cast<int64_t>(1000 + i);
-    op.unknown = prng.bernoulli(1, 100);
+    op.outcome_unknown = prng.bernoulli(1, 100);
     // An operation with an unknown outcome may take effect long after its client gave up.
-    const int64_t effect = op.unknown ? start + prng.between(1, 5000) : prng.between(start, end);
+    const int64_t effect =
+        op.outcome_unknown ? start + prng.between(1, 5000) : prng.between(start, end);
     order.emplace_back(effect, i);
     history.push_back(op);
   }
@@ -156,7 +157,7 @@ TEST(linearizable, one_read_that_goes_back_in_time_is_found_among_thousands) {
     std::vector<HistoryOperation> history = honest_history(seed, 1000, 4);
     // Append a stale read, which returns the value of the first write.
     for (const HistoryOperation& op : history) {
-      if (op.kind == OpKind::kWrite && !op.unknown) {
+      if (op.kind == OpKind::kWrite && !op.outcome_unknown) {
         HistoryOperation stale;
         stale.result = op.argument;
         stale.start = Instant::from_nanos(10'000'000);

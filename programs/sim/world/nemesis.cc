@@ -15,37 +15,37 @@ const std::vector<FaultTable>& FaultTable::rows() {
   static const std::vector<FaultTable> table = {
       {"crash", &Nemesis::crash},
       {"crash_leader", &Nemesis::crash_leader},
-      {"crash_inside", &Nemesis::crash_inside},
+      {"crash_inside", &Nemesis::crash_mid_event},
       {"crash_all", &Nemesis::crash_all},
       {"pause", &Nemesis::pause},
       {"partition", &Nemesis::partition},
       {"isolate_leader", &Nemesis::isolate_leader},
-      {"one_way", &Nemesis::one_way},
+      {"one_way", &Nemesis::one_way_partition},
       {"flap", &Nemesis::flap},
-      {"storm", &Nemesis::storm},
+      {"storm", &Nemesis::network_storm},
       {"slow_disk", &Nemesis::slow_disk},
       {"full_disk", &Nemesis::full_disk},
       {"failing_disk", &Nemesis::failing_disk},
-      {"no_descriptors", &Nemesis::no_descriptors},
+      {"no_descriptors", &Nemesis::exhaust_descriptors},
       {"bit_rot", &Nemesis::bit_rot},
       {"damaged_election", &Nemesis::damaged_election},
-      {"drift", &Nemesis::drift},
-      {"jump", &Nemesis::jump},
+      {"drift", &Nemesis::clock_drift},
+      {"jump", &Nemesis::clock_jump},
       {"wrong_clock", &Nemesis::wrong_clock},
       {"wrong_clocks", &Nemesis::wrong_clocks},
-      {"transfer", &Nemesis::transfer},
-      {"half_told", &Nemesis::half_told},
-      {"hunt", &Nemesis::hunt},
+      {"transfer", &Nemesis::random_leader_transfer},
+      {"half_told", &Nemesis::replicate_to_minority},
+      {"hunt", &Nemesis::crash_successive_leaders},
       {"flicker", &Nemesis::flicker},
       {"transfer_and_cut", &Nemesis::transfer_and_cut},
-      {"exile_leader", &Nemesis::exile_leader},
-      {"there_and_back", &Nemesis::there_and_back},
+      {"exile_leader", &Nemesis::cut_leader_from_voters},
+      {"there_and_back", &Nemesis::transfer_and_return},
       {"membership", &Nemesis::membership},
       {"join", &Nemesis::join},
       {"leave", &Nemesis::leave},
-      {"rest", &Nemesis::rest},
+      {"rest", &Nemesis::drain_temporarily},
       {"replace", &Nemesis::replace},
-      {"lose_directory", &Nemesis::lose_directory},
+      {"lose_directory", &Nemesis::lose_data_directory},
       {"lose_node", &Nemesis::lose_node},
       {"lose_zone", &Nemesis::lose_zone},
       {"upgrade", &Nemesis::upgrade},
@@ -93,20 +93,20 @@ void Nemesis::stop() {
   stopped_ = true;
   operator_.stop();
   cluster_.network().heal_all();
-  cluster_.network().set_model(cluster_.plan().link);
+  cluster_.network().set_parameters(cluster_.plan().link);
   for (const NodeId id : cluster_.ids()) {
     cluster_.resume(id);
-    cluster_.disk(id).set_model(cluster_.plan().disk);
-    cluster_.disk(id).arm_freeze(0);
+    cluster_.disk(id).set_parameters(cluster_.plan().disk);
+    cluster_.disk(id).schedule_power_cut(0);
     cluster_.clock(id).set_drift(0);
-    if (!cluster_.running(id) && !cluster_.refused(id)) {
+    if (!cluster_.is_running(id) && !cluster_.refused_to_start(id)) {
       cluster_.start(id);
     }
   }
 }
 
 void Nemesis::schedule(size_t rule) {
-  world_.after(around(rules_[rule].every), [this, rule] {
+  world_.schedule_after(jittered(rules_[rule].mean_interval), [this, rule] {
     if (!stopped_) {
       inject_fault(rule);
       schedule(rule);
@@ -124,30 +124,30 @@ void Nemesis::inject_fault(size_t rule) {
   }
 }
 
-void Nemesis::note(const std::string& what) {
+void Nemesis::trace(const std::string& message) {
   if (world_.tracing()) {
-    world_.trace(NodeId(), "fault: " + what);
+    world_.trace(NodeId(), "fault: " + message);
   }
 }
 
 void Nemesis::repair_after(const FaultRule& rule, UniqueFunction<void()> repair) {
-  world_.after(around(rule.length), [this, action = std::move(repair)]() mutable {
+  world_.schedule_after(jittered(rule.length), [this, action = std::move(repair)]() mutable {
     if (!stopped_) {
       action();
     }
   });
 }
 
-Duration Nemesis::around(Duration mean) {
+Duration Nemesis::jittered(Duration mean) {
   return Duration::nanos(prng_.between(mean.nanos() / 4, mean.nanos() * 7 / 4));
 }
 
-NodeId Nemesis::any_node() { return cluster_.ids()[prng_.below(cluster_.ids().size())]; }
+NodeId Nemesis::random_node() { return cluster_.ids()[prng_.below(cluster_.ids().size())]; }
 
-NodeId Nemesis::any_running() {
+NodeId Nemesis::random_running_node() {
   std::vector<NodeId> running;
   for (const NodeId id : cluster_.ids()) {
-    if (cluster_.running(id)) {
+    if (cluster_.is_running(id)) {
       running.push_back(id);
     }
   }
@@ -157,11 +157,11 @@ NodeId Nemesis::any_running() {
   return running[prng_.below(running.size())];
 }
 
-NodeId Nemesis::any_leader() {
+NodeId Nemesis::random_leader() {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   const NodeId leader = cluster_.leader_of(group);
   if (leader.none()) {
-    return any_running();
+    return random_running_node();
   }
   return leader;
 }
@@ -169,54 +169,54 @@ NodeId Nemesis::any_leader() {
 // ---- processes ---------------------------------------------------------------------------------
 
 void Nemesis::crash(const FaultRule& rule) {
-  const NodeId id = any_running();
+  const NodeId id = random_running_node();
   if (id.none()) {
     return;
   }
-  const auto how =
+  const auto crash_kind =
       prng_.bernoulli(2, 3) ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill;
   world_.count("crashed");
-  cluster_.restart_after(id, how, around(rule.length));
+  cluster_.restart_after(id, crash_kind, jittered(rule.length));
 }
 
 void Nemesis::crash_leader(const FaultRule& rule) {
-  const NodeId id = any_leader();
+  const NodeId id = random_leader();
   if (id.none()) {
     return;
   }
   world_.count("crashed");
-  const auto how =
+  const auto crash_kind =
       prng_.bernoulli(2, 3) ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill;
-  cluster_.restart_after(id, how, around(rule.length));
+  cluster_.restart_after(id, crash_kind, jittered(rule.length));
 }
 
 // Cuts a node's power after a random number of disk operations. So the crash can hit in the middle
 // of a simulator event, for example after a write completes but before the node reacts to it.
-void Nemesis::crash_inside(const FaultRule&) {
-  const NodeId id = any_node();
+void Nemesis::crash_mid_event(const FaultRule&) {
+  const NodeId id = random_node();
   const uint64_t operations = 1 + prng_.below(prng_.bernoulli(1, 2) ? 8 : 200);
-  note("n" + std::to_string(id.value()) + " will lose power at its disk operation " +
-       std::to_string(operations));
-  cluster_.disk(id).arm_freeze(operations);
-  if (cluster_.running(id) && prng_.bernoulli(1, 3)) {
+  trace("n" + std::to_string(id.value()) + " will lose power at its disk operation " +
+        std::to_string(operations));
+  cluster_.disk(id).schedule_power_cut(operations);
+  if (cluster_.is_running(id) && prng_.bernoulli(1, 3)) {
     // Restart the node soon, so that the scheduled power cut sometimes hits its recovery.
     cluster_.restart_after(id, Cluster::CrashKind::kKill, Duration::millis(prng_.between(1, 300)));
-    cluster_.disk(id).arm_freeze(operations);
+    cluster_.disk(id).schedule_power_cut(operations);
   }
 }
 
 void Nemesis::crash_all(const FaultRule& rule) {
-  note("power cut everywhere");
+  trace("power cut everywhere");
   world_.count("crashed_all");
   for (const NodeId id : cluster_.ids()) {
-    if (cluster_.running(id)) {
-      cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, around(rule.length));
+    if (cluster_.is_running(id)) {
+      cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, jittered(rule.length));
     }
   }
 }
 
 void Nemesis::pause(const FaultRule& rule) {
-  const NodeId id = prng_.bernoulli(1, 2) ? any_leader() : any_running();
+  const NodeId id = prng_.bernoulli(1, 2) ? random_leader() : random_running_node();
   if (id.none()) {
     return;
   }
@@ -239,10 +239,10 @@ void Nemesis::partition(const FaultRule& rule) {
       cluster_.network().cut(b, a);
     }
   }
-  note(text + " | the rest");
+  trace(text + " | the rest");
   world_.count("partitioned");
   repair_after(rule, [this, one, other] {
-    note("partition heals");
+    trace("partition heals");
     for (const NodeId a : one) {
       for (const NodeId b : other) {
         cluster_.network().heal(a, b);
@@ -253,7 +253,7 @@ void Nemesis::partition(const FaultRule& rule) {
 }
 
 void Nemesis::isolate_leader(const FaultRule& rule) {
-  const NodeId leader = any_leader();
+  const NodeId leader = random_leader();
   if (leader.none()) {
     return;
   }
@@ -265,10 +265,10 @@ void Nemesis::isolate_leader(const FaultRule& rule) {
 // Simulates a rolling upgrade, followed by a rolling downgrade when the fault's duration has
 // passed.
 void Nemesis::upgrade(const FaultRule& rule) {
-  note("a rolling upgrade begins");
+  trace("a rolling upgrade begins");
   rolling_upgrade(true);
   repair_after(rule, [this] {
-    note("a rolling downgrade begins");
+    trace("a rolling downgrade begins");
     rolling_upgrade(false);
   });
 }
@@ -277,22 +277,22 @@ void Nemesis::rolling_upgrade(bool to_newer) {
   constexpr Duration kPause = Duration::millis(800);
   Duration delay;
   for (const NodeId id : cluster_.ids()) {
-    world_.after(delay, [this, id, to_newer] {
+    world_.schedule_after(delay, [this, id, to_newer] {
       if (!stopped_) {
-        cluster_.run_release(id, to_newer);
+        cluster_.switch_release(id, to_newer);
       }
     });
-    delay = delay + around(kPause);
+    delay = delay + jittered(kPause);
   }
 }
 
 void Nemesis::isolate(NodeId id, bool cut) {
-  note("n" + std::to_string(id.value()) + (cut ? " is cut off" : " is back"));
+  trace("n" + std::to_string(id.value()) + (cut ? " is cut off" : " is back"));
   cut_off(id, cluster_.ids(), cut);
 }
 
-void Nemesis::one_way(const FaultRule& rule) {
-  const NodeId from = prng_.bernoulli(1, 2) ? any_leader() : any_node();
+void Nemesis::one_way_partition(const FaultRule& rule) {
+  const NodeId from = prng_.bernoulli(1, 2) ? random_leader() : random_node();
   const bool outgoing = prng_.bernoulli(1, 2);
   std::vector<std::pair<NodeId, NodeId>> cuts;
   for (const NodeId id : cluster_.ids()) {
@@ -305,10 +305,10 @@ void Nemesis::one_way(const FaultRule& rule) {
     text += " n" + std::to_string(a.value()) + "->n" + std::to_string(b.value());
     cluster_.network().cut(a, b);
   }
-  note(text);
+  trace(text);
   world_.count("cut_one_way");
   repair_after(rule, [this, cuts] {
-    note("one-way partition heals");
+    trace("one-way partition heals");
     for (const auto& [a, b] : cuts) {
       cluster_.network().heal(a, b);
     }
@@ -316,10 +316,10 @@ void Nemesis::one_way(const FaultRule& rule) {
 }
 
 void Nemesis::flap(const FaultRule&) {
-  const NodeId a = any_node();
-  const NodeId b = any_node();
+  const NodeId a = random_node();
+  const NodeId b = random_node();
   if (a != b) {
-    note("link n" + std::to_string(a.value()) + " - n" + std::to_string(b.value()) + " flaps");
+    trace("link n" + std::to_string(a.value()) + " - n" + std::to_string(b.value()) + " flaps");
     world_.count("link_flapped");
     cluster_.network().flap(a, b);
   }
@@ -328,8 +328,8 @@ void Nemesis::flap(const FaultRule&) {
 // Partitions the leader so that it reaches only a minority of the nodes, and usually cuts its power
 // later. Its last entries then exist only on that minority, and a later leader either overwrites or
 // commits them. Repeating this fault reproduces figure 8 of the Raft paper.
-void Nemesis::half_told(const FaultRule& rule) {
-  const NodeId leader = any_leader();
+void Nemesis::replicate_to_minority(const FaultRule& rule) {
+  const NodeId leader = random_leader();
   if (leader.none()) {
     return;
   }
@@ -339,8 +339,8 @@ void Nemesis::half_told(const FaultRule& rule) {
   while (others.size() > cluster_.ids().size() - 1 - notified_count) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
-  note("n" + std::to_string(leader.value()) + " can reach only " + std::to_string(notified_count) +
-       " other nodes");
+  trace("n" + std::to_string(leader.value()) + " can reach only " + std::to_string(notified_count) +
+        " other nodes");
   world_.count("half_told");
   for (const NodeId id : others) {
     cluster_.network().cut(leader, id);
@@ -349,7 +349,7 @@ void Nemesis::half_told(const FaultRule& rule) {
     }
   }
   repair_after(rule, [this, leader, others] {
-    if (prng_.bernoulli(2, 3) && cluster_.running(leader)) {
+    if (prng_.bernoulli(2, 3) && cluster_.is_running(leader)) {
       cluster_.restart_after(leader, Cluster::CrashKind::kPowerCut,
                              Duration::millis(prng_.between(1, 250)));
     }
@@ -363,43 +363,46 @@ void Nemesis::half_told(const FaultRule& rule) {
 // For a while, every new leader of one group is cut off and killed within a few messages of its
 // election, while earlier leaders come back. This produces logs whose last entries are from many
 // different terms.
-void Nemesis::hunt(const FaultRule& rule) {
+void Nemesis::crash_successive_leaders(const FaultRule& rule) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
-  note("the leaders of group " + std::to_string(group.value()) + " are killed after each election");
+  trace("the leaders of group " + std::to_string(group.value()) +
+        " are killed after each election");
   world_.count("leaders_hunted");
-  hunt_again(group, Term(), world_.now() + around(rule.length));
+  crash_next_leader(group, Term(), world_.now() + jittered(rule.length));
 }
 
-void Nemesis::hunt_again(GroupId group, Term seen, Instant until) {
+void Nemesis::crash_next_leader(GroupId group, Term seen_term, Instant until) {
   if (stopped_ || world_.now() >= until) {
     return;
   }
   const NodeId leader = cluster_.leader_of(group);
-  const Term term = leader.none() ? seen : cluster_.node(leader)->group(group)->raft().term();
-  if (term > seen) {
-    silence(leader, prng_.below((cluster_.ids().size() - 1) / 2 + 1),
-            Duration::micros(prng_.between(0, 20'000)), Duration::millis(prng_.between(10, 120)));
+  const Term term = leader.none() ? seen_term : cluster_.node(leader)->group(group)->raft().term();
+  if (term > seen_term) {
+    mute_then_crash(leader, prng_.below((cluster_.ids().size() - 1) / 2 + 1),
+                    Duration::micros(prng_.between(0, 20'000)),
+                    Duration::millis(prng_.between(10, 120)));
   }
-  world_.after(Duration::millis(1), [this, group, term, until] { hunt_again(group, term, until); });
+  world_.schedule_after(Duration::millis(1),
+                        [this, group, term, until] { crash_next_leader(group, term, until); });
 }
 
 // After `delay`, cuts the node's outgoing links to all but `notified_count` random nodes. After a
 // further `length`, the node briefly loses power, and the links are restored.
-void Nemesis::silence(NodeId id, uint64_t notified_count, Duration delay, Duration length) {
+void Nemesis::mute_then_crash(NodeId id, uint64_t notified_count, Duration delay, Duration length) {
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, id);
   for (uint64_t i = 0; i < notified_count; ++i) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
-  world_.after(delay, [this, id, others] {
+  world_.schedule_after(delay, [this, id, others] {
     for (const NodeId other : others) {
       if (!stopped_) {
         cluster_.network().cut(id, other);
       }
     }
   });
-  world_.after(delay + length, [this, id, others] {
-    if (!stopped_ && cluster_.running(id)) {
+  world_.schedule_after(delay + length, [this, id, others] {
+    if (!stopped_ && cluster_.is_running(id)) {
       cluster_.restart_after(id, Cluster::CrashKind::kPowerCut,
                              Duration::millis(prng_.between(20, 400)));
     }
@@ -411,95 +414,95 @@ void Nemesis::silence(NodeId id, uint64_t notified_count, Duration delay, Durati
 
 // All links of one node break and recover, each direction independently, faster than any timeout.
 void Nemesis::flicker(const FaultRule& rule) {
-  const NodeId victim = any_node();
-  note("the links of n" + std::to_string(victim.value()) + " flicker");
+  const NodeId victim = random_node();
+  trace("the links of n" + std::to_string(victim.value()) + " flicker");
   world_.count("links_flickered");
-  flicker_again(victim, world_.now() + around(rule.length));
+  continue_flicker(victim, world_.now() + jittered(rule.length));
 }
 
-void Nemesis::flicker_again(NodeId victim, Instant until) {
+void Nemesis::continue_flicker(NodeId victim, Instant until) {
   Network& network = cluster_.network();
-  const bool over = stopped_ || world_.now() >= until;
+  const bool is_done = stopped_ || world_.now() >= until;
   const uint64_t cut_percent = prng_.below(100);
   for (const NodeId other : cluster_.ids()) {
     for (const auto& [from, to] : {std::pair(victim, other), std::pair(other, victim)}) {
-      if (!over && prng_.bernoulli(cut_percent, 100)) {
+      if (!is_done && prng_.bernoulli(cut_percent, 100)) {
         network.cut(from, to);
       } else {
         network.heal(from, to);
       }
     }
   }
-  if (!over) {
-    world_.after(Duration::millis(prng_.between(5, 250)),
-                 [this, victim, until] { flicker_again(victim, until); });
+  if (!is_done) {
+    world_.schedule_after(Duration::millis(prng_.between(5, 250)),
+                          [this, victim, until] { continue_flicker(victim, until); });
   }
 }
 
 // For a while, the network loses, duplicates, reorders and delays many frames, all at once.
-void Nemesis::storm(const FaultRule& rule) {
-  LinkParameters model = cluster_.plan().link;
-  model.loss_ppm = static_cast<uint32_t>(prng_.below(200'000));
-  model.duplicate_ppm = static_cast<uint32_t>(prng_.below(200'000));
-  model.reorder_ppm = static_cast<uint32_t>(prng_.below(300'000));
-  model.delay_max = Duration::millis(prng_.between(1, 60));
-  model.rare_ppm = 20'000;
-  model.delay_rare_max = Duration::millis(prng_.between(50, 800));
-  cluster_.network().set_model(model);
-  note("storm");
+void Nemesis::network_storm(const FaultRule& rule) {
+  LinkParameters parameters = cluster_.plan().link;
+  parameters.loss_ppm = static_cast<uint32_t>(prng_.below(200'000));
+  parameters.duplicate_ppm = static_cast<uint32_t>(prng_.below(200'000));
+  parameters.reorder_ppm = static_cast<uint32_t>(prng_.below(300'000));
+  parameters.delay_max = Duration::millis(prng_.between(1, 60));
+  parameters.rare_ppm = 20'000;
+  parameters.delay_rare_max = Duration::millis(prng_.between(50, 800));
+  cluster_.network().set_parameters(parameters);
+  trace("storm");
   world_.count("stormed");
   repair_after(rule, [this] {
-    note("storm ends");
-    cluster_.network().set_model(cluster_.plan().link);
+    trace("storm ends");
+    cluster_.network().set_parameters(cluster_.plan().link);
   });
 }
 
 // ---- disks -------------------------------------------------------------------------------------
 
 void Nemesis::slow_disk(const FaultRule& rule) {
-  const NodeId id = any_node();
-  DiskParameters model = cluster_.plan().disk;
+  const NodeId id = random_node();
+  DiskParameters parameters = cluster_.plan().disk;
   const int64_t factor = prng_.between(10, 400);
-  model.write_max = model.write_max * factor;
-  model.sync_max = model.sync_max * factor;
-  model.bytes_per_second /= static_cast<uint64_t>(factor);
-  cluster_.disk(id).set_model(model);
-  note("n" + std::to_string(id.value()) + " disk " + std::to_string(factor) + " times slower");
+  parameters.write_max = parameters.write_max * factor;
+  parameters.sync_max = parameters.sync_max * factor;
+  parameters.bytes_per_second /= static_cast<uint64_t>(factor);
+  cluster_.disk(id).set_parameters(parameters);
+  trace("n" + std::to_string(id.value()) + " disk " + std::to_string(factor) + " times slower");
   world_.count("disk_slowed");
-  repair_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
+  repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
 void Nemesis::full_disk(const FaultRule& rule) {
-  const NodeId id = any_node();
-  DiskParameters model = cluster_.plan().disk;
-  model.capacity_bytes = cluster_.disk(id).bytes() + prng_.below(64 * 1024);
-  cluster_.disk(id).set_model(model);
-  note("n" + std::to_string(id.value()) + " disk is nearly full");
+  const NodeId id = random_node();
+  DiskParameters parameters = cluster_.plan().disk;
+  parameters.capacity_bytes = cluster_.disk(id).bytes() + prng_.below(64 * 1024);
+  cluster_.disk(id).set_parameters(parameters);
+  trace("n" + std::to_string(id.value()) + " disk is nearly full");
   repair_after(rule, [this, id] {
-    note("n" + std::to_string(id.value()) + " disk has room again");
-    cluster_.disk(id).set_model(cluster_.plan().disk);
+    trace("n" + std::to_string(id.value()) + " disk has room again");
+    cluster_.disk(id).set_parameters(cluster_.plan().disk);
   });
 }
 
 // Either every open fails, or only some do, as when clients compete for the last descriptors.
-void Nemesis::no_descriptors(const FaultRule& rule) {
-  const NodeId id = any_node();
-  DiskParameters model = cluster_.plan().disk;
-  model.out_of_descriptors_ppm = prng_.bernoulli(1, 2) ? 1'000'000 : 300'000;
-  cluster_.disk(id).set_model(model);
-  note("n" + std::to_string(id.value()) + " runs out of file descriptors");
-  repair_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
+void Nemesis::exhaust_descriptors(const FaultRule& rule) {
+  const NodeId id = random_node();
+  DiskParameters parameters = cluster_.plan().disk;
+  parameters.out_of_descriptors_ppm = prng_.bernoulli(1, 2) ? 1'000'000 : 300'000;
+  cluster_.disk(id).set_parameters(parameters);
+  trace("n" + std::to_string(id.value()) + " runs out of file descriptors");
+  repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
 void Nemesis::failing_disk(const FaultRule& rule) {
-  const NodeId id = any_node();
-  DiskParameters model = cluster_.plan().disk;
-  model.write_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
-  model.sync_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
-  model.read_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
-  cluster_.disk(id).set_model(model);
-  note("n" + std::to_string(id.value()) + " disk fails now and then");
-  repair_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
+  const NodeId id = random_node();
+  DiskParameters parameters = cluster_.plan().disk;
+  parameters.write_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
+  parameters.sync_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
+  parameters.read_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
+  cluster_.disk(id).set_parameters(parameters);
+  trace("n" + std::to_string(id.value()) + " disk fails now and then");
+  repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
 void Nemesis::bit_rot(const FaultRule& rule) {
@@ -512,15 +515,15 @@ void Nemesis::bit_rot(const FaultRule& rule) {
   for (uint64_t i = 0; i < bits; ++i) {
     DiskImage& disk = cluster_.disk(id);
     const bool garbles = prng_.bernoulli(1, 3);
-    const std::string where =
-        garbles ? disk.garble("wal") : disk.rot(prng_.bernoulli(2, 3) ? "wal" : "");
-    if (!where.empty()) {
-      note("n" + std::to_string(id.value()) + (garbles ? " garbled " : " bit rot in ") + where);
+    const std::string location = garbles ? disk.overwrite_with_garbage("wal")
+                                         : disk.flip_bit(prng_.bernoulli(2, 3) ? "wal" : "");
+    if (!location.empty()) {
+      trace("n" + std::to_string(id.value()) + (garbles ? " garbled " : " bit rot in ") + location);
     }
   }
   // Usually restart the node, so that recovery reads the corrupted data and notices the damage.
-  if (cluster_.running(id) && prng_.bernoulli(2, 3)) {
-    cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, around(rule.length));
+  if (cluster_.is_running(id) && prng_.bernoulli(2, 3)) {
+    cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, jittered(rule.length));
   }
 }
 
@@ -528,20 +531,20 @@ void Nemesis::bit_rot(const FaultRule& rule) {
 // lose power, and node B's log is corrupted. A and B restart first. In a cluster of three they form
 // a majority, but they must not elect a leader that lacks a committed entry.
 void Nemesis::damaged_election(const FaultRule& rule) {
-  const NodeId stale = any_running();
+  const NodeId stale = random_running_node();
   if (rot_victims_.empty() || stale.none() || stale == rot_victims_.front()) {
     return;
   }
   cluster_.restart_after(stale, Cluster::CrashKind::kKill, rule.length);
-  world_.after(rule.length, [this, stale, damaged = rot_victims_.front(), rule] {
+  world_.schedule_after(rule.length, [this, stale, damaged = rot_victims_.front(), rule] {
     if (stopped_) {
       return;
     }
     cluster_.expect_damage(damaged);
-    note("n" + std::to_string(damaged.value()) + " garbled " +
-         cluster_.disk(damaged).garble("wal"));
+    trace("n" + std::to_string(damaged.value()) + " garbled " +
+          cluster_.disk(damaged).overwrite_with_garbage("wal"));
     for (const NodeId id : cluster_.ids()) {
-      if (id != stale && cluster_.running(id)) {
+      if (id != stale && cluster_.is_running(id)) {
         cluster_.restart_after(id, Cluster::CrashKind::kPowerCut,
                                id == damaged ? Duration::millis(10) : rule.length * 2);
       }
@@ -553,9 +556,9 @@ void Nemesis::damaged_election(const FaultRule& rule) {
 
 // Makes a clock run up to 4.5% fast or slow. Two clocks then differ by less than the 10% margin
 // that leader leases allow for.
-void Nemesis::drift(const FaultRule&) {
+void Nemesis::clock_drift(const FaultRule&) {
   constexpr int64_t kDriftPpmMax = 45'000;
-  const NodeId id = any_node();
+  const NodeId id = random_node();
   // Usually choose the maximum allowed drift, because that is most likely to expose bugs in leases.
   int64_t drift = -kDriftPpmMax;
   if (prng_.bernoulli(1, 3)) {
@@ -564,17 +567,17 @@ void Nemesis::drift(const FaultRule&) {
     drift = kDriftPpmMax;
   }
   cluster_.clock(id).set_drift(drift);
-  note("n" + std::to_string(id.value()) + " clock drifts by " + std::to_string(drift) + " ppm");
+  trace("n" + std::to_string(id.value()) + " clock drifts by " + std::to_string(drift) + " ppm");
   world_.count("clock_drifted");
 }
 
-void Nemesis::jump(const FaultRule&) {
-  const NodeId id = any_node();
-  const Duration by =
+void Nemesis::clock_jump(const FaultRule&) {
+  const NodeId id = random_node();
+  const Duration offset =
       Duration::millis(prng_.between(-3'600'000, 3'600'000) >> prng_.between(0, 16));
-  cluster_.clock(id).jump(by);
-  note("n" + std::to_string(id.value()) + " wall clock jumps by " + std::to_string(by.millis()) +
-       "ms");
+  cluster_.clock(id).jump(offset);
+  trace("n" + std::to_string(id.value()) + " wall clock jumps by " +
+        std::to_string(offset.millis()) + "ms");
   world_.count("clock_jumped");
 }
 
@@ -582,50 +585,50 @@ void Nemesis::jump(const FaultRule&) {
 // clocks of the other machines are unaffected.
 void Nemesis::wrong_clock(const FaultRule& rule) {
   const std::vector<NodeId>& ids = cluster_.ids();
-  if (std::all_of(ids.begin(), ids.end(), [this](NodeId id) { return cluster_.running(id); })) {
-    start_late(any_node(), rule);
+  if (std::all_of(ids.begin(), ids.end(), [this](NodeId id) { return cluster_.is_running(id); })) {
+    restart_with_wrong_clock(random_node(), rule);
   }
 }
 
 // Restarts all machines with clocks that are hours off, so that no node knows the right time.
 void Nemesis::wrong_clocks(const FaultRule& rule) {
   for (const NodeId id : cluster_.ids()) {
-    start_late(id, rule);
+    restart_with_wrong_clock(id, rule);
   }
 }
 
-void Nemesis::start_late(NodeId id, const FaultRule& rule) {
-  const Duration by = Duration::millis(prng_.between(-4 * 3'600'000, 4 * 3'600'000));
-  cluster_.clock(id).jump(by);
-  note("n" + std::to_string(id.value()) + " starts with its clock off by " +
-       std::to_string(by.millis()) + "ms");
+void Nemesis::restart_with_wrong_clock(NodeId id, const FaultRule& rule) {
+  const Duration offset = Duration::millis(prng_.between(-4 * 3'600'000, 4 * 3'600'000));
+  cluster_.clock(id).jump(offset);
+  trace("n" + std::to_string(id.value()) + " starts with its clock off by " +
+        std::to_string(offset.millis()) + "ms");
   world_.count("clock_wrong_at_start");
   const bool reboots = prng_.bernoulli(1, 2);
   cluster_.restart_after(id, reboots ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill,
-                         around(rule.length));
+                         jittered(rule.length));
 }
 
 // ---- administration with bad timing: leaders, members and machines ------------------------------
 
-void Nemesis::transfer(const FaultRule&) {
+void Nemesis::random_leader_transfer(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   const NodeId leader = cluster_.leader_of(group);
   if (!leader.none()) {
-    hand_over(group, leader);
+    transfer_leadership(group, leader);
   }
 }
 
-void Nemesis::hand_over(GroupId group, NodeId leader) {
+void Nemesis::transfer_leadership(GroupId group, NodeId leader) {
   const std::vector<NodeId> voters = cluster_.node(leader)->group(group)->raft().config().voters;
-  hand_over(group, leader, voters[prng_.below(voters.size())]);
+  transfer_leadership(group, leader, voters[prng_.below(voters.size())]);
 }
 
-void Nemesis::hand_over(GroupId group, NodeId leader, NodeId target) {
-  world_.after(cluster_.life(leader), Duration(), [this, group, leader, target] {
+void Nemesis::transfer_leadership(GroupId group, NodeId leader, NodeId target) {
+  world_.schedule_after(cluster_.incarnation(leader), Duration(), [this, group, leader, target] {
     node::Group* const replica = cluster_.node(leader)->group(group);
-    if (replica != nullptr && replica->transfer(target).ok()) {
-      note("group " + std::to_string(group.value()) + " transfers its leadership from n" +
-           std::to_string(leader.value()) + " to n" + std::to_string(target.value()));
+    if (replica != nullptr && replica->transfer_leadership(target).ok()) {
+      trace("group " + std::to_string(group.value()) + " transfers its leadership from n" +
+            std::to_string(leader.value()) + " to n" + std::to_string(target.value()));
       world_.count("transfer_asked");
     }
   });
@@ -639,8 +642,8 @@ void Nemesis::transfer_and_cut(const FaultRule& rule) {
   if (leader.none()) {
     return;
   }
-  hand_over(group, leader);
-  world_.after(Duration::micros(prng_.between(100, 4'000)), [this, leader, rule] {
+  transfer_leadership(group, leader);
+  world_.schedule_after(Duration::micros(prng_.between(100, 4'000)), [this, leader, rule] {
     if (!stopped_) {
       isolate(leader, true);
       repair_after(rule, [this, leader] { isolate(leader, false); });
@@ -650,7 +653,7 @@ void Nemesis::transfer_and_cut(const FaultRule& rule) {
 
 // Cuts a group's leader off from the group's other voters, which then elect a new leader. Nodes
 // that are not voters can still reach the old leader, and it serves them until it steps down.
-void Nemesis::exile_leader(const FaultRule& rule) {
+void Nemesis::cut_leader_from_voters(const FaultRule& rule) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
   if (leader.none()) {
@@ -658,8 +661,8 @@ void Nemesis::exile_leader(const FaultRule& rule) {
   }
   std::vector<NodeId> voters = cluster_.node(leader)->group(group)->raft().config().voters;
   std::erase(voters, leader);
-  note("n" + std::to_string(leader.value()) + " is cut off from group " +
-       std::to_string(group.value()));
+  trace("n" + std::to_string(leader.value()) + " is cut off from group " +
+        std::to_string(group.value()));
   world_.count("leader_exiled");
   cut_off(leader, voters, true);
   repair_after(rule, [this, leader, voters] { cut_off(leader, voters, false); });
@@ -668,7 +671,7 @@ void Nemesis::exile_leader(const FaultRule& rule) {
 // Transfers leadership from node A to node B, waits just long enough for B to accept writes, and
 // transfers it back. Meanwhile node C is cut off from A, and so misses both changes. C must not
 // treat its cached values as valid just because A is the leader again.
-void Nemesis::there_and_back(const FaultRule&) {
+void Nemesis::transfer_and_return(const FaultRule&) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
   if (leader.none()) {
@@ -680,21 +683,22 @@ void Nemesis::there_and_back(const FaultRule&) {
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, leader);
   std::erase(others, target);
-  const std::vector<NodeId> deaf = {others[prng_.below(others.size())]};
+  const std::vector<NodeId> unreachable = {others[prng_.below(others.size())]};
   world_.count("leader_came_back");
-  cut_off(leader, deaf, true);
-  hand_over(group, leader, target);
-  const Duration away = Duration::millis(prng_.between(150, 190));
-  world_.after(away, [this, group, leader, target] {
+  cut_off(leader, unreachable, true);
+  transfer_leadership(group, leader, target);
+  const Duration cut_duration = Duration::millis(prng_.between(150, 190));
+  world_.schedule_after(cut_duration, [this, group, leader, target] {
     if (!stopped_ && cluster_.leader_of(group) == target) {
-      hand_over(group, target, leader);
+      transfer_leadership(group, target, leader);
     }
   });
-  world_.after(away + Duration::millis(prng_.between(5, 40)), [this, leader, deaf] {
-    if (!stopped_) {
-      cut_off(leader, deaf, false);
-    }
-  });
+  world_.schedule_after(cut_duration + Duration::millis(prng_.between(5, 40)),
+                        [this, leader, unreachable] {
+                          if (!stopped_) {
+                            cut_off(leader, unreachable, false);
+                          }
+                        });
 }
 
 void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
@@ -718,7 +722,7 @@ void Nemesis::membership(const FaultRule&) {
   change_members(group);
   if (prng_.bernoulli(1, 2)) {
     // Request a second change before the first is committed. Raft must reject it.
-    world_.after(Duration::micros(prng_.between(0, 3'000)), [this, group] {
+    world_.schedule_after(Duration::micros(prng_.between(0, 3'000)), [this, group] {
       if (!stopped_) {
         change_members(group);
       }
@@ -737,47 +741,48 @@ void Nemesis::change_members(GroupId group) {
   if (change.changes.empty()) {
     return;
   }
-  world_.after(cluster_.life(leader), Duration(), [this, group, leader, change, text] {
-    node::Group* const replica = cluster_.node(leader)->group(group);
-    if (replica != nullptr && replica->propose_config(change).ok()) {
-      note(text);
-      world_.count(change.changes.size() > 1 ? "membership_replaced" : "membership_changed");
-    }
-  });
+  world_.schedule_after(
+      cluster_.incarnation(leader), Duration(), [this, group, leader, change, text] {
+        node::Group* const replica = cluster_.node(leader)->group(group);
+        if (replica != nullptr && replica->propose_config(change).ok()) {
+          trace(text);
+          world_.count(change.changes.size() > 1 ? "membership_replaced" : "membership_changed");
+        }
+      });
 }
 
 raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string& text) {
-  std::vector<NodeId> inside = leader.config().voters;
+  std::vector<NodeId> members = leader.config().voters;
   const std::vector<raft::PeerView> peers = leader.peers();
   const auto caught_up = [&](NodeId id) {
     return std::any_of(peers.begin(), peers.end(), [&](const raft::PeerView& peer) {
-      return peer.node == id && peer.match >= leader.commit() && !peer.doubted;
+      return peer.node == id && peer.match >= leader.commit() && !peer.vote_unreliable;
     });
   };
-  std::vector<NodeId> outside;
+  std::vector<NodeId> non_members;
   for (const NodeId id : cluster_.ids()) {
-    if (cluster_.running(id) && std::count(inside.begin(), inside.end(), id) == 0) {
-      outside.push_back(id);
+    if (cluster_.is_running(id) && std::count(members.begin(), members.end(), id) == 0) {
+      non_members.push_back(id);
     }
   }
-  const auto take = [this](std::vector<NodeId>& from) {
+  const auto pop_random = [this](std::vector<NodeId>& from) {
     const auto at = from.begin() + static_cast<std::ptrdiff_t>(prng_.below(from.size()));
     const NodeId id = *at;
     from.erase(at);
     return id;
   };
   raft::ConfigChange change;
-  const bool full = inside.size() >= cluster_.plan().replication;
+  const bool is_fully_replicated = members.size() >= cluster_.plan().replication;
   for (uint64_t i = prng_.bernoulli(1, 3) ? 2 : 1; i > 0; --i) {
-    if (!outside.empty() && (!full || prng_.bernoulli(1, 2))) {
-      const NodeId in = take(outside);
+    if (!non_members.empty() && (!is_fully_replicated || prng_.bernoulli(1, 2))) {
+      const NodeId in = pop_random(non_members);
       const bool votes = caught_up(in);
       change.changes.push_back(
           {votes ? raft::ChangeKind::kAddVoter : raft::ChangeKind::kAddLearner, in});
       text += (votes ? " +n" : " learner n") + std::to_string(in.value());
     }
-    if (full && inside.size() > 2) {
-      const NodeId out = take(inside);
+    if (is_fully_replicated && members.size() > 2) {
+      const NodeId out = pop_random(members);
       change.changes.push_back({raft::ChangeKind::kRemove, out});
       text += " -n" + std::to_string(out.value());
     }
@@ -785,28 +790,30 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
   change.joint = prng_.bernoulli(1, 3);
   for (const raft::MemberChange& one : change.changes) {
     if (one.kind == raft::ChangeKind::kAddVoter) {
-      inside.push_back(one.node);
+      members.push_back(one.node);
     }
   }
-  return outlives_rot(inside) ? change : raft::ConfigChange();
+  return survives_bit_rot(members) ? change : raft::ConfigChange();
 }
 
 // The machines chosen for bit rot may lose all their data. If they made up half of a group's
 // voters, the group might never elect a leader again, so such memberships are avoided.
-bool Nemesis::outlives_rot(const std::vector<NodeId>& voters) const {
-  const bool rots = std::any_of(rules_.begin(), rules_.end(),
-                                [](const FaultRule& rule) { return rule.kind == "bit_rot"; });
+bool Nemesis::survives_bit_rot(const std::vector<NodeId>& voters) const {
+  const bool has_bit_rot = std::any_of(
+      rules_.begin(), rules_.end(), [](const FaultRule& rule) { return rule.kind == "bit_rot"; });
   const auto lost = std::count_if(voters.begin(), voters.end(), [this](NodeId id) {
     return std::count(rot_victims_.begin(), rot_victims_.end(), id) != 0;
   });
-  return !rots || static_cast<size_t>(lost) * 2 < voters.size();
+  return !has_bit_rot || static_cast<size_t>(lost) * 2 < voters.size();
 }
 
 // ---- machines ----------------------------------------------------------------------------------
 
 void Nemesis::join(const FaultRule&) { operator_.join(); }
 void Nemesis::leave(const FaultRule&) { operator_.leave(); }
-void Nemesis::rest(const FaultRule& rule) { operator_.rest(around(rule.length)); }
+void Nemesis::drain_temporarily(const FaultRule& rule) {
+  operator_.drain_temporarily(jittered(rule.length));
+}
 void Nemesis::replace(const FaultRule&) { operator_.replace(); }
 void Nemesis::lose_node(const FaultRule&) { operator_.lose_node(); }
 
@@ -815,65 +822,68 @@ void Nemesis::lose_node(const FaultRule&) { operator_.lose_node(); }
 // ends.
 void Nemesis::lose_zone(const FaultRule& rule) {
   const SimulationPlan& plan = cluster_.plan();
-  const uint64_t zone = plan.zone_of(any_node());
-  std::vector<NodeId> inside;
-  std::vector<NodeId> outside;
+  const uint64_t zone = plan.zone_of(random_node());
+  std::vector<NodeId> members;
+  std::vector<NodeId> non_members;
   for (const NodeId id : cluster_.ids()) {
-    (plan.zone_of(id) == zone ? inside : outside).push_back(id);
+    (plan.zone_of(id) == zone ? members : non_members).push_back(id);
   }
-  const bool was_well = plan.placement != 0 && cluster_.unsettled().empty();
+  const bool was_converged = plan.placement != 0 && cluster_.find_placement_problem().empty();
   const bool loses_power = prng_.bernoulli(1, 2);
-  note("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
+  trace("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
   world_.count("zone_lost");
-  for (const NodeId id : inside) {
+  for (const NodeId id : members) {
     if (loses_power) {
-      cluster_.end(id, Cluster::CrashKind::kPowerCut);
+      cluster_.kill_process(id, Cluster::CrashKind::kPowerCut);
     } else {
-      cut_off(id, outside, true);
+      cut_off(id, non_members, true);
     }
   }
-  world_.after(rule.length, [=, this, faults = injected_, &plan] {
-    for (uint32_t g = 0; was_well && !stopped_ && injected_ == faults && g <= plan.groups; ++g) {
+  world_.schedule_after(rule.length, [=, this, faults = injected_, &plan] {
+    for (uint32_t g = 0; was_converged && !stopped_ && injected_ == faults && g <= plan.groups;
+         ++g) {
       const NodeId leader = cluster_.leader_of(GroupId(g));
       if (leader.none() || plan.zone_of(leader) == zone) {
-        cluster_.complain("group " + std::to_string(g) + " did not survive the loss of one zone");
+        cluster_.report_violation("group " + std::to_string(g) +
+                                  " did not survive the loss of one zone");
       }
       world_.count("zone_survived");
     }
-    for (const NodeId id : inside) {
+    for (const NodeId id : members) {
       if (loses_power) {
         cluster_.start(id);
       } else {
-        cut_off(id, outside, false);
+        cut_off(id, non_members, false);
       }
     }
   });
 }
 
-void Nemesis::lose_directory(const FaultRule& rule) {
-  const NodeId victim = operator_.choose_loss();
+void Nemesis::lose_data_directory(const FaultRule& rule) {
+  const NodeId victim = operator_.choose_disk_loss_victim();
   if (victim.none()) {
     return;
   }
   if (prng_.bernoulli(1, 3) || cluster_.ids().size() != 3) {
-    operator_.lose_directory(victim, around(rule.length));
+    operator_.lose_data_directory(victim, jittered(rule.length));
     return;
   }
-  // Set up the worst case. Recent writes reach only `victim` and `holder`. Then `victim` loses its
-  // disk, and `holder` loses power. The third node, `behind`, lacks those writes, so `victim` must
-  // not help to elect it.
+  // Set up the worst case. Recent writes reach only `victim` and `up_to_date_node`. Then `victim`
+  // loses its disk, and `up_to_date_node` loses power. The third node, `lagging_node`, lacks those
+  // writes, so `victim` must not help to elect it.
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, victim);
-  const NodeId behind = others[prng_.below(2)];
-  const NodeId holder = others[0] == behind ? others[1] : others[0];
-  isolate(behind, true);
-  world_.after(Duration::millis(prng_.between(300, 900)), [this, victim, behind, holder, rule] {
+  const NodeId lagging_node = others[prng_.below(2)];
+  const NodeId up_to_date_node = others[0] == lagging_node ? others[1] : others[0];
+  isolate(lagging_node, true);
+  world_.schedule_after(Duration::millis(prng_.between(300, 900)), [this, victim, lagging_node,
+                                                                    up_to_date_node, rule] {
     if (stopped_) {
       return;
     }
-    operator_.lose_directory(victim, around(rule.length));
-    cluster_.restart_after(holder, Cluster::CrashKind::kPowerCut, Duration::millis(1500));
-    isolate(behind, false);
+    operator_.lose_data_directory(victim, jittered(rule.length));
+    cluster_.restart_after(up_to_date_node, Cluster::CrashKind::kPowerCut, Duration::millis(1500));
+    isolate(lagging_node, false);
   });
 }
 

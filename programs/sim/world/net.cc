@@ -22,29 +22,31 @@ void Network::cut(NodeId from, NodeId to) { cuts_.insert({from, to}); }
 
 void Network::flap(NodeId a, NodeId b) {
   for (const auto& [from, to] : {std::pair(a, b), std::pair(b, a)}) {
-    const auto it = listening_.find(address_of(from));
-    if (it != listening_.end()) {
+    const auto it = listeners_.find(address_of(from));
+    if (it != listeners_.end()) {
       Net* net = it->second;
-      world_.after(net->life_, Duration(), [net, peer = to] { net->go_down(peer); });
+      world_.schedule_after(net->incarnation_, Duration(),
+                            [net, peer = to] { net->disconnect(peer); });
     }
   }
 }
 
-Net::Net(Network& network, NodeId self, IncarnationId life)
-    : network_(network), world_(network.world_), self_(self), life_(life) {
-  network_.listening_[Network::address_of(self)] = this;
+Net::Net(Network& network, NodeId self, IncarnationId incarnation)
+    : network_(network), world_(network.world_), self_(self), incarnation_(incarnation) {
+  network_.listeners_[Network::address_of(self)] = this;
 }
 
 Net::~Net() {
-  network_.listening_.erase(Network::address_of(self_));
+  network_.listeners_.erase(Network::address_of(self_));
   // Each peer sees a connection reset shortly afterwards, unless a partition separates it from this
   // node.
-  for (auto& [address, net] : network_.listening_) {
+  for (auto& [address, net] : network_.listeners_) {
     Net* peer = net;
     if (!network_.is_cut(self_, peer->self_)) {
       const Duration delay =
           Duration::nanos(network_.prng_.between(100'000, Duration::millis(5).nanos()));
-      world_.after(peer->life_, delay, [peer, self = self_] { peer->go_down(self); });
+      world_.schedule_after(peer->incarnation_, delay,
+                            [peer, self = self_] { peer->disconnect(self); });
     }
   }
 }
@@ -57,9 +59,9 @@ void Net::set_peer(NodeId peer, const std::string& address) {
   }
   link = Link{};
   link.address = address;
-  link.epoch = ++epochs_;
-  world_.after(life_, world_.between(Duration::micros(100), kReconnectMin),
-               [this, peer, epoch = link.epoch] { try_connect(peer, epoch); });
+  link.epoch = ++last_epoch_;
+  world_.schedule_after(incarnation_, world_.random_between(Duration::micros(100), kReconnectMin),
+                        [this, peer, epoch = link.epoch] { try_connect(peer, epoch); });
 }
 
 void Net::try_connect(NodeId peer, uint64_t epoch) {
@@ -67,30 +69,32 @@ void Net::try_connect(NodeId peer, uint64_t epoch) {
   if (it == links_.end() || it->second.epoch != epoch || it->second.up) {
     return;
   }
-  const auto target = network_.listening_.find(it->second.address);
-  const bool reachable = target != network_.listening_.end() && target->second->self_ == peer &&
+  const auto target = network_.listeners_.find(it->second.address);
+  const bool reachable = target != network_.listeners_.end() && target->second->self_ == peer &&
                          !network_.is_cut(self_, peer) && !network_.is_cut(peer, self_);
   if (!reachable) {
     const Duration delay =
         Duration::nanos(network_.prng_.between(kReconnectMin.nanos(), kReconnectMax.nanos()));
-    world_.after(life_, delay, [this, peer, epoch] { try_connect(peer, epoch); });
+    world_.schedule_after(incarnation_, delay, [this, peer, epoch] { try_connect(peer, epoch); });
     return;
   }
   it->second.up = true;
   it->second.stalled = false;
-  it->second.target = target->second->life_;
-  newest_[peer] = target->second->life_;
-  Net* const called = target->second;
-  world_.after(called->life_, Duration(),
-               [called, self = self_, life = life_] { called->connected_by(self, life); });
+  it->second.target = target->second->incarnation_;
+  newest_incarnations_[peer] = target->second->incarnation_;
+  Net* const listener = target->second;
+  world_.schedule_after(listener->incarnation_, Duration(),
+                        [listener, self = self_, incarnation = incarnation_] {
+                          listener->accept_connection(self, incarnation);
+                        });
   if (handler_ != nullptr) {
     handler_->on_link(peer, true);
   }
 }
 
 // Accepts a connection from `peer`. Connections are bidirectional, so this node can reply at once.
-void Net::connected_by(NodeId peer, IncarnationId life) {
-  newest_[peer] = std::max(newest_[peer], life);
+void Net::accept_connection(NodeId peer, IncarnationId incarnation) {
+  newest_incarnations_[peer] = std::max(newest_incarnations_[peer], incarnation);
   const auto [at, is_new] = links_.try_emplace(peer);
   Link& link = at->second;
   if (link.up) {
@@ -99,11 +103,11 @@ void Net::connected_by(NodeId peer, IncarnationId life) {
   if (is_new) {
     link.address = Network::address_of(peer);
     link.inbound = true;
-    link.epoch = ++epochs_;
+    link.epoch = ++last_epoch_;
   }
   link.up = true;
   link.stalled = false;
-  link.target = life;
+  link.target = incarnation;
   if (handler_ != nullptr) {
     handler_->on_link(peer, true);
   }
@@ -112,14 +116,15 @@ void Net::connected_by(NodeId peer, IncarnationId life) {
 void Net::remove_peer(NodeId peer) {
   links_.erase(peer);
   // The peer sees the connection close, and may reconnect.
-  const auto other = network_.listening_.find(Network::address_of(peer));
-  if (other != network_.listening_.end() && !network_.is_cut(self_, peer)) {
+  const auto other = network_.listeners_.find(Network::address_of(peer));
+  if (other != network_.listeners_.end() && !network_.is_cut(self_, peer)) {
     Net* const net = other->second;
-    world_.after(net->life_, Duration::millis(1), [net, self = self_] { net->go_down(self); });
+    world_.schedule_after(net->incarnation_, Duration::millis(1),
+                          [net, self = self_] { net->disconnect(self); });
   }
 }
 
-void Net::go_down(NodeId peer) {
+void Net::disconnect(NodeId peer) {
   const auto it = links_.find(peer);
   if (it == links_.end() || !it->second.up) {
     return;
@@ -130,36 +135,36 @@ void Net::go_down(NodeId peer) {
   } else {
     link.up = false;
     link.stalled = false;
-    link.epoch = ++epochs_;
+    link.epoch = ++last_epoch_;
     link.queued_bytes = 0;
-    world_.after(life_, world_.between(kReconnectMin, kReconnectMax),
-                 [this, peer, epoch = link.epoch] { try_connect(peer, epoch); });
+    world_.schedule_after(incarnation_, world_.random_between(kReconnectMin, kReconnectMax),
+                          [this, peer, epoch = link.epoch] { try_connect(peer, epoch); });
   }
   if (handler_ != nullptr) {
     handler_->on_link(peer, false);
   }
 }
 
-bool Net::send_first(NodeId peer, std::string frame) {
+bool Net::send_urgent(NodeId peer, std::string frame) {
   world_.count("net_overtakes");
   return send(peer, std::move(frame), true);
 }
 
 bool Net::send(NodeId peer, std::string frame, bool first) {
   const auto it = links_.find(peer);
-  if (silent_ || it == links_.end() || !it->second.up) {
+  if (is_muted_ || it == links_.end() || !it->second.up) {
     return false;
   }
   Link& link = it->second;
-  if (link.queued_bytes + frame.size() > network_.model_.queue_bytes_max) {
+  if (link.queued_bytes + frame.size() > network_.parameters_.queue_bytes_max) {
     world_.count("net_queue_full");
     return false;
   }
-  world_.fold(hash64(frame));
+  world_.mix_into_hash(hash64(frame));
   if (network_.tap_) {
     network_.tap_(self_, peer, frame);
   }
-  transmit(peer, link, first ? link.first : link.in_turn, std::move(frame));
+  transmit(peer, link, first ? link.urgent_queue : link.normal_queue, std::move(frame));
   return true;
 }
 
@@ -171,15 +176,15 @@ size_t Net::queued_bytes(NodeId peer) const {
   return it->second.queued_bytes;
 }
 
-void Net::transmit(NodeId peer, Link& link, Link::SendQueue& channel, std::string frame) {
-  const LinkParameters& model = network_.model_;
+void Net::transmit(NodeId peer, Link& link, Link::SendQueue& queue, std::string frame) {
+  const LinkParameters& parameters = network_.parameters_;
   Prng& prng = network_.prng_;
   const size_t size = frame.size();
-  channel.free_at =
-      std::max(channel.free_at, world_.now()) +
-      Duration::nanos(static_cast<int64_t>(size * 1'000'000'000 / model.bytes_per_second));
+  queue.free_at =
+      std::max(queue.free_at, world_.now()) +
+      Duration::nanos(static_cast<int64_t>(size * 1'000'000'000 / parameters.bytes_per_second));
   link.queued_bytes += size;
-  world_.at(life_, channel.free_at, [this, peer, size, epoch = link.epoch] {
+  world_.schedule_at(incarnation_, queue.free_at, [this, peer, size, epoch = link.epoch] {
     const auto it = links_.find(peer);
     if (it != links_.end() && it->second.epoch == epoch) {
       it->second.queued_bytes -= size;
@@ -190,28 +195,28 @@ void Net::transmit(NodeId peer, Link& link, Link::SendQueue& channel, std::strin
     stall(peer, link);
     return;
   }
-  if (prng.bernoulli(model.loss_ppm, 1'000'000)) {
+  if (prng.bernoulli(parameters.loss_ppm, 1'000'000)) {
     ++network_.stats_.lost;
     return;
   }
-  const bool rare = prng.bernoulli(model.rare_ppm, 1'000'000);
-  const Duration longest = rare ? model.delay_rare_max : model.delay_max;
-  Instant arrival =
-      channel.free_at + Duration::nanos(prng.between(model.delay_min.nanos(),
-                                                     std::max(model.delay_min, longest).nanos()));
+  const bool rare = prng.bernoulli(parameters.rare_ppm, 1'000'000);
+  const Duration longest = rare ? parameters.delay_rare_max : parameters.delay_max;
+  Instant arrival = queue.free_at +
+                    Duration::nanos(prng.between(parameters.delay_min.nanos(),
+                                                 std::max(parameters.delay_min, longest).nanos()));
   if (network_.round_trip_) {
     arrival = arrival + network_.round_trip_(self_, peer) / 2;
   }
-  if (prng.bernoulli(model.reorder_ppm, 1'000'000)) {
+  if (prng.bernoulli(parameters.reorder_ppm, 1'000'000)) {
     ++network_.stats_.reordered;
   } else {
-    arrival = std::max(arrival, channel.last_arrival);
-    channel.last_arrival = arrival;
+    arrival = std::max(arrival, queue.last_arrival);
+    queue.last_arrival = arrival;
   }
-  if (prng.bernoulli(model.duplicate_ppm, 1'000'000)) {
-    ++network_.stats_.doubled;
-    deliver(peer, link, arrival + Duration::nanos(prng.between(0, model.delay_rare_max.nanos())),
-            frame);
+  if (prng.bernoulli(parameters.duplicate_ppm, 1'000'000)) {
+    ++network_.stats_.duplicated;
+    deliver(peer, link,
+            arrival + Duration::nanos(prng.between(0, parameters.delay_rare_max.nanos())), frame);
   }
   deliver(peer, link, arrival, std::move(frame));
 }
@@ -221,50 +226,52 @@ void Net::transmit(NodeId peer, Link& link, Link::SendQueue& channel, std::strin
 // the meantime, the frame is lost and the sender gets a connection reset.
 void Net::deliver(NodeId peer, const Link& link, Instant when, std::string frame) {
   Network* network = &network_;
-  world_.at(when, [network, from = self_, life = life_, peer, expected = link.target,
-                   epoch = link.epoch, bytes = std::move(frame)]() mutable {
-    const auto it = network->listening_.find(Network::address_of(peer));
-    if (it == network->listening_.end() || network->is_cut(from, peer)) {
-      ++network->stats_.lost;
-      return;
-    }
-    Net* target = it->second;
-    if (target->is_outlived(from, life)) {
-      ++network->stats_.lost;
-      return;
-    }
-    if (target->life_ != expected || !target->links_.contains(from)) {
-      ++network->stats_.lost;
-      network->reset(from, life, peer, epoch);
-      return;
-    }
-    network->world_.at(target->life_, network->world_.now(),
-                       [target, from, frame = std::move(bytes)] { target->arrive(from, frame); });
-  });
+  world_.schedule_at(
+      when, [network, from = self_, incarnation = incarnation_, peer, expected = link.target,
+             epoch = link.epoch, bytes = std::move(frame)]() mutable {
+        const auto it = network->listeners_.find(Network::address_of(peer));
+        if (it == network->listeners_.end() || network->is_cut(from, peer)) {
+          ++network->stats_.lost;
+          return;
+        }
+        Net* target = it->second;
+        if (target->is_superseded(from, incarnation)) {
+          ++network->stats_.lost;
+          return;
+        }
+        if (target->incarnation_ != expected || !target->links_.contains(from)) {
+          ++network->stats_.lost;
+          network->reset(from, incarnation, peer, epoch);
+          return;
+        }
+        network->world_.schedule_at(
+            target->incarnation_, network->world_.now(),
+            [target, from, frame = std::move(bytes)] { target->on_frame_arrival(from, frame); });
+      });
 }
 
-void Network::reset(NodeId from, IncarnationId life, NodeId peer, uint64_t epoch) {
-  const auto it = listening_.find(address_of(from));
-  if (it == listening_.end() || it->second->life_ != life || is_cut(peer, from)) {
+void Network::reset(NodeId from, IncarnationId incarnation, NodeId peer, uint64_t epoch) {
+  const auto it = listeners_.find(address_of(from));
+  if (it == listeners_.end() || it->second->incarnation_ != incarnation || is_cut(peer, from)) {
     return;
   }
   Net* const net = it->second;
-  world_.after(life, Duration::micros(100), [net, peer, epoch] {
+  world_.schedule_after(incarnation, Duration::micros(100), [net, peer, epoch] {
     const auto link = net->links_.find(peer);
     if (link != net->links_.end() && link->second.epoch == epoch) {
       net->world_.count("link_reset");
-      net->go_down(peer);
+      net->disconnect(peer);
     }
   });
 }
 
-bool Net::is_outlived(NodeId peer, IncarnationId life) const {
-  const auto newest = newest_.find(peer);
-  return newest != newest_.end() && life < newest->second;
+bool Net::is_superseded(NodeId peer, IncarnationId incarnation) const {
+  const auto newest = newest_incarnations_.find(peer);
+  return newest != newest_incarnations_.end() && incarnation < newest->second;
 }
 
-void Net::arrive(NodeId from, const std::string& frame) {
-  if (handler_ != nullptr && !silent_) {
+void Net::on_frame_arrival(NodeId from, const std::string& frame) {
+  if (handler_ != nullptr && !is_muted_) {
     handler_->on_frame(from, frame);
   }
 }
@@ -276,14 +283,14 @@ void Net::stall(NodeId peer, Link& link) {
   link.stalled = true;
   const Duration timeout =
       Duration::nanos(network_.prng_.between(kLinkTimeoutMin.nanos(), kLinkTimeoutMax.nanos()));
-  world_.after(life_, timeout, [this, peer, epoch = link.epoch] {
+  world_.schedule_after(incarnation_, timeout, [this, peer, epoch = link.epoch] {
     const auto it = links_.find(peer);
     if (it == links_.end() || it->second.epoch != epoch) {
       return;
     }
     it->second.stalled = false;
     if (network_.is_cut(self_, peer)) {
-      go_down(peer);
+      disconnect(peer);
     }
   });
 }

@@ -42,7 +42,7 @@ struct LinkParameters {
 
 struct NetworkStats {
   uint64_t lost = 0;
-  uint64_t doubled = 0;
+  uint64_t duplicated = 0;
   uint64_t reordered = 0;
 };
 
@@ -52,7 +52,7 @@ class Network {
  public:
   explicit Network(World& world) : world_(world), prng_(world.fork_prng()) {}
 
-  void set_model(const LinkParameters& model) { model_ = model; }
+  void set_parameters(const LinkParameters& parameters) { parameters_ = parameters; }
   // Sets the round-trip time between each pair of nodes. Half of it is added to the delay of each
   // frame.
   using RoundTrip = UniqueFunction<Duration(NodeId from, NodeId to)>;
@@ -60,7 +60,7 @@ class Network {
   // Called for each frame that a process sends, even if the network then loses the frame.
   using Tap = UniqueFunction<void(NodeId from, NodeId to, std::string_view frame)>;
   void set_tap(Tap tap) { tap_ = std::move(tap); }
-  [[nodiscard]] const LinkParameters& model() const { return model_; }
+  [[nodiscard]] const LinkParameters& parameters() const { return parameters_; }
   // Silently drops all further frames from `from` to `to`. The opposite direction is unaffected.
   void cut(NodeId from, NodeId to);
   void heal(NodeId from, NodeId to) { cuts_.erase({from, to}); }
@@ -76,13 +76,13 @@ class Network {
 
   // Simulates a TCP reset: tells `from` that its connection to `peer` is no longer open at the
   // other end.
-  void reset(NodeId from, IncarnationId life, NodeId peer, uint64_t epoch);
+  void reset(NodeId from, IncarnationId incarnation, NodeId peer, uint64_t epoch);
 
   World& world_;
   Prng prng_;
-  LinkParameters model_;
+  LinkParameters parameters_;
   std::set<std::pair<NodeId, NodeId>> cuts_;
-  std::map<std::string, Net*> listening_;
+  std::map<std::string, Net*> listeners_;
   Tap tap_;
   RoundTrip round_trip_;
   NetworkStats stats_;
@@ -90,19 +90,19 @@ class Network {
 
 class Net : public env::Net {
  public:
-  Net(Network& network, NodeId self, IncarnationId life);
+  Net(Network& network, NodeId self, IncarnationId incarnation);
   ~Net() override;
 
   void set_handler(env::NetHandler* handler) override { handler_ = handler; }
   void set_peer(NodeId peer, const std::string& address) override;
   void remove_peer(NodeId peer) override;
   bool send(NodeId peer, std::string frame) override { return send(peer, std::move(frame), false); }
-  bool send_first(NodeId peer, std::string frame) override;
+  bool send_urgent(NodeId peer, std::string frame) override;
   [[nodiscard]] size_t queued_bytes(NodeId peer) const override;
 
   // Discards all further outgoing frames. Called when the process is killed, so that its
   // destructors cannot send anything.
-  void silence() { silent_ = true; }
+  void mute() { is_muted_ = true; }
 
  private:
   friend class Network;
@@ -119,31 +119,31 @@ class Net : public env::Net {
       Instant free_at;  // when the last byte queued so far will have left
       Instant last_arrival;
     };
-    SendQueue in_turn;
-    SendQueue first;
+    SendQueue normal_queue;
+    SendQueue urgent_queue;
   };
 
   void try_connect(NodeId peer, uint64_t epoch);
-  void connected_by(NodeId peer, IncarnationId life);
+  void accept_connection(NodeId peer, IncarnationId incarnation);
   void stall(NodeId peer, Link& link);
-  void go_down(NodeId peer);
+  void disconnect(NodeId peer);
   bool send(NodeId peer, std::string frame, bool first);
-  void transmit(NodeId peer, Link& link, Link::SendQueue& channel, std::string frame);
+  void transmit(NodeId peer, Link& link, Link::SendQueue& queue, std::string frame);
   void deliver(NodeId peer, const Link& link, Instant when, std::string frame);
-  void arrive(NodeId from, const std::string& frame);
-  [[nodiscard]] bool is_outlived(NodeId peer, IncarnationId life) const;
+  void on_frame_arrival(NodeId from, const std::string& frame);
+  [[nodiscard]] bool is_superseded(NodeId peer, IncarnationId incarnation) const;
 
   Network& network_;
   World& world_;
   NodeId self_;
-  IncarnationId life_;
+  IncarnationId incarnation_;
   env::NetHandler* handler_ = nullptr;
   std::map<NodeId, Link> links_;
   // For each peer, the newest incarnation (process) that has been connected to this process. Frames
   // from older incarnations are dropped, because their connections have been closed.
-  std::map<NodeId, IncarnationId> newest_;
-  uint64_t epochs_ = 0;
-  bool silent_ = false;
+  std::map<NodeId, IncarnationId> newest_incarnations_;
+  uint64_t last_epoch_ = 0;
+  bool is_muted_ = false;
 };
 
 }  // namespace quorate::sim

@@ -17,7 +17,7 @@ constexpr size_t kExtraNodesMax = 2;
 ClusterOperator::ClusterOperator(Cluster& cluster)
     : cluster_(cluster), world_(cluster.world()), prng_(world_.fork_prng()) {
   if (cluster_.plan().placement != 0) {
-    world_.after(kWorkInterval, [this] { work(); });
+    world_.schedule_after(kWorkInterval, [this] { run_tasks(); });
   }
 }
 
@@ -28,51 +28,51 @@ void ClusterOperator::join() {
   if (map == nullptr || cluster_.ids().size() >= cluster_.plan().nodes + kExtraNodesMax) {
     return;
   }
-  const NodeId id = cluster_.admit();
+  const NodeId id = cluster_.add_spare_node();
   if (id.none()) {
     return;
   }
-  note("n" + std::to_string(id.value()) + " starts to join");
+  trace("n" + std::to_string(id.value()) + " starts to join");
   world_.count("node_joins");
   cluster_.start(id);
   begin(MembershipAction::kJoin, id);
 }
 
 void ClusterOperator::leave() {
-  const NodeId id = spare_node();
+  const NodeId id = random_removable_node();
   if (!id.none()) {
-    note("n" + std::to_string(id.value()) + " starts to leave");
+    trace("n" + std::to_string(id.value()) + " starts to leave");
     world_.count("node_leaves");
     begin(MembershipAction::kLeave, id);
   }
 }
 
-void ClusterOperator::rest(Duration length) {
-  const NodeId id = spare_node();
+void ClusterOperator::drain_temporarily(Duration length) {
+  const NodeId id = random_removable_node();
   if (id.none()) {
     return;
   }
-  note("n" + std::to_string(id.value()) + " is drained");
+  trace("n" + std::to_string(id.value()) + " is drained");
   world_.count("node_drained");
   begin(MembershipAction::kDrain, id);
-  resting_.push_back(id);
-  world_.after(length, [this, id] { std::erase(resting_, id); });
+  drained_.push_back(id);
+  world_.schedule_after(length, [this, id] { std::erase(drained_, id); });
 }
 
 void ClusterOperator::replace() {
-  const NodeId lost = choose_loss();
+  const NodeId lost = choose_disk_loss_victim();
   if (lost.none()) {
     return;  // no loss is safe now, or another one is pending
   }
-  losing_ = false;
-  const NodeId id = cluster_.admit();
+  is_disk_loss_pending_ = false;
+  const NodeId id = cluster_.add_spare_node();
   if (id.none()) {
     return;
   }
-  note("n" + std::to_string(lost.value()) + " is lost for good, n" + std::to_string(id.value()) +
-       " takes its place");
+  trace("n" + std::to_string(lost.value()) + " is lost for good, n" + std::to_string(id.value()) +
+        " takes its place");
   world_.count("node_replaced");
-  cluster_.end(lost, Cluster::CrashKind::kPowerCut);
+  cluster_.kill_process(lost, Cluster::CrashKind::kPowerCut);
   cluster_.retire(lost);
   cluster_.start(id);
   begin(MembershipAction::kJoin, id, lost);
@@ -81,62 +81,63 @@ void ClusterOperator::replace() {
 // Destroys a machine permanently without notifying the cluster, which must then evict the node by
 // itself. Does nothing if the cluster would not be allowed to evict that node.
 void ClusterOperator::lose_node() {
-  const NodeId lost = choose_loss();
+  const NodeId lost = choose_disk_loss_victim();
   if (lost.none()) {
     return;
   }
-  losing_ = false;
+  is_disk_loss_pending_ = false;
   meta::ClusterMap map = *newest_map();
   if (map.node(lost) != nullptr) {
     map.node(lost)->dead = true;
   }
-  if (meta::may_evict(map, lost).ok()) {
-    note("n" + std::to_string(lost.value()) + " is lost for good");
+  if (meta::check_can_evict(map, lost).ok()) {
+    trace("n" + std::to_string(lost.value()) + " is lost for good");
     world_.count("node_lost");
     cluster_.retire(lost);
   }
 }
 
-NodeId ClusterOperator::choose_loss() {
-  if (losing_ || stopped_ || !errands_.empty() || !cluster_.unsettled().empty()) {
+NodeId ClusterOperator::choose_disk_loss_victim() {
+  if (is_disk_loss_pending_ || stopped_ || !tasks_.empty() ||
+      !cluster_.find_placement_problem().empty()) {
     return {};
   }
-  losing_ = true;
+  is_disk_loss_pending_ = true;
   return cluster_.ids()[prng_.below(cluster_.ids().size())];
 }
 
-void ClusterOperator::lose_directory(NodeId id, Duration length) {
-  losing_ = false;
-  note("n" + std::to_string(id.value()) + " loses its disk");
+void ClusterOperator::lose_data_directory(NodeId id, Duration length) {
+  is_disk_loss_pending_ = false;
+  trace("n" + std::to_string(id.value()) + " loses its disk");
   world_.count("directory_lost");
-  cluster_.end(id, Cluster::CrashKind::kPowerCut);
+  cluster_.kill_process(id, Cluster::CrashKind::kPowerCut);
   cluster_.disk(id).wipe();
-  world_.after(length, [this, id] { cluster_.start(id); });
+  world_.schedule_after(length, [this, id] { cluster_.start(id); });
 }
 
 void ClusterOperator::stop() {
   stopped_ = true;
-  resting_.clear();
+  drained_.clear();
 }
 
-void ClusterOperator::begin(MembershipAction kind, NodeId node, NodeId replaces) {
-  errands_.push_back({kind, node, replaces});
-  say(errands_.back());
+void ClusterOperator::begin(MembershipAction kind, NodeId node, NodeId replaced_node) {
+  tasks_.push_back({kind, node, replaced_node});
+  send_command(tasks_.back());
 }
 
 // ---- retrying tasks until they are complete -----------------------------------------------------
 
-void ClusterOperator::work() {
+void ClusterOperator::run_tasks() {
   if (const meta::ClusterMap* const map = newest_map()) {
-    std::erase_if(errands_, [&](const MembershipTask& task) { return done(task, *map); });
-    resume_rested(*map);
+    std::erase_if(tasks_, [&](const MembershipTask& task) { return done(task, *map); });
+    resume_drained(*map);
     switch_off_removed(*map);
   }
-  const std::vector<MembershipTask> open = errands_;
-  for (const MembershipTask& task : open) {
-    say(task);
+  const std::vector<MembershipTask> pending = tasks_;
+  for (const MembershipTask& task : pending) {
+    send_command(task);
   }
-  world_.after(kWorkInterval, [this] { work(); });
+  world_.schedule_after(kWorkInterval, [this] { run_tasks(); });
 }
 
 bool ClusterOperator::done(const MembershipTask& task, const meta::ClusterMap& map) {
@@ -152,7 +153,7 @@ bool ClusterOperator::done(const MembershipTask& task, const meta::ClusterMap& m
   return true;
 }
 
-void ClusterOperator::say(const MembershipTask& task) {
+void ClusterOperator::send_command(const MembershipTask& task) {
   std::vector<NodeId> entry_nodes;
   for (const NodeId id : cluster_.ids()) {
     const node::PlacementDriver* const placement = cluster_.placement(id);
@@ -164,14 +165,14 @@ void ClusterOperator::say(const MembershipTask& task) {
     return;
   }
   const NodeId entry_node = entry_nodes[prng_.below(entry_nodes.size())];
-  world_.after(cluster_.life(entry_node), Duration(), [this, entry_node, task] {
+  world_.schedule_after(cluster_.incarnation(entry_node), Duration(), [this, entry_node, task] {
     meta::Command command;
     switch (task.kind) {
       case MembershipAction::kJoin: {
         meta::AddNode add;
         add.node.id = task.node;
         add.node.addresses.raft = Network::address_of(task.node);
-        add.replaces = task.replaces;
+        add.replaces = task.replaced_node;
         command = add;
         break;
       }
@@ -180,41 +181,41 @@ void ClusterOperator::say(const MembershipTask& task) {
       case MembershipAction::kResume: command = meta::ResumeNode{task.node}; break;
     }
     cluster_.placement(entry_node)->propose(command, [this, task](const meta::Answer& answer) {
-      answered(task, answer.status());
+      on_response(task, answer.status());
     });
   });
 }
 
-void ClusterOperator::answered(const MembershipTask& task, const Status& status) {
-  // After a retryable error, work() sends the command again. Any other response is final: the
+void ClusterOperator::on_response(const MembershipTask& task, const Status& status) {
+  // After a retryable error, run_tasks() sends the command again. Any other response is final: the
   // command succeeded, had already been applied, or is no longer allowed.
-  if (row_of(status.code()).retry != RetrySafety::kNo) {
+  if (info_of(status.code()).retry != RetrySafety::kNo) {
     return;
   }
-  const size_t dropped = std::erase_if(errands_, [&](const MembershipTask& open) {
-    return open.kind == task.kind && open.node == task.node;
+  const size_t dropped = std::erase_if(tasks_, [&](const MembershipTask& pending) {
+    return pending.kind == task.kind && pending.node == task.node;
   });
   const meta::ClusterMap* const map = newest_map();
   if (!status.ok() && dropped > 0 && task.kind == MembershipAction::kJoin && map != nullptr &&
       map->node(task.node) == nullptr) {
-    note("n" + std::to_string(task.node.value()) + " may not join: " + status.to_string());
+    trace("n" + std::to_string(task.node.value()) + " may not join: " + status.to_string());
     world_.count("join_refused");
     cluster_.retire(task.node);
   }
 }
 
 // Sends a resume command for each node that is still marked as drained although its temporary drain
-// (see rest()) is over. This is checked repeatedly, because a delayed drain command may be applied
-// after the first resume command.
-void ClusterOperator::resume_rested(const meta::ClusterMap& map) {
+// (see drain_temporarily()) is over. This is checked repeatedly, because a delayed drain command
+// may be applied after the first resume command.
+void ClusterOperator::resume_drained(const meta::ClusterMap& map) {
   for (const meta::Node& node : map.nodes) {
-    const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();
-    if (node.state == meta::NodeState::kDraining && !node.leaving && !node.evicted && !rests) {
-      std::erase_if(errands_, [&](const MembershipTask& open) {
-        return open.node == node.id &&
-               (open.kind == MembershipAction::kDrain || open.kind == MembershipAction::kResume);
+    const bool is_drained = std::find(drained_.begin(), drained_.end(), node.id) != drained_.end();
+    if (node.state == meta::NodeState::kDraining && !node.leaving && !node.evicted && !is_drained) {
+      std::erase_if(tasks_, [&](const MembershipTask& pending) {
+        return pending.node == node.id && (pending.kind == MembershipAction::kDrain ||
+                                           pending.kind == MembershipAction::kResume);
       });
-      errands_.push_back({MembershipAction::kResume, node.id, {}});
+      tasks_.push_back({MembershipAction::kResume, node.id, {}});
     }
   }
 }
@@ -224,10 +225,10 @@ void ClusterOperator::switch_off_removed(const meta::ClusterMap& map) {
   const std::vector<NodeId> ids = cluster_.ids();
   for (const NodeId id : ids) {
     const meta::Node* const node = map.node(id);
-    const bool forgotten = node == nullptr && id <= map.ids_spent;
+    const bool was_removed = node == nullptr && id <= map.ids_spent;
     const bool removed = node != nullptr && node->state == meta::NodeState::kRemoved;
-    if ((forgotten || removed) && prng_.bernoulli(1, stopped_ ? 1 : 4)) {
-      note("n" + std::to_string(id.value()) + " is switched off");
+    if ((was_removed || removed) && prng_.bernoulli(1, stopped_ ? 1 : 4)) {
+      trace("n" + std::to_string(id.value()) + " is switched off");
       world_.count("node_left");
       cluster_.retire(id);
     }
@@ -246,7 +247,7 @@ const meta::ClusterMap* ClusterOperator::newest_map() {
   return newest;
 }
 
-NodeId ClusterOperator::spare_node() {
+NodeId ClusterOperator::random_removable_node() {
   const meta::ClusterMap* const map = newest_map();
   std::vector<NodeId> active;
   for (const NodeId id : cluster_.ids()) {
@@ -261,9 +262,9 @@ NodeId ClusterOperator::spare_node() {
   return active[prng_.below(active.size())];
 }
 
-void ClusterOperator::note(const std::string& what) {
+void ClusterOperator::trace(const std::string& message) {
   if (world_.tracing()) {
-    world_.trace(NodeId(), "operator: " + what);
+    world_.trace(NodeId(), "operator: " + message);
   }
 }
 

@@ -12,11 +12,12 @@
 //   rest             a node is drained, and is assigned replicas again some time later
 //   replace          a machine is lost for good; a new one takes over its replicas
 //   lose_node        a machine is lost for good, and the cluster must evict it by itself
-//   lose_directory   a machine loses its disk and comes back with the same node id
+//   lose_data_directory   a machine loses its disk and comes back with the same node id
 //
 // An acknowledged write may exist on only a bare majority of the replicas. So a disk may be lost
-// only while every replica is where it should be and has all its data (see Cluster::unsettled()).
-// The next disk may be lost only after the data of the first has been rebuilt.
+// only while every replica is where it should be and has all its data (see
+// Cluster::find_placement_problem()). The next disk may be lost only after the data of the first
+// has been rebuilt.
 #pragma once
 
 #include <vector>
@@ -35,13 +36,13 @@ class ClusterOperator {
   // the task is currently unsafe or impossible.
   void join();
   void leave();
-  void rest(Duration length);
+  void drain_temporarily(Duration length);
   void replace();
   void lose_node();
   // Chooses the machine that loses its disk next. Returns an empty id if losing a disk is unsafe
   // now, or if the previously chosen machine has not lost its disk yet.
-  [[nodiscard]] NodeId choose_loss();
-  void lose_directory(NodeId id, Duration length);
+  [[nodiscard]] NodeId choose_disk_loss_victim();
+  void lose_data_directory(NodeId id, Duration length);
   // After this call, the simulated administrator starts no new cluster change, but completes those
   // that have begun. All drained nodes are put back into service.
   void stop();
@@ -51,28 +52,28 @@ class ClusterOperator {
   struct MembershipTask {
     MembershipAction kind = MembershipAction::kJoin;
     NodeId node;
-    NodeId replaces;
+    NodeId replaced_node;
   };
 
-  void work();
+  void run_tasks();
   [[nodiscard]] bool done(const MembershipTask& task, const meta::ClusterMap& map);
-  void say(const MembershipTask& task);
-  void answered(const MembershipTask& task, const Status& status);
-  void begin(MembershipAction kind, NodeId node, NodeId replaces = {});
-  void resume_rested(const meta::ClusterMap& map);
+  void send_command(const MembershipTask& task);
+  void on_response(const MembershipTask& task, const Status& status);
+  void begin(MembershipAction kind, NodeId node, NodeId replaced_node = {});
+  void resume_drained(const meta::ClusterMap& map);
   void switch_off_removed(const meta::ClusterMap& map);
   [[nodiscard]] const meta::ClusterMap* newest_map();
   // Returns a random active node that the cluster can spare. Returns an empty id unless there are
   // more active nodes than the replication factor.
-  [[nodiscard]] NodeId spare_node();
-  void note(const std::string& what);
+  [[nodiscard]] NodeId random_removable_node();
+  void trace(const std::string& message);
 
   Cluster& cluster_;
   World& world_;
   Prng prng_;
-  std::vector<MembershipTask> errands_;
-  std::vector<NodeId> resting_;
-  bool losing_ = false;
+  std::vector<MembershipTask> tasks_;
+  std::vector<NodeId> drained_;
+  bool is_disk_loss_pending_ = false;
   bool stopped_ = false;
 };
 

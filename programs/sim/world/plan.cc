@@ -11,8 +11,9 @@
 namespace quorate::sim {
 namespace {
 
-Status bad(const std::string& plan, size_t line, const std::string& what) {
-  return {Code::kInvalidArgument, "plan " + plan + ", line " + std::to_string(line) + ": " + what};
+Status plan_error(const std::string& plan, size_t line, const std::string& message) {
+  return {Code::kInvalidArgument,
+          "plan " + plan + ", line " + std::to_string(line) + ": " + message};
 }
 
 // The name of a setting and the field that it sets.
@@ -40,29 +41,29 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"chunk_bytes", &plan.chunk_bytes},
       {"lease_reads", &plan.lease_reads},
       {"mixed_presets", &plan.mixed_presets},
-      {"releases", &plan.releases},
+      {"releases", &plan.mixed_releases},
       {"clients", &plan.clients},
       {"keys", &plan.keys},
       {"value_bytes", &plan.value_bytes},
-      {"think", &plan.think},
+      {"think", &plan.think_time},
       {"reads_percent", &plan.reads_percent},
       {"cached_percent", &plan.cached_percent},
-      {"cache_lines", &plan.cache_lines},
+      {"cache_lines", &plan.cache_capacity},
       {"unlogged_clients", &plan.unlogged_clients},
       {"write_back_clients", &plan.write_back_clients},
       {"idle_percent", &plan.idle_percent},
       {"lock_clients", &plan.lock_clients},
       {"lock_domains", &plan.lock_domains},
       {"locks", &plan.locks},
-      {"document_clients", &plan.document_clients},
+      {"document_clients", &plan.index_clients},
       {"queue_clients", &plan.queue_clients},
       {"stream_workers", &plan.stream_workers},
       {"task_workers", &plan.task_workers},
-      {"store_clients", &plan.store_clients},
+      {"store_clients", &plan.kv_clients},
       {"redis_clients", &plan.redis_clients},
       {"tend_items", &plan.cleanup_items},
-      {"attempt", &plan.attempt},
-      {"heal", &plan.heal},
+      {"attempt", &plan.attempt_timeout},
+      {"heal", &plan.heal_timeout},
       {"duration", &plan.duration},
       {"drift_ppm", &plan.drift_ppm},
       {"loss_ppm", &plan.link.loss_ppm},
@@ -82,7 +83,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
   };
 }
 
-bool set(const Field& field, const std::string& word) {
+bool set_field(const Field& field, const std::string& word) {
   if (Duration* const* duration = std::get_if<Duration*>(&field)) {
     const Result<Duration> parsed = parse_duration(word);
     if (parsed.ok()) {
@@ -91,7 +92,7 @@ bool set(const Field& field, const std::string& word) {
     return parsed.ok();
   }
   uint64_t value = 0;
-  if (!read_whole(word, value)) {
+  if (!parse_whole_number(word, value)) {
     return false;
   }
   std::visit(
@@ -113,7 +114,7 @@ bool parse_fault(std::istringstream& words, FaultRule& rule) {
   if (every != "every" || !mean.ok() || !is_fault(rule.kind)) {
     return false;
   }
-  rule.every = *mean;
+  rule.mean_interval = *mean;
   if (for_word.empty()) {
     return true;
   }
@@ -134,7 +135,7 @@ Status parse_line(SimulationPlan& plan, size_t number, const std::string& line) 
   if (name == "fault") {
     FaultRule rule;
     if (!parse_fault(words, rule)) {
-      return bad(plan.name, number, "expected: fault KIND every DURATION [for DURATION]");
+      return plan_error(plan.name, number, "expected: fault KIND every DURATION [for DURATION]");
     }
     plan.faults.push_back(rule);
     return {};
@@ -147,51 +148,51 @@ Status parse_line(SimulationPlan& plan, size_t number, const std::string& line) 
   }
   std::string word;
   if (name == "distances") {
-    while (words >> word && set(&plan.distances.emplace_back(), word)) {
+    while (words >> word && set_field(&plan.zone_round_trips.emplace_back(), word)) {
     }
     if (words) {
-      return bad(plan.name, number, "bad value: " + word);
+      return plan_error(plan.name, number, "bad value: " + word);
     }
     return Status();
   }
   words >> word;
   for (const PlanSetting& setting : settings_of(plan)) {
     if (setting.name == name) {
-      if (!set(setting.field, word)) {
-        return bad(plan.name, number, "bad value: " + word);
+      if (!set_field(setting.field, word)) {
+        return plan_error(plan.name, number, "bad value: " + word);
       }
       return Status();
     }
   }
-  return bad(plan.name, number, "no such setting: " + name);
+  return plan_error(plan.name, number, "no such setting: " + name);
 }
 
 }  // namespace
 
 uint64_t SimulationPlan::zone_of(NodeId node) const {
-  const uint64_t place = node.value() - 1;
+  const uint64_t node_index = node.value() - 1;
   if (zones == 0) {
     return 0;
   }
-  if (place < nodes) {
-    return place * zones / nodes;
+  if (node_index < nodes) {
+    return node_index * zones / nodes;
   }
-  return place % zones;
+  return node_index % zones;
 }
 
 Duration SimulationPlan::round_trip(NodeId from, NodeId to) const {
   const uint64_t low = std::min(zone_of(from), zone_of(to));
   const uint64_t high = std::max(zone_of(from), zone_of(to));
-  if (low == high || distances.empty()) {
+  if (low == high || zone_round_trips.empty()) {
     return Duration();
   }
-  return distances[low * (2 * zones - low - 1) / 2 + high - low - 1];
+  return zone_round_trips[low * (2 * zones - low - 1) / 2 + high - low - 1];
 }
 
 Result<Duration> parse_duration(std::string_view text) {
   const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
   uint64_t value = 0;
-  if (!read_whole(text.substr(0, digits), value)) {
+  if (!parse_whole_number(text.substr(0, digits), value)) {
     return Status(Code::kInvalidArgument, "not a duration: " + std::string(text));
   }
   const std::string_view unit = text.substr(digits);
@@ -220,7 +221,8 @@ Result<SimulationPlan> parse_plan(const std::string& name, std::string_view text
     plan.replication = plan.nodes;
   }
   if (plan.nodes == 0 || plan.nodes + plan.spares > 64 || plan.zones > plan.nodes ||
-      (!plan.distances.empty() && 2 * plan.distances.size() != plan.zones * (plan.zones - 1)) ||
+      (!plan.zone_round_trips.empty() &&
+       2 * plan.zone_round_trips.size() != plan.zones * (plan.zones - 1)) ||
       plan.groups == 0 || plan.keys == 0 || plan.clients == 0 || plan.lock_domains == 0 ||
       plan.locks == 0 || plan.replication > plan.nodes) {
     return Status(Code::kInvalidArgument,

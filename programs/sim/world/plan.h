@@ -25,7 +25,7 @@ namespace quorate::sim {
 
 struct FaultRule {
   std::string kind;
-  Duration every;
+  Duration mean_interval;
   Duration length;
 };
 
@@ -47,38 +47,38 @@ struct SimulationPlan {
   uint64_t cached_bytes = 64 * 1024;
   uint64_t chunk_bytes = 4 * 1024;
   uint64_t lease_reads = 1;
-  uint64_t mixed_presets = 0;  // 1: a third of the processes use timeouts twice as long
-  uint64_t releases = 0;       // 1: the nodes run two releases, and all begin with the older one
+  uint64_t mixed_presets = 0;   // 1: a third of the processes use timeouts twice as long
+  uint64_t mixed_releases = 0;  // 1: the nodes run two releases, and all begin with the older one
   // The load.
   uint64_t clients = 8;
   uint64_t keys = 24;
   uint64_t value_bytes = 100;  // mean padding of a value
-  Duration think = Duration::millis(20);
+  Duration think_time = Duration::millis(20);
   uint64_t reads_percent = 40;
-  uint64_t cached_percent = 0;     // share of the reads that use the node's cache
-  uint64_t cache_lines = 100'000;  // the capacity of each node's cache for those reads
-  uint64_t idle_percent = 0;       // share of the time in which all clients are idle
+  uint64_t cached_percent = 0;        // share of the reads that use the node's cache
+  uint64_t cache_capacity = 100'000;  // the capacity of each node's cache for those reads
+  uint64_t idle_percent = 0;          // share of the time in which all clients are idle
   // The number of clients for each workload in workloads/. Zero disables the workload.
   uint64_t unlogged_clients = 0;  // needs cached_percent
   uint64_t write_back_clients = 0;
   uint64_t lock_clients = 0;
   uint64_t lock_domains = 3;
   uint64_t locks = 3;  // per domain, besides one semaphore
-  uint64_t document_clients = 0;
+  uint64_t index_clients = 0;
   uint64_t queue_clients = 0;
   uint64_t stream_workers = 0;
   uint64_t task_workers = 0;
-  uint64_t store_clients = 0;
+  uint64_t kv_clients = 0;
   uint64_t redis_clients = 0;  // also enables the workloads BlockingPopWorkload and PubSubWorkload
-  uint64_t cleanup_items = 1'000;             // keys per step that builds or drops an index
-  Duration attempt = Duration::millis(1500);  // how long a client waits for a node
+  uint64_t cleanup_items = 1'000;                     // keys per step that builds or drops an index
+  Duration attempt_timeout = Duration::millis(1500);  // how long a client waits for a node
   Duration duration = Duration::seconds(20);
-  Duration heal = Duration::seconds(40);  // how long recovery may take after the last fault
+  Duration heal_timeout = Duration::seconds(40);  // how long recovery may take after the last fault
   // The network, the disks and the clocks.
   LinkParameters link;
   // The round-trip times between pairs of zones, in the order 1-2, 1-3, ..., 2-3, ... If the list
   // is empty, zones add no latency.
-  std::vector<Duration> distances;
+  std::vector<Duration> zone_round_trips;
   DiskParameters disk;
   int64_t drift_ppm = 100;  // each clock drifts by up to this many parts per million
   std::vector<FaultRule> faults;

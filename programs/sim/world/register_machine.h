@@ -34,7 +34,7 @@ struct RegisterCommand {
 
 struct RegisterAnswer {
   RegisterAnswer() = default;
-  explicit RegisterAnswer(Status failed) : status(std::move(failed)) {}
+  explicit RegisterAnswer(Status error) : status(std::move(error)) {}
   Status status;
   bool ok = false;
   int64_t value = kAbsent;

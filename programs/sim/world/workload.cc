@@ -8,7 +8,7 @@ Workload::Workload(Cluster& cluster, uint64_t clients)
       world_(cluster.world()),
       prng_(clients == 0 ? Prng(1) : world_.fork_prng()) {}
 
-void Workload::complain(const std::string& text) {
+void Workload::report_violation(const std::string& text) {
   if (first_violation_.empty()) {
     first_violation_ = text;
     world_.trace(NodeId(), "COMPLAINT " + text);
@@ -16,20 +16,20 @@ void Workload::complain(const std::string& text) {
   }
 }
 
-Duration Workload::pause() {
-  return Duration::nanos(prng_.between(0, 2 * cluster_.plan().think.nanos()));
+Duration Workload::think_time() {
+  return Duration::nanos(prng_.between(0, 2 * cluster_.plan().think_time.nanos()));
 }
 
-state::LocalReadView Workload::newest(GroupId group, state::ServiceId service) {
+state::LocalReadView Workload::newest_replica_view(GroupId group, state::ServiceId service) {
   state::LocalReadView newest;
   for (const NodeId id : cluster_.ids()) {
-    if (!cluster_.running(id)) {
+    if (!cluster_.is_running(id)) {
       continue;
     }
-    const state::LocalReadView here = cluster_.node(id)->read_here(
-        group, service, {.consistency = state::Consistency::kEventual, .bound = {}});
-    if (here.machine != nullptr && here.origin.index >= newest.origin.index) {
-      newest = here;
+    const state::LocalReadView view = cluster_.node(id)->read_here(
+        group, service, {.consistency = state::Consistency::kEventual, .staleness_bound = {}});
+    if (view.machine != nullptr && view.origin.index >= newest.origin.index) {
+      newest = view;
     }
   }
   return newest;

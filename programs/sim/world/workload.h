@@ -27,28 +27,28 @@ class Workload {
   // Called after each event of a node's process, unless the process crashed during that event.
   virtual void after_event(NodeId) {}
   [[nodiscard]] virtual bool idle() { return true; }
-  [[nodiscard]] virtual std::string unfinished() { return ""; }
+  [[nodiscard]] virtual std::string describe_unfinished() { return ""; }
   // Returns the first violation that the workload has found, or "".
   [[nodiscard]] const std::string& first_violation() const { return first_violation_; }
 
  protected:
   // Records a violation, which ends the simulation.
-  void complain(const std::string& text);
-  // Returns a random think time for a client, with the mean SimulationPlan::think.
-  [[nodiscard]] Duration pause();
+  void report_violation(const std::string& text);
+  // Returns a random think time for a client, with the mean SimulationPlan::think_time.
+  [[nodiscard]] Duration think_time();
   // Chooses a random node and stores it in `node`. Returns its frontend, or null if the node is not
   // running or is paused.
   template <class D>
-  [[nodiscard]] D* any_frontend(NodeId& node) {
-    node = cluster_.any_entry_node(prng_);
-    if (!cluster_.running(node) || cluster_.is_paused(node)) {
+  [[nodiscard]] D* random_frontend(NodeId& node) {
+    node = cluster_.random_entry_node(prng_);
+    if (!cluster_.is_running(node) || cluster_.is_paused(node)) {
       return nullptr;
     }
     return cluster_.frontend<D>(node);
   }
   // Returns the service's state machine on the replica with the highest applied index. `machine` is
   // null if no running node has a replica of the group.
-  [[nodiscard]] state::LocalReadView newest(GroupId group, state::ServiceId service);
+  [[nodiscard]] state::LocalReadView newest_replica_view(GroupId group, state::ServiceId service);
 
   Cluster& cluster_;
   World& world_;

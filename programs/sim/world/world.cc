@@ -6,7 +6,7 @@
 
 namespace quorate::sim {
 
-std::string show(Duration duration) {
+std::string format_sim_time(Duration duration) {
   char text[48];
   std::snprintf(text, sizeof text, "%lld.%06llds",
                 static_cast<long long>(duration.micros() / 1'000'000),
@@ -15,18 +15,18 @@ std::string show(Duration duration) {
 }
 
 World::World(uint64_t seed)
-    : now_(Instant::from_nanos(0)), hash_(mix64(seed)), prng_(seed), lives_(1) {}
+    : now_(Instant::from_nanos(0)), hash_(mix64(seed)), prng_(seed), incarnations_(1) {}
 
-void World::at(IncarnationId life, Instant when, Action action) {
+void World::schedule_at(IncarnationId incarnation, Instant when, Action action) {
   ASSERT(when >= now_, "an event cannot be in the past");
   uint32_t slot = 0;
   if (free_slots_.empty()) {
     slot = static_cast<uint32_t>(slots_.size());
-    slots_.push_back({life, std::move(action)});
+    slots_.push_back({incarnation, std::move(action)});
   } else {
     slot = free_slots_.back();
     free_slots_.pop_back();
-    slots_[slot] = {life, std::move(action)};
+    slots_[slot] = {incarnation, std::move(action)};
   }
   heap_.push_back({when, ++number_, slot});
   std::push_heap(heap_.begin(), heap_.end());
@@ -43,24 +43,24 @@ bool World::step() {
   free_slots_.push_back(position.slot);
   ASSERT(position.when >= now_);
   now_ = position.when;
-  Incarnation& life = lives_[event.life.value()];
-  if (!life.alive) {
+  Incarnation& incarnation = incarnations_[event.incarnation.value()];
+  if (!incarnation.alive) {
     return true;
   }
-  if (life.paused) {
-    life.waiting.push_back(std::move(event.action));
+  if (incarnation.paused) {
+    incarnation.deferred_actions.push_back(std::move(event.action));
     return true;
   }
-  fold(static_cast<uint64_t>(now_.nanos()) ^ (position.number << 40));
-  run(event.life, std::move(event.action));
+  mix_into_hash(static_cast<uint64_t>(now_.nanos()) ^ (position.number << 40));
+  run(event.incarnation, std::move(event.action));
   return true;
 }
 
-void World::run(IncarnationId life, Action action) {
+void World::run(IncarnationId incarnation, Action action) {
   ++events_;
   action();
   if (after_event_) {
-    after_event_(life);
+    after_event_(incarnation);
   }
 }
 
@@ -74,39 +74,43 @@ void World::run_until(Instant when) {
   }
 }
 
-IncarnationId World::begin_life() {
-  lives_.emplace_back();
-  return IncarnationId(static_cast<uint32_t>(lives_.size() - 1));
+IncarnationId World::begin_incarnation() {
+  incarnations_.emplace_back();
+  return IncarnationId(static_cast<uint32_t>(incarnations_.size() - 1));
 }
 
-void World::end_life(IncarnationId life) {
-  ASSERT(!life.none() && lives_[life.value()].alive);
-  lives_[life.value()].alive = false;
-  lives_[life.value()].waiting.clear();
+void World::end_incarnation(IncarnationId incarnation) {
+  ASSERT(!incarnation.none() && incarnations_[incarnation.value()].alive);
+  incarnations_[incarnation.value()].alive = false;
+  incarnations_[incarnation.value()].deferred_actions.clear();
 }
 
-void World::pause(IncarnationId life) {
-  ASSERT(!life.none() && alive(life));
-  lives_[life.value()].paused = true;
+void World::pause(IncarnationId incarnation) {
+  ASSERT(!incarnation.none() && alive(incarnation));
+  incarnations_[incarnation.value()].paused = true;
 }
 
-void World::resume(IncarnationId life) {
-  Incarnation& entry = lives_[life.value()];
+void World::resume(IncarnationId incarnation) {
+  Incarnation& entry = incarnations_[incarnation.value()];
   if (!entry.alive || !entry.paused) {
     return;
   }
   entry.paused = false;
-  std::vector<Action> waiting = std::move(entry.waiting);
-  entry.waiting.clear();
+  std::vector<Action> waiting = std::move(entry.deferred_actions);
+  entry.deferred_actions.clear();
   for (Action& action : waiting) {
-    at(life, now_, std::move(action));
+    schedule_at(incarnation, now_, std::move(action));
   }
 }
 
-bool World::alive(IncarnationId life) const { return lives_[life.value()].alive; }
-bool World::paused(IncarnationId life) const { return lives_[life.value()].paused; }
+bool World::alive(IncarnationId incarnation) const {
+  return incarnations_[incarnation.value()].alive;
+}
+bool World::paused(IncarnationId incarnation) const {
+  return incarnations_[incarnation.value()].paused;
+}
 
-Duration World::between(Duration low, Duration high) {
+Duration World::random_between(Duration low, Duration high) {
   return Duration::nanos(prng_.between(low.nanos(), high.nanos()));
 }
 
@@ -119,11 +123,11 @@ void World::count(std::string_view path, uint64_t times) {
   }
 }
 
-void World::trace(NodeId who, const std::string& what) {
-  const std::string line = show(now_ - Instant()) +
-                           (who.none() ? " world " : " n" + std::to_string(who.value()) + " ") +
-                           what;
-  if (print_) {
+void World::trace(NodeId node, const std::string& message) {
+  const std::string line = format_sim_time(now_ - Instant()) +
+                           (node.none() ? " world " : " n" + std::to_string(node.value()) + " ") +
+                           message;
+  if (is_tracing_) {
     std::puts(line.c_str());
   }
 }
@@ -145,13 +149,13 @@ void DriftingClock::set_drift(int64_t parts_per_million) {
   ASSERT(parts_per_million > -500'000 && parts_per_million < 500'000);
   base_local_ = local();
   base_world_ = world_.now();
-  drift_ = parts_per_million;
+  drift_ppm_ = parts_per_million;
 }
 
 Instant DriftingClock::local() const {
   const __int128 elapsed = (world_.now() - base_world_).nanos();
   return base_local_ +
-         Duration::nanos(static_cast<int64_t>(elapsed * (kMillion + drift_) / kMillion));
+         Duration::nanos(static_cast<int64_t>(elapsed * (kMillion + drift_ppm_) / kMillion));
 }
 
 Stamp DriftingClock::wall() const {
@@ -163,7 +167,7 @@ Instant DriftingClock::world_time_of(Instant when) const {
   if (wait <= 0) {
     return world_.now();
   }
-  const __int128 scaled = static_cast<__int128>(wait) * kMillion / (kMillion + drift_);
+  const __int128 scaled = static_cast<__int128>(wait) * kMillion / (kMillion + drift_ppm_);
   return world_.now() + Duration::nanos(static_cast<int64_t>(scaled) + 1);
 }
 
@@ -178,7 +182,7 @@ void Timer::arm(uint64_t id, Instant when) {
   if (when == Instant::never()) {
     return;
   }
-  world_.at(life_, clock_.world_time_of(when), [this, id] { fire(id); });
+  world_.schedule_at(incarnation_, clock_.world_time_of(when), [this, id] { fire(id); });
 }
 
 void Timer::fire(uint64_t id) {
@@ -201,15 +205,15 @@ void Timer::cancel(env::TimerId id) { timers_.erase(static_cast<uint64_t>(id)); 
 
 void Timer::defer(Callback callback) {
   deferred_.push_back(std::move(callback));
-  if (!turn_pending_) {
-    turn_pending_ = true;
+  if (!is_deferred_scheduled_) {
+    is_deferred_scheduled_ = true;
     const Duration delay = Duration::nanos(prng_.between(0, kTurnDelayMax.nanos()));
-    world_.after(life_, delay, [this] { turn(); });
+    world_.schedule_after(incarnation_, delay, [this] { run_deferred(); });
   }
 }
 
-void Timer::turn() {
-  turn_pending_ = false;
+void Timer::run_deferred() {
+  is_deferred_scheduled_ = false;
   std::vector<Callback> callbacks = std::move(deferred_);
   deferred_.clear();
   for (Callback& callback : callbacks) {
@@ -220,7 +224,7 @@ void Timer::turn() {
 void Timer::post(Callback callback) {
   const uint64_t id = next_id_++;
   timers_.emplace(id, PendingTimer{clock_.local(), std::move(callback)});
-  world_.after(life_, Duration(), [this, id] { fire(id); });
+  world_.schedule_after(incarnation_, Duration(), [this, id] { fire(id); });
 }
 
 }  // namespace quorate::sim

@@ -28,7 +28,7 @@
 namespace quorate::sim {
 
 // Formats a duration as "1.234567s", for timelines and reports.
-[[nodiscard]] std::string show(Duration duration);
+[[nodiscard]] std::string format_sim_time(Duration duration);
 
 // Identifies one run of a process, from its start to its death. Zero is used for the simulator's
 // own events, which belong to no process.
@@ -43,11 +43,15 @@ class World {
   World& operator=(const World&) = delete;
 
   // ---- events -------------------------------------------------------------------------------
-  void at(Instant when, Action action) { at(IncarnationId(), when, std::move(action)); }
-  void at(IncarnationId life, Instant when, Action action);
-  void after(Duration delay, Action action) { at(now_ + delay, std::move(action)); }
-  void after(IncarnationId life, Duration delay, Action action) {
-    at(life, now_ + delay, std::move(action));
+  void schedule_at(Instant when, Action action) {
+    schedule_at(IncarnationId(), when, std::move(action));
+  }
+  void schedule_at(IncarnationId incarnation, Instant when, Action action);
+  void schedule_after(Duration delay, Action action) {
+    schedule_at(now_ + delay, std::move(action));
+  }
+  void schedule_after(IncarnationId incarnation, Duration delay, Action action) {
+    schedule_at(incarnation, now_ + delay, std::move(action));
   }
   // Runs the next event; false if there is none.
   bool step();
@@ -61,19 +65,19 @@ class World {
   void set_after_event(UniqueFunction<void(IncarnationId)> hook) { after_event_ = std::move(hook); }
 
   // ---- processes --------------------------------------------------------------------------------
-  [[nodiscard]] IncarnationId begin_life();
-  void end_life(IncarnationId life);
-  void pause(IncarnationId life);
-  void resume(IncarnationId life);
-  [[nodiscard]] bool alive(IncarnationId life) const;
-  [[nodiscard]] bool paused(IncarnationId life) const;
+  [[nodiscard]] IncarnationId begin_incarnation();
+  void end_incarnation(IncarnationId incarnation);
+  void pause(IncarnationId incarnation);
+  void resume(IncarnationId incarnation);
+  [[nodiscard]] bool alive(IncarnationId incarnation) const;
+  [[nodiscard]] bool paused(IncarnationId incarnation) const;
 
   // ---- random numbers, hash and counters --------------------------------------------------------
   [[nodiscard]] Prng fork_prng() { return prng_.fork(); }
   Prng& prng() { return prng_; }
   // Returns a random duration, uniform in [low, high], from the world's own generator.
-  [[nodiscard]] Duration between(Duration low, Duration high);
-  void fold(uint64_t value) { hash_ = mix64(hash_ ^ value); }
+  [[nodiscard]] Duration random_between(Duration low, Duration high);
+  void mix_into_hash(uint64_t value) { hash_ = mix64(hash_ ^ value); }
   [[nodiscard]] uint64_t hash() const { return hash_; }
   [[nodiscard]] uint64_t events() const { return events_; }
   [[nodiscard]] Instant now() const { return now_; }
@@ -85,15 +89,15 @@ class World {
   }
 
   // ---- timeline -----------------------------------------------------------------------------
-  void set_tracing(bool print) { print_ = print; }
-  [[nodiscard]] bool tracing() const { return print_; }
-  // Prints a line of the timeline if tracing is on. `who` is zero for events that belong to no
-  // node. Callers should build `what` only if tracing() is true.
-  void trace(NodeId who, const std::string& what);
+  void set_tracing(bool enabled) { is_tracing_ = enabled; }
+  [[nodiscard]] bool tracing() const { return is_tracing_; }
+  // Prints a line of the timeline if tracing is on. `node` is zero for events that belong to no
+  // node. Callers should build `message` only if tracing() is true.
+  void trace(NodeId node, const std::string& message);
 
  private:
   struct Event {
-    IncarnationId life;
+    IncarnationId incarnation;
     Action action;
   };
   struct EventQueueKey {
@@ -111,10 +115,10 @@ class World {
   struct Incarnation {
     bool alive = true;
     bool paused = false;
-    std::vector<Action> waiting;
+    std::vector<Action> deferred_actions;
   };
 
-  void run(IncarnationId life, Action action);
+  void run(IncarnationId incarnation, Action action);
 
   Instant now_;
   uint64_t number_ = 0;
@@ -125,10 +129,10 @@ class World {
   std::vector<EventQueueKey> heap_;
   std::vector<Event> slots_;
   std::vector<uint32_t> free_slots_;
-  std::vector<Incarnation> lives_;
+  std::vector<Incarnation> incarnations_;
   UniqueFunction<void(IncarnationId)> after_event_;
   std::map<std::string, uint64_t, std::less<>> counts_;
-  bool print_ = false;
+  bool is_tracing_ = false;
 };
 
 // The virtual clock and timer of one process.
@@ -151,37 +155,37 @@ class DriftingClock {
   void boot(Prng& prng);
   void set_drift(int64_t parts_per_million);
   // Makes the wall clock jump. The monotonic clock is unaffected.
-  void jump(Duration by) { wall_offset_ = wall_offset_ + by; }
+  void jump(Duration offset) { wall_offset_ = wall_offset_ + offset; }
 
   [[nodiscard]] Instant local() const;
   [[nodiscard]] Stamp wall() const;
   // Converts `when` from this machine's monotonic clock to global simulated time. Returns the
   // current time if `when` is in the past.
   [[nodiscard]] Instant world_time_of(Instant when) const;
-  [[nodiscard]] int64_t drift() const { return drift_; }
+  [[nodiscard]] int64_t drift() const { return drift_ppm_; }
 
  private:
   World& world_;
   Instant base_world_;
   Instant base_local_;
-  int64_t drift_ = 0;
+  int64_t drift_ppm_ = 0;
   Duration wall_offset_;
 };
 
 class Clock : public env::Clock {
  public:
-  explicit Clock(const DriftingClock& model) : model_(model) {}
-  [[nodiscard]] Instant now() const override { return model_.local(); }
-  [[nodiscard]] Stamp wall() const override { return model_.wall(); }
+  explicit Clock(const DriftingClock& clock) : clock_(clock) {}
+  [[nodiscard]] Instant now() const override { return clock_.local(); }
+  [[nodiscard]] Stamp wall() const override { return clock_.wall(); }
 
  private:
-  const DriftingClock& model_;
+  const DriftingClock& clock_;
 };
 
 class Timer : public env::Timer {
  public:
-  Timer(World& world, const DriftingClock& clock, IncarnationId life)
-      : world_(world), clock_(clock), life_(life), prng_(world.fork_prng()) {}
+  Timer(World& world, const DriftingClock& clock, IncarnationId incarnation)
+      : world_(world), clock_(clock), incarnation_(incarnation), prng_(world.fork_prng()) {}
 
   env::TimerId start(Instant when, Callback callback) override;
   void cancel(env::TimerId id) override;
@@ -196,16 +200,16 @@ class Timer : public env::Timer {
 
   void arm(uint64_t id, Instant when);
   void fire(uint64_t id);
-  void turn();
+  void run_deferred();
 
   World& world_;
   const DriftingClock& clock_;
-  IncarnationId life_;
+  IncarnationId incarnation_;
   Prng prng_;
   uint64_t next_id_ = 1;
   std::map<uint64_t, PendingTimer> timers_;
   std::vector<Callback> deferred_;
-  bool turn_pending_ = false;
+  bool is_deferred_scheduled_ = false;
 };
 
 }  // namespace quorate::sim

@@ -14,9 +14,9 @@ namespace {
 TEST(world, events_run_by_time_and_then_by_the_order_in_which_they_were_made) {
   World world(1);
   std::string order;
-  world.after(Duration::millis(2), [&] { order += 'c'; });
-  world.after(Duration::millis(1), [&] { order += 'a'; });
-  world.after(Duration::millis(1), [&] { order += 'b'; });
+  world.schedule_after(Duration::millis(2), [&] { order += 'c'; });
+  world.schedule_after(Duration::millis(1), [&] { order += 'a'; });
+  world.schedule_after(Duration::millis(1), [&] { order += 'b'; });
   world.run_until(Instant() + Duration::seconds(1));
   EXPECT_EQ(order, "abc");
   EXPECT_EQ(world.events(), 3u);
@@ -25,24 +25,24 @@ TEST(world, events_run_by_time_and_then_by_the_order_in_which_they_were_made) {
 
 TEST(world, the_events_of_a_terminated_process_never_run) {
   World world(1);
-  const IncarnationId life = world.begin_life();
+  const IncarnationId incarnation = world.begin_incarnation();
   bool ran = false;
-  world.after(life, Duration::millis(1), [&] { ran = true; });
-  world.end_life(life);
+  world.schedule_after(incarnation, Duration::millis(1), [&] { ran = true; });
+  world.end_incarnation(incarnation);
   world.run_until(Instant() + Duration::seconds(1));
   EXPECT_FALSE(ran);
 }
 
 TEST(world, the_events_of_a_paused_process_run_in_order_when_it_resumes) {
   World world(1);
-  const IncarnationId life = world.begin_life();
+  const IncarnationId incarnation = world.begin_incarnation();
   std::string order;
-  world.after(life, Duration::millis(1), [&] { order += 'a'; });
-  world.after(life, Duration::millis(2), [&] { order += 'b'; });
-  world.pause(life);
-  world.after(Duration::millis(5), [&] {
+  world.schedule_after(incarnation, Duration::millis(1), [&] { order += 'a'; });
+  world.schedule_after(incarnation, Duration::millis(2), [&] { order += 'b'; });
+  world.pause(incarnation);
+  world.schedule_after(Duration::millis(5), [&] {
     EXPECT_EQ(order, "");
-    world.resume(life);
+    world.resume(incarnation);
   });
   world.run_until(Instant() + Duration::seconds(1));
   EXPECT_EQ(order, "ab");
@@ -79,11 +79,11 @@ TEST(timer, fires_at_or_after_its_time_by_the_local_clock_whatever_the_drift) {
     World world(7);
     DriftingClock model(world);
     model.set_drift(drift);
-    Timer timer(world, model, world.begin_life());
+    Timer timer(world, model, world.begin_incarnation());
     const Instant due = model.local() + Duration::millis(150);
     Instant fired;
     timer.start(due, [&] { fired = model.local(); });
-    world.after(Duration::millis(70), [&] { model.set_drift(drift / 2 - 5); });
+    world.schedule_after(Duration::millis(70), [&] { model.set_drift(drift / 2 - 5); });
     world.run_until(Instant() + Duration::seconds(1));
     EXPECT_GE(fired, due);
     EXPECT_LT(fired, due + Duration::millis(5)) << drift;
@@ -93,7 +93,7 @@ TEST(timer, fires_at_or_after_its_time_by_the_local_clock_whatever_the_drift) {
 TEST(timer, a_cancelled_timer_does_not_fire) {
   World world(1);
   DriftingClock model(world);
-  Timer timer(world, model, world.begin_life());
+  Timer timer(world, model, world.begin_incarnation());
   const env::TimerId id = timer.start(model.local(), [] { FAIL(); });
   timer.cancel(id);
   world.run_until(Instant() + Duration::seconds(1));
@@ -102,7 +102,7 @@ TEST(timer, a_cancelled_timer_does_not_fire) {
 TEST(timer, a_callback_deferred_by_a_deferred_callback_runs_in_the_next_loop_iteration) {
   World world(1);
   DriftingClock model(world);
-  Timer timer(world, model, world.begin_life());
+  Timer timer(world, model, world.begin_incarnation());
   std::string order;
   timer.defer([&] {
     order += 'a';
@@ -126,8 +126,8 @@ struct Ear : env::NetHandler {
 
 struct Pair {
   explicit Pair(uint64_t seed) : world(seed), network(world) {
-    a = std::make_unique<Net>(network, NodeId(1), life_a = world.begin_life());
-    b = std::make_unique<Net>(network, NodeId(2), life_b = world.begin_life());
+    a = std::make_unique<Net>(network, NodeId(1), life_a = world.begin_incarnation());
+    b = std::make_unique<Net>(network, NodeId(2), life_b = world.begin_incarnation());
     a->set_handler(&ear_a);
     b->set_handler(&ear_b);
     a->set_peer(NodeId(2), Network::address_of(NodeId(2)));
@@ -172,7 +172,7 @@ TEST(net, a_one_way_partition_drops_one_direction_and_then_breaks_the_link_at_th
 
 TEST(net, the_end_of_a_process_breaks_the_links_of_its_peers) {
   Pair pair(3);
-  pair.world.end_life(pair.life_b);
+  pair.world.end_incarnation(pair.life_b);
   pair.b.reset();
   pair.run(Duration::millis(100));
   EXPECT_EQ(pair.ear_a.heard, "+2 -2 ");
@@ -184,10 +184,10 @@ TEST(net, a_link_to_a_process_that_died_silently_is_reset_and_reconnected) {
   Pair pair(3);
   pair.network.cut(NodeId(1), NodeId(2));
   pair.network.cut(NodeId(2), NodeId(1));
-  pair.world.end_life(pair.life_b);
+  pair.world.end_incarnation(pair.life_b);
   pair.b.reset();
   pair.network.heal_all();
-  pair.life_b = pair.world.begin_life();
+  pair.life_b = pair.world.begin_incarnation();
   pair.b = std::make_unique<Net>(pair.network, NodeId(2), pair.life_b);
   Ear watcher_sink;
   pair.b->set_handler(&watcher_sink);
@@ -224,13 +224,13 @@ TEST(net, a_half_open_link_is_reset_and_reconnected) {
 
 TEST(net, frames_from_an_old_process_are_dropped_once_its_successor_is_connected) {
   Pair pair(3);
-  LinkParameters slow = pair.network.model();
+  LinkParameters slow = pair.network.parameters();
   slow.delay_min = slow.delay_max = Duration::millis(500);
-  pair.network.set_model(slow);
+  pair.network.set_parameters(slow);
   EXPECT_TRUE(pair.b->send(NodeId(1), "late"));
-  pair.world.end_life(pair.life_b);
+  pair.world.end_incarnation(pair.life_b);
   pair.b.reset();
-  pair.life_b = pair.world.begin_life();
+  pair.life_b = pair.world.begin_incarnation();
   pair.b = std::make_unique<Net>(pair.network, NodeId(2), pair.life_b);
   Ear watcher_sink;
   pair.b->set_handler(&watcher_sink);
@@ -262,13 +262,13 @@ TEST(net, a_node_in_reconnect_backoff_can_respond_at_once_on_an_incoming_link) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     World world(seed);
     Network network(world);
-    Net called(network, NodeId(2), world.begin_life());
+    Net called(network, NodeId(2), world.begin_incarnation());
     Answering answering;
     answering.net = &called;
     called.set_handler(&answering);
     called.set_peer(NodeId(1), Network::address_of(NodeId(1)));
     world.run_until(Instant() + Duration::millis(100));
-    Net caller(network, NodeId(1), world.begin_life());
+    Net caller(network, NodeId(1), world.begin_incarnation());
     Asking asking;
     asking.net = &caller;
     caller.set_handler(&asking);
@@ -283,7 +283,7 @@ TEST(net, a_full_send_queue_refuses_frames) {
   LinkParameters model;
   model.bytes_per_second = 1000;
   model.queue_bytes_max = 100;
-  pair.network.set_model(model);
+  pair.network.set_parameters(model);
   EXPECT_TRUE(pair.a->send(NodeId(2), std::string(90, 'x')));
   EXPECT_EQ(pair.a->queued_bytes(NodeId(2)), 90u);
   EXPECT_FALSE(pair.a->send(NodeId(2), std::string(20, 'x')));
@@ -296,13 +296,13 @@ TEST(net, frames_may_be_lost_doubled_and_reordered_and_equal_seeds_give_equal_ru
     Pair pair(seed);
     LinkParameters model;
     model.loss_ppm = model.duplicate_ppm = model.reorder_ppm = 200'000;
-    pair.network.set_model(model);
+    pair.network.set_parameters(model);
     for (int i = 0; i < 200; ++i) {
       pair.a->send(NodeId(2), std::to_string(i));
     }
     pair.run(Duration::seconds(1));
     EXPECT_GT(pair.network.stats().lost, 0u);
-    EXPECT_GT(pair.network.stats().doubled, 0u);
+    EXPECT_GT(pair.network.stats().duplicated, 0u);
     EXPECT_GT(pair.network.stats().reordered, 0u);
     return std::pair(pair.ear_b.heard, pair.world.hash());
   };

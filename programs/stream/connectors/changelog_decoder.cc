@@ -29,39 +29,41 @@ std::string_view value_of(const std::vector<JsonFieldCompleter::Member>& fields,
 
 // Returns true for the placeholder that Debezium sends instead of a large (TOAST) Postgres value
 // that an update has not changed. For binary columns, the placeholder is encoded in base64.
-bool is_unavailable(std::string_view value) {
+bool is_toast_placeholder(std::string_view value) {
   return value.find("\"__debezium_unavailable_value\"") != std::string_view::npos ||
          value == "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"";
 }
 
-// Converts milliseconds since 1970 to a JSON value. `form` is the time format, such as "ms", that
+// Converts milliseconds since 1970 to a JSON value. `format` is the time format, such as "ms", that
 // the table's `timestamps` option selects.
-std::string json_time(int64_t millis, const std::string& form) {
+std::string json_time(int64_t millis, const std::string& format) {
   const std::string fraction = "." + std::to_string(1'000 + millis % 1'000).substr(1);
-  if (form == "s" || form == "ms" || form == "us") {
-    if (form == "s") {
+  if (format == "s" || format == "ms" || format == "us") {
+    if (format == "s") {
       return std::to_string(millis / 1'000) + fraction;
     }
-    return std::to_string(millis) + (form == "us" ? "000" : "");
+    return std::to_string(millis) + (format == "us" ? "000" : "");
   }
   const std::time_t seconds = millis / 1'000;
   std::tm parts = {};
   char text[64] = {};
   (void)::gmtime_r(&seconds, &parts);
   (void)std::strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", &parts);
-  return json_text(text + fraction);
+  return json_string(text + fraction);
 }
 
-Status no_change(const std::string& why) { return Status(Code::kInvalidArgument, why); }
+Status invalid_change_error(const std::string& reason) {
+  return Status(Code::kInvalidArgument, reason);
+}
 
 }  // namespace
 
-ChangelogDecoder::ChangelogDecoder(const kernel::ConnectorTable& table, bool dates_deletions)
+ChangelogDecoder::ChangelogDecoder(const kernel::ConnectorTable& table, bool timestamps_deletions)
     : is_debezium_(option(table, "format") == "debezium"),
       has_keys_(is_in_kafka(table)),
-      dated_column_(dates_deletions ? table.event_time : ""),
-      time_form_(timestamps_of(table)) {
-  for (const kernel::ColumnSpec& column : read_table(table).columns) {
+      deletion_time_column_(timestamps_deletions ? table.event_time : ""),
+      time_format_(timestamp_format(table)) {
+  for (const kernel::ColumnSpec& column : without_computed(table).columns) {
     columns_.push_back(column.name);
     if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
       if (key_.empty()) {
@@ -86,29 +88,31 @@ Status ChangelogDecoder::add(std::string_view key, std::string_view value,
     }
     // A tombstone (a message without a value) normally follows a Debezium delete event. Treat it as
     // a deletion too, because Kafka's log compaction may have removed that event.
-    const Key known = key_of_message(key);
-    if (!known.empty()) {
-      objects.push_back(object_of({}, known, true));
+    const Key message_key = key_of_message(key);
+    if (!message_key.empty()) {
+      objects.push_back(build_object({}, message_key, true));
     }
     return Status::success();
   }
-  const Key known = key_of_message(key);
+  const Key message_key = key_of_message(key);
   Fields fields;
   if (!value.empty() && !json_.split(value, fields)) {
-    return no_change("the line is not a JSON object");
+    return invalid_change_error("the line is not a JSON object");
   }
-  const std::string_view mark = value_of(fields, kernel::kDeleted);
-  if (!mark.empty() && mark != "true" && mark != "false") {
-    return no_change("the field _deleted must be true or false");
+  const std::string_view deleted_flag = value_of(fields, kernel::kDeleted);
+  if (!deleted_flag.empty() && deleted_flag != "true" && deleted_flag != "false") {
+    return invalid_change_error("the field _deleted must be true or false");
   }
-  objects.push_back(object_of(fields, known, (value.empty() && has_keys_) || mark == "true"));
+  objects.push_back(
+      build_object(fields, message_key, (value.empty() && has_keys_) || deleted_flag == "true"));
   return Status::success();
 }
 
 Status ChangelogDecoder::add_event(std::string_view value, std::vector<std::string>& objects) {
   Fields event;
   if (!json_.split(value, event) || value_of(event, "op").empty()) {
-    return no_change("the line is not a Debezium change event with op, before and after");
+    return invalid_change_error(
+        "the line is not a Debezium change event with op, before and after");
   }
   const std::string_view op = value_of(event, "op");
   Fields before;
@@ -116,65 +120,67 @@ Status ChangelogDecoder::add_event(std::string_view value, std::vector<std::stri
   const bool has_before = json_.split(value_of(event, "before"), before);
   if (op == "\"d\"") {
     if (!has_before) {
-      return no_change("a deletion must have the row in the field 'before'");
+      return invalid_change_error("a deletion must have the row in the field 'before'");
     }
-    objects.push_back(deletion_of(before, event));
+    objects.push_back(build_deletion(before, event));
     return Status::success();
   }
   if (op != "\"c\"" && op != "\"r\"" && op != "\"u\"") {
-    return no_change("the operation " + as_text(op) + " is not supported: only c, r, u and d are");
+    return invalid_change_error("the operation " + escape_if_binary(op) +
+                                " is not supported: only c, r, u and d are");
   }
   if (!json_.split(value_of(event, "after"), after)) {
-    return no_change("the event must have the row in the field 'after'");
+    return invalid_change_error("the event must have the row in the field 'after'");
   }
   for (const JsonFieldCompleter::Member& field : after) {
-    if (is_unavailable(field.value) &&
+    if (is_toast_placeholder(field.value) &&
         find_name(field.name, columns_).number != ColumnMatch::kNone) {
-      return no_change("the event lacks the unchanged value of " + field.name +
-                       ". In Postgres, set REPLICA IDENTITY FULL for the table");
+      return invalid_change_error("the event lacks the unchanged value of " + field.name +
+                                  ". In Postgres, set REPLICA IDENTITY FULL for the table");
     }
   }
   // An update that changes the key also deletes the old key.
-  if (const Key old = key_in(before); !old.empty() && old != key_in(after)) {
-    objects.push_back(deletion_of(before, event));
+  if (const Key old_key = extract_key(before); !old_key.empty() && old_key != extract_key(after)) {
+    objects.push_back(build_deletion(before, event));
   }
-  objects.push_back(object_of(after, {}, false));
+  objects.push_back(build_object(after, {}, false));
   return Status::success();
 }
 
-std::string ChangelogDecoder::deletion_of(Fields before, const Fields& event) {
-  if (dated_column_.empty()) {
-    return object_of(before, {}, true);
+std::string ChangelogDecoder::build_deletion(Fields before, const Fields& event) {
+  if (deletion_time_column_.empty()) {
+    return build_object(before, {}, true);
   }
   std::erase_if(before, [this](const JsonFieldCompleter::Member& field) {
-    return lower_case(field.name) == lower_case(dated_column_);
+    return lower_case(field.name) == lower_case(deletion_time_column_);
   });
   Fields source;
   const bool has_commit =
       json_.split(value_of(event, "source"), source) && !value_of(source, "ts_ms").empty();
   std::string time;
-  if (int64_t millis = 0; read_whole(value_of(has_commit ? source : event, "ts_ms"), millis)) {
-    time = json_time(millis, time_form_);
-    before.push_back({dated_column_, time});
+  if (int64_t millis = 0;
+      parse_whole_number(value_of(has_commit ? source : event, "ts_ms"), millis)) {
+    time = json_time(millis, time_format_);
+    before.push_back({deletion_time_column_, time});
   }
-  return object_of(before, {}, true);
+  return build_object(before, {}, true);
 }
 
 std::string_view ChangelogDecoder::payload_of(std::string_view text) {
   Fields fields;
-  const auto has = [&fields](std::string_view name) {
+  const auto has_field = [&fields](std::string_view name) {
     return std::ranges::any_of(fields, [name](const auto& field) { return field.name == name; });
   };
   const bool is_envelope = text.find("\"payload\"") != std::string_view::npos &&
-                           json_.split(text, fields) && fields.size() == 2 && has("schema") &&
-                           has("payload");
+                           json_.split(text, fields) && fields.size() == 2 && has_field("schema") &&
+                           has_field("payload");
   if (is_envelope) {
     return value_of(fields, "payload");
   }
   return text;
 }
 
-ChangelogDecoder::Key ChangelogDecoder::key_in(const Fields& fields) const {
+ChangelogDecoder::Key ChangelogDecoder::extract_key(const Fields& fields) const {
   Key key;
   for (const std::string& column : key_) {
     if (key.emplace_back(value_of(fields, column)).empty()) {
@@ -189,33 +195,36 @@ ChangelogDecoder::Key ChangelogDecoder::key_in(const Fields& fields) const {
 ChangelogDecoder::Key ChangelogDecoder::key_of_message(std::string_view key) {
   key = has_keys_ ? payload_of(key) : "";
   Fields fields;
-  if (Key known = json_.split(key, fields) ? key_in(fields) : Key(); !known.empty()) {
-    return known;
+  if (Key message_key = json_.split(key, fields) ? extract_key(fields) : Key();
+      !message_key.empty()) {
+    return message_key;
   }
   if (key.empty() || key_.size() != 1 || is_debezium_) {
     return {};
   }
   int64_t number = 0;
-  if (!is_text_key_ && read_whole(key, number)) {
+  if (!is_text_key_ && parse_whole_number(key, number)) {
     return {std::to_string(number)};
   }
   std::deque<std::string> unescaped;
   JsonScanner scanner(key, unescaped);
   std::string_view text;
-  const bool is_json = scanner.take_exactly("\"") && scanner.read_text(text) && scanner.is_at_end();
-  return {json_text(as_text(is_json ? text : key))};
+  const bool is_json =
+      scanner.consume_exactly("\"") && scanner.read_string(text) && scanner.is_at_end();
+  return {json_string(escape_if_binary(is_json ? text : key))};
 }
 
-std::string ChangelogDecoder::object_of(const Fields& fields, const Key& key, bool deletes) const {
-  std::string object = deletes ? R"({"_deleted":true)" : R"({"_deleted":false)";
+std::string ChangelogDecoder::build_object(const Fields& fields, const Key& key,
+                                           bool is_deletion) const {
+  std::string object = is_deletion ? R"({"_deleted":true)" : R"({"_deleted":false)";
   for (size_t i = 0; i < key.size(); ++i) {
-    object += "," + json_text(key_[i]) + ":" + key[i];
+    object += "," + json_string(key_[i]) + ":" + key[i];
   }
   for (const JsonFieldCompleter::Member& field : fields) {
     const bool is_replaced =
         field.name == kernel::kDeleted || (!key.empty() && find_name(field.name, key_).is_exact);
     if (!is_replaced) {
-      object.append(",").append(json_text(field.name)).append(":").append(field.value);
+      object.append(",").append(json_string(field.name)).append(":").append(field.value);
     }
   }
   return object + "}";

@@ -23,9 +23,9 @@ namespace quorate::stream {
 
 class ChangelogDecoder {
  public:
-  // If `dates_deletions` is true, a Debezium delete event gets its commit time as its event time.
-  // Otherwise the deletion would have the old timestamp of the row that it deletes.
-  ChangelogDecoder(const kernel::ConnectorTable& table, bool dates_deletions);
+  // If `timestamps_deletions` is true, a Debezium delete event gets its commit time as its event
+  // time. Otherwise the deletion would have the old timestamp of the row that it deletes.
+  ChangelogDecoder(const kernel::ConnectorTable& table, bool timestamps_deletions);
 
   // Converts one message into up to two rows, and appends them to `objects` as JSON. An empty
   // `value` is a tombstone. `key` is empty if the message has no key.
@@ -39,11 +39,12 @@ class ChangelogDecoder {
   [[nodiscard]] Status add_event(std::string_view value, std::vector<std::string>& objects);
   // Removes the envelope of Kafka Connect, {"schema": ..., "payload": ...}, if there is one.
   [[nodiscard]] std::string_view payload_of(std::string_view text);
-  [[nodiscard]] std::string deletion_of(Fields before, const Fields& event);
-  [[nodiscard]] Key key_in(const Fields& fields) const;
+  [[nodiscard]] std::string build_deletion(Fields before, const Fields& event);
+  [[nodiscard]] Key extract_key(const Fields& fields) const;
   [[nodiscard]] Key key_of_message(std::string_view key);
   // Builds a JSON object from `fields`. A non-empty `key` overrides the values of the key columns.
-  [[nodiscard]] std::string object_of(const Fields& fields, const Key& key, bool deletes) const;
+  [[nodiscard]] std::string build_object(const Fields& fields, const Key& key,
+                                         bool is_deletion) const;
 
   const bool is_debezium_;
   const bool has_keys_;               // true for Kafka, whose messages have keys
@@ -51,9 +52,9 @@ class ChangelogDecoder {
   std::vector<std::string> columns_;  // all columns that are not computed
   // The event time column into which the commit time of a deletion is written. Empty if deletions
   // keep the timestamp of the deleted row.
-  const std::string dated_column_;
-  const std::string time_form_;  // the option `timestamps`
-  bool is_text_key_ = false;     // the first key column is a VARCHAR
+  const std::string deletion_time_column_;
+  const std::string time_format_;  // the option `timestamps`
+  bool is_text_key_ = false;       // the first key column is a VARCHAR
   JsonFieldCompleter json_;
 };
 

@@ -31,17 +31,20 @@ class ClusterConnector {
 
   // Fails if the job's restored state does not match the contents of its tables. To detect that,
   // the cluster stores a version number ("mark") for each table; see worker/table_version_guard.h.
-  // The second argument is what save_marks() returned for the restored checkpoint, or empty.
-  [[nodiscard]] virtual Status check_marks(const std::vector<kernel::Statement>&,
-                                           std::string_view) {
+  // The second argument is what save_table_versions() returned for the restored checkpoint, or
+  // empty.
+  [[nodiscard]] virtual Status check_table_versions(const std::vector<kernel::Statement>&,
+                                                    std::string_view) {
     return Status::success();
   }
   // Chooses new version numbers (marks) for the given tables, which the job has read or written
   // since the last checkpoint. Returns all marks, to be stored in the next checkpoint.
-  [[nodiscard]] virtual std::string save_marks(const std::vector<std::string>&) { return {}; }
-  // Writes the table versions that save_marks() chose to the cluster. Call it once their checkpoint
-  // is complete, and before the sinks write the rows of that checkpoint.
-  [[nodiscard]] virtual Status publish_marks() { return Status::success(); }
+  [[nodiscard]] virtual std::string save_table_versions(const std::vector<std::string>&) {
+    return {};
+  }
+  // Writes the table versions that save_table_versions() chose to the cluster. Call it once their
+  // checkpoint is complete, and before the sinks write the rows of that checkpoint.
+  [[nodiscard]] virtual Status publish_table_versions() { return Status::success(); }
 };
 
 }  // namespace quorate::stream

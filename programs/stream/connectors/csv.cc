@@ -19,7 +19,7 @@ Result<CsvColumnMap> csv_columns(const kernel::ConnectorTable& table, std::strin
   if (!has_header(table)) {
     result.count = table.columns.size();
     for (size_t i = 0; i < result.count; ++i) {
-      result.of_column.push_back(i);
+      result.field_of_column.push_back(i);
     }
     return result;
   }
@@ -34,18 +34,18 @@ Result<CsvColumnMap> csv_columns(const kernel::ConnectorTable& table, std::strin
   for (const kernel::ColumnSpec& column : table.columns) {
     const size_t found = find_name(column.name, names).number;
     if (found == ColumnMatch::kNone) {
-      std::string known;
+      std::string header_names;
       for (const std::string& name : names) {
-        if (!known.empty()) {
-          known += ", ";
+        if (!header_names.empty()) {
+          header_names += ", ";
         }
-        known += name;
+        header_names += name;
       }
       return Status(Code::kInvalidArgument, "table " + table.name +
                                                 ": the CSV header has no column " + column.name +
-                                                ", only " + known);
+                                                ", only " + header_names);
     }
-    result.of_column.push_back(found);
+    result.field_of_column.push_back(found);
   }
   return result;
 }

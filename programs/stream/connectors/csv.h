@@ -14,7 +14,7 @@ namespace quorate::stream {
 // Maps the columns of the table to the fields of a line.
 struct CsvColumnMap {
   size_t count = 0;
-  std::vector<size_t> of_column;
+  std::vector<size_t> field_of_column;
 };
 
 // Matches the table's columns to CSV fields by the names in the `header` line. If the option

@@ -40,7 +40,8 @@ std::string headers_of(const MessageMetadata& message) {
     if (text.size() != 1) {
       text += ",";
     }
-    text += json_text(as_text(name)) + ":" + (value ? json_text(as_text(*value)) : "null");
+    text += json_string(escape_if_binary(name)) + ":" +
+            (value ? json_string(escape_if_binary(*value)) : "null");
   }
   return text + "}";
 }
@@ -51,15 +52,15 @@ MessageMetadataColumns::MessageMetadataColumns(const kernel::ConnectorTable& tab
     : columns_(with_headers_as_text(table.message)), rows_(value_types(columns_)) {}
 
 kernel::Batch MessageMetadataColumns::batch(std::span<const MessageMetadata> messages,
-                                            std::span<const size_t> numbers) {
+                                            std::span<const size_t> origins) {
   rows_.clear();
   texts_.clear();
   for (size_t column = 0; column < columns_.size(); ++column) {
-    for (size_t row = 0; row < numbers.size(); ++row) {
-      set(column, row, messages[numbers[row]]);
+    for (size_t row = 0; row < origins.size(); ++row) {
+      set(column, row, messages[origins[row]]);
     }
   }
-  return rows_.batch(numbers.size());
+  return rows_.batch(origins.size());
 }
 
 void MessageMetadataColumns::set(size_t column, size_t row, const MessageMetadata& message) {
@@ -67,7 +68,7 @@ void MessageMetadataColumns::set(size_t column, size_t row, const MessageMetadat
   if ((name == "_key" && !message.key) || (name == "_timestamp" && !message.time)) {
     rows_.set_null(column, row);
   } else if (name == "_key" || name == "_headers") {
-    texts_.push_back(name == "_key" ? as_text(*message.key) : headers_of(message));
+    texts_.push_back(name == "_key" ? escape_if_binary(*message.key) : headers_of(message));
     rows_.set_text(column, row, texts_.back());
   } else {
     if (name == "_timestamp") {
@@ -86,53 +87,54 @@ using kernel::ColumnSpec;
 using kernel::ConnectorTable;
 
 // Returns the structure argument of json_transform: {"name":"TYPE"}.
-std::string structure(const std::vector<const ColumnSpec*>& columns) {
+std::string json_structure(const std::vector<const ColumnSpec*>& columns) {
   std::string text;
   for (const ColumnSpec* column : columns) {
-    text += (text.empty() ? "{" : ",") + json_text(column->name) + ":" + json_text(column->type);
+    text +=
+        (text.empty() ? "{" : ",") + json_string(column->name) + ":" + json_string(column->type);
   }
-  return literal(text.empty() ? "{}" : text + "}");
+  return sql_literal(text.empty() ? "{}" : text + "}");
 }
 
 std::string json_query(const ConnectorTable& table, const std::vector<bool>& used) {
-  const std::vector<ColumnSpec> columns = read_columns(table);
+  const std::vector<ColumnSpec> columns = input_columns(table);
   std::vector<const ColumnSpec*> wanted;
   std::vector<std::string> values;
   for (size_t i = 0; i < columns.size(); ++i) {
     const ColumnSpec& column = columns[i];
-    values.push_back(used[i] ? "(j)." + stream::quoted(column.name) : "");
+    values.push_back(used[i] ? "(j)." + stream::sql_identifier(column.name) : "");
     if (used[i]) {
       wanted.push_back(&column);
     }
   }
-  return read_query(
+  return conversion_query(
       table, values,
-      "(SELECT json_transform_strict(line, " + structure(wanted) + ") AS j FROM edge)");
+      "(SELECT json_transform_strict(line, " + json_structure(wanted) + ") AS j FROM edge)");
 }
 
 // Returns the query that converts the output of the fast parser (JsonRowParser) to the table's
 // columns. `columns` are the columns that the parser has read; all others become NULL.
-std::string plain_json(const ConnectorTable& table, const std::vector<ColumnSpec>& columns) {
+std::string fast_json_query(const ConnectorTable& table, const std::vector<ColumnSpec>& columns) {
   std::vector<std::string> values;
   for (const ColumnSpec& column : table.columns) {
-    const bool is_used =
-        std::any_of(columns.begin(), columns.end(),
-                    [&column](const ColumnSpec& one) { return one.name == column.name; });
-    values.push_back(is_used ? stream::quoted(column.name) : "");
+    const bool is_used = std::any_of(
+        columns.begin(), columns.end(),
+        [&column](const ColumnSpec& candidate) { return candidate.name == column.name; });
+    values.push_back(is_used ? stream::sql_identifier(column.name) : "");
   }
-  return read_query(table, values, "edge");
+  return conversion_query(table, values, "edge");
 }
 
 // A row from the far future would advance the watermark and make all other rows late. So a row's
 // watermark is ignored if it is more than this far ahead of the wall clock (the default of the
-// option `ahead`). A day covers any UTC offset, so timestamps in local time still work.
+// option `ahead_max`). A day covers any UTC offset, so timestamps in local time still work.
 constexpr kernel::Time kAhead = 24 * 3'600 * kernel::Time{1'000'000};
 
 constexpr const char* kTimeHint =
     ". If times are numbers, such as milliseconds since 1970, set the option timestamps = 'ms'";
 
 // Returns true if the input text caused the error, as opposed to, for example, a lack of memory.
-bool is_unreadable(const Status& status) { return status.code() == Code::kInvalidArgument; }
+bool is_parse_error(const Status& status) { return status.code() == Code::kInvalidArgument; }
 
 // Returns true if the line is the JSON value null. It needs its own check, because DuckDB's JSON
 // functions reject every other value that is not an object, but accept null.
@@ -156,18 +158,18 @@ Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,
                                                      const ConnectorTable& table,
                                                      std::string_view header) {
   std::unique_ptr<RowDecoder> decoder(new RowDecoder());
-  const std::vector<bool> used = wanted_columns(engine, table);
-  decoder->skip_ = option(table, "on_error") == "skip";
-  decoder->csv_ = option(table, "format") == "csv";
-  if (decoder->csv_) {
-    RETURN_IF_ERROR(decoder->prepare_csv(engine, read_table(table), used, header));
+  const std::vector<bool> used = required_columns(engine, table);
+  decoder->skips_errors_ = option(table, "on_error") == "skip";
+  decoder->is_csv_ = option(table, "format") == "csv";
+  if (decoder->is_csv_) {
+    RETURN_IF_ERROR(decoder->prepare_csv(engine, without_computed(table), used, header));
   } else {
-    RETURN_IF_ERROR(decoder->prepare_json(engine, read_table(table), used));
+    RETURN_IF_ERROR(decoder->prepare_json(engine, without_computed(table), used));
   }
   RETURN_IF_ERROR(decoder->prepare_rows(engine, table));
   decoder->texts_ = std::make_unique<kernel::TextBatchBuilder>(decoder->fields_);
-  decoder->numbers_.resize(kernel::kBatchRowsMax);
-  std::iota(decoder->numbers_.begin(), decoder->numbers_.end(), 0);
+  decoder->identity_origins_.resize(kernel::kBatchRowsMax);
+  std::iota(decoder->identity_origins_.begin(), decoder->identity_origins_.end(), 0);
   return decoder;
 }
 
@@ -181,12 +183,12 @@ Status RowDecoder::prepare_csv(kernel::Engine& engine, const ConnectorTable& tab
     input.push_back({"f" + std::to_string(i), "VARCHAR"});
   }
   std::vector<std::string> values;
-  shape_.parts.resize(fields_);
+  shape_.children.resize(fields_);
   for (size_t i = 0; i < used.size(); ++i) {
-    values.push_back(used[i] ? input[fields->of_column[i]].name : "");
-    shape_.parts[fields->of_column[i]] = used[i] ? table.shapes[i] : kernel::JsonShape();
+    values.push_back(used[i] ? input[fields->field_of_column[i]].name : "");
+    shape_.children[fields->field_of_column[i]] = used[i] ? table.shapes[i] : kernel::JsonShape();
   }
-  auto chain = engine.compile(input, read_query(table, values, "edge"));
+  auto chain = engine.compile(input, conversion_query(table, values, "edge"));
   RETURN_IF_ERROR(chain);
   chain_ = std::move(*chain);
   return Status::success();
@@ -197,25 +199,25 @@ Status RowDecoder::prepare_json(kernel::Engine& engine, const ConnectorTable& ta
   // Rows from the fast parser (JsonRowParser) need no time zone conversion: it accepts only UTC
   // times.
   ConnectorTable in_utc = table;
-  if (timestamps_of(table) == "zoned") {
+  if (timestamp_format(table) == "zoned") {
     in_utc.options["timestamps"] = "text";
   }
-  const std::vector<ColumnSpec> columns = read_columns(in_utc);
+  const std::vector<ColumnSpec> columns = input_columns(in_utc);
   std::vector<ColumnSpec> wanted;
   shape_.kind = kernel::JsonShape::Kind::kObject;
   for (size_t i = 0; i < columns.size(); ++i) {
     if (used[i]) {
       wanted.push_back(columns[i]);
       shape_.names.push_back(columns[i].name);
-      shape_.parts.push_back(table.shapes[i]);
+      shape_.children.push_back(table.shapes[i]);
     }
   }
   found_.resize(wanted.size());
-  has_gaps_ = needs_exact_values(shape_);
-  if ((plain_rows_ = JsonRowParser::make(wanted)) != nullptr) {
-    auto plain = engine.compile(wanted, plain_json(in_utc, wanted));
-    RETURN_IF_ERROR(plain);
-    plain_ = std::move(*plain);
+  has_missing_fields_ = needs_exact_values(shape_);
+  if ((fast_parser_ = JsonRowParser::make(wanted)) != nullptr) {
+    auto conversion = engine.compile(wanted, fast_json_query(in_utc, wanted));
+    RETURN_IF_ERROR(conversion);
+    fast_conversion_ = std::move(*conversion);
   }
   auto chain = engine.compile({{"line", "VARCHAR"}}, json_query(table, used));
   RETURN_IF_ERROR(chain);
@@ -224,17 +226,18 @@ Status RowDecoder::prepare_json(kernel::Engine& engine, const ConnectorTable& ta
 }
 
 Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& table) {
-  watermark_ = table.columns.size();
+  watermark_column_ = table.columns.size();
   if (!table.event_time.empty()) {
-    ahead_ = table.ahead == 0 ? kAhead : table.ahead;
+    ahead_max_ = table.ahead_max == 0 ? kAhead : table.ahead_max;
   }
-  if (table.is_changing) {
-    changes_.emplace(table, !engine.used_columns(kernel::versions_table(table.name)).empty());
+  if (table.is_changelog) {
+    changelog_decoder_.emplace(table,
+                               !engine.used_columns(kernel::versions_table(table.name)).empty());
   }
-  std::vector<ColumnSpec> input = read_table(table).columns;
+  std::vector<ColumnSpec> input = without_computed(table).columns;
   std::string from = "edge";
   if (!table.message.empty()) {
-    for (const ColumnSpec& column : message_rows_.emplace(table).columns()) {
+    for (const ColumnSpec& column : metadata_columns_.emplace(table).columns()) {
       input.push_back(column);
       if (column.name == "_headers") {
         from = "(SELECT * REPLACE (_headers::JSON::MAP(VARCHAR, VARCHAR) AS _headers) FROM edge)";
@@ -247,14 +250,14 @@ Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& ta
   return Status::success();
 }
 
-Status RowDecoder::fill(Lines lines) {
-  if (!csv_ && std::ranges::any_of(lines, is_json_null)) {
+Status RowDecoder::parse_lines(Lines lines) {
+  if (!is_csv_ && std::ranges::any_of(lines, is_json_null)) {
     return Status(Code::kInvalidArgument, "the line is not a JSON object");
   }
-  if (has_gaps_) {
-    return fill_complete(lines);
+  if (has_missing_fields_) {
+    return parse_complete_lines(lines);
   }
-  if (!csv_) {
+  if (!is_csv_) {
     for (size_t row = 0; row < lines.size(); ++row) {
       texts_->set(0, row, lines[row]);
     }
@@ -274,7 +277,7 @@ Status RowDecoder::fill(Lines lines) {
       } else {
         texts_->set(field, row, text);
         if (type_error.ok()) {
-          type_error = check_exact(text, shape_.parts[field]);
+          type_error = check_exact(text, shape_.children[field]);
         }
       }
     }));
@@ -283,15 +286,15 @@ Status RowDecoder::fill(Lines lines) {
   return Status::success();
 }
 
-Status RowDecoder::fill_complete(Lines lines) {
-  completed_.resize(std::max(completed_.size(), lines.size()));
+Status RowDecoder::parse_complete_lines(Lines lines) {
+  completed_lines_.resize(std::max(completed_lines_.size(), lines.size()));
   for (size_t row = 0; row < lines.size(); ++row) {
-    const bool is_complete = json_.complete(lines[row], shape_, completed_[row]);
+    const bool is_complete = json_.complete(lines[row], shape_, completed_lines_[row]);
     RETURN_IF_ERROR(json_.type_error());
     for (size_t i = 0; is_complete && i < found_.size(); ++i) {
       found_[i] = found_[i] || json_.has_field(i);
     }
-    texts_->set(0, row, is_complete ? completed_[row] : lines[row]);
+    texts_->set(0, row, is_complete ? completed_lines_[row] : lines[row]);
   }
   return Status::success();
 }
@@ -300,10 +303,10 @@ Status RowDecoder::push(Lines lines, const std::string& name, uint64_t first,
                         const kernel::BatchVisitor& visit,
                         std::span<const MessageMetadata> messages) {
   const Input input{lines, name, first, visit, messages};
-  if (changes_) {
+  if (changelog_decoder_) {
     return push_changes(input);
   }
-  return push_texts(lines, Origins(numbers_).first(lines.size()), input);
+  return push_texts(lines, Origins(identity_origins_).first(lines.size()), input);
 }
 
 Status RowDecoder::push_changes(const Input& input) {
@@ -311,7 +314,8 @@ Status RowDecoder::push_changes(const Input& input) {
   std::vector<size_t> origins;
   for (size_t line = 0; line < input.lines.size(); ++line) {
     const auto key = input.messages.empty() ? "" : input.messages[line].key.value_or("");
-    if (const Status status = changes_->add(key, input.lines[line], objects); !status.ok()) {
+    if (const Status status = changelog_decoder_->add(key, input.lines[line], objects);
+        !status.ok()) {
       RETURN_IF_ERROR(reject(input, line, status));
     }
     origins.resize(objects.size(), line);
@@ -332,42 +336,42 @@ Status RowDecoder::push_texts(Lines texts, Origins origins, const Input& input) 
   // over.
   Status status;
   const auto is_done = [&](const kernel::FilterProjectChain& chain, kernel::Batch batch) {
-    bool is_read = false;
-    status = convert(chain, batch, origins, input, is_read);
-    return is_read || !is_unreadable(status);
+    bool is_decoded = false;
+    status = convert(chain, batch, origins, input, is_decoded);
+    return is_decoded || !is_parse_error(status);
   };
-  if (plain_rows_ != nullptr && plain_rows_->read(texts) &&
-      is_done(plain_, plain_rows_->batch(texts.size()))) {
-    plain_rows_->note_found(found_);
+  if (fast_parser_ != nullptr && fast_parser_->read(texts) &&
+      is_done(fast_conversion_, fast_parser_->batch(texts.size()))) {
+    fast_parser_->mark_found_columns(found_);
     return status;
   }
-  if (fill(texts).ok() && is_done(chain_, texts_->batch(texts.size()))) {
-    if (!has_gaps_) {
+  if (parse_lines(texts).ok() && is_done(chain_, texts_->batch(texts.size()))) {
+    if (!has_missing_fields_) {
       found_.assign(found_.size(), true);
     }
     return status;
   }
-  if (!csv_ && !std::exchange(has_gaps_, true)) {
+  if (!is_csv_ && !std::exchange(has_missing_fields_, true)) {
     return push_texts(texts, origins, input);
   }
-  return push_each(texts, origins, input);
+  return push_line_by_line(texts, origins, input);
 }
 
 Status RowDecoder::convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
-                           Origins origins, const Input& input, bool& is_read) {
+                           Origins origins, const Input& input, bool& is_decoded) {
   const auto make_rows = [&](kernel::Batch& columns) {
     return rows_.push(columns, [&](kernel::Batch& rows) {
-      is_read = true;
-      return give(rows, input.visit);
+      is_decoded = true;
+      return emit(rows, input.visit);
     });
   };
   return chain.push(batch, [&](kernel::Batch& columns) {
-    if (!message_rows_) {
+    if (!metadata_columns_) {
       return make_rows(columns);
     }
     Status status;
-    kernel::beside(columns, message_rows_->batch(input.messages, origins),
-                   [&](kernel::Batch& both) { status = make_rows(both); });
+    kernel::concat_columns(columns, metadata_columns_->batch(input.messages, origins),
+                           [&](kernel::Batch& combined) { status = make_rows(combined); });
     return status;
   });
 }
@@ -382,24 +386,25 @@ std::vector<std::string> RowDecoder::missing_columns() const {
   return missing;
 }
 
-Status RowDecoder::give(kernel::Batch& rows, const kernel::BatchVisitor& visit) const {
-  if (ahead_ == 0) {
+Status RowDecoder::emit(kernel::Batch& rows, const kernel::BatchVisitor& visit) const {
+  if (ahead_max_ == 0) {
     return visit(rows);
   }
   const kernel::Time now = clock_time();
-  return kernel::without_times_after(now + std::min(ahead_, kernel::kEndOfTime - now), rows,
-                                     watermark_, visit);
+  return kernel::without_times_after(now + std::min(ahead_max_, kernel::kEndOfTime - now), rows,
+                                     watermark_column_, visit);
 }
 
-Status RowDecoder::push_each(Lines texts, Origins origins, const Input& input) {
+Status RowDecoder::push_line_by_line(Lines texts, Origins origins, const Input& input) {
   for (size_t row = 0, count = 0; row < texts.size(); row += count) {
     count = next_line_at(origins, row + 1) - row;
-    bool is_read = false;
-    Status status = fill(texts.subspan(row, count));
+    bool is_decoded = false;
+    Status status = parse_lines(texts.subspan(row, count));
     if (status.ok()) {
-      status = convert(chain_, texts_->batch(count), origins.subspan(row, count), input, is_read);
+      status =
+          convert(chain_, texts_->batch(count), origins.subspan(row, count), input, is_decoded);
     }
-    if (is_read || !is_unreadable(status)) {
+    if (is_decoded || !is_parse_error(status)) {
       RETURN_IF_ERROR(status);
     } else {
       RETURN_IF_ERROR(reject(input, origins[row], status));
@@ -408,20 +413,21 @@ Status RowDecoder::push_each(Lines texts, Origins origins, const Input& input) {
   return Status::success();
 }
 
-Status RowDecoder::reject(const Input& input, size_t line, const Status& why) {
+Status RowDecoder::reject(const Input& input, size_t line, const Status& status) {
   const uint64_t number = input.messages.empty()
                               ? input.first + line
                               : static_cast<uint64_t>(input.messages[line].offset);
-  const std::string place = input.name + ":" + std::to_string(number);
-  if (!skip_) {
-    const bool is_time = why.message().ends_with("to TIMESTAMP") ||
-                         why.message().ends_with("to TIMESTAMP WITH TIME ZONE");
-    return Status(Code::kInvalidArgument, place + ": " + why.message() +
+  const std::string location = input.name + ":" + std::to_string(number);
+  if (!skips_errors_) {
+    const bool is_time = status.message().ends_with("to TIMESTAMP") ||
+                         status.message().ends_with("to TIMESTAMP WITH TIME ZONE");
+    return Status(Code::kInvalidArgument, location + ": " + status.message() +
                                               (is_time ? kTimeHint : "") + "\n  " +
                                               std::string(input.lines[line].substr(0, 200)));
   }
   ++skipped_;
-  unread_.push_back({as_text(place), as_text(input.lines[line]), as_text(why.message())});
+  pending_skipped_.push_back({escape_if_binary(location), escape_if_binary(input.lines[line]),
+                              escape_if_binary(status.message())});
   return Status::success();
 }
 

@@ -45,7 +45,7 @@ class MessageMetadataColumns {
   // Returns a batch whose row i has the metadata of messages[numbers[i]]. The batch is valid until
   // the next call.
   [[nodiscard]] kernel::Batch batch(std::span<const MessageMetadata> messages,
-                                    std::span<const size_t> numbers);
+                                    std::span<const size_t> origins);
 
  private:
   void set(size_t column, size_t row, const MessageMetadata& message);
@@ -56,7 +56,7 @@ class MessageMetadataColumns {
 };
 
 struct SkippedLine {
-  std::string place;  // FILE:LINE, TOPIC[PARTITION]:OFFSET or QUEUE:ID
+  std::string location;  // FILE:LINE, TOPIC[PARTITION]:OFFSET or QUEUE:ID
   std::string line;
   std::string error;
 };
@@ -70,17 +70,19 @@ class RowDecoder {
                                                                 std::string_view header);
 
   // Decodes the lines and calls `visit` with their rows. Error messages use `name` (the file, topic
-  // or queue) and `first` (the number of the first line). If needs_messages() is true, a caller
+  // or queue) and `first` (the number of the first line). If needs_metadata() is true, a caller
   // that reads a topic or queue must pass the metadata of each line in `messages`.
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
                             uint64_t first, const kernel::BatchVisitor& visit,
                             std::span<const MessageMetadata> messages = {});
-  [[nodiscard]] bool needs_messages() const { return message_rows_ || changes_; }
+  [[nodiscard]] bool needs_metadata() const { return metadata_columns_ || changelog_decoder_; }
   // True if an empty line is a row: in CSV with one column, that is how NULL is written.
-  [[nodiscard]] bool reads_empty_lines() const { return csv_ && fields_ == 1; }
+  [[nodiscard]] bool reads_empty_lines() const { return is_csv_ && fields_ == 1; }
   [[nodiscard]] uint64_t skipped_lines() const { return skipped_; }
   // Returns the lines that were skipped since the last call.
-  [[nodiscard]] std::vector<SkippedLine> take_skipped() { return std::exchange(unread_, {}); }
+  [[nodiscard]] std::vector<SkippedLine> take_skipped() {
+    return std::exchange(pending_skipped_, {});
+  }
   // Returns the columns that have not appeared in any line so far, and so may be misspelled.
   [[nodiscard]] std::vector<std::string> missing_columns() const;
 
@@ -101,28 +103,29 @@ class RowDecoder {
   [[nodiscard]] Status prepare_json(kernel::Engine& engine, const kernel::ConnectorTable& table,
                                     const std::vector<bool>& used);
   [[nodiscard]] Status prepare_rows(kernel::Engine& engine, const kernel::ConnectorTable& table);
-  [[nodiscard]] Status fill(Lines lines);
-  [[nodiscard]] Status fill_complete(Lines lines);
+  [[nodiscard]] Status parse_lines(Lines lines);
+  [[nodiscard]] Status parse_complete_lines(Lines lines);
   [[nodiscard]] Status push_changes(const Input& input);
   [[nodiscard]] Status push_texts(Lines texts, Origins origins, const Input& input);
-  [[nodiscard]] Status push_each(Lines texts, Origins origins, const Input& input);
-  // Converts the batch to table rows and passes them to `input.visit`. Sets `is_read` once decoding
-  // has succeeded, so that the caller can tell parse errors from downstream errors.
+  [[nodiscard]] Status push_line_by_line(Lines texts, Origins origins, const Input& input);
+  // Converts the batch to table rows and passes them to `input.visit`. Sets `is_decoded` once
+  // decoding has succeeded, so that the caller can tell parse errors from downstream errors.
   [[nodiscard]] Status convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
-                               Origins origins, const Input& input, bool& is_read);
-  [[nodiscard]] Status give(kernel::Batch& rows, const kernel::BatchVisitor& visit) const;
+                               Origins origins, const Input& input, bool& is_decoded);
+  [[nodiscard]] Status emit(kernel::Batch& rows, const kernel::BatchVisitor& visit) const;
   // Handles an unparsable line: skips it if on_error = 'skip', and fails otherwise.
-  [[nodiscard]] Status reject(const Input& input, size_t line, const Status& why);
+  [[nodiscard]] Status reject(const Input& input, size_t line, const Status& status);
 
-  bool csv_ = false;
-  bool skip_ = false;  // skip unparsable lines instead of failing
+  bool is_csv_ = false;
+  bool skips_errors_ = false;  // skip unparsable lines instead of failing
   size_t fields_ = 1;
-  size_t watermark_ = 0;    // index of the watermark column
-  kernel::Time ahead_ = 0;  // how far a watermark may be ahead of the clock; 0: no watermark
+  size_t watermark_column_ = 0;  // index of the watermark column
+  kernel::Time ahead_max_ = 0;   // how far a watermark may be ahead of the clock; 0: no watermark
 
   // The fast JSON parser. It is null if a column has a type that this parser does not support.
-  std::unique_ptr<JsonRowParser> plain_rows_;
-  kernel::FilterProjectChain plain_;  // converts the output of plain_rows_ to the table's columns
+  std::unique_ptr<JsonRowParser> fast_parser_;
+  kernel::FilterProjectChain
+      fast_conversion_;  // converts the output of fast_parser_ to the table's columns
   std::unique_ptr<kernel::TextBatchBuilder> texts_;
   std::vector<std::string> unquoted_;  // storage for unescaped CSV fields
   kernel::FilterProjectChain chain_;   // converts the raw text in texts_ to the table's columns
@@ -132,14 +135,14 @@ class RowDecoder {
   // DuckDB's parser fails on a JSON line that lacks a field. If this flag is true, json_ first adds
   // the missing fields to each line. That extra pass is turned on once a batch has failed to
   // decode, or from the start if it must also check values for rounding (exact.h).
-  bool has_gaps_ = false;
-  std::vector<std::string> completed_;  // the lines with missing fields added
-  std::optional<ChangelogDecoder> changes_;
-  std::optional<MessageMetadataColumns> message_rows_;
-  kernel::FilterProjectChain rows_;  // adds computed columns and the watermark
-  std::vector<size_t> numbers_;      // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
+  bool has_missing_fields_ = false;
+  std::vector<std::string> completed_lines_;  // the lines with missing fields added
+  std::optional<ChangelogDecoder> changelog_decoder_;
+  std::optional<MessageMetadataColumns> metadata_columns_;
+  kernel::FilterProjectChain rows_;       // adds computed columns and the watermark
+  std::vector<size_t> identity_origins_;  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
   uint64_t skipped_ = 0;
-  std::vector<SkippedLine> unread_;
+  std::vector<SkippedLine> pending_skipped_;
 };
 
 }  // namespace quorate::stream

@@ -24,11 +24,11 @@ int64_t scale_of(std::string_view number) {
   if (last == std::string_view::npos) {
     return 0;
   }
-  std::string_view power = number.substr(std::min(mantissa.size() + 1, number.size()));
-  power.remove_prefix(power.starts_with('+') ? 1 : 0);
+  std::string_view exponent_text = number.substr(std::min(mantissa.size() + 1, number.size()));
+  exponent_text.remove_prefix(exponent_text.starts_with('+') ? 1 : 0);
   int32_t exponent = 0;
-  if (std::from_chars(power.data(), power.data() + power.size(), exponent).ec ==
-      std::errc::result_out_of_range) {
+  if (std::from_chars(exponent_text.data(), exponent_text.data() + exponent_text.size(), exponent)
+          .ec == std::errc::result_out_of_range) {
     return INT64_MAX;
   }
   const auto digits = [mantissa](size_t begin, size_t end) {
@@ -52,22 +52,22 @@ bool has_time_of_day(std::string_view date) {
   if (colon == std::string_view::npos) {
     return false;
   }
-  const std::string_view clock = date.substr(date.find_last_of("T ", colon) + 1);
-  return clock.find_first_of(kNonZeroDigits) < clock.find_first_not_of("0123456789:.");
+  const std::string_view time_of_day = date.substr(date.find_last_of("T ", colon) + 1);
+  return time_of_day.find_first_of(kNonZeroDigits) < time_of_day.find_first_not_of("0123456789:.");
 }
 
 }  // namespace
 
 bool needs_exact_values(const kernel::JsonShape& shape) {
   return shape.exact != kernel::JsonShape::ExactCast::kNone ||
-         std::ranges::any_of(shape.parts, needs_exact_values);
+         std::ranges::any_of(shape.children, needs_exact_values);
 }
 
 Status check_exact(std::string_view text, const kernel::JsonShape& shape) {
   using enum kernel::JsonShape::ExactCast;
-  const auto type_error = [text](const std::string& why) {
-    return Status(Code::kInvalidArgument,
-                  "the value " + as_text(text.substr(0, 100)) + " does not fit its column, " + why);
+  const auto type_error = [text](const std::string& reason) {
+    return Status(Code::kInvalidArgument, "the value " + escape_if_binary(text.substr(0, 100)) +
+                                              " does not fit its column, " + reason);
   };
   if ((shape.exact == kNumber || shape.exact == kFloating) && (text == "true" || text == "false")) {
     return type_error("which holds numbers");

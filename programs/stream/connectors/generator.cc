@@ -24,9 +24,9 @@ namespace quorate::stream {
 // consist of one person, three auctions and 46 bids. Proportions, hot keys and prices follow the
 // benchmark, but strings are shorter, and hashes of the counter are used as random numbers.
 struct NexmarkGenerator {
-  std::string query;  // SQL over the table `edge`, whose column n is the counter
-  int64_t first = 0;  // position of the first event of this kind in each cycle of 50
-  int64_t share = 0;  // events of this kind in each cycle
+  std::string query;             // SQL over the table `edge`, whose column n is the counter
+  int64_t first = 0;             // position of the first event of this kind in each cycle of 50
+  int64_t events_per_cycle = 0;  // events of this kind in each cycle
 
   // Returns how many of the first `events` events are of this kind.
   [[nodiscard]] int64_t rows_in(int64_t events) const;
@@ -86,24 +86,25 @@ SELECT 1000 + CASE WHEN u1 % 2 > 0 THEN (3 * cycle + 2) // 100 * 100
 }  // namespace
 
 int64_t NexmarkGenerator::rows_in(int64_t events) const {
-  return events / 50 * share + std::clamp<int64_t>(events % 50 - first, 0, share);
+  return events / 50 * events_per_cycle +
+         std::clamp<int64_t>(events % 50 - first, 0, events_per_cycle);
 }
 
 NexmarkGenerator nexmark_events(std::string_view kind, int64_t events_per_second) {
   NexmarkGenerator events;
   std::string_view columns = kBid;
   events.first = 4;
-  events.share = 46;
+  events.events_per_cycle = 46;
   if (kind == "person") {
     columns = kPerson;
     events.first = 0;
-    events.share = 1;
+    events.events_per_cycle = 1;
   } else if (kind == "auction") {
     columns = kAuction;
     events.first = 1;
-    events.share = 3;
+    events.events_per_cycle = 3;
   }
-  const std::string share = std::to_string(events.share);
+  const std::string share = std::to_string(events.events_per_cycle);
   const std::string rate = std::to_string(events_per_second);
   events.query = std::string(columns) + " FROM (SELECT n, n // " + share +
                  " AS cycle, 1000000.0 / " + rate + " AS step, make_timestamp(" +
@@ -123,7 +124,7 @@ namespace {
 constexpr size_t kStripes = 64;
 
 // Returns the CPU time of this thread.
-std::chrono::nanoseconds processor_time() {
+std::chrono::nanoseconds thread_cpu_time() {
   timespec time = {};
   (void)::clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
   return std::chrono::seconds(time.tv_sec) + std::chrono::nanoseconds(time.tv_nsec);
@@ -142,11 +143,11 @@ class GeneratorSource final : public Source {
         rate_(rate),
         // Rows are emitted in blocks of about one millisecond's worth, so that a low rate gives a
         // steady flow instead of rare bursts of full batches.
-        block_(rate == 0 ? static_cast<int64_t>(kernel::kBatchRowsMax)
-                         : std::clamp<int64_t>(rate / 1'000, 1, kernel::kBatchRowsMax)) {}
+        block_size_(rate == 0 ? static_cast<int64_t>(kernel::kBatchRowsMax)
+                              : std::clamp<int64_t>(rate / 1'000, 1, kernel::kBatchRowsMax)) {}
 
-  bool divide(const ReaderAssignment& share) override {
-    share_ = share;
+  bool assign(const ReaderAssignment& assignment) override {
+    assignment_ = assignment;
     return true;
   }
 
@@ -161,32 +162,32 @@ class GeneratorSource final : public Source {
     if (first >= rows_) {
       return false;
     }
-    const int64_t count = std::min(rows_ - first, block_ - done_[stripe] % block_);
+    const int64_t count = std::min(rows_ - first, block_size_ - done_[stripe] % block_size_);
     kernel::Batch numbers = numbers_.batch(first, static_cast<size_t>(count));
     done_[stripe] += count;
-    made_ += count;
-    const std::chrono::nanoseconds begin = processor_time();
-    std::chrono::nanoseconds others = {};  // CPU time of the downstream operators
+    generated_ += count;
+    const std::chrono::nanoseconds begin = thread_cpu_time();
+    std::chrono::nanoseconds downstream_time = {};  // CPU time of the downstream operators
     RETURN_IF_ERROR(chain_.push(numbers, [&](kernel::Batch& rows) {
-      const std::chrono::nanoseconds made = processor_time();
+      const std::chrono::nanoseconds cpu_begin = thread_cpu_time();
       Status status = visit(rows);
-      others += processor_time() - made;
+      downstream_time += thread_cpu_time() - cpu_begin;
       return status;
     }));
-    making_.processor_time += processor_time() - begin - others;
+    stats_.cpu_time += thread_cpu_time() - begin - downstream_time;
     // All rows of the batch are recorded with the latency of its first row, which has waited
     // longest.
     if (rate_ > 0) {
-      const std::chrono::nanoseconds took = Clock::now() - due_at;
-      making_.latencies.record_many(static_cast<uint64_t>(took.count()),
-                                    static_cast<uint64_t>(count));
+      const std::chrono::nanoseconds latency = Clock::now() - due_at;
+      stats_.latencies.record_many(static_cast<uint64_t>(latency.count()),
+                                   static_cast<uint64_t>(count));
     }
     return true;
   }
 
   bool is_ready() const override { return Clock::now() >= due(); }
 
-  const GeneratorStats* making() const override { return &making_; }
+  const GeneratorStats* generator_stats() const override { return &stats_; }
 
   // Returns the state to checkpoint. Row numbers are dealt out to partitions in blocks (see
   // kStripes), so the state is the block size and each partition's progress. A job that resumes
@@ -194,16 +195,17 @@ class GeneratorSource final : public Source {
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);
-    writer.varint(static_cast<uint64_t>(block_));
+    writer.varint(static_cast<uint64_t>(block_size_));
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {
-      writer.varint(share_.has(stripe) ? static_cast<uint64_t>(done_[stripe]) : 0);
+      writer.varint(assignment_.owns(stripe) ? static_cast<uint64_t>(done_[stripe]) : 0);
     }
     return bytes;
   }
 
   Status resume(std::string_view position) override {
     Reader reader(position);
-    block_ = static_cast<int64_t>(std::clamp<uint64_t>(reader.varint(), 1, kernel::kBatchRowsMax));
+    block_size_ =
+        static_cast<int64_t>(std::clamp<uint64_t>(reader.varint(), 1, kernel::kBatchRowsMax));
     for (int64_t& done : done_) {
       done = std::max(done, static_cast<int64_t>(reader.varint()));
     }
@@ -218,13 +220,14 @@ class GeneratorSource final : public Source {
 
   // Compiles lazily, because the used columns are only known once all queries are planned.
   Status compile() {
-    const std::vector<bool> wanted = wanted_columns(engine_, table_);
+    const std::vector<bool> wanted = required_columns(engine_, table_);
     std::vector<std::string> values;
-    for (const kernel::ColumnSpec& column : read_table(table_).columns) {
-      values.push_back(wanted[values.size()] ? stream::quoted(column.name) : "");
+    for (const kernel::ColumnSpec& column : without_computed(table_).columns) {
+      values.push_back(wanted[values.size()] ? stream::sql_identifier(column.name) : "");
     }
-    auto chain = engine_.compile(
-        {{"n", "BIGINT"}}, table_query(table_, "(" + read_query(table_, values, query_) + ")"));
+    auto chain =
+        engine_.compile({{"n", "BIGINT"}},
+                        table_query(table_, "(" + conversion_query(table_, values, query_) + ")"));
     RETURN_IF_ERROR(chain);
     chain_ = std::move(*chain);
     begin_ = Clock::now();
@@ -237,21 +240,21 @@ class GeneratorSource final : public Source {
     if (rate_ == 0) {
       return begin_;
     }
-    return begin_ + std::chrono::microseconds(made_ * 1'000'000 *
-                                              static_cast<int64_t>(share_.count) / rate_);
+    return begin_ + std::chrono::microseconds(generated_ * 1'000'000 *
+                                              static_cast<int64_t>(assignment_.count) / rate_);
   }
 
   [[nodiscard]] int64_t number(size_t stripe) const {
-    const int64_t round = done_[stripe] / block_;
+    const int64_t round = done_[stripe] / block_size_;
     const int64_t block = round * int64_t{kStripes} + static_cast<int64_t>(stripe);
-    return block * block_ + done_[stripe] % block_;
+    return block * block_size_ + done_[stripe] % block_size_;
   }
   // Among the stripes (partitions of the counter) that this reader owns, returns the one that is
   // furthest behind. Returns kStripes if the reader owns none.
   [[nodiscard]] size_t next_stripe() const {
     size_t next = kStripes;
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {
-      if (share_.has(stripe) && (next == kStripes || number(stripe) < number(next))) {
+      if (assignment_.owns(stripe) && (next == kStripes || number(stripe) < number(next))) {
         next = stripe;
       }
     }
@@ -263,22 +266,22 @@ class GeneratorSource final : public Source {
   const std::string query_;
   const int64_t rows_;
   const int64_t rate_;
-  int64_t block_;
-  ReaderAssignment share_;
+  int64_t block_size_;
+  ReaderAssignment assignment_;
   std::array<int64_t, kStripes> done_ = {};  // how many numbers each stripe has generated
   kernel::SequenceBatchBuilder numbers_;
   kernel::FilterProjectChain chain_;
-  int64_t made_ = 0;  // rows generated by this instance
-  GeneratorStats making_;
+  int64_t generated_ = 0;  // rows generated by this instance
+  GeneratorStats stats_;
   bool is_compiled_ = false;
   Clock::time_point begin_;
 };
 
 Result<int64_t> number(const kernel::ConnectorTable& table, std::string_view name,
-                       int64_t otherwise) {
+                       int64_t fallback) {
   const std::string text = option(table, name);
-  int64_t value = otherwise;
-  if (!text.empty() && (!read_whole(text, value) || value < 0)) {
+  int64_t value = fallback;
+  if (!text.empty() && (!parse_whole_number(text, value) || value < 0)) {
     return Status(Code::kInvalidArgument, "table " + table.name + ": the option " +
                                               std::string(name) + " must be a number, not '" +
                                               text + "'");
@@ -300,7 +303,7 @@ Result<std::unique_ptr<Source>> open_generator(kernel::Engine& engine,
                                                const kernel::ConnectorTable& table) {
   const auto rows = number(table, "rows", std::numeric_limits<int64_t>::max());
   RETURN_IF_ERROR(rows);
-  return make(engine, table, generated_rows(table), *rows);
+  return make(engine, table, generator_query(table), *rows);
 }
 
 Result<std::unique_ptr<Source>> open_nexmark(kernel::Engine& engine,

@@ -25,7 +25,7 @@ bool is_digit(char c) { return c >= '0' && c <= '9'; }
 // Searches eight bytes at once for quotes, backslashes and control characters. In the result, each
 // matching byte has its high bit set. Only the lowest match is reliable, because the subtractions
 // can borrow from higher bytes and mark them falsely.
-uint64_t ends_in(uint64_t bytes) {
+uint64_t special_char_mask(uint64_t bytes) {
   const auto equal = [bytes](char c) {
     const uint64_t zero_if_equal = bytes ^ (kOnes * static_cast<uint64_t>(c));
     return (zero_if_equal - kOnes) & ~zero_if_equal;
@@ -34,7 +34,9 @@ uint64_t ends_in(uint64_t bytes) {
   return (equal('"') | equal('\\') | is_control) & kHighBits;
 }
 
-bool ends(char c) { return c == '"' || c == '\\' || static_cast<unsigned char>(c) < ' '; }
+bool is_special_char(char c) {
+  return c == '"' || c == '\\' || static_cast<unsigned char>(c) < ' ';
+}
 
 void append_utf8(uint32_t code, std::string& text) {
   if (code < 0x80) {
@@ -52,47 +54,47 @@ void append_utf8(uint32_t code, std::string& text) {
 
 }  // namespace
 
-bool JsonScanner::read_text(std::string_view& text) {
-  const char* const begin = at_;
+bool JsonScanner::read_string(std::string_view& text) {
+  const char* const begin = cursor_;
   uint64_t high_bits = 0;
   bool is_escaped = false;
   while (true) {
     uint64_t found = 0;
-    while (found == 0 && end_ - at_ >= 8) {
+    while (found == 0 && end_ - cursor_ >= 8) {
       uint64_t bytes = 0;
-      std::memcpy(&bytes, at_, sizeof(bytes));
-      found = ends_in(bytes);
-      at_ += found == 0 ? 8 : std::countr_zero(found) / 8;
+      std::memcpy(&bytes, cursor_, sizeof(bytes));
+      found = special_char_mask(bytes);
+      cursor_ += found == 0 ? 8 : std::countr_zero(found) / 8;
       // Remember whether any byte is not ASCII. This may include bytes after the string, which only
       // causes an unnecessary UTF-8 check below.
       high_bits |= bytes;
     }
-    while (found == 0 && at_ != end_ && !ends(*at_)) {
-      high_bits |= static_cast<unsigned char>(*at_++);
+    while (found == 0 && cursor_ != end_ && !is_special_char(*cursor_)) {
+      high_bits |= static_cast<unsigned char>(*cursor_++);
     }
-    if (at_ == end_ || (*at_ != '"' && *at_ != '\\')) {
+    if (cursor_ == end_ || (*cursor_ != '"' && *cursor_ != '\\')) {
       return false;
     }
-    if (*at_ == '"') {
+    if (*cursor_ == '"') {
       break;
     }
     is_escaped = true;
-    if (end_ - at_ < 2) {
+    if (end_ - cursor_ < 2) {
       return false;
     }
-    at_ += 2;
+    cursor_ += 2;
   }
-  text = {begin, static_cast<size_t>(at_ - begin)};
-  ++at_;
+  text = {begin, static_cast<size_t>(cursor_ - begin)};
+  ++cursor_;
   if ((high_bits & kHighBits) != 0 && !is_utf8(text)) {
     return false;
   }
   if (is_escaped) {
-    std::string& whole = unescaped_.emplace_back();
-    if (!unescape(text, whole)) {
+    std::string& buffer = unescaped_.emplace_back();
+    if (!unescape(text, buffer)) {
       return false;
     }
-    text = whole;
+    text = buffer;
   }
   return true;
 }
@@ -103,9 +105,9 @@ bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
   constexpr std::string_view kNames = "\"\\/bfnrt";
   constexpr std::string_view kMeant = "\"\\/\b\f\n\r\t";
   while (!escaped.empty()) {
-    const size_t plain = std::min(escaped.find('\\'), escaped.size());
-    text += escaped.substr(0, plain);
-    escaped.remove_prefix(plain);
+    const size_t literal_length = std::min(escaped.find('\\'), escaped.size());
+    text += escaped.substr(0, literal_length);
+    escaped.remove_prefix(literal_length);
     if (escaped.empty()) {
       break;
     }
@@ -129,55 +131,55 @@ bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
 }
 
 bool JsonScanner::read_number(std::string_view& token) {
-  const char* const begin = at_;
+  const char* const begin = cursor_;
   const auto digits = [this] {
-    const char* const first = at_;
-    while (at_ != end_ && is_digit(*at_)) {
-      ++at_;
+    const char* const first = cursor_;
+    while (cursor_ != end_ && is_digit(*cursor_)) {
+      ++cursor_;
     }
-    return at_ - first;
+    return cursor_ - first;
   };
   if (next() == '-') {
-    ++at_;
+    ++cursor_;
   }
   const bool begins_with_zero = next() == '0';
-  const auto whole = digits();
-  if (whole == 0 || (begins_with_zero && whole > 1)) {
+  const auto integer_digits = digits();
+  if (integer_digits == 0 || (begins_with_zero && integer_digits > 1)) {
     return false;
   }
   if (next() == '.') {
-    ++at_;
+    ++cursor_;
     if (digits() == 0) {
       return false;
     }
   }
   if (next() == 'e' || next() == 'E') {
-    ++at_;
+    ++cursor_;
     if (next() == '-' || next() == '+') {
-      ++at_;
+      ++cursor_;
     }
     if (digits() == 0) {
       return false;
     }
   }
-  token = {begin, static_cast<size_t>(at_ - begin)};
+  token = {begin, static_cast<size_t>(cursor_ - begin)};
   return true;
 }
 
 bool JsonScanner::read_integer(int64_t& number) {
   const bool is_negative = next() == '-';
-  const char* const first = at_ + (is_negative ? 1 : 0);
+  const char* const first = cursor_ + (is_negative ? 1 : 0);
   const char* at = first;
   uint64_t value = 0;
   while (at != end_ && is_digit(*at)) {
     value = value * 10 + static_cast<uint64_t>(*at++ - '0');  // overflow is rejected below
   }
   const auto digits = static_cast<size_t>(at - first);
-  const bool goes_on = at != end_ && (*at == '.' || *at == 'e' || *at == 'E');
-  if (digits == 0 || digits > kExactDigits || (digits > 1 && *first == '0') || goes_on) {
+  const bool has_fraction = at != end_ && (*at == '.' || *at == 'e' || *at == 'E');
+  if (digits == 0 || digits > kExactDigits || (digits > 1 && *first == '0') || has_fraction) {
     return false;
   }
-  at_ = at;
+  cursor_ = at;
   number = is_negative ? -static_cast<int64_t>(value) : static_cast<int64_t>(value);
   return true;
 }
@@ -191,24 +193,24 @@ bool JsonScanner::read_double(double& number) {
 bool JsonScanner::skip_value(int depth) {
   std::string_view ignored;
   switch (next()) {
-    case '"': ++at_; return read_text(ignored);
+    case '"': ++cursor_; return read_string(ignored);
     case '{': return depth < kDepthMax && skip_members('}', depth + 1);
     case '[': return depth < kDepthMax && skip_members(']', depth + 1);
-    case 't': return take_exactly("true");
-    case 'f': return take_exactly("false");
-    case 'n': return take_exactly("null");
+    case 't': return consume_exactly("true");
+    case 'f': return consume_exactly("false");
+    case 'n': return consume_exactly("null");
     default: return read_number(ignored);
   }
 }
 
 bool JsonScanner::skip_members(char close, int depth) {
   std::string_view ignored;
-  ++at_;  // the opening bracket
+  ++cursor_;  // the opening bracket
   if (consume(close)) {
     return true;
   }
   do {
-    if (close == '}' && !(take_exactly("\"") && read_text(ignored) && consume(':'))) {
+    if (close == '}' && !(consume_exactly("\"") && read_string(ignored) && consume(':'))) {
       return false;
     }
     if (!skip_value(depth)) {
@@ -222,8 +224,8 @@ using kernel::JsonShape;
 
 bool JsonFieldCompleter::complete(std::string_view object, const JsonShape& shape,
                                   std::string& result) {
-  at_ = copied_ = object.data();
-  end_ = at_ + object.size();
+  cursor_ = copied_until_ = object.data();
+  end_ = cursor_ + object.size();
   result_ = &result;
   result.clear();
   type_error_ = Status::success();
@@ -231,24 +233,24 @@ bool JsonFieldCompleter::complete(std::string_view object, const JsonShape& shap
   if (next() != '{' || !read_value(shape)) {
     return false;
   }
-  put(end_, "");
+  splice(end_, "");
   return true;
 }
 
 bool JsonFieldCompleter::split(std::string_view object, std::vector<Member>& fields) {
-  at_ = object.data();
-  end_ = at_ + object.size();
+  cursor_ = object.data();
+  end_ = cursor_ + object.size();
   unescaped_.clear();
   const auto add = [&](Name name) {
     (void)next();
-    const char* const begin = at_;
-    const bool is_whole = skip_value();
-    const std::string_view value(begin, at_);
+    const char* const begin = cursor_;
+    const bool is_integer = skip_value();
+    const std::string_view value(begin, cursor_);
     fields.push_back(
         {std::string(unquoted(name)), value.substr(0, value.find_last_not_of(" \t\r\n") + 1)});
-    return is_whole && !value.empty();
+    return is_integer && !value.empty();
   };
-  if (next() == '{' && each_field(add) && next() == '\0' && at_ == end_) {
+  if (next() == '{' && for_each_field(add) && next() == '\0' && cursor_ == end_) {
     return true;
   }
   fields.clear();
@@ -260,10 +262,10 @@ bool JsonFieldCompleter::read_value(const JsonShape& shape) {
     return read_object(shape);
   }
   if (shape.kind == JsonShape::Kind::kMap && next() == '{') {
-    return each_field([&](Name) { return read_value(shape.parts.front()); });
+    return for_each_field([&](Name) { return read_value(shape.children.front()); });
   }
   if (shape.kind == JsonShape::Kind::kList && next() == '[') {
-    return read_list(shape.parts.front());
+    return read_list(shape.children.front());
   }
   if (shape.exact == JsonShape::ExactCast::kNone) {
     return skip_value();
@@ -273,11 +275,11 @@ bool JsonFieldCompleter::read_value(const JsonShape& shape) {
 
 bool JsonFieldCompleter::read_exact(const JsonShape& shape) {
   (void)next();
-  const char* const begin = at_;
+  const char* const begin = cursor_;
   if (!skip_value()) {
     return false;
   }
-  std::string_view value(begin, at_);
+  std::string_view value(begin, cursor_);
   value = value.substr(0, value.find_last_not_of(" \t\r\n") + 1);
   if (type_error_.ok()) {
     type_error_ = check_exact(value, shape);
@@ -287,13 +289,13 @@ bool JsonFieldCompleter::read_exact(const JsonShape& shape) {
   const size_t point = value.find(".0");
   if (shape.exact == JsonShape::ExactCast::kNumber && point != std::string_view::npos &&
       value.find_first_not_of('0', point + 1) == std::string_view::npos) {
-    put(begin + point, "", value.size() - point);
+    splice(begin + point, "", value.size() - point);
   }
   // Quote a number that goes into a text column, so that it keeps its digits. DuckDB would
   // otherwise convert it to the nearest DOUBLE first.
   if (std::string_view number; shape.exact == JsonShape::ExactCast::kText &&
                                JsonScanner(value, unescaped_).read_number(number)) {
-    put(begin, json_text(number), number.size());
+    splice(begin, json_string(number), number.size());
   }
   return true;
 }
@@ -307,64 +309,65 @@ bool JsonFieldCompleter::read_object(const JsonShape& shape) {
     bool is_exact = false;
   };
   std::vector<Field> fields(shape.names.size());
-  const char* const begin = at_;
+  const char* const begin = cursor_;
   bool is_empty = true;
   bool may_change = false;
-  const bool is_whole = each_field([&](Name name) {
+  const bool is_integer = for_each_field([&](Name name) {
     is_empty = false;
     const auto [number, is_exact] = find_name(unquoted(name), shape.names);
     if (number != ColumnMatch::kNone &&
         (fields[number].name == nullptr || (is_exact && !fields[number].is_exact))) {
       fields[number] = {name.data(), is_exact};
-      may_change |= !is_exact || shape.parts[number].kind != JsonShape::Kind::kValue ||
-                    shape.parts[number].exact != JsonShape::ExactCast::kNone;
+      may_change |= !is_exact || shape.children[number].kind != JsonShape::Kind::kValue ||
+                    shape.children[number].exact != JsonShape::ExactCast::kNone;
     }
     return skip_value();
   });
-  if (!is_whole) {
+  if (!is_integer) {
     return false;
   }
   if (may_change) {
-    at_ = begin;
+    cursor_ = begin;
   }
-  const bool is_read = !may_change || each_field([&](Name name) {
-    const auto field = std::find_if(fields.begin(), fields.end(),
-                                    [name](const Field& one) { return one.name == name.data(); });
+  const bool is_read = !may_change || for_each_field([&](Name name) {
+    const auto field = std::find_if(fields.begin(), fields.end(), [name](const Field& candidate) {
+      return candidate.name == name.data();
+    });
     if (field == fields.end()) {
       return skip_value();
     }
     const auto number = static_cast<size_t>(field - fields.begin());
     if (!field->is_exact) {
-      put(name.data(), json_text(shape.names[number]), name.size());
+      splice(name.data(), json_string(shape.names[number]), name.size());
     }
-    return read_value(shape.parts[number]);
+    return read_value(shape.children[number]);
   });
-  has_.resize(fields.size());
+  has_field_.resize(fields.size());
   for (size_t i = 0; is_read && i < fields.size(); ++i) {
-    has_[i] = fields[i].name != nullptr;
-    if (!has_[i]) {
-      put(at_ - 1, (is_empty ? "" : ",") + json_text(shape.names[i]) + ":null");
+    has_field_[i] = fields[i].name != nullptr;
+    if (!has_field_[i]) {
+      splice(cursor_ - 1, (is_empty ? "" : ",") + json_string(shape.names[i]) + ":null");
       is_empty = false;
     }
   }
   return is_read;
 }
 
-bool JsonFieldCompleter::read_list(const JsonShape& part) {
-  ++at_;
+bool JsonFieldCompleter::read_list(const JsonShape& element) {
+  ++cursor_;
   if (next() == ']') {
     return consume(']');
   }
   do {
-    if (!read_value(part)) {
+    if (!read_value(element)) {
       return false;
     }
   } while (consume(','));
   return consume(']');
 }
 
-bool JsonFieldCompleter::each_field(const std::function<bool(Name)>& visit) {
-  ++at_;
+bool JsonFieldCompleter::for_each_field(const std::function<bool(Name)>& visit) {
+  ++cursor_;
   if (next() == '}') {
     return consume('}');
   }
@@ -372,12 +375,12 @@ bool JsonFieldCompleter::each_field(const std::function<bool(Name)>& visit) {
     if (next() != '"') {
       return false;
     }
-    const char* const name = at_;
-    if (!skip_text()) {
+    const char* const name = cursor_;
+    if (!skip_string()) {
       return false;
     }
-    const Name whole(name, static_cast<size_t>(at_ - name));
-    if (!consume(':') || !visit(whole)) {
+    const Name raw_name(name, static_cast<size_t>(cursor_ - name));
+    if (!consume(':') || !visit(raw_name)) {
       return false;
     }
   } while (consume(','));
@@ -387,14 +390,14 @@ bool JsonFieldCompleter::each_field(const std::function<bool(Name)>& visit) {
 // Does not validate the value. DuckDB's JSON functions will do that.
 bool JsonFieldCompleter::skip_value() {
   size_t depth = 0;
-  while (at_ != end_) {
-    const char c = *at_;
+  while (cursor_ != end_) {
+    const char c = *cursor_;
     const bool closes = c == '}' || c == ']';
     if (depth == 0 && (closes || c == ',')) {
       return true;
     }
     if (c == '"') {
-      if (!skip_text()) {
+      if (!skip_string()) {
         return false;
       }
       continue;
@@ -405,53 +408,55 @@ bool JsonFieldCompleter::skip_value() {
     if (closes) {
       --depth;
     }
-    ++at_;
+    ++cursor_;
   }
   return false;
 }
 
-bool JsonFieldCompleter::skip_text() {
-  const char* const begin = ++at_;
-  while ((at_ = std::find(at_, end_, '"')) != end_) {
-    const char* plain = at_++;
+bool JsonFieldCompleter::skip_string() {
+  const char* const begin = ++cursor_;
+  while ((cursor_ = std::find(cursor_, end_, '"')) != end_) {
+    const char* plain = cursor_++;
     while (plain != begin && plain[-1] == '\\') {
       --plain;
     }
-    if ((at_ - 1 - plain) % 2 == 0) {  // an odd number of backslashes escapes the quote
+    if ((cursor_ - 1 - plain) % 2 == 0) {  // an odd number of backslashes escapes the quote
       return true;
     }
   }
   return false;
 }
 
-bool JsonFieldCompleter::consume(char wanted) {
-  if (next() != wanted) {
+bool JsonFieldCompleter::consume(char expected) {
+  if (next() != expected) {
     return false;
   }
-  ++at_;
+  ++cursor_;
   return true;
 }
 
 char JsonFieldCompleter::next() {
-  while (at_ != end_ && (*at_ == ' ' || *at_ == '\t' || *at_ == '\n' || *at_ == '\r')) {
-    ++at_;
+  while (cursor_ != end_ &&
+         (*cursor_ == ' ' || *cursor_ == '\t' || *cursor_ == '\n' || *cursor_ == '\r')) {
+    ++cursor_;
   }
-  return at_ == end_ ? '\0' : *at_;
+  return cursor_ == end_ ? '\0' : *cursor_;
 }
 
 std::string_view JsonFieldCompleter::unquoted(Name name) {
   name.remove_prefix(1);
   std::string_view text = name.substr(0, name.size() - 1);
-  if (text.find('\\') != std::string_view::npos && !JsonScanner(name, unescaped_).read_text(text)) {
+  if (text.find('\\') != std::string_view::npos &&
+      !JsonScanner(name, unescaped_).read_string(text)) {
     return {};
   }
   return text;
 }
 
-void JsonFieldCompleter::put(const char* place, std::string_view text, size_t replaced) {
-  result_->append(copied_, place);
+void JsonFieldCompleter::splice(const char* position, std::string_view text, size_t replaced) {
+  result_->append(copied_until_, position);
   result_->append(text);
-  copied_ = place + replaced;
+  copied_until_ = position + replaced;
 }
 
 std::unique_ptr<JsonRowParser> JsonRowParser::make(const std::vector<kernel::ColumnSpec>& columns) {
@@ -488,7 +493,7 @@ bool JsonRowParser::read(std::span<const std::string_view> lines) {
   return true;
 }
 
-void JsonRowParser::note_found(std::vector<bool>& found) const {
+void JsonRowParser::mark_found_columns(std::vector<bool>& found) const {
   for (size_t i = 0; i < fields_.size(); ++i) {
     found[i] = found[i] || fields_[i].last_row > 0;
   }
@@ -500,10 +505,10 @@ bool JsonRowParser::read_row(std::string_view line, size_t row) {
     return false;
   }
   if (!scanner.consume('}')) {
-    size_t place = 0;
+    size_t position = 0;
     do {
       ColumnMatch column;
-      if (!find_column(scanner, place++, column) || !scanner.consume(':') ||
+      if (!find_column(scanner, position++, column) || !scanner.consume(':') ||
           !read_field(scanner, column, row)) {
         return false;
       }
@@ -520,25 +525,25 @@ bool JsonRowParser::read_row(std::string_view line, size_t row) {
   return scanner.is_at_end();
 }
 
-bool JsonRowParser::find_column(JsonScanner& scanner, size_t place, ColumnMatch& column) {
-  if (!scanner.take_exactly("\"")) {
+bool JsonRowParser::find_column(JsonScanner& scanner, size_t position, ColumnMatch& column) {
+  if (!scanner.consume_exactly("\"")) {
     return false;
   }
-  if (place < guesses_.size() && scanner.take_exactly(guesses_[place].name)) {
-    column = guesses_[place].column;
+  if (position < predictions_.size() && scanner.consume_exactly(predictions_[position].name)) {
+    column = predictions_[position].column;
     return true;
   }
   std::string_view name;
-  if (!scanner.read_text(name)) {
+  if (!scanner.read_string(name)) {
     return false;
   }
   column = find_name(name, names_);
-  if (guesses_.size() <= place) {
-    guesses_.resize(place + 1);
+  if (predictions_.size() <= position) {
+    predictions_.resize(position + 1);
   }
   // Lines usually have their fields in the same order, so cache this position's name and column for
   // the next line. A name with escapes misses the cache, and is parsed normally.
-  guesses_[place] = {std::string(name) + '"', column};
+  predictions_[position] = {std::string(name) + '"', column};
   return true;
 }
 
@@ -567,13 +572,13 @@ bool JsonRowParser::read_value(JsonScanner& scanner, size_t column, size_t row) 
   const Field& field = fields_[column];
   if (scanner.next() == 'n') {
     rows_.set_null(column, row);
-    return scanner.take_exactly("null");
+    return scanner.consume_exactly("null");
   }
   switch (field.type) {
     case Type::kBoolean: {
       const bool value = scanner.next() == 't';
       static_cast<bool*>(field.values)[row] = value;
-      return scanner.take_exactly(value ? "true" : "false");
+      return scanner.consume_exactly(value ? "true" : "false");
     }
     case Type::kInteger: {
       int64_t value = 0;
@@ -590,7 +595,7 @@ bool JsonRowParser::read_value(JsonScanner& scanner, size_t column, size_t row) 
     case Type::kTimestamp: break;
   }
   std::string_view text;
-  if (!scanner.take_exactly("\"") || !scanner.read_text(text)) {
+  if (!scanner.consume_exactly("\"") || !scanner.read_string(text)) {
     return false;
   }
   if (field.type == Type::kTimestamp) {
@@ -621,7 +626,7 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
       text[16] != ':') {
     return false;
   }
-  if (text.substr(0, kDaySize) != day_) {
+  if (text.substr(0, kDaySize) != cached_date_) {
     int64_t year = 0;
     int64_t month = 0;
     int64_t day = 0;
@@ -635,8 +640,9 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
     if (!date.ok()) {
       return false;
     }
-    day_ = text.substr(0, kDaySize);
-    day_begin_ = std::chrono::sys_days(date).time_since_epoch().count() * int64_t{86'400'000'000};
+    cached_date_ = text.substr(0, kDaySize);
+    cached_midnight_ =
+        std::chrono::sys_days(date).time_since_epoch().count() * int64_t{86'400'000'000};
   }
   int64_t hour = 0;
   int64_t minute = 0;
@@ -656,7 +662,7 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
       fraction *= 10;
     }
   }
-  time = day_begin_ + ((hour * 60 + minute) * 60 + second) * 1'000'000 + fraction;
+  time = cached_midnight_ + ((hour * 60 + minute) * 60 + second) * 1'000'000 + fraction;
   return true;
 }
 

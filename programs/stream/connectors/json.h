@@ -26,32 +26,32 @@ class JsonScanner {
  public:
   // Strings with escapes are decoded into `unescaped`.
   JsonScanner(std::string_view text, std::deque<std::string>& unescaped)
-      : at_(text.data()), end_(text.data() + text.size()), unescaped_(unescaped) {}
+      : cursor_(text.data()), end_(text.data() + text.size()), unescaped_(unescaped) {}
 
   // Consumes the character and the whitespace around it, if it comes next.
-  [[nodiscard]] bool consume(char wanted) {
+  [[nodiscard]] bool consume(char expected) {
     skip_space();
-    if (at_ == end_ || *at_ != wanted) {
+    if (cursor_ == end_ || *cursor_ != expected) {
       return false;
     }
-    ++at_;
+    ++cursor_;
     skip_space();
     return true;
   }
   // Consumes exactly these bytes, if they come next.
-  [[nodiscard]] bool take_exactly(std::string_view wanted) {
-    if (static_cast<size_t>(end_ - at_) < wanted.size() ||
-        std::string_view(at_, wanted.size()) != wanted) {
+  [[nodiscard]] bool consume_exactly(std::string_view expected) {
+    if (static_cast<size_t>(end_ - cursor_) < expected.size() ||
+        std::string_view(cursor_, expected.size()) != expected) {
       return false;
     }
-    at_ += wanted.size();
+    cursor_ += expected.size();
     return true;
   }
-  [[nodiscard]] bool is_at_end() const { return at_ == end_; }
-  [[nodiscard]] char next() const { return at_ == end_ ? '\0' : *at_; }
+  [[nodiscard]] bool is_at_end() const { return cursor_ == end_; }
+  [[nodiscard]] char next() const { return cursor_ == end_ ? '\0' : *cursor_; }
 
   // Reads a string. REQUIRES: the opening quote has been consumed.
-  [[nodiscard]] bool read_text(std::string_view& text);
+  [[nodiscard]] bool read_string(std::string_view& text);
   [[nodiscard]] bool read_integer(int64_t& number);
   [[nodiscard]] bool read_double(double& number);
   // Reads the token of a number, if it follows JSON's grammar.
@@ -61,14 +61,15 @@ class JsonScanner {
 
  private:
   void skip_space() {
-    while (at_ != end_ && (*at_ == ' ' || *at_ == '\t' || *at_ == '\n' || *at_ == '\r')) {
-      ++at_;
+    while (cursor_ != end_ &&
+           (*cursor_ == ' ' || *cursor_ == '\t' || *cursor_ == '\n' || *cursor_ == '\r')) {
+      ++cursor_;
     }
   }
   [[nodiscard]] bool unescape(std::string_view escaped, std::string& text) const;
   [[nodiscard]] bool skip_members(char close, int depth);
 
-  const char* at_;
+  const char* cursor_;
   const char* const end_;
   std::deque<std::string>& unescaped_;
 };
@@ -93,7 +94,7 @@ class JsonFieldCompleter {
   // not an object.
   [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
   // Returns true if the object passed to the last complete() had the field shape.names[number].
-  [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
+  [[nodiscard]] bool has_field(size_t number) const { return has_field_[number]; }
   // Returns an error if the last complete() found a value that does not fit its column exactly,
   // such as 1.6 for an integer, which DuckDB would silently round.
   [[nodiscard]] const Status& type_error() const { return type_error_; }
@@ -105,24 +106,24 @@ class JsonFieldCompleter {
   [[nodiscard]] bool read_value(const kernel::JsonShape& shape);
   [[nodiscard]] bool read_exact(const kernel::JsonShape& shape);
   [[nodiscard]] bool read_object(const kernel::JsonShape& shape);
-  [[nodiscard]] bool read_list(const kernel::JsonShape& part);
+  [[nodiscard]] bool read_list(const kernel::JsonShape& element);
   // Calls `visit` with the name of each field of an object. `visit` must read or skip the value.
-  [[nodiscard]] bool each_field(const std::function<bool(Name)>& visit);
+  [[nodiscard]] bool for_each_field(const std::function<bool(Name)>& visit);
   [[nodiscard]] bool skip_value();
-  [[nodiscard]] bool skip_text();
-  [[nodiscard]] bool consume(char wanted);
+  [[nodiscard]] bool skip_string();
+  [[nodiscard]] bool consume(char expected);
   [[nodiscard]] char next();  // the next character after whitespace; 0 at the end
   [[nodiscard]] std::string_view unquoted(Name name);
-  // Copies the input up to `place` to the result, and then appends `text` in place of the next
+  // Copies the input up to `position` to the result, and then appends `text` in place of the next
   // `replaced` input bytes.
-  void put(const char* place, std::string_view text, size_t replaced = 0);
+  void splice(const char* position, std::string_view text, size_t replaced = 0);
 
-  const char* at_ = nullptr;
+  const char* cursor_ = nullptr;
   const char* end_ = nullptr;
-  const char* copied_ = nullptr;  // the input before this point is already in the result
+  const char* copied_until_ = nullptr;  // the input before this point is already in the result
   std::string* result_ = nullptr;
   std::deque<std::string> unescaped_;
-  std::vector<bool> has_;  // which fields the last object had
+  std::vector<bool> has_field_;  // which fields the last object had
   Status type_error_;
 };
 
@@ -145,7 +146,7 @@ class JsonRowParser {
   // batch() is in use. REQUIRES: lines.size() <= kBatchRowsMax.
   [[nodiscard]] bool read(std::span<const std::string_view> lines);
   // Sets found[i] to true if column i appeared in any line of the last read().
-  void note_found(std::vector<bool>& found) const;
+  void mark_found_columns(std::vector<bool>& found) const;
   // Returns the first `rows` rows of the last read().
   [[nodiscard]] kernel::Batch batch(size_t rows) { return rows_.batch(rows); }
 
@@ -167,7 +168,7 @@ class JsonRowParser {
   explicit JsonRowParser(const std::vector<Type>& types) : rows_(types) {}
   [[nodiscard]] bool read_row(std::string_view line, size_t row);
   // Finds the column that the next field belongs to, if there is one.
-  [[nodiscard]] bool find_column(JsonScanner& scanner, size_t place, ColumnMatch& column);
+  [[nodiscard]] bool find_column(JsonScanner& scanner, size_t position, ColumnMatch& column);
   [[nodiscard]] bool read_field(JsonScanner& scanner, ColumnMatch column, size_t row);
   [[nodiscard]] bool read_value(JsonScanner& scanner, size_t column, size_t row);
   [[nodiscard]] bool read_time(std::string_view text, kernel::Time& time);
@@ -175,11 +176,11 @@ class JsonRowParser {
   kernel::TypedBatchBuilder rows_;
   std::vector<std::string> names_;  // the column names
   std::vector<Field> fields_;
-  std::vector<FieldPrediction> guesses_;  // by field position
-  std::deque<std::string> unescaped_;     // storage for strings with escapes
-  // The most recently parsed date ("2026-01-31"). day_begin_ caches its time at midnight.
-  std::string day_;
-  kernel::Time day_begin_ = 0;
+  std::vector<FieldPrediction> predictions_;  // by field position
+  std::deque<std::string> unescaped_;         // storage for strings with escapes
+  // The most recently parsed date ("2026-01-31"). cached_midnight_ caches its time at midnight.
+  std::string cached_date_;
+  kernel::Time cached_midnight_ = 0;
 };
 
 }  // namespace quorate::stream

@@ -9,7 +9,7 @@ namespace quorate::stream {
 namespace {
 
 // Like SQL name comparison, this folds only ASCII letters.
-char small(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; }
+char to_lower_ascii(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; }
 
 }  // namespace
 
@@ -21,14 +21,14 @@ ColumnMatch find_name(std::string_view name, const std::vector<std::string>& nam
     }
     if (found.number == ColumnMatch::kNone &&
         std::equal(name.begin(), name.end(), names[i].begin(), names[i].end(),
-                   [](char one, char other) { return small(one) == small(other); })) {
+                   [](char c, char other) { return to_lower_ascii(c) == to_lower_ascii(other); })) {
       found.number = i;
     }
   }
   return found;
 }
 
-std::string json_text(std::string_view text) {
+std::string json_string(std::string_view text) {
   constexpr std::string_view kDigits = "0123456789abcdef";
   std::string result = "\"";
   for (const char c : text) {
@@ -43,21 +43,21 @@ std::string json_text(std::string_view text) {
 
 namespace {
 
-// Puts `mark` around the text, and doubles each mark in it.
-std::string between(std::string_view text, char mark) {
-  std::string result(1, mark);
+// Puts `quote` around the text, and doubles each mark in it.
+std::string enclose(std::string_view text, char quote) {
+  std::string result(1, quote);
   for (const char c : text) {
-    result.append(c == mark ? 2 : 1, c);
+    result.append(c == quote ? 2 : 1, c);
   }
-  return result + mark;
+  return result + quote;
 }
 
 }  // namespace
 
-std::string quoted(std::string_view name) { return between(name, '"'); }
-std::string literal(std::string_view text) { return between(text, '\''); }
+std::string sql_identifier(std::string_view name) { return enclose(name, '"'); }
+std::string sql_literal(std::string_view text) { return enclose(text, '\''); }
 
-std::string as_text(std::string_view bytes) {
+std::string escape_if_binary(std::string_view bytes) {
   if (is_utf8(bytes)) {
     return std::string(bytes);
   }
@@ -73,8 +73,8 @@ std::string as_text(std::string_view bytes) {
   return text;
 }
 
-std::string with_types(std::string_view type,
-                       const std::map<std::string_view, std::string_view>& others) {
+std::string replace_types(std::string_view type,
+                          const std::map<std::string_view, std::string_view>& replacements) {
   std::string result;
   while (!type.empty()) {
     // A doubled quote inside a name needs no special case: it is read as two adjacent quoted words.
@@ -83,16 +83,16 @@ std::string with_types(std::string_view type,
                                  : std::max<size_t>(type.find_first_of(" ,()[]"), 1);
     const std::string_view word = type.substr(0, end);
     type.remove_prefix(word.size());
-    // Replace the type names listed in `others`. Skip a word that is followed by a space, because
-    // it is a field name, as in STRUCT(date INT), or part of a multi-word type name.
-    const auto other = type.starts_with(' ') ? others.end() : others.find(word);
-    result += other == others.end() ? word : other->second;
+    // Replace the type names listed in `replacements`. Skip a word that is followed by a space,
+    // because it is a field name, as in STRUCT(date INT), or part of a multi-word type name.
+    const auto other = type.starts_with(' ') ? replacements.end() : replacements.find(word);
+    result += other == replacements.end() ? word : other->second;
   }
   return result;
 }
 
 bool has_type(std::string_view type, std::string_view part) {
-  return with_types(type, {{part, ""}}) != type;
+  return replace_types(type, {{part, ""}}) != type;
 }
 
 }  // namespace quorate::stream

@@ -26,20 +26,20 @@ struct ColumnMatch {
 [[nodiscard]] ColumnMatch find_name(std::string_view name, const std::vector<std::string>& names);
 
 // Quotes a string for JSON: "a text".
-[[nodiscard]] std::string json_text(std::string_view text);
+[[nodiscard]] std::string json_string(std::string_view text);
 
 // Quotes a SQL identifier: "a name".
-[[nodiscard]] std::string quoted(std::string_view name);
+[[nodiscard]] std::string sql_identifier(std::string_view name);
 // Quotes a SQL string literal: 'a text'.
-[[nodiscard]] std::string literal(std::string_view text);
+[[nodiscard]] std::string sql_literal(std::string_view text);
 // Returns `bytes` unchanged if they are valid UTF-8. If not, escapes the whole string like a SQL
 // BLOB (\xFF), so that a cast to BLOB restores the bytes.
-[[nodiscard]] std::string as_text(std::string_view bytes);
+[[nodiscard]] std::string escape_if_binary(std::string_view bytes);
 
-// Rewrites a DuckDB type name: each type that is a key of `others` is replaced by the mapped value,
-// even inside nested lists and structs.
-[[nodiscard]] std::string with_types(std::string_view type,
-                                     const std::map<std::string_view, std::string_view>& others);
+// Rewrites a DuckDB type name: each type that is a key of `replacements` is replaced by the mapped
+// value, even inside nested lists and structs.
+[[nodiscard]] std::string replace_types(
+    std::string_view type, const std::map<std::string_view, std::string_view>& replacements);
 // Returns true if `type` is `part` or contains it.
 [[nodiscard]] bool has_type(std::string_view type, std::string_view part);
 

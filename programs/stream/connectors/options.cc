@@ -19,7 +19,7 @@ enum class OptionScope : uint8_t { kBoth, kSource, kSink };
 
 struct OptionSpec {
   std::string_view name;
-  OptionScope use = OptionScope::kBoth;
+  OptionScope scope = OptionScope::kBoth;
   Words connectors = {};  // the connectors that support the option; empty: all
   Words values = {};      // the allowed values; empty: any
   bool is_number = false;
@@ -27,7 +27,7 @@ struct OptionSpec {
 
 const std::vector<OptionSpec>& known_options() {
   using enum OptionScope;
-  static const Words decoded = {"stdin", "file", "kafka", "queue", "stream"};
+  static const Words decoding_connectors = {"stdin", "file", "kafka", "queue", "stream"};
   static const Words sources = {"stdin", "file",  "generator", "nexmark",
                                 "kafka", "queue", "stream"};
   static const std::vector<OptionSpec> options = {
@@ -41,16 +41,16 @@ const std::vector<OptionSpec>& known_options() {
        kBoth,
        {"stdin", "stdout", "file", "queue", "kafka"},
        {"json", "csv", "debezium", "parquet"}},
-      {"changes", kSource, decoded, {"upsert"}},
+      {"changes", kSource, decoding_connectors, {"upsert"}},
       {"rotate", kSink, {"file"}},
       {"partition_by", kSink, {"file"}},
       {"header", kBoth, {"stdin", "stdout", "file"}, {"true", "false"}},
       {"watermark", kSource, sources},
       {"keep", kSource, sources},
       {"state_ttl", kSource, sources},
-      {"ahead", kSource, decoded},
-      {"on_error", kSource, decoded, {"fail", "skip"}},
-      {"timestamps", kSource, decoded, {"zoned", "text", "s", "ms", "us"}},
+      {"ahead", kSource, decoding_connectors},
+      {"on_error", kSource, decoding_connectors, {"fail", "skip"}},
+      {"timestamps", kSource, decoding_connectors, {"zoned", "text", "s", "ms", "us"}},
       {"brokers", kBoth, {"kafka"}},
       {"topic", kBoth, {"kafka"}},
       {"start", kSource, {"kafka", "stream"}, {"earliest", "latest"}},
@@ -78,7 +78,7 @@ const std::vector<OptionSpec>& known_options() {
   return options;
 }
 
-std::string list_of(const std::vector<std::string_view>& words) {
+std::string join_words(const std::vector<std::string_view>& words) {
   std::string text;
   for (const std::string_view word : words) {
     if (!text.empty()) {
@@ -89,15 +89,15 @@ std::string list_of(const std::vector<std::string_view>& words) {
   return text;
 }
 
-bool has(const std::vector<std::string_view>& words, std::string_view word) {
+bool contains(const std::vector<std::string_view>& words, std::string_view word) {
   return words.empty() || std::find(words.begin(), words.end(), word) != words.end();
 }
 
 // Checks for table options that would be ignored or would not work as the user intends. Returns an
 // error message, or "" if there is no such option.
-std::string conflict_of(const kernel::ConnectorTable& table) {
+std::string find_conflict(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
-  if (const Status path = check_local(option(table, "path")); !path.ok()) {
+  if (const Status path = check_local_path(option(table, "path")); !path.ok()) {
     return "the option path: " + path.message();
   }
   if (table.options.contains("header") && option(table, "format") != "csv") {
@@ -119,31 +119,32 @@ std::string conflict_of(const kernel::ConnectorTable& table) {
 }
 
 // Checks for options and columns that are incompatible. Returns an error message, or "".
-std::string mismatch_of(const kernel::ConnectorTable& table) {
+std::string find_mismatch(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   const std::string format = option(table, "format");
   const auto is_computed = [&table](const std::string& name) {
-    return name == table.arrival ||
+    return name == table.arrival_column ||
            std::ranges::count(table.computed, name, &kernel::ComputedColumn::name) > 0;
   };
   if (std::ranges::all_of(table.columns, is_computed, &kernel::ColumnSpec::name)) {
     return "the table needs at least one column that is not computed";
   }
-  if (format == "csv" && (connector == "kafka" || table.is_changing)) {
+  if (format == "csv" && (connector == "kafka" || table.is_changelog)) {
     return "Kafka topics and changelog tables must have the format json or debezium";
   }
-  if (table.rotate == 0 && (format == "parquet" || table.options.contains("partition_by"))) {
+  if (table.rotation_period == 0 &&
+      (format == "parquet" || table.options.contains("partition_by"))) {
     return "Parquet and partition_by need the option rotate, for example "
            "rotate = '1 minute'";
   }
-  if (!table.message.empty() && !has({"kafka", "queue", "stream"}, connector)) {
+  if (!table.message.empty() && !contains({"kafka", "queue", "stream"}, connector)) {
     return table.message.front().name +
            " is message metadata, which only Kafka topics, queues and Redis streams have";
   }
   if (format == "debezium" && std::ranges::any_of(table.key, is_computed)) {
     return "with format = 'debezium', the PRIMARY KEY columns cannot be computed";
   }
-  if (std::ranges::count(table.key, table.arrival) > 0) {
+  if (std::ranges::count(table.key, table.arrival_column) > 0) {
     return "the _arrival column cannot be in the PRIMARY KEY";
   }
   const std::string times = option(table, "timestamps");
@@ -179,7 +180,7 @@ Result<std::string> partition_columns(const kernel::ConnectorTable& table) {
     if (!list.empty()) {
       list += ", ";
     }
-    list += stream::quoted(name);
+    list += stream::sql_identifier(name);
   }
   return list;
 }
@@ -189,7 +190,7 @@ bool has_timestamps(const kernel::ColumnSpec& column) {
                              [&column](const char* type) { return has_type(column.type, type); });
 }
 
-bool is_complete(const kernel::ConnectorTable& table) {
+bool is_fully_available(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   if (connector == "file" || connector == "stdin") {
     std::error_code ignored;
@@ -199,11 +200,11 @@ bool is_complete(const kernel::ConnectorTable& table) {
            !std::filesystem::is_character_file(status);
   }
   const std::string rate = option(table, "rows_per_second");
-  return (connector == "generator" || connector == "nexmark") && !is_endless(table) &&
+  return (connector == "generator" || connector == "nexmark") && !is_unbounded(table) &&
          (rate.empty() || rate == "0");
 }
 
-Status check_local(const std::string& path) {
+Status check_local_path(const std::string& path) {
   const size_t scheme = path.find("://");
   if (scheme != std::string::npos && path.find('/') >= scheme) {
     return Status(Code::kInvalidArgument,
@@ -213,13 +214,13 @@ Status check_local(const std::string& path) {
 }
 
 Status check_directions(const kernel::ConnectorTable& table, bool is_read, bool is_written) {
-  for (const OptionSpec& known : known_options()) {
-    const bool is_ignored = known.use == OptionScope::kSource
+  for (const OptionSpec& spec : known_options()) {
+    const bool is_ignored = spec.scope == OptionScope::kSource
                                 ? is_written && !is_read
-                                : known.use == OptionScope::kSink && is_read && !is_written;
-    if (is_ignored && table.options.contains(std::string(known.name))) {
+                                : spec.scope == OptionScope::kSink && is_read && !is_written;
+    if (is_ignored && table.options.contains(std::string(spec.name))) {
       return Status(Code::kInvalidArgument,
-                    "table " + table.name + ": the option " + std::string(known.name) + " is for " +
+                    "table " + table.name + ": the option " + std::string(spec.name) + " is for " +
                         (is_read ? "sinks, and this job only reads the table"
                                  : "sources, and this job only writes to the table"));
     }
@@ -227,25 +228,25 @@ Status check_directions(const kernel::ConnectorTable& table, bool is_read, bool 
   return Status::success();
 }
 
-Status check_use(const kernel::ConnectorTable& table, bool writes) {
+Status check_use(const kernel::ConnectorTable& table, bool is_sink) {
   const std::string connector = option(table, "connector");
-  if (writes ? has({"stdin", "generator", "nexmark"}, connector)
-             : connector == "stdout" || has_named_rows(table)) {
+  if (is_sink ? contains({"stdin", "generator", "nexmark"}, connector)
+              : connector == "stdout" || has_keyed_rows(table)) {
     return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
                                               connector + "', which cannot be used as a " +
-                                              (writes ? "sink" : "source"));
+                                              (is_sink ? "sink" : "source"));
   }
-  if (writes && table.is_changing) {
+  if (is_sink && table.is_changelog) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + " is a changelog source, so it is read-only");
   }
-  if (!writes && !table.key.empty() && !table.is_changing) {
+  if (!is_sink && !table.key.empty() && !table.is_changelog) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name +
                       " has a PRIMARY KEY, so a query can read it only with changes = 'upsert' or "
                       "format = 'debezium'");
   }
-  if (!writes && table.rotate > 0) {
+  if (!is_sink && table.rotation_period > 0) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + " has the option rotate, so it is write-only");
   }
@@ -260,13 +261,13 @@ std::string option(const kernel::ConnectorTable& table, std::string_view name) {
   return found->second;
 }
 
-Status error_of(const std::string& table, const Status& status) {
+Status with_table_name(const std::string& table, const Status& status) {
   const bool is_named =
       table.empty() || status.message().find("table " + table) != std::string::npos;
   if (status.ok() || is_named) {
     return status;
   }
-  return status.saying("table " + table + ": " + status.message());
+  return status.with_message("table " + table + ": " + status.message());
 }
 
 Status check_options(const kernel::ConnectorTable& table) {
@@ -276,40 +277,42 @@ Status check_options(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   if (connector.empty()) {
     return fail("the option connector is missing; it can be " +
-                list_of(known_options().front().values));
+                join_words(known_options().front().values));
   }
   for (const auto& [name, value] : table.options) {
-    const auto known = std::find_if(known_options().begin(), known_options().end(),
-                                    [&](const OptionSpec& one) { return one.name == name; });
-    if (known == known_options().end()) {
+    const auto spec =
+        std::find_if(known_options().begin(), known_options().end(),
+                     [&](const OptionSpec& candidate) { return candidate.name == name; });
+    if (spec == known_options().end()) {
       std::vector<std::string_view> names;
-      for (const OptionSpec& one : known_options()) {
-        names.push_back(one.name);
+      for (const OptionSpec& candidate : known_options()) {
+        names.push_back(candidate.name);
       }
-      return fail("there is no option " + name + "; there are " + list_of(names));
+      return fail("there is no option " + name + "; there are " + join_words(names));
     }
     if (value.empty() && name != "settings") {
       return fail("the option " + name + " must not be empty");
     }
-    if (!has(known->values, value)) {
+    if (!contains(spec->values, value)) {
       return fail("the option " + name + " cannot be '" + value + "'; it can be " +
-                  list_of(known->values));
+                  join_words(spec->values));
     }
-    if (int64_t number = 0; known->is_number && (!read_whole(value, number) || number < 0)) {
+    if (int64_t number = 0; spec->is_number && (!parse_whole_number(value, number) || number < 0)) {
       return fail("the option " + name + " must be a number, not '" + value + "'");
     }
-    if (!has(known->connectors, connector)) {
+    if (!contains(spec->connectors, connector)) {
       return fail("the connector " + connector + " has no option " + name);
     }
   }
-  for (const auto& [needs, name] : {std::pair("file", "path"), std::pair("generator", "values"),
-                                    std::pair("nexmark", "kind"), std::pair("kafka", "brokers")}) {
-    if (connector == needs && option(table, name).empty()) {
+  for (const auto& [required_by, name] :
+       {std::pair("file", "path"), std::pair("generator", "values"), std::pair("nexmark", "kind"),
+        std::pair("kafka", "brokers")}) {
+    if (connector == required_by && option(table, name).empty()) {
       return fail("the connector " + connector + " needs the option " + name);
     }
   }
-  const std::string conflict = conflict_of(table);
-  const std::string mismatch = conflict.empty() ? mismatch_of(table) : conflict;
+  const std::string conflict = find_conflict(table);
+  const std::string mismatch = conflict.empty() ? find_mismatch(table) : conflict;
   if (!mismatch.empty()) {
     return fail(mismatch);
   }

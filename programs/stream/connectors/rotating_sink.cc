@@ -47,12 +47,12 @@ Status sync_path(const fs::path& path) {
   return file_error(path, {error, std::generic_category()});
 }
 
-// Syncs a file or directory, and its ancestors up to `top`.
-Status sync_up(fs::path path, const fs::path& top) {
-  for (; path != top && path.has_relative_path(); path = path.parent_path()) {
+// Syncs a file or directory, and its ancestors up to `root`.
+Status sync_with_ancestors(fs::path path, const fs::path& root) {
+  for (; path != root && path.has_relative_path(); path = path.parent_path()) {
     RETURN_IF_ERROR(sync_path(path));
   }
-  return sync_path(top);
+  return sync_path(root);
 }
 
 Result<std::string> read_file(const fs::path& path) {
@@ -68,14 +68,14 @@ Result<std::string> read_file(const fs::path& path) {
 }
 
 // Lists the files below the directory recursively. A missing directory counts as empty.
-Result<std::vector<fs::path>> files_below(const fs::path& directory) {
+Result<std::vector<fs::path>> list_recursively(const fs::path& directory) {
   std::vector<fs::path> files;
   std::error_code error;
   if (fs::exists(directory, error)) {
-    for (fs::recursive_directory_iterator each(directory, error), end; !error && each != end;
-         each.increment(error)) {
-      if (each->is_regular_file(error)) {
-        files.push_back(each->path());
+    for (fs::recursive_directory_iterator entry(directory, error), end; !error && entry != end;
+         entry.increment(error)) {
+      if (entry->is_regular_file(error)) {
+        files.push_back(entry->path());
       }
     }
   }
@@ -86,68 +86,69 @@ Result<std::vector<fs::path>> files_below(const fs::path& directory) {
 // OpenFile: the output file that currently receives rows. A random `writer` ID and a sequence
 // `number` identify it.
 struct OpenFile {
-  uint64_t writer = std::random_device()() * (uint64_t{1} << 32) + std::random_device()();
+  uint64_t writer_id = std::random_device()() * (uint64_t{1} << 32) + std::random_device()();
   uint64_t number = 1;
-  Time begun = 0;      // wall clock time of the first row
+  Time opened_at = 0;  // wall clock time of the first row
   uint64_t bytes = 0;  // size of the hidden staging file that collects the rows
 
-  [[nodiscard]] OpenFile next() const { return {.writer = writer, .number = number + 1}; }
+  [[nodiscard]] OpenFile next() const { return {.writer_id = writer_id, .number = number + 1}; }
 };
 
 struct OutputFileFormat {
   std::string format;
   bool has_partitions = false;
-  kernel::RowFileSpec files = {};  // how DuckDB writes the files; `path` is not set
+  kernel::RowFileSpec spec = {};  // how DuckDB writes the files; `path` is not set
 
   void write(Writer& writer) const {
     writer.bytes(format);
     writer.boolean(has_partitions);
-    writer.bytes(files.select);
-    writer.bytes(files.options);
-    writer.varint(files.names.size());
-    for (const std::string& name : files.names) {
+    writer.bytes(spec.select);
+    writer.bytes(spec.options);
+    writer.varint(spec.names.size());
+    for (const std::string& name : spec.names) {
       writer.bytes(name);
     }
   }
   [[nodiscard]] static OutputFileFormat read(Reader& reader) {
-    OutputFileFormat layout{std::string(reader.bytes()), reader.boolean()};
-    layout.files.select = reader.bytes();
-    layout.files.options = reader.bytes();
+    OutputFileFormat file_format{std::string(reader.bytes()), reader.boolean()};
+    file_format.spec.select = reader.bytes();
+    file_format.spec.options = reader.bytes();
     for (size_t left = reader.count(1); left > 0; --left) {
-      layout.files.names.emplace_back(reader.bytes());
+      file_format.spec.names.emplace_back(reader.bytes());
     }
-    return layout;
+    return file_format;
   }
-  // `files.select` is the SELECT list that produces the file's columns. It contains each name and
+  // `spec.select` is the SELECT list that produces the file's columns. It contains each name and
   // type, so the comparison also detects a renamed column or a changed type.
   bool operator==(const OutputFileFormat& other) const {
-    return files.select == other.files.select && files.options == other.files.options;
+    return spec.select == other.spec.select && spec.options == other.spec.options;
   }
 };
 
 // CheckpointedRows: what one checkpoint stores for this sink: the rows since the previous
 // checkpoint, the file that they belong to, and whether they are the last rows of that file
-// (`completes`).
+// (`completes_file`).
 struct CheckpointedRows {
   OpenFile file;  // the file as it was before these rows were added
-  OutputFileFormat layout;
-  bool completes = false;
+  OutputFileFormat file_format;
+  bool completes_file = false;
   std::string_view rows = {};
 
   [[nodiscard]] std::string bytes() const {
     std::string bytes;
     Writer writer(bytes);
-    for (const uint64_t value : {file.writer, file.number, uint64_t(file.begun), file.bytes}) {
+    for (const uint64_t value :
+         {file.writer_id, file.number, uint64_t(file.opened_at), file.bytes}) {
       writer.varint(value);
     }
-    layout.write(writer);
-    writer.boolean(completes);
+    file_format.write(writer);
+    writer.boolean(completes_file);
     writer.raw(rows);
     return bytes;
   }
   [[nodiscard]] static Result<CheckpointedRows> read(std::string_view bytes) {
     Reader reader(bytes);
-    const CheckpointedRows portion{
+    const CheckpointedRows checkpointed{
         {reader.varint(), reader.varint(), Time(reader.varint()), reader.varint()},
         OutputFileFormat::read(reader),
         reader.boolean(),
@@ -155,251 +156,253 @@ struct CheckpointedRows {
     if (!reader.ok()) {
       return Status(Code::kCorrupted, "the saved state of a rotating file sink is damaged");
     }
-    return portion;
+    return checkpointed;
   }
   [[nodiscard]] OpenFile file_after() const {
-    if (completes) {
+    if (completes_file) {
       return file.next();
     }
-    return OpenFile{file.writer, file.number, file.begun, file.bytes + rows.size()};
+    return OpenFile{file.writer_id, file.number, file.opened_at, file.bytes + rows.size()};
   }
 };
 
 class RotatingSink final : public Sink {
  public:
   RotatingSink(kernel::Engine& engine, const kernel::ConnectorTable& table, fs::path directory,
-               OutputFileFormat layout, std::unique_ptr<FileFence> guard)
+               OutputFileFormat file_format, std::unique_ptr<FileFence> fence)
       : engine_(engine),
-        period_(table.rotate),
+        period_(table.rotation_period),
         directory_(std::move(directory)),
-        layout_(std::move(layout)),
-        guard_(std::move(guard)) {}
+        file_format_(std::move(file_format)),
+        fence_(std::move(fence)) {}
 
   Status push(size_t, Batch& batch) override {
-    note_rows();
+    start_rotation_timer();
     return kernel::append_batch(batch, rows_);
   }
 
   Status flush() override {
-    if (is_held_ || (rows_.size() < kStagedBytes && !is_due())) {
+    if (is_buffering_ || (rows_.size() < kStagedBytes && !is_rotation_due())) {
       return Status::success();
     }
-    return put_out(seal_portion(is_due()));
+    return commit(seal_rows(is_rotation_due()));
   }
   // Writes any remaining rows and publishes the open file. In a job with checkpoints no rows
   // remain, because the final checkpoint has written them. A published file is marked as done, so
   // it is safe to call finish() again after a crash.
-  Status finish() override { return put_out(seal_portion(has_rows())); }
+  Status finish() override { return commit(seal_rows(has_rows())); }
 
-  void hold() override { is_held_ = true; }
-  size_t held_bytes() const override { return rows_.size(); }
-  Result<std::string> seal() override { return seal_portion(is_due()); }
+  void buffer_until_checkpoint() override { is_buffering_ = true; }
+  size_t buffered_bytes() const override { return rows_.size(); }
+  Result<std::string> seal() override { return seal_rows(is_rotation_due()); }
 
-  Status absorb(std::string_view sealed) override {
-    const auto portion = CheckpointedRows::read(sealed);
-    RETURN_IF_ERROR(portion);
-    note_rows();
-    rows_ += portion->rows;
+  Status append_sealed(std::string_view sealed) override {
+    const auto checkpointed = CheckpointedRows::read(sealed);
+    RETURN_IF_ERROR(checkpointed);
+    start_rotation_timer();
+    rows_ += checkpointed->rows;
     return Status::success();
   }
 
   Status resume(std::string_view sealed) override {
-    const auto portion = CheckpointedRows::read(sealed);
-    RETURN_IF_ERROR(portion);
-    open_ = portion->file_after();
-    const auto done = last_done(open_);
+    const auto checkpointed = CheckpointedRows::read(sealed);
+    RETURN_IF_ERROR(checkpointed);
+    open_ = checkpointed->file_after();
+    const auto done = last_done_number(open_);
     RETURN_IF_ERROR(done);
     // Start a new file under a new writer ID if the checkpoint's file cannot be continued:
     // - The file was published after the checkpoint, as when a job resumes from an old savepoint.
-    // - The script's format or columns have changed. put_out() then publishes the old file.
-    if (*done >= open_.number || portion->layout != layout_) {
+    // - The script's format or columns have changed. commit() then publishes the old file.
+    if (*done >= open_.number || checkpointed->file_format != file_format_) {
       open_ = OpenFile();
     }
     return Status::success();
   }
 
-  Status put_out(std::string_view sealed) override {
-    auto portion = CheckpointedRows::read(sealed);
-    RETURN_IF_ERROR(portion);
+  Status commit(std::string_view sealed) override {
+    auto checkpointed = CheckpointedRows::read(sealed);
+    RETURN_IF_ERROR(checkpointed);
     // If the script's format or columns have changed since these rows were checkpointed, complete
     // their file now. New rows cannot go into that file, because a file has only one layout.
-    if (portion->layout != layout_) {
-      portion->completes = portion->file.bytes + portion->rows.size() > 0;
+    if (checkpointed->file_format != file_format_) {
+      checkpointed->completes_file = checkpointed->file.bytes + checkpointed->rows.size() > 0;
     }
-    const bool is_first = !std::exchange(has_put_, true);
-    if (portion->rows.empty() && !portion->completes && !is_first) {
+    const bool is_first = !std::exchange(has_committed_, true);
+    if (checkpointed->rows.empty() && !checkpointed->completes_file && !is_first) {
       return Status::success();
     }
-    if (guard_ != nullptr) {
-      return guard_->write([&] { return put(*portion); });
+    if (fence_ != nullptr) {
+      return fence_->write([&] { return put(*checkpointed); });
     }
-    return put(*portion);
+    return put(*checkpointed);
   }
 
  private:
   [[nodiscard]] bool has_rows() const { return open_.bytes + rows_.size() > 0; }
-  void note_rows() {
+  void start_rotation_timer() {
     if (!has_rows()) {
-      open_.begun = clock_time();
+      open_.opened_at = clock_time();
     }
   }
-  [[nodiscard]] bool is_due() const {
-    return has_rows() && (clock_time() / period_ != open_.begun / period_ ||
+  [[nodiscard]] bool is_rotation_due() const {
+    return has_rows() && (clock_time() / period_ != open_.opened_at / period_ ||
                           open_.bytes + rows_.size() >= kRotatedBytesMax);
   }
 
-  std::string seal_portion(bool completes) {
-    const CheckpointedRows portion{open_, layout_, completes, rows_};
-    std::string sealed = portion.bytes();
-    open_ = portion.file_after();
+  std::string seal_rows(bool completes_file) {
+    const CheckpointedRows checkpointed{open_, file_format_, completes_file, rows_};
+    std::string sealed = checkpointed.bytes();
+    open_ = checkpointed.file_after();
     rows_.clear();
     return sealed;
   }
 
-  [[nodiscard]] static std::string writer_of(const OpenFile& file) {
-    return (std::ostringstream() << std::hex << file.writer).str();
+  [[nodiscard]] static std::string writer_id_of(const OpenFile& file) {
+    return (std::ostringstream() << std::hex << file.writer_id).str();
   }
-  [[nodiscard]] fs::path hidden(const OpenFile& file, const std::string& end) const {
-    return directory_ / ("." + writer_of(file) + "-" + std::to_string(file.number) + end);
+  [[nodiscard]] fs::path staging_path(const OpenFile& file, const std::string& end) const {
+    return directory_ / ("." + writer_id_of(file) + "-" + std::to_string(file.number) + end);
   }
-  [[nodiscard]] fs::path mark_of(const OpenFile& file) const {
-    return directory_ / ("." + writer_of(file) + ".done");
+  [[nodiscard]] fs::path done_marker_path(const OpenFile& file) const {
+    return directory_ / ("." + writer_id_of(file) + ".done");
   }
 
-  Result<uint64_t> last_done(const OpenFile& file) const {
+  Result<uint64_t> last_done_number(const OpenFile& file) const {
     std::error_code error;
     uint64_t number = 0;
-    if (!fs::exists(mark_of(file), error)) {
-      RETURN_IF_ERROR(file_error(mark_of(file), error));
+    if (!fs::exists(done_marker_path(file), error)) {
+      RETURN_IF_ERROR(file_error(done_marker_path(file), error));
       return number;
     }
-    const auto text = read_file(mark_of(file));
+    const auto text = read_file(done_marker_path(file));
     RETURN_IF_ERROR(text);
-    if (!read_whole(*text, number)) {
-      return Status(Code::kCorrupted, mark_of(file).string() + " is damaged");
+    if (!parse_whole_number(*text, number)) {
+      return Status(Code::kCorrupted, done_marker_path(file).string() + " is damaged");
     }
     return number;
   }
 
-  Status put(const CheckpointedRows& portion) const {
-    const OpenFile& file = portion.file;
-    const auto done = last_done(file);
+  Status put(const CheckpointedRows& checkpointed) const {
+    const OpenFile& file = checkpointed.file;
+    const auto done = last_done_number(file);
     RETURN_IF_ERROR(done);
     if (*done < file.number) {
-      if (file.bytes + portion.rows.size() > 0) {
-        RETURN_IF_ERROR(put_file(hidden(file, ".rows"), file.bytes, portion.rows));
+      if (file.bytes + checkpointed.rows.size() > 0) {
+        RETURN_IF_ERROR(write_file_at(staging_path(file, ".rows"), file.bytes, checkpointed.rows));
       }
-      if (!portion.completes) {
+      if (!checkpointed.completes_file) {
         return Status::success();
       }
-      RETURN_IF_ERROR(convert(file, portion.layout));
+      RETURN_IF_ERROR(convert(file, checkpointed.file_format));
       RETURN_IF_ERROR(mark_done(file));
     }
-    return reveal(file, portion.layout.format);
+    return publish(file, checkpointed.file_format.format);
   }
 
-  Status put_file(const fs::path& path, uint64_t place, std::string_view bytes) const {
+  Status write_file_at(const fs::path& path, uint64_t offset, std::string_view bytes) const {
     kernel::ConnectorTable file;
     file.options = {{"connector", "file"}, {"path", path}};
     const auto output = open_output(file, true);
     RETURN_IF_ERROR(output);
-    RETURN_IF_ERROR(output->put(place, bytes));
-    if (place != 0) {
+    RETURN_IF_ERROR(output->put(offset, bytes));
+    if (offset != 0) {
       return Status::success();
     }
     return sync_path(directory_);
   }
 
-  Status convert(const OpenFile& file, const OutputFileFormat& layout) const {
-    const fs::path ready = hidden(file, ".ready");
+  Status convert(const OpenFile& file, const OutputFileFormat& file_format) const {
+    const fs::path ready_directory = staging_path(file, ".ready");
     std::error_code error;
-    fs::remove_all(ready, error);
+    fs::remove_all(ready_directory, error);
     if (!error) {
-      fs::create_directory(ready, error);
+      fs::create_directory(ready_directory, error);
     }
-    RETURN_IF_ERROR(file_error(ready, error));
-    const auto rows = read_file(hidden(file, ".rows"));
+    RETURN_IF_ERROR(file_error(ready_directory, error));
+    const auto rows = read_file(staging_path(file, ".rows"));
     RETURN_IF_ERROR(rows);
-    kernel::RowFileSpec files = layout.files;
-    files.path = layout.has_partitions ? ready : ready / "data_0";
+    kernel::RowFileSpec files = file_format.spec;
+    files.path = file_format.has_partitions ? ready_directory : ready_directory / "data_0";
     RETURN_IF_ERROR(engine_.write_files(files, [&rows](const kernel::BatchVisitor& visit) {
-      return kernel::each_batch(*rows, visit);
+      return kernel::for_each_batch(*rows, visit);
     }));
-    const auto made = files_below(ready);
-    RETURN_IF_ERROR(made);
-    for (const fs::path& path : *made) {
-      RETURN_IF_ERROR(sync_up(path, directory_));
+    const auto ready_files = list_recursively(ready_directory);
+    RETURN_IF_ERROR(ready_files);
+    for (const fs::path& path : *ready_files) {
+      RETURN_IF_ERROR(sync_with_ancestors(path, directory_));
     }
     return Status::success();
   }
 
   Status mark_done(const OpenFile& file) const {
-    const fs::path next = mark_of(file).replace_extension(".next");
-    RETURN_IF_ERROR(put_file(next, 0, std::to_string(file.number)));
+    const fs::path next = done_marker_path(file).replace_extension(".next");
+    RETURN_IF_ERROR(write_file_at(next, 0, std::to_string(file.number)));
     std::error_code error;
-    fs::rename(next, mark_of(file), error);
+    fs::rename(next, done_marker_path(file), error);
     RETURN_IF_ERROR(file_error(next, error));
     return sync_path(directory_);
   }
 
-  Status reveal(const OpenFile& file, const std::string& format) const {
-    const fs::path ready = hidden(file, ".ready");
-    const auto made = files_below(ready);
-    RETURN_IF_ERROR(made);
+  Status publish(const OpenFile& file, const std::string& format) const {
+    const fs::path ready_directory = staging_path(file, ".ready");
+    const auto ready_files = list_recursively(ready_directory);
+    RETURN_IF_ERROR(ready_files);
     std::error_code error;
-    for (const fs::path& path : *made) {
-      const fs::path target = directory_ / path.lexically_relative(ready).replace_filename(
-                                               name_of(file, path.stem()) + "." + format);
+    for (const fs::path& path : *ready_files) {
+      const fs::path target =
+          directory_ / path.lexically_relative(ready_directory)
+                           .replace_filename(published_name(file, path.stem()) + "." + format);
       fs::create_directories(target.parent_path(), error);
       if (!error) {
         fs::rename(path, target, error);
       }
       RETURN_IF_ERROR(file_error(target, error));
-      RETURN_IF_ERROR(sync_up(target.parent_path(), directory_));
+      RETURN_IF_ERROR(sync_with_ancestors(target.parent_path(), directory_));
     }
-    fs::remove_all(ready, error);
-    fs::remove(hidden(file, ".rows"), error);  // a failure only leaves a hidden file behind
+    fs::remove_all(ready_directory, error);
+    fs::remove(staging_path(file, ".rows"), error);  // a failure only leaves a hidden file behind
     return Status::success();
   }
 
   // Returns the name of a published file, such as 20260101T100000Z-WRITER-000001. DuckDB may split
   // a partition into several files, named data_0, data_1 and so on. `part` is that name, and is
   // appended to the result unless it is data_0.
-  [[nodiscard]] std::string name_of(const OpenFile& file, const std::string& part) const {
-    const std::time_t seconds = file.begun / 1'000'000;
+  [[nodiscard]] std::string published_name(const OpenFile& file, const std::string& part) const {
+    const std::time_t seconds = file.opened_at / 1'000'000;
     std::tm time = {};
     ::gmtime_r(&seconds, &time);
     std::ostringstream name;
-    name << std::put_time(&time, "%Y%m%dT%H%M%SZ-") << writer_of(file) << '-' << std::setfill('0')
-         << std::setw(6) << file.number << (part == "data_0" ? "" : "-" + part);
+    name << std::put_time(&time, "%Y%m%dT%H%M%SZ-") << writer_id_of(file) << '-'
+         << std::setfill('0') << std::setw(6) << file.number
+         << (part == "data_0" ? "" : "-" + part);
     return name.str();
   }
 
   kernel::Engine& engine_;
   const Time period_;
   const fs::path directory_;
-  const OutputFileFormat layout_;
-  const std::unique_ptr<FileFence> guard_;  // null if only one attempt can run at a time
+  const OutputFileFormat file_format_;
+  const std::unique_ptr<FileFence> fence_;  // null if only one attempt can run at a time
   OpenFile open_;
   std::string rows_;  // rows that seal() has not yet moved into a checkpoint
-  bool is_held_ = false;
-  // True once put_out(), which writes a checkpoint's rows, has been called. Its first call runs
+  bool is_buffering_ = false;
+  // True once commit(), which writes a checkpoint's rows, has been called. Its first call runs
   // even without rows, to finish publishing a file if a crash has interrupted that.
-  bool has_put_ = false;
+  bool has_committed_ = false;
 };
 
-OutputFileFormat layout_of(const kernel::ConnectorTable& table,
-                           const std::vector<kernel::ColumnSpec>& columns) {
+OutputFileFormat file_format_of(const kernel::ConnectorTable& table,
+                                const std::vector<kernel::ColumnSpec>& columns) {
   const std::string format = option(table, "format").empty() ? "json" : option(table, "format");
   kernel::RowFileSpec files{.select = "", .options = "FORMAT " + format};
   for (const kernel::ColumnSpec& column : columns) {
     files.names.push_back(column.name);
-    const std::string name = stream::quoted(column.name);
+    const std::string name = stream::sql_identifier(column.name);
     // Parquet has no 128-bit integers, and DuckDB would round them to DOUBLE.
     std::string type;
     if (format == "parquet") {
-      type =
-          with_types(column.type, {{"HUGEINT", "DECIMAL(38, 0)"}, {"UHUGEINT", "DECIMAL(38, 0)"}});
+      type = replace_types(column.type,
+                           {{"HUGEINT", "DECIMAL(38, 0)"}, {"UHUGEINT", "DECIMAL(38, 0)"}});
     } else {
       type = column.type;
     }
@@ -433,14 +436,14 @@ Result<std::unique_ptr<Sink>> open_rotating_sink(kernel::Engine& engine,
     directory = fs::canonical(directory, error);
   }
   RETURN_IF_ERROR(file_error(option(table, "path"), error));
-  std::unique_ptr<FileFence> guard;
+  std::unique_ptr<FileFence> fence;
   if (attempt.has_value()) {
-    auto claimed = FileFence::claim(directory / ("." + percent_encode(table.name)), *attempt);
-    RETURN_IF_ERROR(claimed);
-    guard = std::move(*claimed);
+    auto claimed_fence = FileFence::claim(directory / ("." + percent_encode(table.name)), *attempt);
+    RETURN_IF_ERROR(claimed_fence);
+    fence = std::move(*claimed_fence);
   }
   return std::unique_ptr<Sink>(std::make_unique<RotatingSink>(
-      engine, table, std::move(directory), layout_of(table, columns), std::move(guard)));
+      engine, table, std::move(directory), file_format_of(table, columns), std::move(fence)));
 }
 
 }  // namespace quorate::stream

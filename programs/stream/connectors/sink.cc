@@ -79,35 +79,35 @@ Result<std::unique_ptr<OwnerLockFile>> lock(const std::string& path, int flags) 
 
 Result<std::unique_ptr<FileFence>> FileFence::claim(const std::string& path,
                                                     const JobAttempt& attempt) {
-  const std::string owner = path + ".owner";
-  const auto file = lock(owner, O_CREAT);
+  const std::string owner_path = path + ".owner";
+  const auto file = lock(owner_path, O_CREAT);
   RETURN_IF_ERROR(file);
   // While holding the lock, check that the job is still assigned to this process. Otherwise a stale
   // process could take the file back from the one that has replaced it.
-  RETURN_IF_ERROR(attempt.check());
+  RETURN_IF_ERROR(attempt.check_lease());
   if (!(*file)->write(attempt.name)) {
-    return owner_error(owner);
+    return owner_error(owner_path);
   }
-  return std::unique_ptr<FileFence>(new FileFence(owner, attempt));
+  return std::unique_ptr<FileFence>(new FileFence(owner_path, attempt));
 }
 
 Status FileFence::write(const std::function<Status()>& function) const {
   const auto file = lock(path_, 0);
   RETURN_IF_ERROR(file);
-  const std::string owner = (*file)->read();
-  if (owner == attempt_.name) {
+  const std::string owner_path = (*file)->read();
+  if (owner_path == attempt_.name) {
     return function();
   }
-  RETURN_IF_ERROR(attempt_.check());
+  RETURN_IF_ERROR(attempt_.check_lease());
   return Status(Code::kPreconditionFailed,
-                path_ + ": another job writes to the same file: " + owner);
+                path_ + ": another job writes to the same file: " + owner_path);
 }
 
 namespace {
 
 constexpr size_t kWriteBytes = 64 << 10;
 
-Status failed_at(const std::string& name) {
+Status errno_error(const std::string& name) {
   return Status(Code::kUnavailable, name + ": " + std::strerror(errno));
 }
 
@@ -115,38 +115,39 @@ Status write_all(int descriptor, const std::string& name, std::string_view text)
   while (!text.empty()) {
     const ssize_t done = ::write(descriptor, text.data(), text.size());
     if (done < 0 && errno != EINTR) {
-      return failed_at(name);
+      return errno_error(name);
     }
     text.remove_prefix(static_cast<size_t>(done < 0 ? 0 : done));
   }
   return Status::success();
 }
 
-Status truncate_at(int descriptor, const std::string& name, uint64_t place) {
-  if (::ftruncate(descriptor, static_cast<off_t>(place)) != 0) {
-    return failed_at(name);
+Status truncate_at(int descriptor, const std::string& name, uint64_t position) {
+  if (::ftruncate(descriptor, static_cast<off_t>(position)) != 0) {
+    return errno_error(name);
   }
   return Status::success();
 }
 
-Status put_at(int descriptor, const std::string& name, uint64_t place, std::string_view text) {
-  struct stat about = {};
-  if (::fstat(descriptor, &about) == 0 && static_cast<uint64_t>(about.st_size) < place) {
+Status write_at(int descriptor, const std::string& name, uint64_t position, std::string_view text) {
+  struct stat file_stat = {};
+  if (::fstat(descriptor, &file_stat) == 0 && static_cast<uint64_t>(file_stat.st_size) < position) {
     return Status(Code::kPreconditionFailed,
                   name + " has lost rows that were written before the checkpoint: it has " +
-                      std::to_string(about.st_size) + " bytes instead of " + std::to_string(place) +
+                      std::to_string(file_stat.st_size) + " bytes instead of " +
+                      std::to_string(position) +
                       ". Restore the file, or start the job without its state");
   }
-  RETURN_IF_ERROR(truncate_at(descriptor, name, place));
-  if (::lseek(descriptor, static_cast<off_t>(place), SEEK_SET) < 0) {
-    return failed_at(name);
+  RETURN_IF_ERROR(truncate_at(descriptor, name, position));
+  if (::lseek(descriptor, static_cast<off_t>(position), SEEK_SET) < 0) {
+    return errno_error(name);
   }
   return write_all(descriptor, name, text);
 }
 
 // Makes the column names unique, as JSON objects require. For example, a second column named
 // `total` becomes `total_1`.
-std::vector<kernel::ColumnSpec> distinct(std::vector<kernel::ColumnSpec> columns) {
+std::vector<kernel::ColumnSpec> with_unique_names(std::vector<kernel::ColumnSpec> columns) {
   std::set<std::string> names;
   for (kernel::ColumnSpec& column : columns) {
     const std::string name = column.name;
@@ -158,7 +159,7 @@ std::vector<kernel::ColumnSpec> distinct(std::vector<kernel::ColumnSpec> columns
 }
 
 std::string sql_text(const kernel::ColumnSpec& column) {
-  return stream::quoted(column.name) + "::VARCHAR";
+  return stream::sql_identifier(column.name) + "::VARCHAR";
 }
 
 // Returns a SQL query that formats each row as a line of CSV.
@@ -184,15 +185,15 @@ std::string csv_header(const std::vector<kernel::ColumnSpec>& columns) {
     if (!line.empty()) {
       line += ",";
     }
-    line += is_plain ? column.name : stream::quoted(column.name);
+    line += is_plain ? column.name : stream::sql_identifier(column.name);
   }
   return line + "\n";
 }
 
 // Returns a cheap SQL condition that is true if the column's value may contain NaN or Infinity.
 // Returns "" if the column's type cannot hold such numbers.
-std::string may_be_infinite(const kernel::ColumnSpec& column) {
-  const std::string name = stream::quoted(column.name);
+std::string non_finite_condition(const kernel::ColumnSpec& column) {
+  const std::string name = stream::sql_identifier(column.name);
   if (column.type == "DOUBLE" || column.type == "FLOAT") {
     return "NOT isfinite(" + name + ")";
   }
@@ -224,15 +225,15 @@ std::string valid_json(const std::string& value, const std::string& condition) {
 
 class LineSink final : public Sink {
  public:
-  LineSink(kernel::FilterProjectChain encode, std::string header, OutputCallbacks output)
-      : encode_(std::move(encode)),
+  LineSink(kernel::FilterProjectChain encoder, std::string header, OutputCallbacks output)
+      : encoder_(std::move(encoder)),
         output_(std::move(output)),
         text_(std::move(header)),
-        place_(output_.begin.value_or(0)) {}
+        position_(output_.begin.value_or(0)) {}
 
   Status push(size_t, Batch& batch) override {
-    RETURN_IF_ERROR(encode_.push(batch, [this](Batch& lines) {
-      lines.each_text(0, [this](std::string_view line) {
+    RETURN_IF_ERROR(encoder_.push(batch, [this](Batch& lines) {
+      lines.for_each_text(0, [this](std::string_view line) {
         text_ += line;
         text_ += '\n';
       });
@@ -245,7 +246,7 @@ class LineSink final : public Sink {
   }
 
   Status flush() override {
-    if (text_.empty() || is_held_) {
+    if (text_.empty() || is_buffering_) {
       return Status::success();
     }
     const Status status = output_.write(text_);
@@ -253,36 +254,36 @@ class LineSink final : public Sink {
     return status;
   }
 
-  void hold() override { is_held_ = true; }
-  size_t held_bytes() const override { return text_.size(); }
+  void buffer_until_checkpoint() override { is_buffering_ = true; }
+  size_t buffered_bytes() const override { return text_.size(); }
 
   // Removes the buffered text and returns it for a checkpoint. The result consists of the text's
   // position in the output (a varint), followed by the text.
   Result<std::string> seal() override {
     std::string sealed;
     Writer writer(sealed);
-    writer.varint(place_);
+    writer.varint(position_);
     writer.raw(text_);
-    place_ += places_of(text_);
+    position_ += positions_in(text_);
     text_.clear();
     return sealed;
   }
 
   Status reserve(std::string_view sealed) override {
     Reader reader(sealed);
-    const uint64_t place = reader.varint();
+    const uint64_t position = reader.varint();
     if (!output_.reserve) {
       return Status::success();
     }
-    return output_.reserve(place, reader.rest());
+    return output_.reserve(position, reader.rest());
   }
 
-  Status put_out(std::string_view sealed) override {
+  Status commit(std::string_view sealed) override {
     Reader reader(sealed);
-    const uint64_t place = reader.varint();
+    const uint64_t position = reader.varint();
     const std::string_view text = reader.rest();
     if (output_.put) {
-      return output_.put(place, text);
+      return output_.put(position, text);
     }
     if (!text.empty()) {
       return output_.write(text);
@@ -293,10 +294,10 @@ class LineSink final : public Sink {
   Result<bool> can_deduplicate(std::string_view sealed, kernel::Time age) override {
     Reader reader(sealed);
     (void)reader.varint();
-    return reader.left() == 0 || age < output_.retention;
+    return reader.remaining() == 0 || age < output_.dedup_retention;
   }
 
-  Status absorb(std::string_view sealed) override {
+  Status append_sealed(std::string_view sealed) override {
     Reader reader(sealed);
     (void)reader.varint();
     text_ += reader.rest();
@@ -305,35 +306,35 @@ class LineSink final : public Sink {
 
   Status resume(std::string_view sealed) override {
     Reader reader(sealed);
-    const uint64_t place = reader.varint();
-    place_ = output_.begin.value_or(place + places_of(reader.rest()));
+    const uint64_t position = reader.varint();
+    position_ = output_.begin.value_or(position + positions_in(reader.rest()));
     text_.clear();
     return Status::success();
   }
 
  private:
-  [[nodiscard]] uint64_t places_of(std::string_view text) const {
+  [[nodiscard]] uint64_t positions_in(std::string_view text) const {
     if (output_.count) {
       return output_.count(text);
     }
     return text.size();
   }
 
-  const kernel::FilterProjectChain encode_;
+  const kernel::FilterProjectChain encoder_;
   const OutputCallbacks output_;
   std::string text_;
-  bool is_held_ = false;
-  uint64_t place_;  // position of text_ in the output
+  bool is_buffering_ = false;
+  uint64_t position_;  // position of text_ in the output
 };
 
 }  // namespace
 
-Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
-                     std::string_view if_unconfirmed) {
+Status recommit(Sink& sink, std::string_view sealed, kernel::Time age,
+                std::string_view if_unconfirmed) {
   const auto is_safe = sink.can_deduplicate(sealed, age);
   RETURN_IF_ERROR(is_safe);
   if (*is_safe || if_unconfirmed == "write") {
-    return sink.put_out(sealed);
+    return sink.commit(sealed);
   }
   if (if_unconfirmed != "skip") {
     return Status(Code::kPreconditionFailed,
@@ -345,8 +346,8 @@ Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
 }
 
 std::string json_value(const kernel::ColumnSpec& column) {
-  const std::string value = stream::quoted(column.name) + "::" + column.type;
-  const std::string condition = may_be_infinite(column);
+  const std::string value = stream::sql_identifier(column.name) + "::" + column.type;
+  const std::string condition = non_finite_condition(column);
   if (condition.empty()) {
     return value;
   }
@@ -356,12 +357,12 @@ std::string json_value(const kernel::ColumnSpec& column) {
 std::string json_expression(const std::vector<kernel::ColumnSpec>& columns) {
   std::string list;
   std::string conditions;
-  const auto object = [&](const std::string& more) {
-    return valid_json("struct_pack(" + list + more + ")", conditions);
+  const auto object = [&](const std::string& extra_fields) {
+    return valid_json("struct_pack(" + list + extra_fields + ")", conditions);
   };
   for (const kernel::ColumnSpec& column : columns) {
-    const std::string name = stream::quoted(column.name);
-    if (column.marks_deletion) {
+    const std::string name = stream::sql_identifier(column.name);
+    if (column.is_retraction_flag) {
       return "CASE WHEN " + name + " THEN " + object(", " + name + " := true") + " ELSE " +
              object("") + " END";
     }
@@ -369,7 +370,7 @@ std::string json_expression(const std::vector<kernel::ColumnSpec>& columns) {
       list += ", ";
     }
     list += name + " := " + name;
-    if (const std::string condition = may_be_infinite(column); !condition.empty()) {
+    if (const std::string condition = non_finite_condition(column); !condition.empty()) {
       if (!conditions.empty()) {
         conditions += " OR ";
       }
@@ -382,34 +383,35 @@ std::string json_expression(const std::vector<kernel::ColumnSpec>& columns) {
 std::string field_text(const kernel::ColumnSpec& column) {
   const bool is_nested = column.type.ends_with(']') || column.type.starts_with("STRUCT") ||
                          column.type.starts_with("MAP");
-  if (column.marks_deletion) {
-    return "CASE WHEN " + stream::quoted(column.name) + " THEN 'true' END";
+  if (column.is_retraction_flag) {
+    return "CASE WHEN " + stream::sql_identifier(column.name) + " THEN 'true' END";
   }
   if (is_nested) {
-    return "(" + valid_json(stream::quoted(column.name), may_be_infinite(column)) + ")";
+    return "(" + valid_json(stream::sql_identifier(column.name), non_finite_condition(column)) +
+           ")";
   }
   return sql_text(column);
 }
 
-SortedSetExpressions sorted_set_of(const kernel::ConnectorTable& table) {
-  const auto text = [&table](std::string_view name, const std::string& otherwise) {
-    return "(" + (option(table, name).empty() ? otherwise : option(table, name)) + ")";
+SortedSetExpressions sorted_set_expressions(const kernel::ConnectorTable& table) {
+  const auto text = [&table](std::string_view name, const std::string& fallback) {
+    return "(" + (option(table, name).empty() ? fallback : option(table, name)) + ")";
   };
   const std::string& member = table.key.empty() ? table.columns.front().name : table.key.front();
-  return {text("key", literal(table.name)) + "::VARCHAR",
-          text("member", stream::quoted(member)) + "::VARCHAR",
-          text("score", stream::quoted(table.columns.back().name))};
+  return {text("key", sql_literal(table.name)) + "::VARCHAR",
+          text("member", stream::sql_identifier(member)) + "::VARCHAR",
+          text("score", stream::sql_identifier(table.columns.back().name))};
 }
 
 std::string key_expression(const kernel::ConnectorTable& table) {
   if (option(table, "connector") == "sorted_set") {
-    const SortedSetExpressions set = sorted_set_of(table);
+    const SortedSetExpressions set = sorted_set_expressions(table);
     return "to_json([" + set.key + ", " + set.member + "])";
   }
   if (std::string key = option(table, "key"); !key.empty()) {
     return key;
   }
-  const bool is_named = has_named_rows(table);
+  const bool is_named = has_keyed_rows(table);
   // A key of several columns is written as a JSON object, so that a source can split it again.
   if (!is_named && table.key.size() > 1) {
     std::vector<kernel::ColumnSpec> columns = table.columns;
@@ -418,20 +420,20 @@ std::string key_expression(const kernel::ConnectorTable& table) {
     });
     return json_expression(columns);
   }
-  std::string key = is_named ? literal(table.name) : "";
+  std::string key = is_named ? sql_literal(table.name) : "";
   for (const std::string& column :
        is_named&& table.key.empty() ? std::vector{table.columns.front().name} : table.key) {
     if (!key.empty()) {
       key += " || ':' || ";
     }
-    key += stream::quoted(column) + "::VARCHAR";
+    key += stream::sql_identifier(column) + "::VARCHAR";
   }
   return key;
 }
 
 std::string value_expression(const kernel::ConnectorTable& table,
                              std::vector<kernel::ColumnSpec> columns) {
-  const bool may_delete = columns.back().marks_deletion && !key_expression(table).empty();
+  const bool may_delete = columns.back().is_retraction_flag && !key_expression(table).empty();
   columns.resize(columns.size() - (may_delete ? 1 : 0));
   std::string value = option(table, "value");
   if (value.empty()) {
@@ -446,12 +448,13 @@ std::string value_expression(const kernel::ConnectorTable& table,
 Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,
                                              const std::vector<kernel::ColumnSpec>& columns,
                                              bool csv, bool header, OutputCallbacks output) {
-  const std::vector<kernel::ColumnSpec> named = distinct(columns);
-  auto encode = engine.compile(
-      named, csv ? csv_query(named) : "SELECT " + json_expression(named) + " FROM edge");
-  RETURN_IF_ERROR(encode);
+  const std::vector<kernel::ColumnSpec> unique_columns = with_unique_names(columns);
+  auto encoder = engine.compile(
+      unique_columns,
+      csv ? csv_query(unique_columns) : "SELECT " + json_expression(unique_columns) + " FROM edge");
+  RETURN_IF_ERROR(encoder);
   return std::unique_ptr<Sink>(std::make_unique<LineSink>(
-      std::move(*encode), csv && header ? csv_header(named) : "", std::move(output)));
+      std::move(*encoder), csv && header ? csv_header(unique_columns) : "", std::move(output)));
 }
 
 Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
@@ -461,16 +464,16 @@ Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
   for (const kernel::ColumnSpec& column : columns) {
     const std::string text = field_text(column);
     pairs += (pairs.empty() ? "CASE WHEN " : ", CASE WHEN ") + text + " IS NOT NULL THEN [" +
-             literal(column.name) + ", " + text + "] END";
+             sql_literal(column.name) + ", " + text + "] END";
   }
-  auto encode = engine.compile(
+  auto encoder = engine.compile(
       columns,
       "SELECT CASE WHEN len(words) = 0 THEN error('all columns of a row are NULL, but an entry of "
       "a stream needs a field') ELSE to_json(words)::VARCHAR END FROM (SELECT flatten([" +
           pairs + "]) AS words FROM edge)");
-  RETURN_IF_ERROR(encode);
+  RETURN_IF_ERROR(encoder);
   return std::unique_ptr<Sink>(
-      std::make_unique<LineSink>(std::move(*encode), "", std::move(output)));
+      std::make_unique<LineSink>(std::move(*encoder), "", std::move(output)));
 }
 
 WriteTextCallback standard_output() {
@@ -486,34 +489,34 @@ Result<OutputCallbacks> open_output(const kernel::ConnectorTable& table, bool is
   const std::string path = option(table, "path");
   const int descriptor = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0666);
   if (descriptor < 0) {
-    return failed_at(path);
+    return errno_error(path);
   }
   const std::shared_ptr<void> file(nullptr, [descriptor](void*) { ::close(descriptor); });
   OutputCallbacks output{[file, descriptor, path](std::string_view text) {
     return write_all(descriptor, path, text);
   }};
-  struct stat about = {};
-  if (::fstat(descriptor, &about) != 0 || !S_ISREG(about.st_mode)) {
+  struct stat file_stat = {};
+  if (::fstat(descriptor, &file_stat) != 0 || !S_ISREG(file_stat.st_mode)) {
     return output;
   }
-  std::shared_ptr<const FileFence> guard;  // null if only one attempt can run at a time
+  std::shared_ptr<const FileFence> fence;  // null if only one attempt can run at a time
   if (attempt.has_value()) {
-    auto claimed = FileFence::claim(path, *attempt);
-    RETURN_IF_ERROR(claimed);
-    guard = std::move(*claimed);
+    auto claimed_fence = FileFence::claim(path, *attempt);
+    RETURN_IF_ERROR(claimed_fence);
+    fence = std::move(*claimed_fence);
   }
-  const auto write = [guard](const std::function<Status()>& function) {
-    return guard == nullptr ? function() : guard->write(function);
+  const auto write = [fence](const std::function<Status()>& function) {
+    return fence == nullptr ? function() : fence->write(function);
   };
   if (!is_resumed) {
     RETURN_IF_ERROR(write([&] { return truncate_at(descriptor, path, 0); }));
   }
-  output.put = [file, descriptor, path, write](uint64_t place, std::string_view text) {
-    RETURN_IF_ERROR(write([&] { return put_at(descriptor, path, place, text); }));
+  output.put = [file, descriptor, path, write](uint64_t position, std::string_view text) {
+    RETURN_IF_ERROR(write([&] { return write_at(descriptor, path, position, text); }));
     // After a crash, only the text in the newest checkpoint can be written again. So this text must
     // be durable before the next checkpoint.
     if (::fdatasync(descriptor) != 0) {
-      return failed_at(path);
+      return errno_error(path);
     }
     return Status::success();
   };

@@ -21,7 +21,7 @@ struct JobAttempt {
   std::string name = {};  // unique for each attempt
 
   // Fails with kLeaseLost if another attempt has taken over the job.
-  std::function<Status()> check = {};
+  std::function<Status()> check_lease = {};
 };
 
 // Fences earlier attempts of a job from a file on a shared disk.
@@ -72,7 +72,7 @@ struct OutputCallbacks {
   std::function<uint64_t(std::string_view)> count = {};
   // How long the output can deduplicate: if a checkpoint's rows are written again within this time,
   // they are ignored.
-  kernel::Time retention = kernel::kEndOfTime;
+  kernel::Time dedup_retention = kernel::kEndOfTime;
 };
 
 class Sink : public Operator {
@@ -90,8 +90,8 @@ class Sink : public Operator {
 
   // Makes the sink keep its rows for the next checkpoint (see seal()), so that flush() writes
   // nothing. Call it before the first row.
-  virtual void hold() {}
-  [[nodiscard]] virtual size_t held_bytes() const { return 0; }
+  virtual void buffer_until_checkpoint() {}
+  [[nodiscard]] virtual size_t buffered_bytes() const { return 0; }
   // Removes the buffered rows and returns them for a checkpoint.
   [[nodiscard]] virtual Result<std::string> seal() { return std::string(); }
   // Called with the result of seal() before its checkpoint is stored. The output may prepare for
@@ -100,15 +100,15 @@ class Sink : public Operator {
   // Writes a checkpoint's rows (the result of seal()) to the output, once the checkpoint is
   // complete. This function must be idempotent, because it gets the same rows again after a
   // restart.
-  [[nodiscard]] virtual Status put_out(std::string_view) { return Status::success(); }
-  // Returns false if put_out() might duplicate a checkpoint's rows, because the output no longer
+  [[nodiscard]] virtual Status commit(std::string_view) { return Status::success(); }
+  // Returns false if commit() might duplicate a checkpoint's rows, because the output no longer
   // remembers whether it has received them. The arguments are the rows and the checkpoint's age.
   [[nodiscard]] virtual Result<bool> can_deduplicate(std::string_view, kernel::Time) {
     return true;
   }
   // Appends the rows of another sink to this sink's buffer. The argument is the result of the other
   // sink's seal(). Used to merge the output of parallel reader threads, which each have a sink.
-  [[nodiscard]] virtual Status absorb(std::string_view) { return Status::success(); }
+  [[nodiscard]] virtual Status append_sealed(std::string_view) { return Status::success(); }
   // Called when a job resumes, with what seal() returned for its checkpoint. The sink then
   // continues at the output position after those rows.
   [[nodiscard]] virtual Status resume(std::string_view) { return Status::success(); }
@@ -123,8 +123,8 @@ class Sink : public Operator {
 // Writes the rows of a restored checkpoint. The checkpoint may be too old for the sink to tell
 // whether they were already written. The table option `if_unconfirmed` then selects what to do:
 // "write" risks duplicates, and "skip" risks losing the rows. Without the option, the call fails.
-[[nodiscard]] Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
-                                   std::string_view if_unconfirmed);
+[[nodiscard]] Status recommit(Sink& sink, std::string_view sealed, kernel::Time age,
+                              std::string_view if_unconfirmed);
 
 // Discards all rows. Used for benchmarks.
 class NullSink final : public Sink {
@@ -152,7 +152,7 @@ struct SortedSetExpressions {
   std::string member;
   std::string score;
 };
-[[nodiscard]] SortedSetExpressions sorted_set_of(const kernel::ConnectorTable& table);
+[[nodiscard]] SortedSetExpressions sorted_set_expressions(const kernel::ConnectorTable& table);
 
 // Returns a SQL expression for the key that identifies a row, or "" if the table has no key. If the
 // table writes to Redis sorted sets, the expression combines the Redis key and the member.

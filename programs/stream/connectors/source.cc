@@ -40,7 +40,7 @@ class LineReader {
   [[nodiscard]] bool is_ready() const { return wait({}); }
   // Like is_ready(), but waits up to `timeout` for input.
   [[nodiscard]] bool wait(std::chrono::milliseconds timeout) const {
-    return ended_ || buffer_.find('\n', begin_) != std::string::npos || has_more(timeout);
+    return is_at_eof_ || buffer_.find('\n', begin_) != std::string::npos || has_more(timeout);
   }
   [[nodiscard]] const std::string& name() const { return name_; }
 
@@ -54,7 +54,7 @@ class LineReader {
 
  private:
   [[nodiscard]] bool has_line();
-  [[nodiscard]] bool has_more(std::chrono::milliseconds wait = {}) const;
+  [[nodiscard]] bool has_more(std::chrono::milliseconds timeout = {}) const;
   [[nodiscard]] Status fill();
   void split_lines(std::vector<std::string_view>& lines, size_t max);
 
@@ -62,11 +62,11 @@ class LineReader {
   const std::string name_;
   const int64_t first_;  // the file offset at which reading began
   std::string buffer_;
-  uint32_t sum_ = 0;    // checksum of the bytes before the buffer
-  int64_t end_ = -1;    // file offset of the buffer's end; negative if not seekable
-  size_t begin_ = 0;    // start of the unconsumed part of the buffer
-  size_t scanned_ = 0;  // there is no newline between begin_ and here
-  bool ended_ = false;
+  uint32_t checksum_ = 0;  // checksum of the bytes before the buffer
+  int64_t end_ = -1;       // file offset of the buffer's end; negative if not seekable
+  size_t begin_ = 0;       // start of the unconsumed part of the buffer
+  size_t scanned_ = 0;     // there is no newline between begin_ and here
+  bool is_at_eof_ = false;
   bool is_at_begin_ = true;  // the next line is the first of the file
 };
 
@@ -88,12 +88,12 @@ LineReader::LineReader(int descriptor, std::string name)
 LineReader::~LineReader() { ::close(descriptor_); }
 
 Result<std::vector<std::string_view>> LineReader::read(size_t max) {
-  sum_ = end_ < 0 ? 0 : checksum();
+  checksum_ = end_ < 0 ? 0 : checksum();
   buffer_.erase(0, begin_);
   begin_ = scanned_ = 0;
   // Read all available input before taking views of lines, because reading may reallocate the
   // buffer. This only blocks while there is no complete line.
-  while (!ended_ && !(has_line() && (buffer_.size() >= kBufferBytes || !has_more()))) {
+  while (!is_at_eof_ && !(has_line() && (buffer_.size() >= kBufferBytes || !has_more()))) {
     if (buffer_.size() > kLineBytesMax) {
       return Status(Code::kTooLarge, name_ + ": a line is longer than 16 MiB");
     }
@@ -109,25 +109,25 @@ bool LineReader::has_line() {
   return scanned_ < buffer_.size();
 }
 
-bool LineReader::has_more(std::chrono::milliseconds wait) const {
-  pollfd wanted{descriptor_, POLLIN, 0};
-  return ::poll(&wanted, 1, static_cast<int>(wait.count())) > 0;
+bool LineReader::has_more(std::chrono::milliseconds timeout) const {
+  pollfd poll_fd{descriptor_, POLLIN, 0};
+  return ::poll(&poll_fd, 1, static_cast<int>(timeout.count())) > 0;
 }
 
 Status LineReader::fill() {
   const size_t size = buffer_.size();
   buffer_.resize(size + kReadBytes);
-  ssize_t got = 0;
+  ssize_t bytes_read = 0;
   do {
-    got = ::read(descriptor_, buffer_.data() + size, kReadBytes);
-  } while (got < 0 && errno == EINTR);
-  buffer_.resize(size + static_cast<size_t>(got < 0 ? 0 : got));
-  if (got < 0) {
+    bytes_read = ::read(descriptor_, buffer_.data() + size, kReadBytes);
+  } while (bytes_read < 0 && errno == EINTR);
+  buffer_.resize(size + static_cast<size_t>(bytes_read < 0 ? 0 : bytes_read));
+  if (bytes_read < 0) {
     return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
   }
-  ended_ = got == 0;
+  is_at_eof_ = bytes_read == 0;
   if (end_ >= 0) {
-    end_ += got;
+    end_ += bytes_read;
   }
   return Status::success();
 }
@@ -145,34 +145,34 @@ Status LineReader::seek(uint64_t position, uint32_t checksum) {
   if (end_ < 0) {
     return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
   }
-  sum_ = checksum;
+  checksum_ = checksum;
   is_at_begin_ = position == 0;
   buffer_.clear();
   begin_ = scanned_ = 0;
-  ended_ = false;
+  is_at_eof_ = false;
   return Status::success();
 }
 
 uint32_t LineReader::checksum() const {
-  return crc32c(std::string_view(buffer_).substr(0, begin_), sum_);
+  return crc32c(std::string_view(buffer_).substr(0, begin_), checksum_);
 }
 
 Result<uint32_t> LineReader::checksum_at(uint64_t position) const {
   std::string bytes(kBufferBytes, '\0');
-  uint32_t sum = 0;
+  uint32_t crc = 0;
   for (auto at = static_cast<uint64_t>(std::max<int64_t>(first_, 0)); at < position;) {
     const size_t max = std::min<uint64_t>(bytes.size(), position - at);
-    const ssize_t got = ::pread(descriptor_, bytes.data(), max, static_cast<off_t>(at));
-    if (got < 0) {
+    const ssize_t bytes_read = ::pread(descriptor_, bytes.data(), max, static_cast<off_t>(at));
+    if (bytes_read < 0) {
       return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
     }
-    if (got == 0) {
+    if (bytes_read == 0) {
       return Status(Code::kPreconditionFailed, name_ + " is shorter than what the job has read");
     }
-    sum = crc32c({bytes.data(), static_cast<size_t>(got)}, sum);
-    at += static_cast<uint64_t>(got);
+    crc = crc32c({bytes.data(), static_cast<size_t>(bytes_read)}, crc);
+    at += static_cast<uint64_t>(bytes_read);
   }
-  return sum;
+  return crc;
 }
 
 void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
@@ -180,7 +180,7 @@ void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
   while (lines.size() < max && begin_ < text.size()) {
     size_t end = text.find('\n', begin_);
     if (end == std::string_view::npos) {
-      if (!ended_) {
+      if (!is_at_eof_) {
         break;
       }
       end = text.size();  // the last line may lack its newline
@@ -250,7 +250,7 @@ class LineSource final : public Source {
     return decoder_->take_skipped();
   }
   uint64_t skipped() const override {
-    return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
+    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   Result<std::string> position() const override {
@@ -269,13 +269,13 @@ class LineSource final : public Source {
     Reader reader(position);
     const uint64_t offset = reader.varint();
     const uint64_t next_line = reader.varint();
-    skipped_before_ = reader.varint();
-    const uint64_t known = reader.varint();
+    restored_skipped_ = reader.varint();
+    const uint64_t saved_checksum = reader.varint();
     if (!reader.ok()) {
       return Status(Code::kCorrupted, "the position in " + reader_->name() + " is damaged");
     }
     const auto checksum = reader_->checksum_at(offset);
-    if (checksum.ok() ? *checksum != known
+    if (checksum.ok() ? *checksum != saved_checksum
                       : checksum.status().code() == Code::kPreconditionFailed) {
       return Status(Code::kPreconditionFailed,
                     reader_->name() + " no longer matches the checkpoint in its first " +
@@ -315,7 +315,7 @@ class LineSource final : public Source {
   const kernel::ConnectorTable table_;
   std::unique_ptr<RowDecoder> decoder_;
   uint64_t next_line_ = 1;
-  uint64_t skipped_before_ = 0;  // lines skipped before the restart
+  uint64_t restored_skipped_ = 0;  // lines skipped before the restart
 };
 
 }  // namespace

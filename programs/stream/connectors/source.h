@@ -19,7 +19,7 @@ namespace quorate::stream {
 struct ReaderAssignment {
   size_t index = 0;
   size_t count = 1;
-  [[nodiscard]] bool has(uint64_t part) const { return part % count == index; }
+  [[nodiscard]] bool owns(uint64_t partition) const { return partition % count == index; }
 };
 
 // A part of a source that has its own watermark.
@@ -31,7 +31,7 @@ struct PartitionWatermark {
 
 // GeneratorStats: benchmark metrics of a source that generates its rows.
 struct GeneratorStats {
-  std::chrono::nanoseconds processor_time = {};
+  std::chrono::nanoseconds cpu_time = {};
   // The time from a row's scheduled generation until all operators had processed the row, in
   // nanoseconds. The histogram is empty if the generator's rate is unlimited.
   Histogram latencies = {};
@@ -44,7 +44,7 @@ class Source {
   // Each reader thread has its own Source. Makes this one read only its share of the input, such as
   // some Kafka partitions. Returns false if the source cannot be split. Must be called before
   // resume().
-  [[nodiscard]] virtual bool divide(const ReaderAssignment&) { return false; }
+  [[nodiscard]] virtual bool assign(const ReaderAssignment&) { return false; }
 
   // Waits for rows and passes them to `visit` in one or more batches. A batch has the columns of
   // the table, followed by the watermark of each row. Returns false at the end of input. A source
@@ -76,7 +76,7 @@ class Source {
   [[nodiscard]] virtual std::vector<std::string> missing_columns() const { return {}; }
 
   // Returns the CPU time and latency metrics of a generator source, or null for any other source.
-  [[nodiscard]] virtual const GeneratorStats* making() const { return nullptr; }
+  [[nodiscard]] virtual const GeneratorStats* generator_stats() const { return nullptr; }
 
   // Returns the position of the next read(), for resume() in another process. Fails if the source
   // cannot be replayed.

@@ -13,21 +13,23 @@
 
 namespace quorate::stream {
 
-kernel::ConnectorTable read_table(const kernel::ConnectorTable& table) {
-  kernel::ConnectorTable read = table;
+kernel::ConnectorTable without_computed(const kernel::ConnectorTable& table) {
+  kernel::ConnectorTable input_table = table;
   for (size_t i = table.columns.size(); i-- > 0;) {
     const std::string& name = table.columns[i].name;
-    const auto is_named = [&name](const kernel::ComputedColumn& one) { return one.name == name; };
-    if (name == table.arrival || std::ranges::any_of(table.computed, is_named)) {
-      read.columns.erase(read.columns.begin() + static_cast<ptrdiff_t>(i));
-      read.shapes.erase(read.shapes.begin() + static_cast<ptrdiff_t>(i));
+    const auto is_named = [&name](const kernel::ComputedColumn& computed) {
+      return computed.name == name;
+    };
+    if (name == table.arrival_column || std::ranges::any_of(table.computed, is_named)) {
+      input_table.columns.erase(input_table.columns.begin() + static_cast<ptrdiff_t>(i));
+      input_table.shapes.erase(input_table.shapes.begin() + static_cast<ptrdiff_t>(i));
     }
   }
-  return read;
+  return input_table;
 }
 
-std::vector<bool> wanted_columns(const kernel::Engine& engine,
-                                 const kernel::ConnectorTable& table) {
+std::vector<bool> required_columns(const kernel::Engine& engine,
+                                   const kernel::ConnectorTable& table) {
   std::set<std::string> names(table.inputs.begin(), table.inputs.end());
   names.insert(table.key.begin(), table.key.end());
   names.insert({table.event_time, kernel::kDeleted});
@@ -42,7 +44,7 @@ std::vector<bool> wanted_columns(const kernel::Engine& engine,
   // queries use.
   const bool wants_all = !engine.used_columns(kernel::skipped_table(table.name)).empty();
   std::vector<bool> wanted;
-  for (const kernel::ColumnSpec& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : without_computed(table).columns) {
     wanted.push_back(wants_all || names.contains(column.name));
   }
   if (std::find(wanted.begin(), wanted.end(), true) == wanted.end()) {
@@ -60,29 +62,29 @@ struct ColumnConversion {
   std::string value;
 };
 
-ColumnConversion form_of(const kernel::ConnectorTable& table, const kernel::ColumnSpec& column,
-                         const std::string& value) {
-  std::string form;
+ColumnConversion conversion_of(const kernel::ConnectorTable& table,
+                               const kernel::ColumnSpec& column, const std::string& value) {
+  std::string format;
   if (has_timestamps(column)) {
-    form = timestamps_of(table);
+    format = timestamp_format(table);
   }
   const std::string cast = "::" + column.type;
-  if (form.empty() || form == "text") {
+  if (format.empty() || format == "text") {
     return {column.type, value + cast};
   }
-  if (form == "zoned") {
+  if (format == "zoned") {
     const std::string plain =
-        with_types(column.type, {{"TIMESTAMP_S", "TIMESTAMP"}, {"TIMESTAMP_MS", "TIMESTAMP"}});
+        replace_types(column.type, {{"TIMESTAMP_S", "TIMESTAMP"}, {"TIMESTAMP_MS", "TIMESTAMP"}});
     const std::string zoned =
-        with_types(plain, {{"TIMESTAMP", "TIMESTAMPTZ"}, {"TIMESTAMP_NS", "TIMESTAMPTZ_NS"}});
+        replace_types(plain, {{"TIMESTAMP", "TIMESTAMPTZ"}, {"TIMESTAMP_NS", "TIMESTAMPTZ_NS"}});
     return {zoned, value + "::" + zoned + "::" + plain + cast};
   }
-  if (form == "us") {
+  if (format == "us") {
     return {"BIGINT", "make_timestamp(" + value + "::BIGINT)" + cast};
   }
   // Read seconds and milliseconds since the epoch as DOUBLE, because many programs write them with
   // a fraction. A double still has microsecond precision at that magnitude.
-  const std::string unit = form == "ms" ? "1000" : "1000000";
+  const std::string unit = format == "ms" ? "1000" : "1000000";
   return {"DOUBLE", "make_timestamp(round(" + value + "::DOUBLE * " + unit + ")::BIGINT)" + cast};
 }
 
@@ -100,14 +102,14 @@ bool has_word(const std::string& text, const std::string& word) {
 // Makes computed columns NULL in rows that represent a deletion. Such a row may have only its key
 // fields, so evaluating the expressions could fail. Two kinds of columns are still computed: those
 // that the key may need, and an event time derived from the message's _timestamp.
-kernel::ConnectorTable sparing_deletions(kernel::ConnectorTable table) {
-  std::string needed;  // the expressions that the key may depend on
-  for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {
+kernel::ConnectorTable with_deletion_guards(kernel::ConnectorTable table) {
+  std::string key_expressions;  // the expressions that the key may depend on
+  for (size_t i = table.computed.size(); table.is_changelog && i-- > 0;) {
     auto& [name, expression] = table.computed[i];
     if (std::ranges::count(table.key, name) > 0 || name.find('"') != std::string::npos ||
-        has_word(needed, lower_case(name)) ||
+        has_word(key_expressions, lower_case(name)) ||
         (name == table.event_time && has_word(lower_case(expression), "_timestamp"))) {
-      needed += lower_case(expression) + " ";
+      key_expressions += lower_case(expression) + " ";
     } else {
       expression =
           "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + expression + " END";
@@ -118,10 +120,10 @@ kernel::ConnectorTable sparing_deletions(kernel::ConnectorTable table) {
 
 }  // namespace
 
-std::string timestamps_of(const kernel::ConnectorTable& table) {
-  const std::string form = option(table, "timestamps");
-  if (!form.empty()) {
-    return form;
+std::string timestamp_format(const kernel::ConnectorTable& table) {
+  const std::string format = option(table, "timestamps");
+  if (!format.empty()) {
+    return format;
   }
   if (option(table, "connector") == "generator") {
     return "text";
@@ -129,25 +131,26 @@ std::string timestamps_of(const kernel::ConnectorTable& table) {
   return "zoned";
 }
 
-std::vector<kernel::ColumnSpec> read_columns(const kernel::ConnectorTable& table) {
+std::vector<kernel::ColumnSpec> input_columns(const kernel::ConnectorTable& table) {
   std::vector<kernel::ColumnSpec> columns = table.columns;
   for (kernel::ColumnSpec& column : columns) {
     // Read a BLOB as VARCHAR: sinks write it with escapes, which only the cast from text decodes.
-    column.type = with_types(form_of(table, column, "").type, {{"BLOB", "VARCHAR"}});
+    column.type = replace_types(conversion_of(table, column, "").type, {{"BLOB", "VARCHAR"}});
   }
   return columns;
 }
 
-std::string read_query(const kernel::ConnectorTable& table, const std::vector<std::string>& values,
-                       const std::string& from) {
+std::string conversion_query(const kernel::ConnectorTable& table,
+                             const std::vector<std::string>& values, const std::string& from) {
   std::string columns;
   auto value = values.begin();
-  for (const kernel::ColumnSpec& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : without_computed(table).columns) {
     if (!columns.empty()) {
       columns += ", ";
     }
-    columns += (value->empty() ? "NULL::" + column.type : form_of(table, column, *value).value) +
-               " AS " + stream::quoted(column.name);
+    columns +=
+        (value->empty() ? "NULL::" + column.type : conversion_of(table, column, *value).value) +
+        " AS " + stream::sql_identifier(column.name);
     ++value;
   }
   return "SELECT " + columns + " FROM " + from;
@@ -156,12 +159,12 @@ std::string read_query(const kernel::ConnectorTable& table, const std::vector<st
 std::string table_query(const kernel::ConnectorTable& table, const std::string& from) {
   std::string columns;
   for (const kernel::ColumnSpec& column : table.columns) {
-    std::string value = stream::quoted(column.name);
-    if (column.name == table.arrival) {
+    std::string value = stream::sql_identifier(column.name);
+    if (column.name == table.arrival_column) {
       value = "NULL::TIMESTAMP AS " + value;
-    } else if (table.is_changing && std::ranges::count(table.key, column.name) > 0) {
+    } else if (table.is_changelog && std::ranges::count(table.key, column.name) > 0) {
       value = "CASE WHEN " + value + " IS NULL THEN error(" +
-              literal("the key " + column.name + " is missing or NULL") + ") ELSE " + value +
+              sql_literal("the key " + column.name + " is missing or NULL") + ") ELSE " + value +
               " END AS " + value;
     }
     if (!columns.empty()) {
@@ -172,28 +175,28 @@ std::string table_query(const kernel::ConnectorTable& table, const std::string& 
   const std::string watermark = option(table, "watermark");
   return "SELECT *, CAST(" + (watermark.empty() ? "NULL" : watermark) +
          " AS TIMESTAMP) AS \"the watermark\" FROM (SELECT " + columns + " FROM " +
-         kernel::with_computed(sparing_deletions(table), from) + ")";
+         kernel::with_computed(with_deletion_guards(table), from) + ")";
 }
 
-std::string generated_rows(const kernel::ConnectorTable& table) {
+std::string generator_query(const kernel::ConnectorTable& table) {
   std::string names;
-  for (const kernel::ColumnSpec& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : without_computed(table).columns) {
     if (!names.empty()) {
       names += ", ";
     }
-    names += stream::quoted(column.name);
+    names += stream::sql_identifier(column.name);
   }
-  return "(SELECT " + option(table, "values") + " FROM edge) AS " + stream::quoted(table.name) +
-         "(" + names + ")";
+  return "(SELECT " + option(table, "values") + " FROM edge) AS " +
+         stream::sql_identifier(table.name) + "(" + names + ")";
 }
 
 Status check_expressions(kernel::Engine& engine, const kernel::ConnectorTable& table) {
   std::vector<std::string> names;
-  for (const kernel::ColumnSpec& column : read_table(table).columns) {
-    names.push_back(stream::quoted(column.name));
+  for (const kernel::ColumnSpec& column : without_computed(table).columns) {
+    names.push_back(stream::sql_identifier(column.name));
   }
   const std::tuple<const char*, std::vector<kernel::ColumnSpec>, std::string> queries[] = {
-      {"values", {{"n", "BIGINT"}}, read_query(table, names, generated_rows(table))},
+      {"values", {{"n", "BIGINT"}}, conversion_query(table, names, generator_query(table))},
       {"watermark", table.columns,
        "SELECT CAST(" + option(table, "watermark") + " AS TIMESTAMP) FROM edge"},
       {"key", table.columns, "SELECT (" + option(table, "key") + ")::VARCHAR FROM edge"},
@@ -215,8 +218,8 @@ Status check_expressions(kernel::Engine& engine, const kernel::ConnectorTable& t
       status = chain->push(first, [](kernel::Batch&) { return Status::success(); });
     }
     if (!status.ok()) {
-      return status.saying("table " + table.name + ": the option " + name + ": " +
-                           status.message());
+      return status.with_message("table " + table.name + ": the option " + name + ": " +
+                                 status.message());
     }
   }
   return Status::success();

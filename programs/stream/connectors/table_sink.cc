@@ -27,32 +27,32 @@ using Row = std::vector<std::string>;
 
 // Compares cells by their count of leading digits first, so that "9" sorts before "10".
 struct NaturalCellOrder {
-  bool operator()(const Row& one, const Row& other) const {
+  bool operator()(const Row& row, const Row& other) const {
     return std::lexicographical_compare(
-        one.begin(), one.end(), other.begin(), other.end(),
+        row.begin(), row.end(), other.begin(), other.end(),
         [](const auto& left, const auto& right) {
-          return std::tuple(digits_of(left), std::string_view(left)) <
-                 std::tuple(digits_of(right), std::string_view(right));
+          return std::tuple(integer_digits(left), std::string_view(left)) <
+                 std::tuple(integer_digits(right), std::string_view(right));
         });
   }
-  static size_t digits_of(const std::string& text) {
+  static size_t integer_digits(const std::string& text) {
     return std::min(text.find_first_not_of("0123456789"), text.size());
   }
 };
 
 class TextTableSink final : public Sink {
  public:
-  TextTableSink(kernel::FilterProjectChain texts, Row names, WriteTextCallback write,
+  TextTableSink(kernel::FilterProjectChain formatter, Row names, WriteTextCallback write,
                 bool is_updating)
-      : texts_(std::move(texts)),
+      : formatter_(std::move(formatter)),
         names_(std::move(names)),
         write_(std::move(write)),
         is_updating_(is_updating) {
-    widen(names_);
+    widen_columns(names_);
   }
 
   Status push(size_t, Batch& batch) override {
-    return texts_.push(batch, [this](Batch& rows) {
+    return formatter_.push(batch, [this](Batch& rows) {
       add(rows);
       return Status::success();
     });
@@ -60,7 +60,7 @@ class TextTableSink final : public Sink {
 
   Status finish() override {
     if (is_updating_) {
-      final_.assign(current_.begin(), current_.end());
+      final_rows_.assign(current_rows_.begin(), current_rows_.end());
       preview_.clear();
       has_new_preview_ = true;
       has_changed_ = false;
@@ -70,32 +70,32 @@ class TextTableSink final : public Sink {
 
   Status flush() override {
     if (std::exchange(has_changed_, false)) {
-      const auto shown = static_cast<ptrdiff_t>(std::min(current_.size(), kPreviewRowsMax));
-      preview_.assign(current_.begin(), std::next(current_.begin(), shown));
+      const auto shown = static_cast<ptrdiff_t>(std::min(current_rows_.size(), kPreviewRowsMax));
+      preview_.assign(current_rows_.begin(), std::next(current_rows_.begin(), shown));
       has_new_preview_ = true;
     }
-    if (final_.empty() && !has_new_preview_) {
+    if (final_rows_.empty() && !has_new_preview_) {
       return Status::success();
     }
     std::string text;
-    if (drawn_ > 0) {  // move the cursor up and erase the last preview
-      text += "\x1b[" + std::to_string(drawn_) + "A\x1b[J";
+    if (preview_lines_ > 0) {  // move the cursor up and erase the last preview
+      text += "\x1b[" + std::to_string(preview_lines_) + "A\x1b[J";
     }
-    if (!final_.empty() && !has_header_) {
+    if (!final_rows_.empty() && !has_header_) {
       text += line(names_);
       has_header_ = true;
     }
-    for (const Row& row : final_) {
+    for (const Row& row : final_rows_) {
       text += line(row);
     }
-    drawn_ = preview_.empty() ? 0 : preview_.size() + 1;
-    if (drawn_ > 0) {
+    preview_lines_ = preview_.empty() ? 0 : preview_.size() + 1;
+    if (preview_lines_ > 0) {
       text += line(names_);
     }
     for (const Row& row : preview_) {
       text += line(row);
     }
-    final_.clear();
+    final_rows_.clear();
     has_new_preview_ = false;
     return write_(text);
   }
@@ -121,37 +121,37 @@ class TextTableSink final : public Sink {
     std::vector<Row> rows(texts.rows(), Row(names_.size()));
     for (size_t column = 0; column < names_.size(); ++column) {
       size_t row = 0;
-      texts.each_text(
+      texts.for_each_text(
           column, [&](std::string_view text) { rows[row++][column] = text.substr(0, kCellMax); });
     }
     if (is_updating_) {
-      return change(rows, kernel::flags_in(texts, names_.size()));
+      return apply_changes(rows, kernel::column_flags(texts, names_.size()));
     }
     for (Row& row : rows) {
       if (in_preview_ && preview_.size() == kPreviewRowsMax) {
         return;
       }
-      widen(row);
-      (in_preview_ ? preview_ : final_).push_back(std::move(row));
+      widen_columns(row);
+      (in_preview_ ? preview_ : final_rows_).push_back(std::move(row));
     }
     if (!in_preview_) {
       preview_.clear();  // final rows replace the preview
     }
   }
 
-  void change(std::vector<Row>& rows, const std::vector<bool>& are_taken_back) {
+  void apply_changes(std::vector<Row>& rows, const std::vector<bool>& retractions) {
     for (size_t row = 0; row < rows.size(); ++row) {
-      widen(rows[row]);
-      if (!are_taken_back[row]) {
-        current_.insert(std::move(rows[row]));
-      } else if (const auto found = current_.find(rows[row]); found != current_.end()) {
-        current_.erase(found);
+      widen_columns(rows[row]);
+      if (!retractions[row]) {
+        current_rows_.insert(std::move(rows[row]));
+      } else if (const auto found = current_rows_.find(rows[row]); found != current_rows_.end()) {
+        current_rows_.erase(found);
       }
     }
     has_changed_ = true;
   }
 
-  void widen(const Row& row) {
+  void widen_columns(const Row& row) {
     widths_.resize(names_.size());
     for (size_t column = 0; column < row.size(); ++column) {
       widths_[column] = std::max(widths_[column], row[column].size());
@@ -167,17 +167,17 @@ class TextTableSink final : public Sink {
     return text + "\n";
   }
 
-  const kernel::FilterProjectChain texts_;
+  const kernel::FilterProjectChain formatter_;
   const Row names_;
   const WriteTextCallback write_;
   const bool is_updating_;
   std::multiset<Row, NaturalCellOrder>
-      current_;  // the rows of an updating result, shown as a preview
+      current_rows_;  // the rows of an updating result, shown as a preview
   bool has_changed_ = false;
   std::vector<size_t> widths_;
-  std::vector<Row> final_;  // not written yet
+  std::vector<Row> final_rows_;  // not written yet
   std::vector<Row> preview_;
-  size_t drawn_ = 0;  // lines of the preview on the terminal
+  size_t preview_lines_ = 0;  // lines of the preview on the terminal
   bool has_header_ = false;
   bool in_preview_ = false;
   bool has_new_preview_ = false;
@@ -196,7 +196,7 @@ Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
   std::string list;
   for (const kernel::ColumnSpec& column : columns) {
     numbered.push_back({"c" + std::to_string(names.size()), column.type});
-    if (column.marks_deletion) {
+    if (column.is_retraction_flag) {
       list += ", " + numbered.back().name;
       break;
     }
@@ -206,10 +206,11 @@ Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
     }
     list += numbered.back().name + "::VARCHAR";
   }
-  auto texts = engine.compile(numbered, "SELECT " + list + " FROM edge");
-  RETURN_IF_ERROR(texts);
-  return std::unique_ptr<Sink>(std::make_unique<TextTableSink>(
-      std::move(*texts), std::move(names), std::move(write), columns.back().marks_deletion));
+  auto formatter = engine.compile(numbered, "SELECT " + list + " FROM edge");
+  RETURN_IF_ERROR(formatter);
+  return std::unique_ptr<Sink>(std::make_unique<TextTableSink>(std::move(*formatter),
+                                                               std::move(names), std::move(write),
+                                                               columns.back().is_retraction_flag));
 }
 
 }  // namespace quorate::stream

@@ -51,7 +51,7 @@ using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
 
 // Converts an error of librdkafka. The code is kInvalidArgument if the error is permanent, kTimeout
 // if the topic is not known yet, and otherwise kUnavailable, for which an immediate retry may help.
-[[nodiscard]] Status failure(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,
-                             std::string_view text);
+[[nodiscard]] Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,
+                                 std::string_view text);
 
 }  // namespace quorate::stream::kafka

@@ -44,7 +44,7 @@ class KafkaTest : public testing::Test {
   std::unique_ptr<Sink> sink() {
     auto made = open_sink(*engine_, table(", brokers = '127.0.0.1:1'"), {{"n", "BIGINT"}});
     EXPECT_TRUE(made.ok()) << made.status().message();
-    (*made)->hold();
+    (*made)->buffer_until_checkpoint();
     return std::move(*made);
   }
 
@@ -71,7 +71,7 @@ TEST_F(KafkaTest, the_row_count_of_a_sink_includes_rows_merged_from_parallel_sin
   push(*copy, 3);
   const auto whole = sink();
   push(*whole, 2);
-  ASSERT_TRUE(whole->absorb(*copy->seal()).ok());
+  ASSERT_TRUE(whole->append_sealed(*copy->seal()).ok());
   const Sealed sealed(*whole->seal());
   EXPECT_EQ(sealed.end, 5u);
   EXPECT_FALSE(sealed.records.empty());
@@ -80,12 +80,12 @@ TEST_F(KafkaTest, the_row_count_of_a_sink_includes_rows_merged_from_parallel_sin
 // Partitions may be added to the topic later.
 TEST_F(KafkaTest, a_kafka_reader_without_a_partition_stays_idle_unless_its_input_is_bounded) {
   MockBrokers brokers;
-  brokers.create("t", 1);
+  brokers.create_topic("t", 1);
   for (const bool is_bounded : {false, true}) {
     auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "'" +
                                               (is_bounded ? ", stop = 'latest'" : "")));
     ASSERT_TRUE(source.ok()) << source.status().message();
-    ASSERT_TRUE((*source)->divide({.index = 1, .count = 2}));
+    ASSERT_TRUE((*source)->assign({.index = 1, .count = 2}));
     const auto more = (*source)->read([](Batch&) { return Status::success(); });
     ASSERT_TRUE(more.ok()) << more.status().message();
     EXPECT_EQ(*more, !is_bounded);
@@ -96,10 +96,10 @@ TEST_F(KafkaTest, a_kafka_reader_without_a_partition_stays_idle_unless_its_input
 // A reader of only some of the partitions must also tell an outage from an idle partition.
 TEST_F(KafkaTest, a_partition_is_not_idle_while_no_broker_responds) {
   MockBrokers brokers;
-  brokers.create("t", 1);
+  brokers.create_topic("t", 1);
   auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "', idle = 1"));
   ASSERT_TRUE(source.ok()) << source.status().message();
-  ASSERT_TRUE((*source)->divide({.index = 0, .count = 2}));
+  ASSERT_TRUE((*source)->assign({.index = 0, .count = 2}));
   read_until_idle(**source, true);
   brokers.stop();
   read_until_idle(**source, false);
@@ -107,7 +107,7 @@ TEST_F(KafkaTest, a_partition_is_not_idle_while_no_broker_responds) {
 
 TEST_F(KafkaTest, all_partitions_hold_back_the_watermark_when_a_pause_of_the_topic_ends) {
   MockBrokers brokers;
-  brokers.create("t", 2);
+  brokers.create_topic("t", 2);
   auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "', idle = 0"));
   ASSERT_TRUE(source.ok()) << source.status().message();
   read_until_idle(**source, true);

@@ -16,8 +16,9 @@ namespace quorate::stream::kafka {
 class MockBrokers {
  public:
   MockBrokers() {
-    char why[512] = {};
-    client_.reset(rd_kafka_new(RD_KAFKA_PRODUCER, rd_kafka_conf_new(), why, sizeof(why)));
+    char error_text[512] = {};
+    client_.reset(
+        rd_kafka_new(RD_KAFKA_PRODUCER, rd_kafka_conf_new(), error_text, sizeof(error_text)));
     cluster_ = rd_kafka_mock_cluster_new(client_.get(), 1);
   }
   ~MockBrokers() { rd_kafka_mock_cluster_destroy(cluster_); }
@@ -25,7 +26,7 @@ class MockBrokers {
   MockBrokers& operator=(const MockBrokers&) = delete;
 
   [[nodiscard]] std::string address() const { return rd_kafka_mock_cluster_bootstraps(cluster_); }
-  void create(const std::string& topic, int partitions) {
+  void create_topic(const std::string& topic, int partitions) {
     (void)rd_kafka_mock_topic_create(cluster_, topic.c_str(), partitions, 1);
   }
   void send(const std::string& topic, int partition, std::string value) {

@@ -39,7 +39,7 @@ constexpr int64_t kNever = -1;
 // A batch of messages from librdkafka, which are released on destruction.
 class MessageBatch {
  public:
-  MessageBatch() : all_(kernel::kBatchRowsMax) {}
+  MessageBatch() : messages_(kernel::kBatchRowsMax) {}
   MessageBatch(const MessageBatch&) = delete;
   MessageBatch& operator=(const MessageBatch&) = delete;
   ~MessageBatch() {
@@ -54,20 +54,21 @@ class MessageBatch {
     if (first == nullptr) {
       return;
     }
-    all_[count_++] = first;
-    const ssize_t more = rd_kafka_consume_batch_queue(queue, 0, all_.data() + 1, all_.size() - 1);
-    count_ += static_cast<size_t>(std::max<ssize_t>(more, 0));
+    messages_[count_++] = first;
+    const ssize_t fetched =
+        rd_kafka_consume_batch_queue(queue, 0, messages_.data() + 1, messages_.size() - 1);
+    count_ += static_cast<size_t>(std::max<ssize_t>(fetched, 0));
   }
   [[nodiscard]] std::span<const rd_kafka_message_t* const> messages() const {
-    return {all_.data(), count_};
+    return {messages_.data(), count_};
   }
 
  private:
-  std::vector<rd_kafka_message_t*> all_;
+  std::vector<rd_kafka_message_t*> messages_;
   size_t count_ = 0;
 };
 
-MessageMetadata message_of(const rd_kafka_message_t& source) {
+MessageMetadata metadata_of(const rd_kafka_message_t& source) {
   const auto view = [](const void* bytes, size_t size) {
     return bytes == nullptr
                ? std::nullopt
@@ -93,13 +94,13 @@ MessageMetadata message_of(const rd_kafka_message_t& source) {
 }
 
 struct PartitionProgress {
-  int64_t next = RD_KAFKA_OFFSET_BEGINNING;  // the offset of the next message
-  int64_t stop = kNever;                     // the offset at which reading stops
-  Time time = kernel::kBeginOfTime;          // the latest watermark
-  bool is_at_end = false;                    // the reader has caught up with the partition
-  Clock::time_point since = Clock::now();    // when the idle timeout last started
+  int64_t next = RD_KAFKA_OFFSET_BEGINNING;     // the offset of the next message
+  int64_t stop_offset = kNever;                 // the offset at which reading stops
+  Time time = kernel::kBeginOfTime;             // the latest watermark
+  bool is_at_end = false;                       // the reader has caught up with the partition
+  Clock::time_point idle_since = Clock::now();  // when the idle timeout last started
 
-  [[nodiscard]] bool is_over() const { return stop != kNever && next >= stop; }
+  [[nodiscard]] bool is_finished() const { return stop_offset != kNever && next >= stop_offset; }
 };
 
 class KafkaSource final : public Source {
@@ -119,16 +120,17 @@ class KafkaSource final : public Source {
   }
 
   Status open() {
-    uint32_t idle = kIdleSeconds;
-    if (const std::string text = option(table_, "idle"); !text.empty() && !read_whole(text, idle)) {
+    uint32_t idle_seconds = kIdleSeconds;
+    if (const std::string text = option(table_, "idle");
+        !text.empty() && !parse_whole_number(text, idle_seconds)) {
       return Status(Code::kInvalidArgument,
                     "table " + table_.name + ": the option 'idle' must be a number of seconds");
     }
-    idle_ = std::chrono::seconds(idle);
+    idle_timeout_ = std::chrono::seconds(idle_seconds);
     is_bounded_ = option(table_, "stop") == "latest";
-    const Status found = find_partitions(kTimeoutMillis, option(table_, "start") == "latest");
+    const Status found = discover_partitions(kTimeoutMillis, option(table_, "start") == "latest");
     // A producer may create the topic later. Its partitions are then read from the beginning.
-    if (is_missing_ && !is_bounded_) {
+    if (is_topic_missing_ && !is_bounded_) {
       std::cerr << "quorate stream: waiting for the topic " + topic_of(table_) +
                        ", which does not exist yet\n";
       return Status::success();
@@ -140,42 +142,42 @@ class KafkaSource final : public Source {
     RETURN_IF_ERROR(start());
     if (Clock::now() >= next_discovery_at_) {
       // Transient errors are ignored, since discovery runs again later.
-      const Status found = find_partitions(kAnswerMillis, false);
+      const Status found = discover_partitions(kAnswerMillis, false);
       if (found.code() == Code::kInvalidArgument) {
         return found;
       }
     }
-    ask_about_silence();
+    probe_brokers();
     // The source ends only if it has stop offsets. Otherwise more messages or partitions may come.
     if (is_bounded_ && std::all_of(partitions_.begin(), partitions_.end(),
-                                   [](const auto& one) { return one.second.is_over(); })) {
+                                   [](const auto& entry) { return entry.second.is_finished(); })) {
       return false;
     }
     MessageBatch messages;
     messages.read(queue_.get());
     for (auto rest = messages.messages(); !rest.empty();) {
-      const auto taken = consume_messages(rest, visit);
-      RETURN_IF_ERROR(taken);
-      rest = rest.subspan(*taken);
+      const auto consumed = consume_messages(rest, visit);
+      RETURN_IF_ERROR(consumed);
+      rest = rest.subspan(*consumed);
     }
     return true;
   }
 
-  bool divide(const ReaderAssignment& share) override {
-    share_ = share;
-    std::erase_if(partitions_, [this](const auto& one) { return !is_ours(one.first); });
+  bool assign(const ReaderAssignment& assignment) override {
+    assignment_ = assignment;
+    std::erase_if(partitions_, [this](const auto& entry) { return !is_assigned(entry.first); });
     return true;
   }
 
   // Before the first read(), the source always reports ready, because only read() starts fetching.
   bool is_ready() const override { return !decoder_ || rd_kafka_queue_length(queue_.get()) > 0; }
   bool is_idle() const override {
-    return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& one) {
-      return !one.second.is_over() && !is_silent(one.second);
+    return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& entry) {
+      return !entry.second.is_finished() && !is_partition_idle(entry.second);
     });
   }
   std::chrono::seconds idle_timeout() const override {
-    return partitions_.empty() ? std::chrono::seconds(0) : idle_;
+    return partitions_.empty() ? std::chrono::seconds(0) : idle_timeout_;
   }
   uint64_t lag() const override {
     uint64_t lag = 0;
@@ -186,11 +188,11 @@ class KafkaSource final : public Source {
   }
   std::vector<PartitionWatermark> partitions() const override {
     std::vector<PartitionWatermark> active;
-    if (is_missing_) {
+    if (is_topic_missing_) {
       active.push_back({"waits until the topic " + topic_of(table_) + " exists"});
     }
     for (const auto& [id, partition] : partitions_) {
-      if (!partition.is_over() && !is_silent(partition)) {
+      if (!partition.is_finished() && !is_partition_idle(partition)) {
         active.push_back({std::to_string(id), partition.time, lag_of(id, partition)});
       }
     }
@@ -209,7 +211,7 @@ class KafkaSource final : public Source {
     return decoder_->take_skipped();
   }
   uint64_t skipped() const override {
-    return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
+    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   // Returns the lowest watermark of all partitions, ignoring idle ones. If all are idle, it returns
@@ -219,7 +221,7 @@ class KafkaSource final : public Source {
     Time latest = kernel::kBeginOfTime;
     for (const auto& [id, partition] : partitions_) {
       latest = std::max(latest, partition.time);
-      if (!partition.is_over() && !is_silent(partition)) {
+      if (!partition.is_finished() && !is_partition_idle(partition)) {
         limit = std::min(limit, partition.time);
       }
     }
@@ -234,7 +236,7 @@ class KafkaSource final : public Source {
     for (const auto& [id, partition] : partitions_) {
       writer.varint(static_cast<uint64_t>(id));
       writer.u64(static_cast<uint64_t>(partition.next));
-      writer.u64(static_cast<uint64_t>(partition.stop));
+      writer.u64(static_cast<uint64_t>(partition.stop_offset));
       writer.u64(static_cast<uint64_t>(partition.time));
     }
     return bytes;
@@ -252,16 +254,16 @@ class KafkaSource final : public Source {
     const uint64_t skipped = reader.varint();
     // `skipped` counts the malformed messages that the job has ignored. All reader threads get all
     // saved positions, so only thread 0 restores the count, or it would be multiplied.
-    if (share_.index == 0) {
-      skipped_before_ += skipped;
+    if (assignment_.index == 0) {
+      restored_skipped_ += skipped;
     }
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
       PartitionProgress partition;
       partition.next = static_cast<int64_t>(reader.u64());
-      partition.stop = static_cast<int64_t>(reader.u64());
+      partition.stop_offset = static_cast<int64_t>(reader.u64());
       partition.time = static_cast<Time>(reader.u64());
-      if (is_ours(id)) {
+      if (is_assigned(id)) {
         partitions_.insert_or_assign(id, partition);
       }
     }
@@ -272,8 +274,8 @@ class KafkaSource final : public Source {
   }
 
  private:
-  [[nodiscard]] bool is_ours(int32_t partition) const {
-    return share_.has(static_cast<uint64_t>(partition));
+  [[nodiscard]] bool is_assigned(int32_t partition) const {
+    return assignment_.owns(static_cast<uint64_t>(partition));
   }
   // Returns the number of unread messages in a partition. It uses the end offset that the broker
   // reported with the last fetch, and so makes no request.
@@ -289,10 +291,11 @@ class KafkaSource final : public Source {
     return static_cast<uint64_t>(end - partition.next);
   }
   // Returns true if the partition is idle, and so should no longer hold back the watermark. A
-  // partition is idle if no message has arrived for the duration idle_ although the brokers were
-  // reachable.
-  [[nodiscard]] bool is_silent(const PartitionProgress& partition) const {
-    return partition.is_at_end && answered_at_ - std::max(partition.since, failed_at_) > idle_;
+  // partition is idle if no message has arrived for the duration idle_timeout_ although the brokers
+  // were reachable.
+  [[nodiscard]] bool is_partition_idle(const PartitionProgress& partition) const {
+    return partition.is_at_end &&
+           probe_succeeded_at_ - std::max(partition.idle_since, probe_failed_at_) > idle_timeout_;
   }
 
   // Creates the decoder and starts fetching. This is postponed until the first read(), because the
@@ -305,12 +308,12 @@ class KafkaSource final : public Source {
     RETURN_IF_ERROR(decoder);
     decoder_ = std::move(*decoder);
     for (const auto& [id, partition] : partitions_) {
-      RETURN_IF_ERROR(consume(id, partition));
+      RETURN_IF_ERROR(start_consuming(id, partition));
     }
     return Status::success();
   }
 
-  Status consume(int32_t id, const PartitionProgress& partition) {
+  Status start_consuming(int32_t id, const PartitionProgress& partition) {
     if (rd_kafka_consume_start_queue(topic_.get(), id, partition.next, queue_.get()) != 0) {
       return last_failure();
     }
@@ -319,42 +322,42 @@ class KafkaSource final : public Source {
 
   Status last_failure() const {
     const rd_kafka_resp_err_t error = rd_kafka_last_error();
-    return failure(table_, error, rd_kafka_err2str(error));
+    return kafka_error(table_, error, rd_kafka_err2str(error));
   }
 
   // Asks the brokers for the topic's partitions and adds the new ones. This is repeated
   // periodically, because a topic may get more partitions at any time.
-  Status find_partitions(int timeout, bool from_end) {
+  Status discover_partitions(int timeout, bool from_end) {
     next_discovery_at_ = Clock::now() + kMissingTopicInterval;
     const rd_kafka_metadata_t* found = nullptr;
     rd_kafka_resp_err_t error = rd_kafka_metadata(client_.get(), 0, topic_.get(), &found, timeout);
     if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
-      if (!is_missing_) {
+      if (!is_topic_missing_) {
         next_discovery_at_ += kDiscoveryInterval;
       }
-      return failure(table_, error,
-                     "no broker of " + option(table_, "brokers") + " responds (" +
-                         rd_kafka_err2str(error) + ")");
+      return kafka_error(table_, error,
+                         "no broker of " + option(table_, "brokers") + " responds (" +
+                             rd_kafka_err2str(error) + ")");
     }
     const std::unique_ptr<const rd_kafka_metadata_t, HandleDeleter<rd_kafka_metadata_destroy>>
         metadata(found);
     const rd_kafka_metadata_topic_t& topic = metadata->topics[0];
     if (topic.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
-      is_missing_ = is_missing_ || topic.err == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
-      return failure(table_, topic.err, rd_kafka_err2str(topic.err));
+      is_topic_missing_ = is_topic_missing_ || topic.err == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
+      return kafka_error(table_, topic.err, rd_kafka_err2str(topic.err));
     }
-    is_missing_ = false;
+    is_topic_missing_ = false;
     next_discovery_at_ += kDiscoveryInterval;
     for (int i = 0; i < topic.partition_cnt; ++i) {
       const int32_t id = topic.partitions[i].id;
-      if (partitions_.contains(id) || !is_ours(id) || (decoder_ && is_bounded_)) {
+      if (partitions_.contains(id) || !is_assigned(id) || (decoder_ && is_bounded_)) {
         continue;
       }
       PartitionProgress partition;
       if (decoder_) {
-        RETURN_IF_ERROR(consume(id, partition));
+        RETURN_IF_ERROR(start_consuming(id, partition));
       } else {
-        RETURN_IF_ERROR(place(id, partition, from_end));
+        RETURN_IF_ERROR(init_offsets(id, partition, from_end));
       }
       partitions_.emplace(id, partition);
     }
@@ -362,28 +365,29 @@ class KafkaSource final : public Source {
   }
 
   // Sets the start and stop offsets of a partition that is not in any checkpoint.
-  Status place(int32_t id, PartitionProgress& partition, bool from_end) const {
-    const auto first = offset_of(id, RD_KAFKA_OFFSET_BEGINNING, kTimeoutMillis);
+  Status init_offsets(int32_t id, PartitionProgress& partition, bool from_end) const {
+    const auto first = query_offset(id, RD_KAFKA_OFFSET_BEGINNING, kTimeoutMillis);
     RETURN_IF_ERROR(first);
-    const auto end = offset_of(id, RD_KAFKA_OFFSET_END, kTimeoutMillis);
+    const auto end = query_offset(id, RD_KAFKA_OFFSET_END, kTimeoutMillis);
     RETURN_IF_ERROR(end);
     partition.next = from_end ? *end : *first;
-    partition.stop = is_bounded_ ? *end : kNever;
+    partition.stop_offset = is_bounded_ ? *end : kNever;
     return Status::success();
   }
 
   // Asks the partition's leader for an offset. rd_kafka_query_watermark_offsets() would do the
   // same, but it has been seen to block for minutes despite its timeout if that broker is down.
-  Result<int64_t> offset_of(int32_t id, int64_t place, int timeout) const {
-    const PartitionListHandle asked(rd_kafka_topic_partition_list_new(1));
-    rd_kafka_topic_partition_list_add(asked.get(), topic_of(table_).c_str(), id)->offset = place;
-    rd_kafka_resp_err_t error = rd_kafka_offsets_for_times(client_.get(), asked.get(), timeout);
-    const rd_kafka_topic_partition_t& found = asked->elems[0];
+  Result<int64_t> query_offset(int32_t id, int64_t logical_offset, int timeout) const {
+    const PartitionListHandle request(rd_kafka_topic_partition_list_new(1));
+    rd_kafka_topic_partition_list_add(request.get(), topic_of(table_).c_str(), id)->offset =
+        logical_offset;
+    rd_kafka_resp_err_t error = rd_kafka_offsets_for_times(client_.get(), request.get(), timeout);
+    const rd_kafka_topic_partition_t& found = request->elems[0];
     if (error == RD_KAFKA_RESP_ERR_NO_ERROR) {
       error = found.err;
     }
     if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
-      return failure(table_, error, rd_kafka_err2str(error));
+      return kafka_error(table_, error, rd_kafka_err2str(error));
     }
     return found.offset;
   }
@@ -391,29 +395,31 @@ class KafkaSource final : public Source {
   // Checks whether the brokers are reachable, to distinguish an idle partition from an outage.
   // During an outage, the watermark must not advance, because messages are only delayed. A
   // background thread probes one partition at a time.
-  void ask_about_silence() {
+  void probe_brokers() {
     const Clock::time_point now = Clock::now();
-    if (answer_.valid() && answer_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
-      if (answer_.get()) {
-        answered_at_ = asked_at_;
+    if (probe_result_.valid() &&
+        probe_result_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
+      if (probe_result_.get()) {
+        probe_succeeded_at_ = probe_sent_at_;
       } else {
-        failed_at_ = now;
+        probe_failed_at_ = now;
       }
     }
     // The check only serves to keep an idle partition from holding back the watermark of the
     // others. A topic with a single partition does not need it.
-    const bool is_alone = share_.count == 1 && partitions_.size() == 1;
-    if (partitions_.empty() || is_alone || answer_.valid() || now < asked_at_ + kAskInterval) {
+    const bool is_alone = assignment_.count == 1 && partitions_.size() == 1;
+    if (partitions_.empty() || is_alone || probe_result_.valid() ||
+        now < probe_sent_at_ + kAskInterval) {
       return;
     }
-    asked_at_ = now;
-    auto asked = partitions_.upper_bound(last_asked_);
-    if (asked == partitions_.end()) {
-      asked = partitions_.begin();
+    probe_sent_at_ = now;
+    auto probed = partitions_.upper_bound(last_probed_partition_);
+    if (probed == partitions_.end()) {
+      probed = partitions_.begin();
     }
-    last_asked_ = asked->first;
-    answer_ = std::async(std::launch::async, [this, id = last_asked_] {
-      return offset_of(id, RD_KAFKA_OFFSET_END, kSlowAnswerMillis).ok();
+    last_probed_partition_ = probed->first;
+    probe_result_ = std::async(std::launch::async, [this, id = last_probed_partition_] {
+      return query_offset(id, RD_KAFKA_OFFSET_END, kSlowAnswerMillis).ok();
     });
   }
 
@@ -430,26 +436,27 @@ class KafkaSource final : public Source {
     lines_.clear();
     messages_.clear();
     for (const rd_kafka_message_t* message : messages) {
-      const bool follows = message->err == RD_KAFKA_RESP_ERR_NO_ERROR &&
-                           message->partition == first.partition &&
-                           message->offset == first.offset + static_cast<int64_t>(lines_.size());
-      if (!follows || (message->len == 0 && !table_.is_changing) || partition.is_over()) {
+      const bool is_consecutive =
+          message->err == RD_KAFKA_RESP_ERR_NO_ERROR && message->partition == first.partition &&
+          message->offset == first.offset + static_cast<int64_t>(lines_.size());
+      if (!is_consecutive || (message->len == 0 && !table_.is_changelog) ||
+          partition.is_finished()) {
         break;
       }
       lines_.emplace_back(static_cast<const char*>(message->payload), message->len);
-      if (decoder_->needs_messages()) {
-        messages_.push_back(message_of(*message));
+      if (decoder_->needs_metadata()) {
+        messages_.push_back(metadata_of(*message));
       }
       partition.next = message->offset + 1;
     }
     // After a pause of the whole topic, the other partitions are about to get messages too. If they
     // stayed idle, the first one would advance the watermark alone, and make their rows late.
-    if (is_silent(partition) && is_idle()) {
+    if (is_partition_idle(partition) && is_idle()) {
       for (auto& [id, other] : partitions_) {
-        other.since = Clock::now();
+        other.idle_since = Clock::now();
       }
     }
-    partition.since = Clock::now();
+    partition.idle_since = Clock::now();
     partition.is_at_end = false;
     // Skip the first message if it yields no row. That happens past the stop offset, and for a
     // tombstone in a table that is not a changelog.
@@ -483,7 +490,7 @@ class KafkaSource final : public Source {
                                      topic_of(table_) + "[" + std::to_string(message.partition) +
                                      "] that were not read yet, from offset " +
                                      std::to_string(partition.next) + " on"};
-      default: return failure(table_, message.err, rd_kafka_message_errstr(&message));
+      default: return kafka_error(table_, message.err, rd_kafka_message_errstr(&message));
     }
   }
 
@@ -492,22 +499,22 @@ class KafkaSource final : public Source {
   const ClientHandle client_;
   const TopicHandle topic_;
   const QueueHandle queue_;  // receives the messages of all partitions
-  ReaderAssignment share_;
+  ReaderAssignment assignment_;
   bool is_resumed_ = false;
   std::map<int32_t, PartitionProgress> partitions_;
   std::unique_ptr<RowDecoder> decoder_;  // null until the first read()
   std::vector<std::string_view> lines_;
   std::vector<MessageMetadata> messages_;  // metadata for lines_
-  std::chrono::seconds idle_ = {};
+  std::chrono::seconds idle_timeout_ = {};
   bool is_bounded_ = false;
-  bool is_missing_ = false;              // the brokers do not know the topic
+  bool is_topic_missing_ = false;        // the brokers do not know the topic
   Clock::time_point next_discovery_at_;  // when to look for new partitions
-  int32_t last_asked_ = -1;
-  Clock::time_point asked_at_;                  // when the last probe was sent
-  Clock::time_point answered_at_;               // when the last successful probe was sent
-  Clock::time_point failed_at_ = Clock::now();  // when a probe last failed
-  uint64_t skipped_before_ = 0;                 // lines skipped before the restart
-  std::future<bool> answer_;  // declared last, because its thread uses the other members
+  int32_t last_probed_partition_ = -1;
+  Clock::time_point probe_sent_at_;                   // when the last probe was sent
+  Clock::time_point probe_succeeded_at_;              // when the last successful probe was sent
+  Clock::time_point probe_failed_at_ = Clock::now();  // when a probe last failed
+  uint64_t restored_skipped_ = 0;                     // lines skipped before the restart
+  std::future<bool> probe_result_;  // declared last, because its thread uses the other members
 };
 
 }  // namespace

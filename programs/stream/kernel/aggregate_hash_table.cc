@@ -25,20 +25,20 @@ duckdb::unique_ptr<ColumnDataCollection> make_collection(duckdb::ClientContext& 
 // with the same key may be reordered.
 class HashPartitioner final : public duckdb::PartitionedColumnData {
  public:
-  // `parts` are the existing hash partitions, to which the rows are appended. The list may be
+  // `partitioned` are the existing hash partitions, to which the rows are appended. The list may be
   // empty.
   HashPartitioner(duckdb::ClientContext& client, const AggregateHashTable::Types& columns,
-                  size_t group_keys, AggregateHashTable::Collections parts)
+                  size_t group_key_count, AggregateHashTable::Collections partitioned)
       : PartitionedColumnData(duckdb::PartitionedColumnDataType::RADIX, client, columns),
-        keys_(group_keys) {
+        keys_(group_key_count) {
     std::iota(keys_.begin(), keys_.end(), 0);
-    partitions = std::move(parts);
+    partitions = std::move(partitioned);
     while (partitions.size() < GroupByState::kParts) {
       partitions.push_back(make_collection(client, columns));
     }
   }
 
-  [[nodiscard]] AggregateHashTable::Collections sort(const ColumnDataCollection& rows) {
+  [[nodiscard]] AggregateHashTable::Collections partition(const ColumnDataCollection& rows) {
     State state;
     InitializeAppendState(state);
     for (DataChunk& chunk : rows.Chunks()) {
@@ -52,9 +52,9 @@ class HashPartitioner final : public duckdb::PartitionedColumnData {
   using State = duckdb::PartitionedColumnDataAppendState;
 
   void InitializeAppendStateInternal(State& state) const override {
-    for (const auto& part : partitions) {
+    for (const auto& partition : partitions) {
       state.partition_append_states.push_back(duckdb::make_uniq<duckdb::ColumnDataAppendState>());
-      part->InitializeAppend(*state.partition_append_states.back());
+      partition->InitializeAppend(*state.partition_append_states.back());
       state.partition_buffers.push_back(CreatePartitionBuffer());
     }
     state.fixed_partition_entries.resize(GroupByState::kParts);
@@ -78,7 +78,7 @@ class HashPartitioner final : public duckdb::PartitionedColumnData {
   Vector hashes_{duckdb::LogicalType::HASH};
 };
 
-duckdb::AggregateStateSpillPlan plan_of(const duckdb::TupleDataLayout& layout) {
+duckdb::AggregateStateSpillPlan spill_plan_of(const duckdb::TupleDataLayout& layout) {
   duckdb::AggregateStateSpillPlan plan;
   plan.exported_types = layout.GetTypes();
   for (const auto& function : layout.GetAggregates()) {
@@ -92,11 +92,11 @@ duckdb::AggregateStateSpillPlan plan_of(const duckdb::TupleDataLayout& layout) {
 
 void AggregateHashTable::push(DataChunk& keys, DataChunk& arguments,
                               const duckdb::unsafe_vector<duckdb::idx_t>& functions) {
-  open(expected_);
+  open(expected_groups_);
   table_->AddChunk(keys, arguments, functions);
 }
 
-void AggregateHashTable::touch(DataChunk& keys) {
+void AggregateHashTable::ensure_groups(DataChunk& keys) {
   open();
   Vector addresses(duckdb::LogicalType::POINTER);
   table_->FindOrCreateGroups(keys, addresses);
@@ -114,24 +114,24 @@ const AggregateHashTable::Collections& AggregateHashTable::exported() {
 
 AggregateHashTable::Types AggregateHashTable::exported_types() {
   open();
-  return plan_of(table_->GetLayout()).exported_types;
+  return spill_plan_of(table_->GetLayout()).exported_types;
 }
 
-const AggregateHashTable::Collections& AggregateHashTable::parts() {
+const AggregateHashTable::Collections& AggregateHashTable::exported_partitions() {
   export_table();
-  if (!has_parts()) {
+  if (!is_partitioned()) {
     if (exported_rows() > merged_rows_) {
       merge_exported();
     }
     for (const auto& rows : std::exchange(exported_, {})) {
-      add_parts(*rows);
+      add_partitioned(*rows);
     }
   }
   return exported();
 }
 
 void AggregateHashTable::import(const ColumnDataCollection& rows) {
-  if (has_parts()) {
+  if (is_partitioned()) {
     combine(rows);
     return;
   }
@@ -147,8 +147,8 @@ void AggregateHashTable::merge(AggregateHashTable& other, size_t first, size_t e
   if (other.empty()) {
     return;
   }
-  const bool is_whole = first == 0 && end == GroupByState::kParts;
-  const Collections& rows = is_whole ? other.exported() : other.parts();
+  const bool is_full = first == 0 && end == GroupByState::kParts;
+  const Collections& rows = is_full ? other.exported() : other.exported_partitions();
   for (size_t i = first; i < std::min(end, rows.size()); ++i) {
     combine(*rows[i]);
   }
@@ -156,8 +156,8 @@ void AggregateHashTable::merge(AggregateHashTable& other, size_t first, size_t e
 
 void AggregateHashTable::absorb(AggregateHashTable& other) {
   for (const auto& rows : other.exported()) {
-    if (has_parts()) {
-      add_parts(*rows);
+    if (is_partitioned()) {
+      add_partitioned(*rows);
     } else {
       combine(*rows);
     }
@@ -165,7 +165,7 @@ void AggregateHashTable::absorb(AggregateHashTable& other) {
   other.exported_.clear();
 }
 
-void AggregateHashTable::gather() {
+void AggregateHashTable::reload_exported() {
   if (exported_rows() > 0) {
     // exported_ holds older aggregate states than the hash table. Append the table's states to it
     // first, so that all states are merged from oldest to newest. Aggregates such as first() and
@@ -179,7 +179,7 @@ void AggregateHashTable::gather() {
 }
 
 void AggregateHashTable::scan(const Types& results, const Visitor& visit) {
-  gather();
+  reload_exported();
   open();
   duckdb::AggregateHTScanState state;
   table_->InitializeScan(state);
@@ -187,14 +187,14 @@ void AggregateHashTable::scan(const Types& results, const Visitor& visit) {
   keys.Initialize(context_, keys_);
   DataChunk values;
   values.Initialize(context_, results);
-  duckdb::RowOperationsState finishing(*table_->GetAggregateAllocator());
+  duckdb::RowOperationsState finalize_state(*table_->GetAggregateAllocator());
   while (table_->ScanGroups(state, keys)) {
     if (keys.size() == 0) {
       continue;
     }
     values.Reset();
     values.SetChildCardinality(keys.size());
-    duckdb::RowOperations::FinalizeStates(finishing, *table_->GetLayoutPtr(),
+    duckdb::RowOperations::FinalizeStates(finalize_state, *table_->GetLayoutPtr(),
                                           state.scan_states.chunk_state.row_locations, values, 0);
     if (!visit(keys, values)) {
       return;
@@ -202,11 +202,11 @@ void AggregateHashTable::scan(const Types& results, const Visitor& visit) {
   }
 }
 
-void AggregateHashTable::open(size_t expected) {
+void AggregateHashTable::open(size_t expected_groups) {
   if (!table_) {
     table_ = duckdb::make_uniq<HashTable>(
         context_, duckdb::Allocator::Get(context_), keys_, arguments_, functions_,
-        std::max(HashTable::InitialCapacity(), HashTable::GetCapacityForCount(expected)));
+        std::max(HashTable::InitialCapacity(), HashTable::GetCapacityForCount(expected_groups)));
   }
 }
 
@@ -234,8 +234,8 @@ void AggregateHashTable::export_table() {
     return;
   }
   auto rows = export_states(*table);
-  if (has_parts()) {
-    add_parts(*rows);
+  if (is_partitioned()) {
+    add_partitioned(*rows);
   } else if (exported_.empty()) {
     merged_rows_ = rows->Count();
     exported_.push_back(std::move(rows));
@@ -246,20 +246,22 @@ void AggregateHashTable::export_table() {
 
 duckdb::unique_ptr<ColumnDataCollection> AggregateHashTable::export_states(HashTable& table) const {
   const auto layout = table.GetLayoutPtr();
-  const auto plan = plan_of(*layout);
-  Collections parts;
-  parts.push_back(make_collection(context_, plan.exported_types));
+  const auto plan = spill_plan_of(*layout);
+  Collections partitioned;
+  partitioned.push_back(make_collection(context_, plan.exported_types));
   const auto rows = table.AcquirePartitionedData()->GetUnpartitioned();
   duckdb::ArenaAllocator arena(duckdb::Allocator::Get(context_));
-  duckdb::AggregateStateSpilling::ExportStates(context_, *layout, plan, *rows, parts, 0, arena);
-  return std::move(parts.front());
+  duckdb::AggregateStateSpilling::ExportStates(context_, *layout, plan, *rows, partitioned, 0,
+                                               arena);
+  return std::move(partitioned.front());
 }
 
 // Appends `rows` (keys with their aggregate states) to the hash partitions in exported_.
 // REQUIRES: the keys in `rows` are unique. Partitioning could swap two rows with the same key, and
 // some aggregates must merge the states of a key in their original order.
-void AggregateHashTable::add_parts(const ColumnDataCollection& rows) {
-  exported_ = HashPartitioner(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
+void AggregateHashTable::add_partitioned(const ColumnDataCollection& rows) {
+  exported_ = HashPartitioner(context_, rows.Types(), group_key_count_, std::move(exported_))
+                  .partition(rows);
 }
 
 // A key has one row in exported_ for each time that it was moved out of the hash table. Merges
@@ -276,26 +278,26 @@ void AggregateHashTable::merge_exported() {
 // Merges `rows` into the hash table. They hold keys and aggregate states as plain columns, the form
 // that export_table() produces.
 void AggregateHashTable::combine(const ColumnDataCollection& rows) {
-  open(std::max<size_t>(rows.Count(), expected_));
+  open(std::max<size_t>(rows.Count(), expected_groups_));
   for (DataChunk& chunk : rows.Chunks()) {
     combine(chunk);
   }
 }
 
 void AggregateHashTable::combine(DataChunk& rows) {
-  open(expected_);
+  open(expected_groups_);
   const duckdb::TupleDataLayout& layout = table_->GetLayout();
-  const auto plan = plan_of(layout);
+  const auto plan = spill_plan_of(layout);
   DataChunk keys;
   keys.InitializeEmpty(keys_);
   Vector groups(duckdb::LogicalType::POINTER);
-  duckdb::SelectionVector created(kBatchRowsMax);
+  duckdb::SelectionVector new_groups(kBatchRowsMax);
   size_t column = 0;
   for (; column < keys.ColumnCount(); ++column) {
     keys.data[column].Reference(rows.data[column]);
   }
   keys.SetCardinalityUnsafe(rows.size());
-  table_->FindOrCreateGroups(keys, rows.data[column], groups, created);
+  table_->FindOrCreateGroups(keys, rows.data[column], groups, new_groups);
   // `groups` points to the row of each group. Advance the pointers from one aggregate's state to
   // the next.
   VectorOperations::AddInPlace(groups, static_cast<int64_t>(layout.GetAggrOffset()));

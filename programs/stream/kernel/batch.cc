@@ -26,13 +26,13 @@ std::vector<Time> Batch::times(size_t column) const {
   return times;
 }
 
-void Batch::split(size_t column, const std::function<void(Time, Batch&)>& visit) const {
+void Batch::split_by_time(size_t column, const std::function<void(Time, Batch&)>& visit) const {
   const std::vector<Time> times = this->times(column);
   // Fast path: usually all rows of a batch are in the same window.
   if (std::adjacent_find(times.begin(), times.end(), std::not_equal_to<>()) == times.end()) {
     if (!times.empty()) {
-      Batch whole(chunk_);
-      visit(times.front(), whole);
+      Batch full_batch(chunk_);
+      visit(times.front(), full_batch);
     }
     return;
   }
@@ -41,15 +41,15 @@ void Batch::split(size_t column, const std::function<void(Time, Batch&)>& visit)
     rows_by_time[times[row]].push_back(static_cast<duckdb::sel_t>(row));
   }
   for (auto& [time, rows] : rows_by_time) {
-    duckdb::DataChunk part;
-    part.InitializeEmpty(chunk_.GetTypes());
-    part.Slice(chunk_, duckdb::SelectionVector(rows.data(), rows.size()), rows.size());
-    Batch batch(part);
+    duckdb::DataChunk subset;
+    subset.InitializeEmpty(chunk_.GetTypes());
+    subset.Slice(chunk_, duckdb::SelectionVector(rows.data(), rows.size()), rows.size());
+    Batch batch(subset);
     visit(time, batch);
   }
 }
 
-void Batch::each_text(size_t column, const std::function<void(std::string_view)>& visit) const {
+void Batch::for_each_text(size_t column, const std::function<void(std::string_view)>& visit) const {
   duckdb::UnifiedVectorFormat format;
   chunk_.data[column].ToUnifiedFormat(format);
   const auto* values = duckdb::UnifiedVectorFormat::GetData<duckdb::string_t>(format);
@@ -89,8 +89,8 @@ std::optional<TypedBatchBuilder::Type> TypedBatchBuilder::type_of(std::string_vi
   constexpr std::pair<std::string_view, Type> kTypes[] = {
       {"BOOLEAN", Type::kBoolean}, {"INTEGER", Type::kInteger},     {"BIGINT", Type::kBigint},
       {"DOUBLE", Type::kDouble},   {"TIMESTAMP", Type::kTimestamp}, {"VARCHAR", Type::kVarchar}};
-  for (const auto& [known, type] : kTypes) {
-    if (known == name) {
+  for (const auto& [type_name, type] : kTypes) {
+    if (type_name == name) {
       return type;
     }
   }
@@ -159,22 +159,22 @@ JsonShape shape_of(const duckdb::LogicalType& type) {
   switch (type.id()) {
     case duckdb::LogicalTypeId::STRUCT:
       shape.kind = JsonShape::Kind::kObject;
-      for (const auto& [name, part] : duckdb::StructType::GetChildTypes(type)) {
+      for (const auto& [name, child] : duckdb::StructType::GetChildTypes(type)) {
         shape.names.push_back(name.GetIdentifierName());
-        shape.parts.push_back(shape_of(part));
+        shape.children.push_back(shape_of(child));
       }
       break;
     case duckdb::LogicalTypeId::LIST:
       shape.kind = JsonShape::Kind::kList;
-      shape.parts.push_back(shape_of(duckdb::ListType::GetChildType(type)));
+      shape.children.push_back(shape_of(duckdb::ListType::GetChildType(type)));
       break;
     case duckdb::LogicalTypeId::ARRAY:
       shape.kind = JsonShape::Kind::kList;
-      shape.parts.push_back(shape_of(duckdb::ArrayType::GetChildType(type)));
+      shape.children.push_back(shape_of(duckdb::ArrayType::GetChildType(type)));
       break;
     case duckdb::LogicalTypeId::MAP:
       shape.kind = JsonShape::Kind::kMap;
-      shape.parts.push_back(shape_of(duckdb::MapType::ValueType(type)));
+      shape.children.push_back(shape_of(duckdb::MapType::ValueType(type)));
       break;
     case duckdb::LogicalTypeId::DECIMAL:
       shape.exact = JsonShape::ExactCast::kNumber;
@@ -197,11 +197,12 @@ void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batc
   duckdb::DataChunk rows;
   rows.InitializeEmpty(batch.chunk().GetTypes());
   rows.Slice(batch.chunk(), duckdb::SelectionVector(begin, end - begin), end - begin);
-  Batch part(rows);
-  visit(part);
+  Batch sliced(rows);
+  visit(sliced);
 }
 
-void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit) {
+void concat_columns(const Batch& left, const Batch& right,
+                    const std::function<void(Batch&)>& visit) {
   duckdb::DataChunk rows;
   for (const Batch* const side : {&left, &right}) {
     for (duckdb::Vector& column : side->chunk().data) {
@@ -209,12 +210,12 @@ void beside(const Batch& left, const Batch& right, const std::function<void(Batc
     }
   }
   rows.SetCardinalityUnsafe(left.rows());
-  Batch both(rows);
-  visit(both);
+  Batch combined(rows);
+  visit(combined);
 }
 
-void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
-           const std::function<void(Batch&)>& visit) {
+void with_timestamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
+                    const std::function<void(Batch&)>& visit) {
   duckdb::DataChunk rows;
   rows.InitializeEmpty(batch.chunk().GetTypes());
   rows.Reference(batch.chunk());
@@ -233,11 +234,11 @@ std::vector<uint64_t> hashes(const Batch& batch, size_t column) {
   duckdb::UnifiedVectorFormat format;
   result.ToUnifiedFormat(format);
   const auto* values = duckdb::UnifiedVectorFormat::GetData<duckdb::hash_t>(format);
-  std::vector<uint64_t> all(chunk.size());
-  for (size_t row = 0; row < all.size(); ++row) {
-    all[row] = values[format.sel->get_index(row)];
+  std::vector<uint64_t> row_hashes(chunk.size());
+  for (size_t row = 0; row < row_hashes.size(); ++row) {
+    row_hashes[row] = values[format.sel->get_index(row)];
   }
-  return all;
+  return row_hashes;
 }
 
 void pick(const Batch& batch, std::vector<uint32_t> rows,
@@ -245,10 +246,10 @@ void pick(const Batch& batch, std::vector<uint32_t> rows,
   if (rows.empty()) {
     return;
   }
-  duckdb::DataChunk part;
-  part.InitializeEmpty(batch.chunk().GetTypes());
-  part.Slice(batch.chunk(), duckdb::SelectionVector(rows.data(), rows.size()), rows.size());
-  Batch picked(part);
+  duckdb::DataChunk subset;
+  subset.InitializeEmpty(batch.chunk().GetTypes());
+  subset.Slice(batch.chunk(), duckdb::SelectionVector(rows.data(), rows.size()), rows.size());
+  Batch picked(subset);
   visit(picked);
 }
 

@@ -40,9 +40,9 @@ class Batch {
   [[nodiscard]] std::vector<Time> times(size_t column) const;
   // Groups the rows by the timestamp in `column`, and calls `visit` once for each group. NULL is
   // passed as kBeginOfTime.
-  void split(size_t column, const std::function<void(Time, Batch&)>& visit) const;
+  void split_by_time(size_t column, const std::function<void(Time, Batch&)>& visit) const;
   // Visits each value of a string column. NULL is visited as an empty string.
-  void each_text(size_t column, const std::function<void(std::string_view)>& visit) const;
+  void for_each_text(size_t column, const std::function<void(std::string_view)>& visit) const;
 
   [[nodiscard]] duckdb::DataChunk& chunk() const { return chunk_; }
 
@@ -119,7 +119,7 @@ struct JsonShape {
   ExactCast exact = ExactCast::kNone;
   int scale = 0;  // for a number, the digits after the point
   std::vector<std::string> names;
-  std::vector<JsonShape> parts;
+  std::vector<JsonShape> children;
 };
 [[nodiscard]] JsonShape shape_of(const duckdb::LogicalType& type);
 
@@ -127,11 +127,12 @@ struct JsonShape {
 void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batch&)>& visit);
 
 // Calls `visit` with the columns of both batches, which must have the same number of rows.
-void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit);
+void concat_columns(const Batch& left, const Batch& right,
+                    const std::function<void(Batch&)>& visit);
 // Calls `visit` with a version of the batch in which all values of `columns` are `time`. This fills
 // in the arrival time of rows.
-void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
-           const std::function<void(Batch&)>& visit);
+void with_timestamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
+                    const std::function<void(Batch&)>& visit);
 
 // Returns the hash of each value in a column.
 [[nodiscard]] std::vector<uint64_t> hashes(const Batch& batch, size_t column);

@@ -45,15 +45,15 @@ class StringReadStream final : public duckdb::ReadStream {
 void write_rows(const std::vector<const duckdb::ColumnDataCollection*>& rows, std::string& out) {
   size_t bytes = 0;
   size_t chunks = 0;
-  for (const duckdb::ColumnDataCollection* const some : rows) {
-    bytes += some->SizeInBytes();
-    chunks += some->ChunkCount();
+  for (const duckdb::ColumnDataCollection* const collection : rows) {
+    bytes += collection->SizeInBytes();
+    chunks += collection->ChunkCount();
   }
   out.reserve(out.size() + bytes);
   Writer(out).varint(chunks);
   StringWriteStream stream(out);
-  for (const duckdb::ColumnDataCollection* const some : rows) {
-    for (duckdb::DataChunk& chunk : some->Chunks()) {
+  for (const duckdb::ColumnDataCollection* const collection : rows) {
+    for (duckdb::DataChunk& chunk : collection->Chunks()) {
       duckdb::BinarySerializer serializer(stream);
       serializer.Begin();
       chunk.Serialize(serializer);

@@ -37,8 +37,8 @@ namespace quorate::stream::kernel {
 // Moves the options, the key and the expressions of computed columns from `info` into `table`, so
 // that DuckDB creates only plain columns. Computed columns are evaluated by the source instead. If
 // DuckDB evaluated them inside each query, they could not serve as the table's event time.
-void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info,
-                      ConnectorTable& table);
+void extract_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info,
+                         ConnectorTable& table);
 
 // Parses the table options that name a column or a duration. If the table receives updates and
 // deletions, also adds the hidden column kDeleted. REQUIRES: `table.columns` has been filled from
@@ -64,8 +64,8 @@ bool has_option(const ConnectorTable& table, const std::string& name, std::strin
   return found != table.options.end() && found->second == value;
 }
 
-void take_key(duckdb::CreateTableInfo& info, ConnectorTable& table) {
-  table.is_changing =
+void extract_primary_key(duckdb::CreateTableInfo& info, ConnectorTable& table) {
+  table.is_changelog =
       has_option(table, "format", "debezium") || has_option(table, "changes", "upsert");
   for (const auto& constraint : info.constraints) {
     if (!table.key.empty() || constraint->type != duckdb::ConstraintType::UNIQUE ||
@@ -88,11 +88,11 @@ void take_key(duckdb::CreateTableInfo& info, ConnectorTable& table) {
     }
   }
   info.constraints.clear();
-  if (table.is_changing && table.key.empty()) {
+  if (table.is_changelog && table.key.empty()) {
     throw duckdb::BinderException(
         "table %s receives updates and deletions, so it needs a PRIMARY KEY", table.name);
   }
-  if (table.is_changing && info.columns.ColumnExists(duckdb::Identifier(kDeleted))) {
+  if (table.is_changelog && info.columns.ColumnExists(duckdb::Identifier(kDeleted))) {
     throw duckdb::BinderException("table %s: the name %s is reserved for the deletion flag",
                                   table.name, kDeleted);
   }
@@ -107,8 +107,8 @@ bool is_arrival(const duckdb::ParsedExpression& expression) {
 }
 
 // Records in `table` which columns and which message metadata the expression uses.
-void note_inputs(const duckdb::ParsedExpression& expression, const duckdb::ColumnList& columns,
-                 ConnectorTable& table) {
+void record_inputs(const duckdb::ParsedExpression& expression, const duckdb::ColumnList& columns,
+                   ConnectorTable& table) {
   duckdb::ParsedExpressionIterator::VisitExpression<duckdb::ColumnRefExpression>(
       expression, [&](const duckdb::ColumnRefExpression& reference) {
         const duckdb::Identifier& name = reference.GetColumnName();
@@ -128,8 +128,9 @@ void note_inputs(const duckdb::ParsedExpression& expression, const duckdb::Colum
 
 // Returns the type of the most recently added computed column, by binding its expression over a row
 // of NULLs. Throws if the expression is not deterministic.
-duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::ColumnList& columns,
-                                 const ConnectorTable& table) {
+duckdb::LogicalType last_column_type(duckdb::ClientContext& context,
+                                     const duckdb::ColumnList& columns,
+                                     const ConnectorTable& table) {
   std::string row;
   const auto add = [&row](const std::string& name, const std::string& type) {
     row += (row.empty() ? "NULL::" : ", NULL::") + type + " AS " +
@@ -144,14 +145,14 @@ duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::C
   duckdb::Parser parser(context);
   parser.ParseQuery("FROM " + with_computed(table, "(SELECT " + row + ")"));
   duckdb::LogicalType type;
-  std::vector<std::string> unrepeatable;
+  std::vector<std::string> nondeterministic;
   context.RunFunctionInTransaction([&] {
     duckdb::Planner planner(context);
     planner.CreatePlan(std::move(parser.statements[0]));
-    find_unrepeatable(*planner.plan, unrepeatable);
+    find_nondeterministic(*planner.plan, nondeterministic);
     type = planner.types.back();
   });
-  if (!unrepeatable.empty()) {
+  if (!nondeterministic.empty()) {
     throw duckdb::BinderException(
         "a computed value must depend only on the row. For the time at which a row is read, write "
         "AS (_arrival)");
@@ -159,11 +160,13 @@ duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::C
   return type;
 }
 
-duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::ColumnList& columns,
-                                  const duckdb::ColumnDefinition& column, ConnectorTable& table) {
+duckdb::LogicalType extract_computed(duckdb::ClientContext& context,
+                                     const duckdb::ColumnList& columns,
+                                     const duckdb::ColumnDefinition& column,
+                                     ConnectorTable& table) {
   const std::string name = column.Name().GetIdentifierName();
   if (std::any_of(message_columns().begin(), message_columns().end(),
-                  [&column](const ColumnSpec& one) { return column.Name() == one.name; })) {
+                  [&column](const ColumnSpec& spec) { return column.Name() == spec.name; })) {
     throw duckdb::BinderException("this name is reserved for message metadata");
   }
   const duckdb::ParsedExpression& expression = column.GeneratedExpression();
@@ -172,19 +175,19 @@ duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::
     type = column.Type().ToString();
   }
   if (is_arrival(expression)) {
-    if (!table.arrival.empty() ||
+    if (!table.arrival_column.empty() ||
         !(type.empty() || duckdb::StringUtil::CIEquals(type, "TIMESTAMP") ||
           duckdb::StringUtil::CIEquals(type, "\"TIMESTAMP\""))) {
       throw duckdb::BinderException(
           "only one column can be defined AS (_arrival), and its type must be TIMESTAMP");
     }
-    table.arrival = name;
+    table.arrival_column = name;
     return duckdb::LogicalType::TIMESTAMP;
   }
-  note_inputs(expression, columns, table);
+  record_inputs(expression, columns, table);
   const std::string text = expression.ToString();
   table.computed.push_back({name, type.empty() ? text : "CAST(" + text + " AS " + type + ")"});
-  return type_of_last(context, columns, table);
+  return last_column_type(context, columns, table);
 }
 
 // Returns the name of the column that the option `watermark` refers to, or "" without the option.
@@ -233,7 +236,7 @@ std::string event_time_of(duckdb::ClientContext& context, const ConnectorTable& 
 }
 
 // Parses a duration option such as '1 hour', and returns microseconds, or 0 if it is not set.
-Time option_length(const ConnectorTable& table, const std::string& option, bool is_event_time) {
+Time duration_option(const ConnectorTable& table, const std::string& option, bool is_event_time) {
   const auto found = table.options.find(option);
   if (found == table.options.end()) {
     return 0;
@@ -259,8 +262,8 @@ std::string with_computed(const ConnectorTable& table, std::string from) {
   return from;
 }
 
-void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info,
-                      ConnectorTable& table) {
+void extract_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info,
+                         ConnectorTable& table) {
   table.name = info.GetTableName().GetIdentifierName();
   for (const auto& [name, value] : info.options) {
     if (value->GetExpressionClass() != duckdb::ExpressionClass::CONSTANT) {
@@ -270,15 +273,15 @@ void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& i
         value->Cast<duckdb::ConstantExpression>().GetLiteral().text;
   }
   info.options.clear();
-  take_key(info, table);
-  duckdb::ColumnList plain;
+  extract_primary_key(info, table);
+  duckdb::ColumnList plain_columns;
   for (const auto& column : info.columns.Logical()) {
     try {
       if (column.Generated()) {
-        plain.AddColumn(duckdb::ColumnDefinition(
-            column.Name(), take_computed(context, info.columns, column, table)));
+        plain_columns.AddColumn(duckdb::ColumnDefinition(
+            column.Name(), extract_computed(context, info.columns, column, table)));
       } else {
-        plain.AddColumn(column.Copy());
+        plain_columns.AddColumn(column.Copy());
       }
     } catch (const std::exception& error) {
       // Rethrow without the error's position, which refers to generated SQL and not to the script.
@@ -287,16 +290,16 @@ void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& i
                                     duckdb::ErrorData(error).RawMessage());
     }
   }
-  info.columns = std::move(plain);
+  info.columns = std::move(plain_columns);
 }
 
 void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table) {
   table.event_time = event_time_of(context, table);
-  table.keep = option_length(table, "keep", true);
-  table.state_ttl = option_length(table, "state_ttl", true);
-  table.ahead = option_length(table, "ahead", true);
-  table.rotate = option_length(table, "rotate", false);
-  if (table.is_changing) {
+  table.retention = duration_option(table, "keep", true);
+  table.state_ttl = duration_option(table, "state_ttl", true);
+  table.ahead_max = duration_option(table, "ahead", true);
+  table.rotation_period = duration_option(table, "rotate", false);
+  if (table.is_changelog) {
     table.columns.push_back({kDeleted, "BOOLEAN"});
     table.shapes.emplace_back();
   }
@@ -333,7 +336,7 @@ void run(duckdb::Connection& connection, const std::string& sql) {
 // Returns the names of the DuckDB optimizer rules to disable while a query is planned. Only a few
 // simple rules stay on, so that our planner sees about one plan node per SQL clause. The parts of
 // the plan that DuckDB executes later are optimized with all rules.
-std::string optimizers_off(duckdb::Connection& connection) {
+std::string disabled_optimizer_list(duckdb::Connection& connection) {
   const auto rows = connection.Query(
       "SELECT string_agg(name, ',') FROM duckdb_optimizers() WHERE name NOT IN "
       "('expression_rewriter', 'common_subexpressions', 'unused_columns', 'cte_inlining')");
@@ -361,15 +364,15 @@ std::string dialect_of(duckdb::Connection& connection) {
 
 // Formats a DuckDB error with its place in the script. If the error has no position, it points to
 // `begin`, the offset of the failing statement.
-std::string describe(const duckdb::ErrorData& error, std::string_view name, std::string_view script,
-                     size_t begin) {
-  const auto known = error.ExtraInfo().find("position");
-  return show_error(error.RawMessage(), name, script,
-                    known == error.ExtraInfo().end() ? begin : std::stoull(known->second));
+std::string describe_error(const duckdb::ErrorData& error, std::string_view name,
+                           std::string_view script, size_t begin) {
+  const auto found = error.ExtraInfo().find("position");
+  return format_script_error(error.RawMessage(), name, script,
+                             found == error.ExtraInfo().end() ? begin : std::stoull(found->second));
 }
 
 // True if the statement changes nothing outside this process, and does not load code either.
-bool stays_inside(const duckdb::SQLStatement& statement) {
+bool is_side_effect_free(const duckdb::SQLStatement& statement) {
   switch (statement.type) {
     case duckdb::StatementType::CREATE_STATEMENT:
       return statement.Cast<duckdb::CreateStatement>().info->type !=
@@ -395,8 +398,8 @@ void hide_inequalities(duckdb::unique_ptr<duckdb::ParsedExpression>& condition) 
   using enum duckdb::ExpressionType;
   const duckdb::ExpressionType type = condition->GetExpressionType();
   if (type == CONJUNCTION_AND) {
-    for (auto& part : condition->Cast<duckdb::ConjunctionExpression>().GetChildrenMutable()) {
-      hide_inequalities(part);
+    for (auto& operand : condition->Cast<duckdb::ConjunctionExpression>().GetChildrenMutable()) {
+      hide_inequalities(operand);
     }
   } else if (type != COMPARE_EQUAL && type != COMPARE_NOT_DISTINCT_FROM) {
     auto copy = condition->Copy();
@@ -440,17 +443,17 @@ void check_target(const ConnectorTable& target) {
     throw duckdb::BinderException("%s is a materialized view: only its own query can write to it",
                                   target.name);
   }
-  if (!target.computed.empty() || !target.arrival.empty()) {
+  if (!target.computed.empty() || !target.arrival_column.empty()) {
     throw duckdb::BinderException("table %s has computed columns, so it is read-only", target.name);
   }
 }
 
 // Returns true if a cast between these types may round a number.
 bool may_round(const duckdb::LogicalType& source, const JsonShape& target) {
-  const JsonShape own = shape_of(source);
+  const JsonShape source_shape = shape_of(source);
   return target.exact == JsonShape::ExactCast::kNumber &&
          (source.IsFloating() || source.id() == duckdb::LogicalTypeId::VARCHAR ||
-          own.scale > target.scale);
+          source_shape.scale > target.scale);
 }
 
 // Returns a SQL expression that casts `value` to the type of the column, and fails if the cast
@@ -509,14 +512,14 @@ struct Engine::Body {
                                                    Plan* result);
   const duckdb::CatalogEntry& look_up(ConnectorTable& table);
   const ConnectorTable* stream_named(const duckdb::QualifiedName& name);
-  const ConnectorTable* stream_in(const duckdb::LogicalOperator& plan) const;
-  void check_ordinary(const duckdb::LogicalOperator& plan) const;
+  const ConnectorTable* find_stream_in(const duckdb::LogicalOperator& plan) const;
+  void check_no_streams(const duckdb::LogicalOperator& plan) const;
   void execute(duckdb::unique_ptr<duckdb::SQLStatement> statement);
   Statement read(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
   void read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
                   bool is_view = false);
   void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
-                  const std::set<std::string>& live);
+                  const std::set<std::string>& unbounded);
   FlinkQuery plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed, bool is_view);
   std::optional<Time> watermark_delay(const ConnectorTable& table);
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
@@ -527,11 +530,11 @@ struct Engine::Body {
   void forbid_rounding(duckdb::InsertQueryNode& insert, const ConnectorTable& target);
   void rewrite_temporal_joins(duckdb::QueryNode& query);
   void rewrite_temporal_join(duckdb::JoinRef& join);
-  void keep(const duckdb::CatalogEntry& table);
-  void keep_tables_of(const duckdb::LogicalOperator& plan);
-  void check_kept();
+  void pin_entry(const duckdb::CatalogEntry& table);
+  void pin_tables_of(const duckdb::LogicalOperator& plan);
+  void check_pinned();
   void check_new_dialect() const;
-  void add_companion(const std::string& name, const std::string& definition);
+  void add_companion_table(const std::string& name, const std::string& definition);
   std::shared_ptr<WindowQuery> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
                                           const std::string& sql);
   std::vector<PlanNode> plan_connector(const std::vector<ColumnSpec>& columns,
@@ -539,27 +542,29 @@ struct Engine::Body {
 
   duckdb::DuckDB database;
   duckdb::Connection connection;
-  std::string optimizers_off;
+  std::string disabled_optimizers;
   std::map<std::string, ConnectorTable> tables;
-  std::map<std::string, std::vector<bool>> used;
+  std::map<std::string, std::vector<bool>> used_columns;
   // The catalogue entries of all streams, and of every ordinary table that a query reads. Plans
   // point to these entries, so the script must not drop or replace the tables.
-  std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
+  std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> pinned_entries;
   // Set while execute() runs a statement directly in DuckDB. Such a statement must not use a
   // stream.
-  bool is_ordinary = false;
-  std::function<bool(const ConnectorTable&)> will_end = [](const ConnectorTable&) { return false; };
-  Planner::SourceProperties inherited;  // what the last query's result inherits from its sources
-  std::set<std::string> live_views;     // the materialized views over unbounded tables
+  bool in_plain_statement = false;
+  std::function<bool(const ConnectorTable&)> is_bounded = [](const ConnectorTable&) {
+    return false;
+  };
+  Planner::SourceProperties inherited;    // what the last query's result inherits from its sources
+  std::set<std::string> unbounded_views;  // the materialized views over unbounded tables
   size_t macro_copies = 0;
-  ExternalFunctions* outside = nullptr;
-  bool only_checks = false;
+  ExternalFunctions* functions = nullptr;
+  bool is_validating = false;
   bool is_for_flink = false;
   std::map<std::string, FlinkQuery> flink_views;  // the materialized views without a connector
   // True once validation has reached a statement that can only be checked on the machine that will
   // run the job, for example because it reads a file. Later statements are checked for syntax only
-  // (see only_check()).
-  bool is_blind = false;
+  // (see enable_validation_mode()).
+  bool has_stopped_checking = false;
 };
 
 Engine::Engine(std::unique_ptr<Body> body) : body_(std::move(body)) {}
@@ -567,26 +572,26 @@ Engine::~Engine() = default;
 
 Result<std::unique_ptr<Engine>> Engine::open() {
   std::unique_ptr<Body> body;
-  RETURN_IF_ERROR(guarded([&] {
+  RETURN_IF_ERROR(catch_as_status([&] {
     body = std::make_unique<Body>();
     run(body->connection, "SET TimeZone = 'UTC'");
     run(body->connection, "SET autoinstall_known_extensions = false");
     // Keep a correlated subquery as a child of its join, where the planner expects it, instead of
     // letting DuckDB turn it into a CTE.
     run(body->connection, "SET delim_join_as_cte = false");
-    body->optimizers_off = optimizers_off(body->connection);
-    let_the_clock_run(body->connection);
+    body->disabled_optimizers = disabled_optimizer_list(body->connection);
+    use_live_clock(body->connection);
     add_window_functions(body->connection);
     run(body->connection, kGapFill);
-    PlanInspectionHook::add_to(body->database,
-                               [&owner = *body](const auto& plan) { owner.check_ordinary(plan); });
+    PlanInspectionHook::add_to(
+        body->database, [&owner = *body](const auto& plan) { owner.check_no_streams(plan); });
   }));
   return std::unique_ptr<Engine>(new Engine(std::move(body)));
 }
 
 duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
     duckdb::unique_ptr<duckdb::SQLStatement> query, Plan* result) {
-  run(connection, "SET disabled_optimizers = '" + optimizers_off + "'");
+  run(connection, "SET disabled_optimizers = '" + disabled_optimizers + "'");
   duckdb::unique_ptr<duckdb::LogicalOperator> plan;
   const auto restore = [&] { run(connection, "SET disabled_optimizers = ''"); };
   try {
@@ -595,10 +600,10 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       planner.CreatePlan(std::move(query));
       refuse_unsupported_calls(*planner.plan);
       if (result != nullptr) {
-        find_unrepeatable(*planner.plan, result->unrepeatable);
+        find_nondeterministic(*planner.plan, result->nondeterministic);
       }
       refuse_row_ids(*planner.plan, tables);
-      give_whole_columns(*planner.plan);
+      disable_struct_pushdown(*planner.plan);
       inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
@@ -640,16 +645,16 @@ const duckdb::CatalogEntry& Engine::Body::look_up(ConnectorTable& table) {
 
 // Creates the table T_late or T_skipped, which receives the late rows or skipped lines of a stream
 // T. `definition` is the text that follows the name in CREATE TABLE.
-void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
+void Engine::Body::add_companion_table(const std::string& name, const std::string& definition) {
   // If CREATE OR REPLACE has replaced the stream, this table already exists and is replaced too.
-  const auto known = tables.find(name);
-  const bool replaces = known != tables.end() && known->second.is_companion;
+  const auto found = tables.find(name);
+  const bool replaces = found != tables.end() && found->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
                       duckdb::SQLIdentifier::ToString(name) + definition);
   ConnectorTable companion;
   companion.name = name;
   companion.is_companion = true;
-  keep(look_up(companion));
+  pin_entry(look_up(companion));
   tables[name] = std::move(companion);
 }
 
@@ -659,28 +664,29 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
     throw duckdb::BinderException("a script must not contain parameters such as ? and $1");
   }
   statement.kind = Statement::Kind::kQuery;
-  std::set<std::string> live;
+  std::set<std::string> unbounded;
   for (const auto& [name, table] : tables) {
-    if (table.is_view ? live_views.contains(name)
-                      : table.is_changing || (!table.is_companion && !will_end(table))) {
-      live.insert({name, late_table(name), skipped_table(name)});
+    if (table.is_view ? unbounded_views.contains(name)
+                      : table.is_changelog || (!table.is_companion && !is_bounded(table))) {
+      unbounded.insert({name, late_table(name), skipped_table(name)});
     }
   }
   try {
-    plan_query(parsed->Copy(), statement, live);
-  } catch (const NotStreamableError& obstacle) {
+    plan_query(parsed->Copy(), statement, unbounded);
+  } catch (const NotStreamableError& error) {
     // The query cannot run incrementally. Plan it again as if all inputs were bounded, so that it
     // runs once when they end.
     statement.plan = {};
-    statement.plan.obstacle = obstacle.text;
+    statement.plan.not_streamable_reason = error.text;
     plan_query(parsed->Copy(), statement, {});
   }
   if (statement.plan.nodes.back().is_updating) {
     statement.plan.columns.push_back({kDeleted, "BOOLEAN", true});
   }
   if (is_for_flink) {
-    if (!statement.plan.obstacle.empty()) {
-      refuse_for_flink("a query that waits for the end of its input: " + statement.plan.obstacle);
+    if (!statement.plan.not_streamable_reason.empty()) {
+      throw_unsupported_in_flink("a query that waits for the end of its input: " +
+                                 statement.plan.not_streamable_reason);
     }
     statement.plan.flink = plan_for_flink(std::move(parsed), is_view);
   }
@@ -709,7 +715,7 @@ std::optional<Time> Engine::Body::watermark_delay(const ConnectorTable& table) {
                                              duckdb::SQLIdentifier::ToString(table.name));
   const auto plan = this->plan(std::move(parsed[0]), nullptr);
   const bool is_direct = plan->expressions.size() == 1 && stream_of(*plan->children[0], tables);
-  const auto shift = is_direct ? shift_of(*plan->expressions[0]) : std::nullopt;
+  const auto shift = is_direct ? as_shifted_column(*plan->expressions[0]) : std::nullopt;
   if (!shift) {
     return std::nullopt;
   }
@@ -717,7 +723,7 @@ std::optional<Time> Engine::Body::watermark_delay(const ConnectorTable& table) {
 }
 
 void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
-                              const std::set<std::string>& live) {
+                              const std::set<std::string>& unbounded) {
   auto plan = this->plan(std::move(parsed), &statement.plan);
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
     const ConnectorTable* const target =
@@ -729,13 +735,13 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
     }
     plan = std::move(plan->children[0]);
   }
-  keep_tables_of(*plan);
-  if (!statement.plan.obstacle.empty() && reads_changing_table(*plan, tables)) {
+  pin_tables_of(*plan);
+  if (!statement.plan.not_streamable_reason.empty() && reads_changelog(*plan, tables)) {
     throw duckdb::BinderException("this query cannot process the updates of a changing table: " +
-                                  statement.plan.obstacle);
+                                  statement.plan.not_streamable_reason);
   }
   Planner planner(
-      connection, tables, used, live,
+      connection, tables, used_columns, unbounded,
       [this](const auto& columns, const std::string& sql) { return make_query(columns, sql); });
   statement.plan.nodes = planner.run(std::move(plan));
   inherited = planner.inherited();
@@ -779,18 +785,18 @@ void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Connec
   std::string list;
   bool is_needed = false;
   for (const auto& column : columns.Logical()) {
-    const size_t place = column.Logical().index;
-    size_t number = is_by_name || !insert.columns.empty() ? SIZE_MAX : place;
+    const size_t position = column.Logical().index;
+    size_t number = is_by_name || !insert.columns.empty() ? SIZE_MAX : position;
     for (size_t i = 0; i < target.columns.size(); ++i) {
       const duckdb::Identifier name(target.columns[i].name);
-      const bool is_listed = place < insert.columns.size() && insert.columns[place] == name;
+      const bool is_listed = position < insert.columns.size() && insert.columns[position] == name;
       if (is_listed || (is_by_name && column.Name() == name)) {
         number = i;
       }
     }
     const bool rounds =
         number < target.columns.size() && may_round(column.Type(), target.shapes[number]);
-    const std::string value = "#" + std::to_string(place + 1);
+    const std::string value = "#" + std::to_string(position + 1);
     if (!list.empty()) {
       list += ", ";
     }
@@ -830,18 +836,18 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
   if (table == nullptr) {
     return;
   }
-  if (!table->is_changing || table->event_time.empty() || !join.condition) {
+  if (!table->is_changelog || table->event_time.empty() || !join.condition) {
     throw duckdb::BinderException(
         "FOR SYSTEM_TIME AS OF needs a changing table with the option watermark, which names the "
         "time of each change. %s is not such a table",
         table->name);
   }
-  auto since = duckdb::make_uniq<duckdb::ColumnRefExpression>(
+  auto valid_from = duckdb::make_uniq<duckdb::ColumnRefExpression>(
       duckdb::Identifier(table->event_time), right.alias.empty() ? right.Table() : right.alias);
-  since->SetAlias(duckdb::Identifier(kSystemTime));
+  valid_from->SetAlias(duckdb::Identifier(kSystemTime));
   auto is_valid = duckdb::make_uniq<duckdb::ComparisonExpression>(
       duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO,
-      std::move(right.at_clause->ExpressionMutable()), std::move(since));
+      std::move(right.at_clause->ExpressionMutable()), std::move(valid_from));
   right.at_clause.reset();
   hide_inequalities(join.condition);
   join.ref_type = duckdb::JoinRefType::ASOF;
@@ -862,7 +868,7 @@ const ConnectorTable* Engine::Body::stream_named(const duckdb::QualifiedName& na
 }
 
 // Returns any stream that the plan reads or writes, or null.
-const ConnectorTable* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const {
+const ConnectorTable* Engine::Body::find_stream_in(const duckdb::LogicalOperator& plan) const {
   const ConnectorTable* stream = nullptr;
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
@@ -872,7 +878,7 @@ const ConnectorTable* Engine::Body::stream_in(const duckdb::LogicalOperator& pla
   }
   for (auto child = plan.children.begin(); stream == nullptr && child != plan.children.end();
        ++child) {
-    stream = stream_in(**child);
+    stream = find_stream_in(**child);
   }
   return stream;
 }
@@ -880,8 +886,8 @@ const ConnectorTable* Engine::Body::stream_in(const duckdb::LogicalOperator& pla
 // Rejects the use of a stream in a statement that DuckDB executes immediately, before the job
 // starts. Such a statement would see the stream as empty, and rows written to the stream would be
 // lost.
-void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
-  if (const ConnectorTable* const stream = is_ordinary ? stream_in(plan) : nullptr;
+void Engine::Body::check_no_streams(const duckdb::LogicalOperator& plan) const {
+  if (const ConnectorTable* const stream = in_plain_statement ? find_stream_in(plan) : nullptr;
       stream != nullptr) {
     throw duckdb::BinderException(
         "%s is a stream: it can only be used in SELECT, in CREATE VIEW, and in an INSERT INTO a "
@@ -890,28 +896,28 @@ void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
   }
 }
 
-void Engine::Body::keep(const duckdb::CatalogEntry& table) {
-  kept[&table] =
+void Engine::Body::pin_entry(const duckdb::CatalogEntry& table) {
+  pinned_entries[&table] =
       duckdb::QualifiedName(table.ParentCatalog().GetName(), table.ParentSchema().name, table.name);
 }
 
-void Engine::Body::keep_tables_of(const duckdb::LogicalOperator& plan) {
+void Engine::Body::pin_tables_of(const duckdb::LogicalOperator& plan) {
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     if (const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
-        // check_kept() detects a replaced table by comparing catalogue entries. That works only for
-        // DuckDB's own tables; other kinds get a new entry in each transaction.
+        // check_pinned() detects a replaced table by comparing catalogue entries. That works only
+        // for DuckDB's own tables; other kinds get a new entry in each transaction.
         table && table->IsDuckTable()) {
-      keep(*table);
+      pin_entry(*table);
     }
   }
   for (const auto& child : plan.children) {
-    keep_tables_of(*child);
+    pin_tables_of(*child);
   }
 }
 
-void Engine::Body::check_kept() {
+void Engine::Body::check_pinned() {
   connection.context->RunFunctionInTransaction([&] {
-    for (const auto& [table, name] : kept) {
+    for (const auto& [table, name] : pinned_entries) {
       const auto found =
           duckdb::Catalog::GetEntry(*connection.context, {duckdb::CatalogType::TABLE_ENTRY, name},
                                     duckdb::OnEntryNotFound::RETURN_NULL);
@@ -938,9 +944,9 @@ void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
   // The check below rejects a statement that returns rows, because nobody would see them. CALL is
   // exempt, since it is run for its side effects.
   const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;
-  is_ordinary = true;
+  in_plain_statement = true;
   const auto result = connection.Query(std::move(statement));
-  is_ordinary = false;
+  in_plain_statement = false;
   result->ThrowIfError();
   if (!is_call &&
       result->GetStatementProperties().return_type == duckdb::StatementReturnType::QUERY_RESULT &&
@@ -948,7 +954,7 @@ void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
     throw duckdb::BinderException(
         "the rows of this statement would be lost. To output rows, use a SELECT");
   }
-  check_kept();
+  check_pinned();
 }
 
 void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement) {
@@ -975,11 +981,11 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
   const bool has_rows = info.Cast<duckdb::CreateTableInfo>().query != nullptr;
   statement.kind = Statement::Kind::kTable;
   ConnectorTable& table = statement.table;
-  take_declaration(*connection.context, info.Cast<duckdb::CreateTableInfo>(), table);
-  // The tables in `kept` must not be dropped. To allow CREATE OR REPLACE of a stream, remove the
-  // old stream from that list, together with its tables of late rows and skipped lines.
-  std::erase_if(kept, [&](const auto& each) {
-    const ConnectorTable* const stream = find_stream(tables, *each.first);
+  extract_declaration(*connection.context, info.Cast<duckdb::CreateTableInfo>(), table);
+  // The tables in `pinned_entries` must not be dropped. To allow CREATE OR REPLACE of a stream,
+  // remove the old stream from that list, together with its tables of late rows and skipped lines.
+  std::erase_if(pinned_entries, [&](const auto& entry) {
+    const ConnectorTable* const stream = find_stream(tables, *entry.first);
     return stream != nullptr &&
            (stream->name == table.name || stream->name == late_table(table.name) ||
             stream->name == skipped_table(table.name));
@@ -991,19 +997,19 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
         "with INSERT INTO, or use CREATE MATERIALIZED VIEW",
         table.name);
   }
-  keep(look_up(table));
+  pin_entry(look_up(table));
   complete_declaration(*connection.context, table);
   tables[table.name] = table;
   if (stream_named(name) == nullptr) {
     throw duckdb::BinderException("table %s: a stream must be in the default schema", table.name);
   }
-  if (!table.event_time.empty() && !table.is_changing) {
-    table.delay = is_for_flink ? watermark_delay(table) : std::nullopt;
-    add_companion(late_table(table.name),
-                  " AS FROM " + duckdb::SQLIdentifier::ToString(table.name));
+  if (!table.event_time.empty() && !table.is_changelog) {
+    table.watermark_delay = is_for_flink ? watermark_delay(table) : std::nullopt;
+    add_companion_table(late_table(table.name),
+                        " AS FROM " + duckdb::SQLIdentifier::ToString(table.name));
   }
   if (table.options.contains("on_error") && table.options.at("on_error") == "skip") {
-    add_companion(skipped_table(table.name), "(place VARCHAR, line VARCHAR, error VARCHAR)");
+    add_companion_table(skipped_table(table.name), "(place VARCHAR, line VARCHAR, error VARCHAR)");
   }
 }
 
@@ -1038,15 +1044,15 @@ void Engine::Body::describe_view(ConnectorTable& view, const Plan& plan) {
   } else {
     view.event_time = "";
   }
-  view.keep = inherited.keep;
+  view.retention = inherited.retention;
   view.state_ttl = inherited.state_ttl;
   if (plan.is_updating()) {
-    view.is_changing = true;
+    view.is_changelog = true;
     view.columns.push_back({kDeleted, "BOOLEAN"});
     view.shapes.emplace_back();
   }
-  if (inherited.is_live) {
-    live_views.insert(view.name);
+  if (inherited.is_unbounded) {
+    unbounded_views.insert(view.name);
   }
   tables[view.name] = view;
   flink_views[view.name] = plan.flink;
@@ -1085,27 +1091,27 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
   return statement;
 }
 
-void Engine::only_check() { body_->only_checks = true; }
+void Engine::enable_validation_mode() { body_->is_validating = true; }
 
 void Engine::translate_for_flink() { body_->is_for_flink = true; }
 
-bool Engine::has_stopped_checking() const { return body_->is_blind; }
+bool Engine::has_stopped_checking() const { return body_->has_stopped_checking; }
 
-void Engine::know_ends(std::function<bool(const ConnectorTable&)> will_end) {
-  body_->will_end = std::move(will_end);
+void Engine::set_bounded_predicate(std::function<bool(const ConnectorTable&)> is_bounded) {
+  body_->is_bounded = std::move(is_bounded);
 }
 
 uint64_t Engine::memory_limit() const {
   return duckdb::BufferManager::GetBufferManager(*body_->connection.context).GetMaxMemory();
 }
 
-Status Engine::connect(ExternalFunctions& outside) {
-  body_->outside = &outside;
-  return guarded([&] { add_lookups(body_->connection, outside); });
+Status Engine::connect(ExternalFunctions& functions) {
+  body_->functions = &functions;
+  return catch_as_status([&] { register_get_key(body_->connection, functions); });
 }
 
-Status Engine::limit_memory(uint64_t bytes) {
-  return guarded(
+Status Engine::set_memory_limit(uint64_t bytes) {
+  return catch_as_status(
       [&] { run(body_->connection, "SET memory_limit = '" + std::to_string(bytes) + " bytes'"); });
 }
 
@@ -1114,21 +1120,23 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   std::string text(script);
   size_t begin = 0;
   try {
-    auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionStatement>();
+    auto functions =
+        body_->functions ? extract_functions(name, text) : std::deque<FunctionStatement>();
     mark_materialized_views(text);
     mark_temporal_joins(text);
     auto parsed = parse_script(body_->connection, text);
     for (size_t i = 0; i < parsed.size(); ++i) {
       auto statement = std::move(parsed[i]);
       const bool is_function = !functions.empty() && is_placeholder(*statement);
-      body_->is_blind |= body_->only_checks && !is_function && !stays_inside(*statement);
-      if (body_->is_blind) {
+      body_->has_stopped_checking |=
+          body_->is_validating && !is_function && !is_side_effect_free(*statement);
+      if (body_->has_stopped_checking) {
         break;
       }
       // Hide the statement's text from DuckDB. If DuckDB has the text, its errors quote the failing
       // line instead of reporting the error's position.
       const bool is_view = is_materialized_view(*statement);
-      const std::string own = std::exchange(statement->query, {});
+      const std::string query_text = std::exchange(statement->query, {});
       if (duckdb::QueryNode* const query = query_in(*statement)) {
         body_->rewrite_temporal_joins(*query);
       }
@@ -1136,7 +1144,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
         Statement& created = statements.emplace_back();
         created.kind = Statement::Kind::kFunction;
         created.function =
-            create_function(body_->connection, std::move(functions.front()), *body_->outside);
+            create_function(body_->connection, std::move(functions.front()), *body_->functions);
         functions.pop_front();
       } else if (is_view) {
         std::ranges::move(body_->create_view(std::move(statement)), std::back_inserter(statements));
@@ -1148,17 +1156,17 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
           parsed = parse_script(body_->connection, text);
         }
       }
-      statements.back().text = own;
-      const std::string shown = show_error("", name, script, begin);
-      statements.back().place = shown.substr(0, shown.find(": \n"));
-      begin += own.size();
+      statements.back().text = query_text;
+      const std::string location_text = format_script_error("", name, script, begin);
+      statements.back().location = location_text.substr(0, location_text.find(": \n"));
+      begin += query_text.size();
     }
   } catch (const std::exception& error) {
     const duckdb::ErrorData data(error);
-    body_->is_blind |= body_->only_checks && is_of_this_machine(data);
-    if (!body_->is_blind || data.Type() == duckdb::ExceptionType::PARSER ||
+    body_->has_stopped_checking |= body_->is_validating && is_machine_specific(data);
+    if (!body_->has_stopped_checking || data.Type() == duckdb::ExceptionType::PARSER ||
         data.Type() == duckdb::ExceptionType::SYNTAX) {
-      return Status(Code::kInvalidArgument, describe(data, name, script, begin));
+      return Status(Code::kInvalidArgument, describe_error(data, name, script, begin));
     }
   }
   return statements;
@@ -1169,8 +1177,8 @@ Status Engine::write_files(const RowFileSpec& files, const BatchProducer& rows) 
 }
 
 std::vector<bool> Engine::used_columns(const std::string& table) const {
-  const auto found = body_->used.find(table);
-  if (found == body_->used.end()) {
+  const auto found = body_->used_columns.find(table);
+  if (found == body_->used_columns.end()) {
     return {};
   }
   return found->second;
@@ -1191,7 +1199,7 @@ std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>
   // If the script has a table of the same name, this temporary table shadows the script's table
   // until forget() runs.
   run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
-  const auto forget = [&] { run(connection, "DROP TABLE temp." + table.name); };
+  const auto drop_table = [&] { run(connection, "DROP TABLE temp." + table.name); };
   std::vector<PlanNode> nodes;
   try {
     look_up(table);
@@ -1201,10 +1209,10 @@ std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>
     std::map<std::string, std::vector<bool>> ignored;
     nodes = Planner(connection, connector_tables, ignored, {}, nullptr).run(std::move(plan));
   } catch (...) {
-    forget();
+    drop_table();
     throw;
   }
-  forget();
+  drop_table();
   return nodes;
 }
 
@@ -1220,7 +1228,7 @@ std::shared_ptr<WindowQuery> Engine::Body::make_query(
 Result<FilterProjectChain> Engine::compile(const std::vector<ColumnSpec>& columns,
                                            const std::string& sql) {
   std::vector<std::shared_ptr<FilterProject>> maps;
-  RETURN_IF_ERROR(guarded([&] {
+  RETURN_IF_ERROR(catch_as_status([&] {
     for (const PlanNode& node : body_->plan_connector(columns, sql)) {
       if (node.kind == PlanNode::Kind::kMap) {
         maps.push_back(node.map);
@@ -1232,8 +1240,8 @@ Result<FilterProjectChain> Engine::compile(const std::vector<ColumnSpec>& column
   return FilterProjectChain(std::move(maps));
 }
 
-std::string show_error(std::string_view message, std::string_view name, std::string_view script,
-                       size_t position) {
+std::string format_script_error(std::string_view message, std::string_view name,
+                                std::string_view script, size_t position) {
   position = std::min(position, script.size());
   while (position < script.size() && std::isspace(static_cast<unsigned char>(script[position]))) {
     ++position;

@@ -35,24 +35,26 @@ struct ConnectorTable {
   std::vector<JsonShape> shapes;  // one per column
   std::map<std::string, std::string> options;
   std::string event_time;  // the column that the option `watermark` names
-  Time keep = 0;           // option `keep`: how long a join retains a row; 0: forever
-  Time ahead = 0;   // the option `ahead`: how far a row may be ahead of the clock; 0: not set
+  Time retention = 0;      // option `keep`: how long a join retains a row; 0: forever
+  Time ahead_max =
+      0;            // the option `ahead_max`: how far a row may be ahead of the clock; 0: not set
   uint64_t id = 0;  // catalogue id; needed because other schemas may have a table of the same name
   bool is_companion = false;  // receives the late rows or skipped lines of another table
-  Time rotate = 0;            // option `rotate`: how long a sink writes to one file; 0: no rotation
-  Time state_ttl = 0;         // option `state_ttl`: how long an idle key is retained; 0: forever
+  Time rotation_period =
+      0;  // option `rotation_period`: how long a sink writes to one file; 0: no rotation
+  Time state_ttl = 0;  // option `state_ttl`: how long an idle key is retained; 0: forever
 
   // How far the watermark lags behind the event time, if that lag is constant. Only set when the
   // script is translated for Apache Flink.
-  std::optional<Time> delay;
+  std::optional<Time> watermark_delay;
 
   // True for a materialized view without a connector, whose rows go directly from its query to the
-  // queries that read it. If the view's query can retract rows, is_changing is true too, and a row
+  // queries that read it. If the view's query can retract rows, is_changelog is true too, and a row
   // with the kDeleted flag cancels an earlier identical row.
   bool is_view = false;
 
   // True if the table is a changelog: each row replaces or deletes the row with the same key.
-  bool is_changing = false;
+  bool is_changelog = false;
   std::vector<std::string> key;  // the columns of the PRIMARY KEY
 
   std::vector<ComputedColumn> computed;
@@ -60,7 +62,7 @@ struct ConnectorTable {
   std::vector<ColumnSpec> message;  // the message metadata that those expressions use, such as _key
   // The column declared AS (_arrival), which holds the time when a row was read. It is not listed
   // in `computed`. Empty if there is none.
-  std::string arrival;
+  std::string arrival_column;
 };
 
 // Returns a subquery with the columns of `from`, followed by the table's computed columns.
@@ -70,7 +72,7 @@ struct ConnectorTable {
 // arrived after their window had closed.
 [[nodiscard]] inline std::string late_table(const std::string& table) { return table + "_late"; }
 // A table T with on_error = 'skip' has a companion table T_skipped, which receives the unparsable
-// input lines. T_skipped has the columns `place`, `line` and `error`.
+// input lines. T_skipped has the columns `location`, `line` and `error`.
 [[nodiscard]] inline std::string skipped_table(const std::string& table) {
   return table + "_skipped";
 }
@@ -93,9 +95,9 @@ struct Statement {
   Kind kind = Kind::kOther;
   ConnectorTable table;
   PythonFunction function;
-  std::string target;  // the table that an INSERT writes to
-  std::string text;    // the statement as written in the script
-  std::string place;   // its position, for runtime errors: job.sql:5:1
+  std::string target;    // the table that an INSERT writes to
+  std::string text;      // the statement as written in the script
+  std::string location;  // its position, for runtime errors: job.sql:5:1
   Plan plan;
 };
 
@@ -105,13 +107,13 @@ struct Statement {
 
 // Formats an error in a script as compilers do: name:line:column, the message, the source line and
 // a caret. The caret points to the first word at or after `position`.
-[[nodiscard]] std::string show_error(std::string_view message, std::string_view name,
-                                     std::string_view script, size_t position);
+[[nodiscard]] std::string format_script_error(std::string_view message, std::string_view name,
+                                              std::string_view script, size_t position);
 
 // Prefixes a runtime error with the position of its statement.
-[[nodiscard]] inline Status error_at(const std::string& place, const Status& status) {
+[[nodiscard]] inline Status error_at(const std::string& location, const Status& status) {
   if (!status.ok()) {
-    return status.saying(place + ": " + status.message());
+    return status.with_message(location + ": " + status.message());
   }
   return status;
 }
@@ -124,29 +126,29 @@ class Engine {
   // Switches to validation mode, for scripts that will run on another machine. In this mode, read()
   // has no side effects outside this process. It stops checking at the first statement that depends
   // on that machine, for example on its files. After that, it only reports syntax errors.
-  void only_check();
+  void enable_validation_mode();
   // Makes read() translate each query to the SQL of Apache Flink too, and fail if that is
   // impossible.
   void translate_for_flink();
-  // Returns true if validation (only_check()) was incomplete, because the script needs something
-  // that only the machine that will run it has, such as a local file. read() has then left out that
-  // statement and all later ones.
+  // Returns true if validation (enable_validation_mode()) was incomplete, because the script needs
+  // something that only the machine that will run it has, such as a local file. read() has then
+  // left out that statement and all later ones.
   [[nodiscard]] bool has_stopped_checking() const;
-  // Enables Python functions and get_key(). Call it before read(). `outside` must outlive all
+  // Enables Python functions and get_key(). Call it before read(). `functions` must outlive all
   // queries that this engine compiles.
-  [[nodiscard]] Status connect(ExternalFunctions& outside);
+  [[nodiscard]] Status connect(ExternalFunctions& functions);
   // Limits the total state of all queries. A query that exceeds the limit fails.
-  [[nodiscard]] Status limit_memory(uint64_t bytes);
+  [[nodiscard]] Status set_memory_limit(uint64_t bytes);
 
   // Tells the planner which tables are bounded, that is, have an end that a query can wait for. A
   // query over bounded tables emits only its final result, instead of updates along the way. By
   // default, all tables are unbounded. Call it before read().
-  void know_ends(std::function<bool(const ConnectorTable&)> will_end);
+  void set_bounded_predicate(std::function<bool(const ConnectorTable&)> is_bounded);
   // Returns the setting memory_limit: the maximum size of all state, in bytes.
   [[nodiscard]] uint64_t memory_limit() const;
 
   // Parses and plans a script. Later scripts can use its tables. Stops at the first error, which is
-  // formatted by show_error().
+  // formatted by format_script_error().
   [[nodiscard]] Result<std::vector<Statement>> read(std::string_view name, std::string_view script);
 
   // Writes the batches that `rows` produces. Creates no file if there are no rows.

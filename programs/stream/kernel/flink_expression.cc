@@ -17,9 +17,9 @@ namespace {
 struct FlinkFunctionMapping {
   std::string_view name;
   // The supported signatures, separated by spaces, with one letter per argument type (see
-  // letter_of()). For example, "ii" stands for two integers.
+  // type_code()). For example, "ii" stands for two integers.
   std::string_view overloads;
-  std::string_view form;  // $1 and $2 stand for the arguments
+  std::string_view sql_template;  // $1 and $2 stand for the arguments
 };
 
 // Flink extracts date and time fields incorrectly before 1970, so they are parsed from the output
@@ -74,7 +74,7 @@ constexpr FlinkFunctionMapping kFlinkFunctions[] = {
 constexpr uint8_t kFlinkScaleMax = 6;
 
 // Returns the letter that stands for `type` in signatures such as FlinkFunctionMapping::overloads.
-char letter_of(const duckdb::LogicalType& type) {
+char type_code(const duckdb::LogicalType& type) {
   using enum duckdb::LogicalTypeId;
   switch (type.id()) {
     case TINYINT:
@@ -92,13 +92,14 @@ char letter_of(const duckdb::LogicalType& type) {
   }
 }
 
-std::string filled(std::string_view form, const std::vector<std::string>& arguments) {
+std::string fill_template(std::string_view sql_template,
+                          const std::vector<std::string>& arguments) {
   std::string text;
-  for (size_t at = 0; at < form.size(); ++at) {
-    if (form[at] == '$') {
-      text += arguments.at(static_cast<size_t>(form[++at] - '1'));
+  for (size_t at = 0; at < sql_template.size(); ++at) {
+    if (sql_template[at] == '$') {
+      text += arguments.at(static_cast<size_t>(sql_template[++at] - '1'));
     } else {
-      text += form[at];
+      text += sql_template[at];
     }
   }
   return text;
@@ -109,7 +110,7 @@ std::string cast_in_flink(const std::string& value, const duckdb::LogicalType& t
 }
 
 // Returns the number of digits before the decimal point of an integer or a DECIMAL.
-int whole_digits(const duckdb::LogicalType& type) {
+int integer_digits(const duckdb::LogicalType& type) {
   uint8_t width = 0;
   uint8_t scale = 0;
   (void)type.GetDecimalProperties(width, scale);
@@ -131,39 +132,41 @@ bool may_overflow(const duckdb::LogicalType& result) {
 std::string checked_decimal(const std::string& value, const std::string& estimate,
                             const duckdb::LogicalType& type) {
   const int scale = type.IsIntegral() ? 0 : duckdb::DecimalType::GetScale(type);
-  const double limit = std::pow(10.0, whole_digits(type)) - std::pow(10.0, -scale) / 2;
-  return flink_below(limit * (1 - 1e-15), estimate, cast_in_flink(value, type),
-                     flink_type_of(type));
+  const double limit = std::pow(10.0, integer_digits(type)) - std::pow(10.0, -scale) / 2;
+  return flink_overflow_check(limit * (1 - 1e-15), estimate, cast_in_flink(value, type),
+                              flink_type_of(type));
 }
 
 std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkColumnNamer& names) {
   const duckdb::Expression& child = duckdb::BoundCastExpression::Child(cast);
   const duckdb::LogicalType& type = cast.GetReturnType();
-  const std::string letters = {letter_of(child.GetReturnType()), letter_of(type)};
+  const std::string type_codes = {type_code(child.GetReturnType()), type_code(type)};
   const bool is_known =
-      std::string_view("ii in id is ni nn nd di ta at").find(letters) != std::string_view::npos;
+      std::string_view("ii in id is ni nn nd di ta at").find(type_codes) != std::string_view::npos;
   if (!is_known || duckdb::BoundCastExpression::IsTryCast(cast)) {
-    refuse_for_flink(std::string(is_known ? "TRY_CAST" : "a cast") + " from " +
-                     child.GetReturnType().ToString() + " to " + type.ToString());
+    throw_unsupported_in_flink(std::string(is_known ? "TRY_CAST" : "a cast") + " from " +
+                               child.GetReturnType().ToString() + " to " + type.ToString());
   }
-  std::string value = flink_value(child, names);
+  std::string value = flink_expression(child, names);
   // Flink truncates in a cast to an integer. DuckDB rounds, and for a DOUBLE rounds ties to even.
-  if (letters == "di") {
-    value = flink_below(0x1p63, value,
-                        filled("CAST(CASE WHEN $1 - FLOOR($1) = 0.5 THEN 2 * ROUND($1 / 2, 0) "
-                               "ELSE ROUND($1, 0) END AS BIGINT)",
-                               {value}),
-                        "BIGINT");
-  } else if (letters == "ni") {
+  if (type_codes == "di") {
+    value = flink_overflow_check(
+        0x1p63, value,
+        fill_template("CAST(CASE WHEN $1 - FLOOR($1) = 0.5 THEN 2 * ROUND($1 / 2, 0) "
+                      "ELSE ROUND($1, 0) END AS BIGINT)",
+                      {value}),
+        "BIGINT");
+  } else if (type_codes == "ni") {
     value = "ROUND(" + value + ", 0)";
-  } else if (letters == "ta") {
+  } else if (type_codes == "ta") {
     value = "DATE_FORMAT(" + value + ", 'uuuu-MM-dd')";
   }
-  const bool is_exact = letters[1] == 'i' || letters[1] == 'n';
-  if (!is_exact || (letters != "di" && whole_digits(child.GetReturnType()) < whole_digits(type))) {
+  const bool is_exact = type_codes[1] == 'i' || type_codes[1] == 'n';
+  if (!is_exact ||
+      (type_codes != "di" && integer_digits(child.GetReturnType()) < integer_digits(type))) {
     return cast_in_flink(value, type);
   }
-  if (letters[1] == 'i') {
+  if (type_codes[1] == 'i') {
     return cast_in_flink("TRIM(CAST(" + value + " AS STRING))", type);
   }
   return checked_decimal(value, "CAST(" + value + " AS DOUBLE)", type);
@@ -171,10 +174,10 @@ std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkC
 
 std::string flink_operand(const duckdb::Expression& operand, const FlinkColumnNamer& names) {
   if (operand.GetReturnType().IsNested()) {
-    refuse_for_flink("a comparison of structs or lists");
+    throw_unsupported_in_flink("a comparison of structs or lists");
   }
-  const std::string value = flink_value(operand, names);
-  if (letter_of(operand.GetReturnType()) == 'd') {
+  const std::string value = flink_expression(operand, names);
+  if (type_code(operand.GetReturnType()) == 'd') {
     return flink_comparable(value);
   }
   return value;
@@ -184,26 +187,26 @@ std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expressi
                              const duckdb::Expression& right, const FlinkColumnNamer& names) {
   // DuckDB orders strings by UTF-8 bytes, but Flink by UTF-16 code units. To get DuckDB's order,
   // compare their hex encodings.
-  const std::string sign = duckdb::ExpressionTypeToOperator(type);
-  if (letter_of(left.GetReturnType()) == 's' && (sign[0] == '<' || sign[0] == '>')) {
-    return "(HEX(" + flink_value(left, names) + ") " + sign + " HEX(" + flink_value(right, names) +
-           "))";
+  const std::string op = duckdb::ExpressionTypeToOperator(type);
+  if (type_code(left.GetReturnType()) == 's' && (op[0] == '<' || op[0] == '>')) {
+    return "(HEX(" + flink_expression(left, names) + ") " + op + " HEX(" +
+           flink_expression(right, names) + "))";
   }
   return "(" + flink_operand(left, names) + " " +
-         (type == duckdb::ExpressionType::COMPARE_NOTEQUAL ? "<>" : sign) + " " +
+         (type == duckdb::ExpressionType::COMPARE_NOTEQUAL ? "<>" : op) + " " +
          flink_operand(right, names) + ")";
 }
 
 // If the call rounds a timestamp down to a multiple of a fixed interval, as date_trunc() and the
 // start of a window do, returns that interval. Otherwise returns 0.
-Time floor_length(const std::string& name, const duckdb::BoundFunctionExpression& call) {
+Time floor_interval(const std::string& name, const duckdb::BoundFunctionExpression& call) {
   static const std::map<std::string, Time> kSeconds = {
       {"'second'", 1}, {"'minute'", 60}, {"'hour'", 3'600}, {"'day'", 86'400}};
   if (name == "stream_window_begin") {
-    return flink_length(*call.GetChildren()[1]);
+    return flink_duration(*call.GetChildren()[1]);
   }
-  const bool truncates = name == "date_trunc" && letter_of(call.GetReturnType()) == 't' &&
-                         letter_of(call.GetChildren().back()->GetReturnType()) == 't' &&
+  const bool truncates = name == "date_trunc" && type_code(call.GetReturnType()) == 't' &&
+                         type_code(call.GetChildren().back()->GetReturnType()) == 't' &&
                          call.GetChildren()[0]->IsFoldable();
   const auto unit = truncates ? kSeconds.find(call.GetChildren()[0]->ToString()) : kSeconds.end();
   if (unit == kSeconds.end()) {
@@ -215,48 +218,51 @@ Time floor_length(const std::string& name, const duckdb::BoundFunctionExpression
 std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkColumnNamer& names) {
   const std::string name = call.Function().GetName().GetIdentifierName();
   const auto& children = call.GetChildren();
-  if (const Time length = floor_length(name, call); length > 0) {
-    return flink_floor(flink_value(*children[name == "date_trunc" ? 1 : 0], names), length);
+  if (const Time length = floor_interval(name, call); length > 0) {
+    return flink_floor(flink_expression(*children[name == "date_trunc" ? 1 : 0], names), length);
   }
-  std::string letters;
+  std::string type_codes;
   std::string types;
   for (const auto& child : children) {
-    letters += letter_of(child->GetReturnType());
+    type_codes += type_code(child->GetReturnType());
     if (!types.empty()) {
       types += ", ";
     }
     types += child->GetReturnType().ToString();
   }
-  if (name == "epoch_ms" && letters == "i") {
-    return flink_time_of(flink_value(*children[0], names));
+  if (name == "epoch_ms" && type_codes == "i") {
+    return flink_timestamp(flink_expression(*children[0], names));
   }
   const duckdb::LogicalType& type = call.GetReturnType();
   const bool is_exact = type.id() != duckdb::LogicalTypeId::DECIMAL ||
                         duckdb::DecimalType::GetScale(type) <= kFlinkScaleMax;
-  for (const FlinkFunctionMapping& known : kFlinkFunctions) {
-    if (known.name != name || !is_exact ||
-        (" " + std::string(known.overloads) + " ").find(" " + letters + " ") == std::string::npos) {
+  for (const FlinkFunctionMapping& mapping : kFlinkFunctions) {
+    if (mapping.name != name || !is_exact ||
+        (" " + std::string(mapping.overloads) + " ").find(" " + type_codes + " ") ==
+            std::string::npos) {
       continue;
     }
     std::vector<std::string> arguments;
     for (const auto& child : children) {
-      if (letter_of(child->GetReturnType()) == 'v') {
-        arguments.push_back(flink_interval(flink_length(*child)));
+      if (type_code(child->GetReturnType()) == 'v') {
+        arguments.push_back(flink_interval(flink_duration(*child)));
       } else {
-        arguments.push_back(flink_value(*child, names));
+        arguments.push_back(flink_expression(*child, names));
       }
     }
-    const std::string value = filled(known.form, arguments);
-    if (letters == "nn" && may_overflow(type)) {
+    const std::string value = fill_template(mapping.sql_template, arguments);
+    if (type_codes == "nn" && may_overflow(type)) {
       return checked_decimal(
-          value, filled("CAST($1 AS DOUBLE) " + name + " CAST($2 AS DOUBLE)", arguments), type);
+          value, fill_template("CAST($1 AS DOUBLE) " + name + " CAST($2 AS DOUBLE)", arguments),
+          type);
     }
     return cast_in_flink(value, type);
   }
-  refuse_for_flink("the function " + name + "(" + types + ")" +
-                   (name == "error" ? ". An INSERT calls error() implicitly if a value might be "
-                                      "rounded to fit its column. To avoid that, write a cast"
-                                    : ""));
+  throw_unsupported_in_flink("the function " + name + "(" + types + ")" +
+                             (name == "error"
+                                  ? ". An INSERT calls error() implicitly if a value might be "
+                                    "rounded to fit its column. To avoid that, write a cast"
+                                  : ""));
 }
 
 // Translates a call that builds or reads a struct or a list. Returns "" for other calls.
@@ -267,7 +273,7 @@ std::string flink_nested_call(const duckdb::BoundFunctionExpression& call,
   if (name == "struct_pack" || name == "list_value") {
     std::string elements = "''";
     for (const auto& child : children) {
-      elements += " || " + flink_packed(flink_value(*child, names), child->GetReturnType());
+      elements += " || " + flink_packed(flink_expression(*child, names), child->GetReturnType());
     }
     return cast_in_flink(elements, call.GetReturnType());
   }
@@ -279,10 +285,10 @@ std::string flink_nested_call(const duckdb::BoundFunctionExpression& call,
       lower_case(children[1]->Cast<duckdb::BoundConstantExpression>().GetValue().ToString());
   const auto& fields = duckdb::StructType::GetChildTypes(children[0]->GetReturnType());
   for (size_t i = 0; i < fields.size(); ++i) {
-    if (is_word(fields[i].first.GetIdentifierName(), wanted)) {
-      return flink_unpacked(
-          "SPLIT_INDEX(" + flink_value(*children[0], names) + ", ',', " + std::to_string(i) + ")",
-          call.GetReturnType());
+    if (equals_ignore_case(fields[i].first.GetIdentifierName(), wanted)) {
+      return flink_unpacked("SPLIT_INDEX(" + flink_expression(*children[0], names) + ", ',', " +
+                                std::to_string(i) + ")",
+                            call.GetReturnType());
     }
   }
   return "";
@@ -299,8 +305,8 @@ std::string flink_function(const duckdb::BoundFunctionExpression& call,
     return flink_comparison(call.GetExpressionType(), Comparison::Left(call),
                             Comparison::Right(call), names);
   }
-  if (runs_outside(call)) {
-    refuse_for_flink("get_key(), or a Python function in the condition of a join");
+  if (is_external_call(call)) {
+    throw_unsupported_in_flink("get_key(), or a Python function in the condition of a join");
   }
   if (std::string nested = flink_nested_call(call, names); !nested.empty()) {
     return nested;
@@ -319,16 +325,16 @@ std::string flink_function(const duckdb::BoundFunctionExpression& call,
 
 std::string flink_operator(const duckdb::Expression& expression, const FlinkColumnNamer& names) {
   using enum duckdb::ExpressionType;
-  const bool compares = expression.GetExpressionType() == COMPARE_IN ||
-                        expression.GetExpressionType() == COMPARE_NOT_IN;
+  const bool is_comparison = expression.GetExpressionType() == COMPARE_IN ||
+                             expression.GetExpressionType() == COMPARE_NOT_IN;
   std::vector<std::string> values;
   duckdb::ExpressionIterator::EnumerateChildren(expression, [&](const duckdb::Expression& child) {
-    values.push_back(compares ? flink_operand(child, names) : flink_value(child, names));
+    values.push_back(is_comparison ? flink_operand(child, names) : flink_expression(child, names));
   });
-  const auto joined = [&values](size_t first, const std::string& between) {
+  const auto joined = [&values](size_t first, const std::string& separator) {
     std::string text = values.at(first);
     for (size_t i = first + 1; i < values.size(); ++i) {
-      text += between + values[i];
+      text += separator + values[i];
     }
     return "(" + text + ")";
   };
@@ -345,17 +351,17 @@ std::string flink_operator(const duckdb::Expression& expression, const FlinkColu
     case OPERATOR_COALESCE: return "COALESCE" + joined(0, ", ");
     case COMPARE_IN: return is_in();
     case COMPARE_NOT_IN: return "(NOT " + is_in() + ")";
-    default: refuse_for_flink("the expression " + expression.ToString());
+    default: throw_unsupported_in_flink("the expression " + expression.ToString());
   }
 }
 
 }  // namespace
 
-void refuse_for_flink(const std::string& feature) {
-  throw duckdb::BinderException("%s", flink_lacks(feature));
+void throw_unsupported_in_flink(const std::string& feature) {
+  throw duckdb::BinderException("%s", flink_unsupported_message(feature));
 }
 
-std::string flink_value(const duckdb::Expression& expression, const FlinkColumnNamer& names) {
+std::string flink_expression(const duckdb::Expression& expression, const FlinkColumnNamer& names) {
   switch (expression.GetExpressionClass()) {
     case duckdb::ExpressionClass::BOUND_COLUMN_REF:
       return names(expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
@@ -364,13 +370,13 @@ std::string flink_value(const duckdb::Expression& expression, const FlinkColumnN
     case duckdb::ExpressionClass::BOUND_FUNCTION:
       return flink_function(expression.Cast<duckdb::BoundFunctionExpression>(), names);
     case duckdb::ExpressionClass::BOUND_CASE: {
-      const auto& choice = expression.Cast<duckdb::BoundCaseExpression>();
+      const auto& case_expression = expression.Cast<duckdb::BoundCaseExpression>();
       std::string text = "(CASE";
-      for (const duckdb::BoundCaseCheck& check : choice.CaseChecks()) {
-        text += " WHEN " + flink_value(*check.when_expr, names) + " THEN " +
-                flink_value(*check.then_expr, names);
+      for (const duckdb::BoundCaseCheck& check : case_expression.CaseChecks()) {
+        text += " WHEN " + flink_expression(*check.when_expr, names) + " THEN " +
+                flink_expression(*check.then_expr, names);
       }
-      return text + " ELSE " + flink_value(choice.Else(), names) + " END)";
+      return text + " ELSE " + flink_expression(case_expression.Else(), names) + " END)";
     }
     default: return flink_operator(expression, names);
   }
@@ -378,25 +384,25 @@ std::string flink_value(const duckdb::Expression& expression, const FlinkColumnN
 
 std::string flink_constant(const duckdb::Value& value) {
   if (value.type().IsNested() && !value.IsNull()) {
-    refuse_for_flink("a constant of the type " + value.type().ToString());
+    throw_unsupported_in_flink("a constant of the type " + value.type().ToString());
   }
-  const char letter = letter_of(value.type());
-  if (value.IsNull() || letter == 'i' || letter == '?') {
+  const char code = type_code(value.type());
+  if (value.IsNull() || code == 'i' || code == '?') {
     return cast_in_flink(value.ToString(), value.type());
   }
   const std::string text = value.ToString();
-  const bool is_time = letter == 't' || letter == 'a';
+  const bool is_time = code == 't' || code == 'a';
   if ((is_time && (text.find('-') != 4 || text.ends_with(')'))) ||
       (value.type().IsIntegral() && text.size() - text.starts_with('-') > 38) ||
-      (letter == 'd' && !std::isfinite(value.GetValue<double>()))) {
-    refuse_for_flink("the value " + text);
+      (code == 'd' && !std::isfinite(value.GetValue<double>()))) {
+    throw_unsupported_in_flink("the value " + text);
   }
   return cast_in_flink(flink_string(text), value.type());
 }
 
 std::string flink_packed(const std::string& value, const duckdb::LogicalType& type) {
   std::string text = "CAST(" + value + " AS STRING)";
-  if (type.IsNested() || letter_of(type) == 's') {
+  if (type.IsNested() || type_code(type) == 's') {
     text = "REPLACE(REPLACE(REPLACE(" + value + ", '%', '%25'), ',', '%2C'), '=', '%3D')";
   }
   return "COALESCE('=' || " + text + " || ',', ',')";
@@ -408,7 +414,7 @@ std::string flink_elements(const std::string& list) {
 
 std::string flink_unpacked(const std::string& element, const duckdb::LogicalType& type) {
   std::string text = "SPLIT_INDEX(" + element + ", '=', 1)";
-  if (type.IsNested() || letter_of(type) == 's') {
+  if (type.IsNested() || type_code(type) == 's') {
     text = "REPLACE(REPLACE(REPLACE(" + text + ", '%3D', '='), '%2C', ','), '%25', '%')";
   }
   return cast_in_flink(text, type);
@@ -419,8 +425,8 @@ std::string flink_comparable(const std::string& number) {
          " AS STRING), 'NaN', 'Flink cannot compare NaN'), '^-0[.]0$', '0') AS DOUBLE)";
 }
 
-std::string flink_below(double limit, const std::string& estimate, const std::string& value,
-                        const std::string& type) {
+std::string flink_overflow_check(double limit, const std::string& estimate,
+                                 const std::string& value, const std::string& type) {
   return "(CASE WHEN ABS(" + estimate + ") >= " + flink_constant(duckdb::Value::DOUBLE(limit)) +
          " THEN " + flink_error("overflow of " + type, estimate, type) + " ELSE " + value + " END)";
 }
@@ -438,12 +444,12 @@ std::string flink_type_of(const duckdb::LogicalType& type) {
   }
   const std::string name = flink_type(type.IsJSONType() ? "VARCHAR" : type.ToString());
   if (name.empty()) {
-    refuse_for_flink("the type " + type.ToString());
+    throw_unsupported_in_flink("the type " + type.ToString());
   }
   return name;
 }
 
-Time flink_length(const duckdb::Expression& interval) {
+Time flink_duration(const duckdb::Expression& interval) {
   if (interval.GetExpressionClass() == duckdb::ExpressionClass::BOUND_CONSTANT) {
     const duckdb::Value& value = interval.Cast<duckdb::BoundConstantExpression>().GetValue();
     if (!value.IsNull() && value.GetValue<duckdb::interval_t>().months == 0) {
@@ -453,14 +459,14 @@ Time flink_length(const duckdb::Expression& interval) {
       }
     }
   }
-  refuse_for_flink("the interval " + interval.ToString() +
-                   ", which is not a constant number of milliseconds");
+  throw_unsupported_in_flink("the interval " + interval.ToString() +
+                             ", which is not a constant number of milliseconds");
 }
 
 std::string flink_floor(const std::string& time, Time length) {
-  const std::string millis = filled(kFlinkMillis, {time});
-  return filled("CAST(TO_TIMESTAMP_LTZ($1 - MOD(MOD($1, $2) + $2, $2), 3) AS TIMESTAMP(6))",
-                {millis, "CAST(" + std::to_string(length / kFlinkTimeUnit) + " AS BIGINT)"});
+  const std::string millis = fill_template(kFlinkMillis, {time});
+  return fill_template("CAST(TO_TIMESTAMP_LTZ($1 - MOD(MOD($1, $2) + $2, $2), 3) AS TIMESTAMP(6))",
+                       {millis, "CAST(" + std::to_string(length / kFlinkTimeUnit) + " AS BIGINT)"});
 }
 
 }  // namespace quorate::stream::kernel

@@ -22,7 +22,7 @@ namespace quorate::stream::kernel {
 
 // Throws the error that says that `feature` cannot be translated. The other functions in this file
 // may throw the same error.
-[[noreturn]] void refuse_for_flink(const std::string& feature);
+[[noreturn]] void throw_unsupported_in_flink(const std::string& feature);
 
 // The type of a packed value. Flink reads it as STRING, and the spelling lets us tell them apart.
 inline constexpr const char* kFlinkPacked = "VARCHAR(2147483647)";
@@ -35,8 +35,8 @@ inline constexpr const char* kFlinkPacked = "VARCHAR(2147483647)";
 
 // Returns the name that a column of the plan has in Flink.
 using FlinkColumnNamer = std::function<std::string(const duckdb::ColumnBinding&)>;
-[[nodiscard]] std::string flink_value(const duckdb::Expression& expression,
-                                      const FlinkColumnNamer& names);
+[[nodiscard]] std::string flink_expression(const duckdb::Expression& expression,
+                                           const FlinkColumnNamer& names);
 [[nodiscard]] std::string flink_constant(const duckdb::Value& value);
 // Returns SQL that normalizes a DOUBLE for use in comparisons and keys. It turns -0 into 0, because
 // Flink would put them into different groups. It fails the job on NaN, which Flink cannot order.
@@ -44,11 +44,11 @@ using FlinkColumnNamer = std::function<std::string(const duckdb::ColumnBinding&)
 // Adds an overflow check to the expression `value`. `estimate` is the same number computed as a
 // DOUBLE. The returned SQL fails the job if abs(`estimate`) >= `limit`, and otherwise yields
 // `value`.
-[[nodiscard]] std::string flink_below(double limit, const std::string& estimate,
-                                      const std::string& value, const std::string& type);
+[[nodiscard]] std::string flink_overflow_check(double limit, const std::string& estimate,
+                                               const std::string& value, const std::string& type);
 [[nodiscard]] std::string flink_type_of(const duckdb::LogicalType& type);
 // Returns the length of a constant interval, which must be a whole number of milliseconds.
-[[nodiscard]] Time flink_length(const duckdb::Expression& interval);
+[[nodiscard]] Time flink_duration(const duckdb::Expression& interval);
 // Returns the start of the tumbling window that contains a time.
 [[nodiscard]] std::string flink_floor(const std::string& time, Time length);
 

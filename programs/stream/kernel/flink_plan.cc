@@ -35,27 +35,28 @@ constexpr int kFlinkRowDigits = 12;
 
 // Returns the index of the field of `rows` that holds the expression's value. Adds such a field if
 // there is none.
-size_t compute_in(FlinkRelation& rows, const duckdb::Expression& expression) {
+size_t ensure_field_index(FlinkRelation& rows, const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF) {
-    return index_in(rows.fields, expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
+    return field_index(rows.fields, expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
   }
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
       expression, [&rows](const duckdb::BoundColumnRefExpression& column) {
-        if (rows.fields[index_in(rows.fields, column.Binding())].is_bound()) {
-          rows.forget_session();
+        if (rows.fields[field_index(rows.fields, column.Binding())].is_window_bound()) {
+          rows.clear_session();
         }
       });
-  (void)rows.add(value_in(rows.fields, expression), flink_type_of(expression.GetReturnType()));
-  if (const auto* const pack = call_of(expression, "struct_pack")) {
+  (void)rows.add(translate_expression(rows.fields, expression),
+                 flink_type_of(expression.GetReturnType()));
+  if (const auto* const pack = as_call(expression, "struct_pack")) {
     for (const auto& member : pack->GetChildren()) {
-      rows.fields.back().members.push_back(value_in(rows.fields, *member));
+      rows.fields.back().members.push_back(translate_expression(rows.fields, *member));
     }
   }
   return rows.fields.size() - 1;
 }
 
-FlinkField field_in(FlinkRelation& rows, const duckdb::Expression& expression) {
-  const size_t index = compute_in(rows, expression);
+FlinkField ensure_field(FlinkRelation& rows, const duckdb::Expression& expression) {
+  const size_t index = ensure_field_index(rows, expression);
   return rows.fields[index];
 }
 
@@ -63,7 +64,7 @@ FlinkField field_in(FlinkRelation& rows, const duckdb::Expression& expression) {
 // DOUBLE, this normalizes it with flink_comparable(). Returns `index`.
 size_t make_comparable(FlinkRelation& rows, size_t index) {
   if (rows.fields[index].type == kFlinkPacked) {
-    refuse_for_flink("a struct or a list in a key or an order");
+    throw_unsupported_in_flink("a struct or a list in a key or an order");
   }
   if (rows.fields[index].type == "DOUBLE" && !rows.fields[index].is_comparable) {
     rows.flush();
@@ -76,8 +77,8 @@ size_t make_comparable(FlinkRelation& rows, size_t index) {
   return index;
 }
 
-FlinkField key_in(FlinkRelation& rows, const duckdb::Expression& expression) {
-  const size_t index = make_comparable(rows, compute_in(rows, expression));
+FlinkField ensure_key(FlinkRelation& rows, const duckdb::Expression& expression) {
+  const size_t index = make_comparable(rows, ensure_field_index(rows, expression));
   return rows.fields[index];
 }
 
@@ -89,23 +90,24 @@ FlinkFields fields_at(const FlinkRelation& rows, const std::vector<size_t>& inde
   return fields;
 }
 
-FlinkFields keys_in(FlinkRelation& rows, const FlinkExpressions& expressions) {
+FlinkFields ensure_keys(FlinkRelation& rows, const FlinkExpressions& expressions) {
   std::vector<size_t> indexes;
   for (const auto& expression : expressions) {
-    indexes.push_back(make_comparable(rows, compute_in(rows, *expression)));
+    indexes.push_back(make_comparable(rows, ensure_field_index(rows, *expression)));
   }
   return fields_at(rows, indexes);
 }
 
 // A session by several columns has a struct of them as its key.
-FlinkFields session_keys_in(FlinkRelation& rows, const duckdb::Expression& expression) {
-  const size_t key = compute_in(rows, expression);
+FlinkFields add_session_keys(FlinkRelation& rows, const duckdb::Expression& expression) {
+  const size_t key = ensure_field_index(rows, expression);
   const std::vector<std::string> members = rows.fields[key].members;
   std::vector<size_t> indexes;
   for (const std::string& member : members) {
     const auto field = std::ranges::find(rows.fields, member, &FlinkField::name);
     if (field == rows.fields.end()) {
-      refuse_for_flink("a session whose key has a member that the query does not group by");
+      throw_unsupported_in_flink(
+          "a session whose key has a member that the query does not group by");
     }
     indexes.push_back(make_comparable(rows, static_cast<size_t>(field - rows.fields.begin())));
   }
@@ -115,11 +117,12 @@ FlinkFields session_keys_in(FlinkRelation& rows, const duckdb::Expression& expre
   return fields_at(rows, indexes);
 }
 
-std::vector<FlinkRelation::SortField> orders_in(
+std::vector<FlinkRelation::SortField> add_sort_fields(
     FlinkRelation& rows, const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
   std::vector<FlinkRelation::SortField> result;
   for (const duckdb::BoundOrderByNode& order : orders) {
-    result.push_back({key_in(rows, *order.expression), order.type == duckdb::OrderType::DESCENDING,
+    result.push_back({ensure_key(rows, *order.expression),
+                      order.type == duckdb::OrderType::DESCENDING,
                       order.null_order == duckdb::OrderByNullType::NULLS_FIRST});
   }
   return result;
@@ -127,12 +130,12 @@ std::vector<FlinkRelation::SortField> orders_in(
 
 // Returns true if two different input rows of the clause can tie, that is, agree on all `keys` and
 // all ORDER BY expressions.
-bool may_tie(duckdb::LogicalOperator& clause, const FlinkExpressions& keys,
+bool may_tie(duckdb::LogicalOperator& op, const FlinkExpressions& keys,
              const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
-  auto columns = clause.children[0]->GetColumnBindings();
+  auto columns = op.children[0]->GetColumnBindings();
   const auto remove = [&columns](const duckdb::Expression& key) {
-    if (const auto plain = shift_of(key)) {
-      std::erase(columns, plain->column);
+    if (const auto shifted_column = as_shifted_column(key)) {
+      std::erase(columns, shifted_column->column);
     }
   };
   for (const auto& key : keys) {
@@ -151,9 +154,10 @@ FlinkField summand_of(const std::string& value, const duckdb::LogicalType& type)
   (void)type.GetDecimalProperties(width, scale);
   const std::string wide = "DECIMAL(38, " + std::to_string(scale) + ")";
   const std::string cast = "CAST(" + value + " AS " + wide + ")";
-  return {width + kFlinkRowDigits <= 38 ? cast
-                                        : flink_below(std::pow(10.0, 38 - kFlinkRowDigits - scale),
-                                                      "CAST(" + value + " AS DOUBLE)", cast, wide),
+  return {width + kFlinkRowDigits <= 38
+              ? cast
+              : flink_overflow_check(std::pow(10.0, 38 - kFlinkRowDigits - scale),
+                                     "CAST(" + value + " AS DOUBLE)", cast, wide),
           wide};
 }
 
@@ -168,46 +172,48 @@ struct FlinkAggregate {
 };
 
 // FILTER is emulated by passing NULL for the rejected rows, because these aggregates ignore NULL.
-FlinkRelation::FunctionCall call_in(FlinkRelation& rows, const FlinkAggregate& call) {
+FlinkRelation::FunctionCall translate_aggregate(FlinkRelation& rows, const FlinkAggregate& call) {
   static const std::map<std::string, std::string> kFunctions = {
       {"count_star", "COUNT("}, {"count", "COUNT("}, {"sum", "SUM("},      {"avg", "AVG("},
       {"min", "MIN("},          {"max", "MAX("},     {"bool_and", "MIN("}, {"bool_or", "MAX("}};
-  const bool adds = call.name == "sum" || call.name == "avg";
+  const bool is_sum_or_avg = call.name == "sum" || call.name == "avg";
   const duckdb::Expression* value = nullptr;
   if (!call.arguments.empty()) {
     value = call.arguments[0].get();
   }
   if (!kFunctions.contains(call.name) || call.arguments.size() > 1 ||
       (value != nullptr && value->GetReturnType().IsNested()) ||
-      (adds && !value->GetReturnType().IsNumeric())) {
-    refuse_for_flink("the aggregate function " + call.name + "()");
+      (is_sum_or_avg && !value->GetReturnType().IsNumeric())) {
+    throw_unsupported_in_flink("the aggregate function " + call.name + "()");
   }
-  if (adds && (rows.is_updating() || call.is_sliding) && value->GetReturnType().IsFloating()) {
-    refuse_for_flink(call.name +
-                     "(DOUBLE) over rows that change or leave a frame, because Flink would "
-                     "accumulate rounding errors. Use DECIMAL");
+  if (is_sum_or_avg && (rows.is_updating() || call.is_sliding) &&
+      value->GetReturnType().IsFloating()) {
+    throw_unsupported_in_flink(
+        call.name +
+        "(DOUBLE) over rows that change or leave a frame, because Flink would "
+        "accumulate rounding errors. Use DECIMAL");
   }
-  FlinkField argument = value == nullptr ? FlinkField{"1", "INT"} : field_in(rows, *value);
-  if (argument.is_bound()) {
-    rows.forget_session();
+  FlinkField argument = value == nullptr ? FlinkField{"1", "INT"} : ensure_field(rows, *value);
+  if (argument.is_window_bound()) {
+    rows.clear_session();
   }
   const std::string& function = kFunctions.at(call.name);
-  const bool is_extreme = function == "MIN(" || function == "MAX(";
-  if (argument.type == "DOUBLE" && (is_extreme || call.is_distinct)) {
+  const bool is_min_or_max = function == "MIN(" || function == "MAX(";
+  if (argument.type == "DOUBLE" && (is_min_or_max || call.is_distinct)) {
     argument.name = flink_comparable(argument.name);
-  } else if (argument.type != "DOUBLE" && adds) {
+  } else if (argument.type != "DOUBLE" && is_sum_or_avg) {
     argument = summand_of(argument.name, value->GetReturnType());
   }
-  const std::string condition = call.filter ? field_in(rows, *call.filter).name : "TRUE";
+  const std::string condition = call.filter ? ensure_field(rows, *call.filter).name : "TRUE";
   rows.flush();
   argument = rows.add("CASE WHEN " + condition + " THEN " + argument.name + " END", argument.type);
-  return {function + (call.is_distinct && !is_extreme ? "DISTINCT " : ""), argument,
+  return {function + (call.is_distinct && !is_min_or_max ? "DISTINCT " : ""), argument,
           flink_type_of(call.result)};
 }
 
 // Translates string_agg(). ORDER BY is not supported, so values are concatenated in any order.
-FlinkRelation::FunctionCall concatenation_in(FlinkRelation& rows,
-                                             const duckdb::BoundAggregateExpression& call) {
+FlinkRelation::FunctionCall translate_string_agg(FlinkRelation& rows,
+                                                 const duckdb::BoundAggregateExpression& call) {
   const FlinkExpressions& arguments = call.GetChildren();
   const auto* const separator =
       arguments.size() == 2 &&
@@ -216,33 +222,34 @@ FlinkRelation::FunctionCall concatenation_in(FlinkRelation& rows,
           : nullptr;
   if (separator == nullptr || separator->IsNull() || call.IsDistinct() || call.GetOrderBys() ||
       call.GetFilter()) {
-    refuse_for_flink("string_agg() without a separator, or with DISTINCT, ORDER BY or FILTER");
+    throw_unsupported_in_flink(
+        "string_agg() without a separator, or with DISTINCT, ORDER BY or FILTER");
   }
-  return {"LISTAGG(", field_in(rows, *arguments[0]), "STRING",
+  return {"LISTAGG(", ensure_field(rows, *arguments[0]), "STRING",
           ", " + flink_string(separator->ToString())};
 }
 
 // Translates list(). Flink cannot sort inside an aggregate, so each element carries its sort key,
 // and the list is sorted when Python receives it.
-FlinkRelation::FunctionCall list_in(FlinkRelation& rows,
-                                    const duckdb::BoundAggregateExpression& call) {
+FlinkRelation::FunctionCall translate_list(FlinkRelation& rows,
+                                           const duckdb::BoundAggregateExpression& call) {
   if (call.IsDistinct() || call.GetFilter()) {
-    refuse_for_flink("list() with DISTINCT or FILTER");
+    throw_unsupported_in_flink("list() with DISTINCT or FILTER");
   }
   const duckdb::Expression& value = *call.GetChildren()[0];
-  FlinkFields used = {field_in(rows, value)};
+  FlinkFields used = {ensure_field(rows, value)};
   std::string element = flink_packed(used[0].name, value.GetReturnType());
   if (call.GetOrderBys()) {
-    const auto orders = orders_in(rows, call.GetOrderBys()->orders);
+    const auto orders = add_sort_fields(rows, call.GetOrderBys()->orders);
     if (orders.size() != 1 || orders[0].field.type != "TIMESTAMP(6)" || orders[0].is_descending ||
         orders[0].has_nulls_first) {
-      refuse_for_flink("list() in another order than by one ascending time");
+      throw_unsupported_in_flink("list() in another order than by one ascending time");
     }
     used.push_back(orders[0].field);
     element = "COALESCE(CAST(" + used[1].name + " AS STRING), '~') || " + element;
   }
-  if (std::ranges::any_of(used, &FlinkField::is_bound)) {
-    rows.forget_session();
+  if (std::ranges::any_of(used, &FlinkField::is_window_bound)) {
+    rows.clear_session();
   }
   rows.flush();
   return {"ARRAY_JOIN(ARRAY_AGG(", rows.add(element, "STRING"), flink_type_of(call.GetReturnType()),
@@ -254,21 +261,21 @@ FlinkRelation::FunctionCall list_in(FlinkRelation& rows,
 // Returns "" if Flink cannot express the resulting frame.
 std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
   using enum duckdb::WindowBoundary;
-  const bool is_of_rows = call.WindowEnd() == CURRENT_ROW_ROWS || shift > 0;
-  if ((!is_of_rows && call.WindowEnd() != CURRENT_ROW_RANGE) ||
+  const bool is_rows_frame = call.WindowEnd() == CURRENT_ROW_ROWS || shift > 0;
+  if ((!is_rows_frame && call.WindowEnd() != CURRENT_ROW_RANGE) ||
       call.WindowExclude() != duckdb::WindowExcludeMode::NO_OTHER) {
     return "";
   }
-  const std::string unit = is_of_rows ? "ROWS " : "RANGE ";
-  if (call.WindowStart() == EXPR_PRECEDING_ROWS && is_of_rows) {
-    const auto rows = count_in(*call.StartExpr());
+  const std::string unit = is_rows_frame ? "ROWS " : "RANGE ";
+  if (call.WindowStart() == EXPR_PRECEDING_ROWS && is_rows_frame) {
+    const auto rows = constant_count(*call.StartExpr());
     if (!rows || *rows < shift) {
       return "";
     }
     return unit + std::to_string(*rows - shift) + " PRECEDING";
   }
-  if (call.WindowStart() == EXPR_PRECEDING_RANGE && !is_of_rows) {
-    const auto range = shift_of(*call.StartExpr());
+  if (call.WindowStart() == EXPR_PRECEDING_RANGE && !is_rows_frame) {
+    const auto range = as_shifted_column(*call.StartExpr());
     if (!range || range->length % kFlinkTimeUnit != 0) {
       return "";
     }
@@ -287,7 +294,7 @@ void join_groups(FlinkRelation& rows, const FlinkFields& keys, FlinkRelation gro
     const auto field = std::ranges::find(rows.fields, key.name, &FlinkField::name);
     join.keys.push_back({static_cast<size_t>(field - rows.fields.begin()), join.keys.size(), true});
   }
-  join.ignores_keep = true;
+  join.ignores_retention = true;
   rows.join(std::move(groups), std::move(join));
 }
 
@@ -309,12 +316,12 @@ void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
   for (size_t i = 0; i < orders.size(); ++i) {
     orders[i].field = values.fields[partitions.size() + i];
   }
-  values.top(first(partitions.size()), orders, rank_max);
+  values.top_n(first(partitions.size()), orders, rank_max);
   if (!is_dense) {
     const size_t number = keys.size() + 1;
     join_groups(values, first(partitions.size()), values,
-                {.type = "LEFT", .condition = [number](const FlinkFields& both) {
-                   return " AND " + both.back().name + " < " + both[number].name;
+                {.type = "LEFT", .condition = [number](const FlinkFields& joined_fields) {
+                   return " AND " + joined_fields.back().name + " < " + joined_fields[number].name;
                  }});
     values.group(first(keys.size()), {{"SUM(", values.fields.end()[-2], "BIGINT"}});
     (void)values.add("COALESCE(" + values.fields.back().name + ", 0) + 1", "BIGINT");
@@ -339,8 +346,8 @@ class FlinkOverTranslator {
   FlinkOverTranslator(FlinkRelation& rows, const duckdb::BoundWindowExpression& call)
       : rows_(rows),
         call_(call),
-        partitions_(keys_in(rows, call.Partitions())),
-        orders_(orders_in(rows, call.OrderBy())) {}
+        partitions_(ensure_keys(rows, call.Partitions())),
+        orders_(add_sort_fields(rows, call.OrderBy())) {}
 
   // Appends the window function's fields. Rows whose rank is above `rank_max` may be dropped.
   void add(int64_t rank_max) {
@@ -352,13 +359,13 @@ class FlinkOverTranslator {
     }
     require(!orders_.empty());
     if (type == WINDOW_LAG || type == WINDOW_LEAD) {
-      return add_neighbour(type == WINDOW_LAG);
+      return add_lag_or_lead(type == WINDOW_LAG);
     }
     require(type == WINDOW_ROW_NUMBER || type == WINDOW_RANK || type == WINDOW_RANK_DENSE);
-    if (is_timed() && !rows_.is_by_window(partitions_)) {
+    if (is_ordered_by_time() && !rows_.is_windowed(partitions_)) {
       add_timed_rank(type);
     } else if (type == WINDOW_ROW_NUMBER) {
-      rows_.top(partitions_, orders_, rank_max);
+      rows_.top_n(partitions_, orders_, rank_max);
     } else {
       add_rank(rows_, partitions_, orders_, rank_max, type == WINDOW_RANK_DENSE);
     }
@@ -367,11 +374,11 @@ class FlinkOverTranslator {
  private:
   void require(bool is_supported) const {
     if (!is_supported) {
-      refuse_for_flink("the window function " + call_.ToString());
+      throw_unsupported_in_flink("the window function " + call_.ToString());
     }
   }
 
-  [[nodiscard]] bool is_timed() const {
+  [[nodiscard]] bool is_ordered_by_time() const {
     return !orders_.empty() && !orders_[0].is_descending && !orders_[0].field.rowtime.empty();
   }
 
@@ -384,7 +391,7 @@ class FlinkOverTranslator {
   // Emulates LAG, because Flink's LAG returns the same value for all rows with equal timestamps.
   // Returns SQL for `value` in the row `distance` rows earlier, encoded as a string (see boxed()),
   // or NULL if there is no such row.
-  std::string earlier(const FlinkField& value, int64_t distance) {
+  std::string emulate_lag(const FlinkField& value, int64_t distance) {
     const std::string rows = std::to_string(distance);
     const std::string list =
         over({"ARRAY_AGG(", rows_.add(boxed(value), "STRING"), "ARRAY<STRING>"},
@@ -400,7 +407,7 @@ class FlinkOverTranslator {
     }
     std::string is_peer = "TRUE";
     for (const FlinkRelation::SortField& order : orders_) {
-      is_peer += " AND " + earlier(order.field, 1) + " = " + boxed(order.field);
+      is_peer += " AND " + emulate_lag(order.field, 1) + " = " + boxed(order.field);
     }
     const bool is_dense = type == duckdb::ExpressionType::WINDOW_RANK_DENSE;
     const std::string number = is_dense ? "1" : over({"COUNT(", {"*"}, "BIGINT"});
@@ -409,59 +416,59 @@ class FlinkOverTranslator {
     (void)over({is_dense ? "COUNT(" : "MAX(", first, "BIGINT"});
   }
 
-  void add_neighbour(bool is_lag) {
+  void add_lag_or_lead(bool is_lag) {
     const FlinkExpressions& arguments = call_.GetChildren();
-    const int64_t distance = arguments.size() > 1 ? count_in(*arguments[1]).value_or(0) : 1;
+    const int64_t distance = arguments.size() > 1 ? constant_count(*arguments[1]).value_or(0) : 1;
     require(distance > 0 && distance < kFlinkAllRows);
-    const FlinkField value = field_in(rows_, *arguments[0]);
+    const FlinkField value = ensure_field(rows_, *arguments[0]);
     std::string found;
-    if (is_lag && is_timed()) {
+    if (is_lag && is_ordered_by_time()) {
       rows_.sort(partitions_, orders_);
-      found = earlier(value, distance);
+      found = emulate_lag(value, distance);
     } else {
-      found = join_neighbour(value, is_lag ? distance : -distance);
+      found = join_offset_row(value, is_lag ? distance : -distance);
     }
     const std::string fallback =
-        arguments.size() > 2 ? value_in(rows_.fields, *arguments[2]) : "NULL";
+        arguments.size() > 2 ? translate_expression(rows_.fields, *arguments[2]) : "NULL";
     (void)rows_.add("CASE WHEN " + found + " IS NULL THEN " + fallback + " ELSE " +
                         unboxed(found, value.type) + " END",
                     value.type);
   }
 
   // Emulates lag() and lead(): returns SQL that reads `value` from the row `distance` rows earlier
-  // (later, if negative). Unlike earlier(), this works for any sort order: it numbers the rows and
-  // self-joins them by row number. `value` is added as the last sort key, so that both sides of the
-  // join number tied rows consistently.
-  std::string join_neighbour(const FlinkField& value, int64_t distance) {
+  // (later, if negative). Unlike emulate_lag(), this works for any sort order: it numbers the rows
+  // and self-joins them by row number. `value` is added as the last sort key, so that both sides of
+  // the join number tied rows consistently.
+  std::string join_offset_row(const FlinkField& value, int64_t distance) {
     rows_.flush();
     const FlinkField box = rows_.add(boxed(value), "STRING");
     orders_.push_back({box});
-    rows_.top(partitions_, orders_, kFlinkAllRows);
+    rows_.top_n(partitions_, orders_, kFlinkAllRows);
     FlinkFields keys;
-    // top() has changed the fields' `role`, so the copies in partitions_ are stale.
+    // top_n() has changed the fields' `role`, so the copies in partitions_ are stale.
     for (const FlinkField& key : partitions_) {
       keys.push_back(*std::ranges::find(rows_.fields, key.name, &FlinkField::name));
     }
-    FlinkRelation others = rows_;
-    others.fields = keys;
+    FlinkRelation other_rows = rows_;
+    other_rows.fields = keys;
     keys.push_back(rows_.fields.back());
-    (void)others.add(keys.back().name + " + " + std::to_string(distance), "BIGINT");
-    others.fields.push_back(box);
-    join_groups(rows_, keys, std::move(others), {.type = "LEFT"});
+    (void)other_rows.add(keys.back().name + " + " + std::to_string(distance), "BIGINT");
+    other_rows.fields.push_back(box);
+    join_groups(rows_, keys, std::move(other_rows), {.type = "LEFT"});
     return rows_.fields.back().name;
   }
 
   void add_aggregate() {
     using enum duckdb::WindowBoundary;
-    FlinkRelation::FunctionCall call =
-        call_in(rows_, {call_.AggregateFunction()->GetName().GetIdentifierName(),
-                        call_.GetChildren(), call_.Filter().get(), call_.GetReturnType(), false,
-                        call_.WindowStart() != UNBOUNDED_PRECEDING});
+    FlinkRelation::FunctionCall call = translate_aggregate(
+        rows_, {call_.AggregateFunction()->GetName().GetIdentifierName(), call_.GetChildren(),
+                call_.Filter().get(), call_.GetReturnType(), false,
+                call_.WindowStart() != UNBOUNDED_PRECEDING});
     // In Flink, a frame must end at the current row. To emulate an end at "n PRECEDING", move the
     // frame forward by n rows, and let each row contribute the value from n rows earlier.
     int64_t shift = 0;
     if (call_.WindowEnd() == EXPR_PRECEDING_ROWS) {
-      shift = count_in(*call_.EndExpr()).value_or(0);
+      shift = constant_count(*call_.EndExpr()).value_or(0);
     }
     const std::string frame = frame_of(call_, shift);
     if (orders_.empty() && frame == "RANGE UNBOUNDED PRECEDING") {
@@ -469,7 +476,7 @@ class FlinkOverTranslator {
       groups.group(partitions_, {call});
       return join_groups(rows_, partitions_, std::move(groups));
     }
-    require(is_timed() && !frame.empty());
+    require(is_ordered_by_time() && !frame.empty());
     if (frame.starts_with("ROWS")) {
       rows_.sort(partitions_, orders_);
     } else {
@@ -478,7 +485,7 @@ class FlinkOverTranslator {
     }
     if (shift > 0) {
       const std::string type = call.argument.type;
-      call.argument = rows_.add(unboxed(earlier(call.argument, shift), type), type);
+      call.argument = rows_.add(unboxed(emulate_lag(call.argument, shift), type), type);
     }
     (void)over(call, frame);
   }
@@ -516,77 +523,77 @@ class FlinkPlanner {
       : connection_(connection), tables_(tables), views_(views) {}
 
   FlinkQuery run(duckdb::LogicalOperator& plan, FlinkTarget target) {
-    scope_.is_view = target.is_view;
+    context_.is_view = target.is_view;
     FlinkRelation rows = translate(plan);
-    scope_.query.select = target.is_view ? rows.view_result(target.event_time) : rows.result();
-    scope_.query.is_updating = rows.is_updating();
-    return scope_.query;
+    context_.query.select = target.is_view ? rows.view_result(target.event_time) : rows.result();
+    context_.query.is_updating = rows.is_updating();
+    return context_.query;
   }
 
  private:
   // Translates a node of DuckDB's plan. The result has one field per output column, in the same
   // order.
-  FlinkRelation translate(duckdb::LogicalOperator& clause);
-  FlinkRelation input_of(duckdb::LogicalOperator& clause, size_t number = 0);
-  FlinkRelation choose(duckdb::LogicalOperator& clause);
-  FlinkRelation scan(duckdb::LogicalGet& clause);
-  FlinkRelation project(duckdb::LogicalOperator& clause);
-  FlinkRelation unnest(duckdb::LogicalOperator& clause);
-  FlinkRelation aggregate(duckdb::LogicalAggregate& clause);
-  FlinkRelation distinct(duckdb::LogicalDistinct& clause);
-  FlinkRelation window_function(duckdb::LogicalOperator& clause);
-  FlinkRelation order(duckdb::LogicalOrder& clause);
-  FlinkRelation limit(duckdb::LogicalLimit& clause);
-  FlinkRelation set_operation(duckdb::LogicalSetOperation& clause);
+  FlinkRelation translate(duckdb::LogicalOperator& op);
+  FlinkRelation input_of(duckdb::LogicalOperator& op, size_t number = 0);
+  FlinkRelation dispatch(duckdb::LogicalOperator& op);
+  FlinkRelation scan(duckdb::LogicalGet& op);
+  FlinkRelation project(duckdb::LogicalOperator& op);
+  FlinkRelation unnest(duckdb::LogicalOperator& op);
+  FlinkRelation aggregate(duckdb::LogicalAggregate& aggregate);
+  FlinkRelation distinct(duckdb::LogicalDistinct& op);
+  FlinkRelation window_function(duckdb::LogicalOperator& op);
+  FlinkRelation order(duckdb::LogicalOrder& op);
+  FlinkRelation limit(duckdb::LogicalLimit& op);
+  FlinkRelation set_operation(duckdb::LogicalSetOperation& op);
   FlinkRelation outer_values();
-  FlinkRelation join(duckdb::LogicalOperator& clause);
-  FlinkRelation as_of_join(duckdb::LogicalComparisonJoin& clause);
-  [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause) const;
-  // Returns the names of the streams that the clause reads, such as "a and b". note_arbitrary()
-  // uses this text to recognize a clause that a query uses twice. A pointer would not do, because
-  // DuckDB may copy the clauses of a view or a CTE.
-  [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& clause) const;
+  FlinkRelation join(duckdb::LogicalOperator& op);
+  FlinkRelation as_of_join(duckdb::LogicalComparisonJoin& op);
+  [[nodiscard]] bool is_static(const duckdb::LogicalOperator& op) const;
+  // Returns the names of the streams that the clause reads, such as "a and b".
+  // mark_order_dependent() uses this text to recognize a clause that a query uses twice. A pointer
+  // would not do, because DuckDB may copy the clauses of a view or a CTE.
+  [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& op) const;
   // Returns the nearest ancestor of the current clause that is not a projection, or null.
-  [[nodiscard]] const duckdb::LogicalOperator* consumer() const;
-  // Lets DuckDB execute the subplan `clause`, which must not read a stream. Each result row has the
-  // columns of `clause`, followed by the values of the expressions `keys`.
-  FlinkConstantTable evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys);
-  FlinkRelation values(duckdb::LogicalOperator& clause);
-  FlinkRelation look_up(duckdb::LogicalOperator& clause, size_t side);
+  [[nodiscard]] const duckdb::LogicalOperator* parent_operator() const;
+  // Lets DuckDB execute the subplan `op`, which must not read a stream. Each result row has the
+  // columns of `op`, followed by the values of the expressions `keys`.
+  FlinkConstantTable evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys);
+  FlinkRelation values(duckdb::LogicalOperator& op);
+  FlinkRelation lookup_join(duckdb::LogicalOperator& op, size_t side);
 
   duckdb::Connection& connection_;
   const std::map<std::string, ConnectorTable>& tables_;
   const std::map<std::string, FlinkQuery>& views_;
-  FlinkQueryContext scope_;
+  FlinkQueryContext context_;
   std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the current clause
   // For each enclosing correlated subquery, the values that it takes from the outer rows.
   std::vector<FlinkRelation> outer_;
 };
 
-FlinkRelation FlinkPlanner::input_of(duckdb::LogicalOperator& clause, size_t number) {
-  path_.push_back(&clause);
-  FlinkRelation rows = translate(*clause.children[number]);
+FlinkRelation FlinkPlanner::input_of(duckdb::LogicalOperator& op, size_t number) {
+  path_.push_back(&op);
+  FlinkRelation rows = translate(*op.children[number]);
   path_.pop_back();
-  if (clause.children.size() == 1) {
-    extract_python_calls(clause, rows);
+  if (op.children.size() == 1) {
+    extract_python_calls(op, rows);
   }
   return rows;
 }
 
-std::string FlinkPlanner::sources_of(const duckdb::LogicalOperator& clause) const {
-  const ConnectorTable* const table = stream_of(clause, tables_);
+std::string FlinkPlanner::sources_of(const duckdb::LogicalOperator& op) const {
+  const ConnectorTable* const table = stream_of(op, tables_);
   std::string names = table ? table->name : "";
-  for (const auto& child : clause.children) {
-    const std::string more = sources_of(*child);
-    if (!names.empty() && !more.empty()) {
+  for (const auto& child : op.children) {
+    const std::string child_sources = sources_of(*child);
+    if (!names.empty() && !child_sources.empty()) {
       names += " and ";
     }
-    names += more;
+    names += child_sources;
   }
   return names;
 }
 
-const duckdb::LogicalOperator* FlinkPlanner::consumer() const {
+const duckdb::LogicalOperator* FlinkPlanner::parent_operator() const {
   const auto found = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
     return one->type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION;
   });
@@ -596,22 +603,22 @@ const duckdb::LogicalOperator* FlinkPlanner::consumer() const {
   return *found;
 }
 
-FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& clause) {
-  FlinkRelation rows = is_fixed(clause) ? values(clause) : choose(clause);
-  if (clause.type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION &&
-      clause.type != duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
+FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& op) {
+  FlinkRelation rows = is_static(op) ? values(op) : dispatch(op);
+  if (op.type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION &&
+      op.type != duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
     std::erase_if(rows.fields, is_python_result);  // other clauses pass all input fields on
   }
-  const auto columns = clause.GetColumnBindings();
-  if (clause.HasProjectionMap()) {
+  const auto columns = op.GetColumnBindings();
+  if (op.HasProjectionMap()) {
     std::vector<size_t> indexes;
     for (const duckdb::ColumnBinding& column : columns) {
-      indexes.push_back(index_in(rows.fields, column));
+      indexes.push_back(field_index(rows.fields, column));
     }
     rows.fields = fields_at(rows, indexes);
   }
   if (columns.size() != rows.fields.size()) {
-    refuse_for_flink("this form of the clause " + clause.GetName());
+    throw_unsupported_in_flink("this form of the clause " + op.GetName());
   }
   for (size_t i = 0; i < columns.size(); ++i) {
     rows.fields[i].binding = columns[i];
@@ -620,66 +627,65 @@ FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& clause) {
   return rows;
 }
 
-FlinkRelation FlinkPlanner::choose(duckdb::LogicalOperator& clause) {
+FlinkRelation FlinkPlanner::dispatch(duckdb::LogicalOperator& op) {
   using enum duckdb::LogicalOperatorType;
-  switch (clause.type) {
-    case LOGICAL_GET: return scan(clause.Cast<duckdb::LogicalGet>());
-    case LOGICAL_PROJECTION: return project(clause);
+  switch (op.type) {
+    case LOGICAL_GET: return scan(op.Cast<duckdb::LogicalGet>());
+    case LOGICAL_PROJECTION: return project(op);
     case LOGICAL_FILTER: {
-      FlinkRelation rows = input_of(clause);
+      FlinkRelation rows = input_of(op);
       std::string condition = "TRUE";
-      for (const auto& one : clause.expressions) {
-        condition += " AND " + value_in(rows.fields, *one);
+      for (const auto& expression : op.expressions) {
+        condition += " AND " + translate_expression(rows.fields, *expression);
       }
       rows.filter(condition);
       return rows;
     }
-    case LOGICAL_UNNEST: return unnest(clause);
-    case LOGICAL_AGGREGATE_AND_GROUP_BY: return aggregate(clause.Cast<duckdb::LogicalAggregate>());
-    case LOGICAL_DISTINCT: return distinct(clause.Cast<duckdb::LogicalDistinct>());
-    case LOGICAL_WINDOW: return window_function(clause);
-    case LOGICAL_ORDER_BY: return order(clause.Cast<duckdb::LogicalOrder>());
-    case LOGICAL_LIMIT: return limit(clause.Cast<duckdb::LogicalLimit>());
+    case LOGICAL_UNNEST: return unnest(op);
+    case LOGICAL_AGGREGATE_AND_GROUP_BY: return aggregate(op.Cast<duckdb::LogicalAggregate>());
+    case LOGICAL_DISTINCT: return distinct(op.Cast<duckdb::LogicalDistinct>());
+    case LOGICAL_WINDOW: return window_function(op);
+    case LOGICAL_ORDER_BY: return order(op.Cast<duckdb::LogicalOrder>());
+    case LOGICAL_LIMIT: return limit(op.Cast<duckdb::LogicalLimit>());
     case LOGICAL_UNION:
     case LOGICAL_EXCEPT:
-    case LOGICAL_INTERSECT: return set_operation(static_cast<duckdb::LogicalSetOperation&>(clause));
+    case LOGICAL_INTERSECT: return set_operation(static_cast<duckdb::LogicalSetOperation&>(op));
     case LOGICAL_DELIM_GET: return outer_values();
     case LOGICAL_DELIM_JOIN:
     case LOGICAL_COMPARISON_JOIN:
     case LOGICAL_ANY_JOIN:
-    case LOGICAL_CROSS_PRODUCT: return join(clause);
-    case LOGICAL_ASOF_JOIN: return as_of_join(clause.Cast<duckdb::LogicalComparisonJoin>());
-    default: refuse_for_flink("the clause " + clause.GetName());
+    case LOGICAL_CROSS_PRODUCT: return join(op);
+    case LOGICAL_ASOF_JOIN: return as_of_join(op.Cast<duckdb::LogicalComparisonJoin>());
+    default: throw_unsupported_in_flink("the clause " + op.GetName());
   }
 }
 
-FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
-  const ConnectorTable* const table = stream_of(clause, tables_);
+FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& op) {
+  const ConnectorTable* const table = stream_of(op, tables_);
   if (table == nullptr || table->is_companion) {
-    refuse_for_flink(
-        "the table " +
-        (clause.GetTable() ? clause.GetTable()->name.GetIdentifierName() : clause.GetName()) +
+    throw_unsupported_in_flink(
+        "the table " + (op.GetTable() ? op.GetTable()->name.GetIdentifierName() : op.GetName()) +
         ", which is not a topic or a file");
   }
   const FlinkQuery* const view = table->is_view ? &views_.at(table->name) : nullptr;
-  const bool has_rowtime = view ? view->event_time.has_value() : !table->is_changing;
-  FlinkRelation rows(scope_, "SELECT * FROM " + flink_name(table->name),
-                     view ? view->is_updating : table->is_changing);
-  const auto columns = clause.GetColumnBindings();
+  const bool has_rowtime = view ? view->event_time.has_value() : !table->is_changelog;
+  FlinkRelation rows(context_, "SELECT * FROM " + flink_name(table->name),
+                     view ? view->is_updating : table->is_changelog);
+  const auto columns = op.GetColumnBindings();
   for (size_t i = 0; i < columns.size(); ++i) {
-    const auto& index = clause.GetColumnIndex(columns[i]);
+    const auto& index = op.GetColumnIndex(columns[i]);
     if (index.IsVirtualColumn()) {  // count(*) scans a column whose value does not matter
       (void)rows.add("0", "INT");
       continue;
     }
     const ColumnSpec& column = table->columns[index.GetPrimaryIndex()];
     if (view == nullptr && flink_type(column.type).empty()) {
-      refuse_for_flink("the type " + column.type + " in a source");
+      throw_unsupported_in_flink("the type " + column.type + " in a source");
     }
-    (void)rows.add(flink_name(column.name + kFlinkValueSuffix), flink_type_of(clause.types[i]));
+    (void)rows.add(flink_name(column.name + kFlinkValueSuffix), flink_type_of(op.types[i]));
     if (column.name == table->event_time && has_rowtime) {
       rows.fields.back().rowtime = flink_name(kFlinkRowtime);
-      rows.fields.back().keep = table->keep;
+      rows.fields.back().retention = table->retention;
     }
   }
   rows.rename();
@@ -688,42 +694,43 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
 
 // Translates a projection. This also covers tumble() and session(), which appear in DuckDB's plan
 // as projections that compute window_start and window_end.
-FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
+FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& op) {
   using Role = FlinkField::Role;
-  FlinkRelation rows = input_of(clause);
+  FlinkRelation rows = input_of(op);
   const auto bound = [&rows](Role role) {
     return static_cast<size_t>(std::ranges::find(rows.fields, role, &FlinkField::role) -
                                rows.fields.begin());
   };
   std::vector<size_t> indexes;
   bool has_session = false;
-  for (const auto& expression : clause.expressions) {
-    const auto* const begin = call_of(*expression, "stream_window_begin");
-    const auto* const end = call_of(*expression, "stream_window_end");
+  for (const auto& expression : op.expressions) {
+    const auto* const begin = as_call(*expression, "stream_window_begin");
+    const auto* const end = as_call(*expression, "stream_window_end");
     const FlinkField time =
-        begin || end ? field_in(rows, *(begin ? begin : end)->GetChildren()[0]) : FlinkField();
+        begin || end ? ensure_field(rows, *(begin ? begin : end)->GetChildren()[0]) : FlinkField();
     if (const auto session = session_of(*expression)) {
       if (!std::exchange(has_session, true)) {
-        const FlinkFields keys = session_keys_in(rows, session->key);
-        const FlinkField event = field_in(rows, session->time);
+        const FlinkFields keys = add_session_keys(rows, session->key);
+        const FlinkField event = ensure_field(rows, session->time);
         if (event.rowtime.empty() || event.offset != 0 || session->gap % kFlinkTimeUnit != 0) {
-          refuse_for_flink(session->gap % kFlinkTimeUnit != 0
-                               ? "a session gap that is not a whole number of milliseconds"
-                               : "a session over rows that an earlier operator has buffered");
+          throw_unsupported_in_flink(
+              session->gap % kFlinkTimeUnit != 0
+                  ? "a session gap that is not a whole number of milliseconds"
+                  : "a session over rows that an earlier operator has buffered");
         }
         rows.require_millis(event);
         rows.add_window(event, session->gap, 0, keys);
       }
       indexes.push_back(bound(session->kind == TimeColumn::Kind::kEnd ? Role::kEnd : Role::kBegin));
     } else if (begin && !time.rowtime.empty()) {
-      const Time size = flink_length(*begin->GetChildren()[1]);
+      const Time size = flink_duration(*begin->GetChildren()[1]);
       rows.add_window(time, size, size);
       indexes.push_back(bound(Role::kBegin));
     } else if (end && time.role == Role::kBegin) {
-      (void)rows.add_bound(Role::kEnd);
+      (void)rows.add_window_bound(Role::kEnd);
       indexes.push_back(rows.fields.size() - 1);
     } else {
-      indexes.push_back(compute_in(rows, *expression));
+      indexes.push_back(ensure_field_index(rows, *expression));
     }
   }
   rows.fields = fields_at(rows, indexes);
@@ -731,19 +738,19 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
 }
 
 // Translates unnest(), and the UNNEST that the sliding window function hop() expands to.
-FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
-  FlinkRelation rows = input_of(clause);
+FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& op) {
+  FlinkRelation rows = input_of(op);
   const duckdb::Expression& list =
-      *clause.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
-  const auto* const hop = call_of(list, "stream_window_begins");
-  const auto* const pane = hop ? call_of(*hop->GetChildren()[0], "stream_window_begin") : nullptr;
-  const auto* const elements = call_of(list, "list_value");
+      *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
+  const auto* const hop = as_call(list, "stream_window_begins");
+  const auto* const pane = hop ? as_call(*hop->GetChildren()[0], "stream_window_begin") : nullptr;
+  const auto* const elements = as_call(list, "list_value");
   std::vector<std::string> values;
   if (pane != nullptr) {
-    const Time slide = flink_length(*hop->GetChildren()[1]);
-    const Time size = flink_length(*hop->GetChildren()[2]);
+    const Time slide = flink_duration(*hop->GetChildren()[1]);
+    const Time size = flink_duration(*hop->GetChildren()[2]);
     const size_t count = rows.fields.size();
-    const FlinkField time = field_in(rows, *pane->GetChildren()[0]);
+    const FlinkField time = ensure_field(rows, *pane->GetChildren()[0]);
     if (!time.rowtime.empty() && size % slide == 0) {
       rows.add_window(time, size, slide);
       rows.fields.pop_back();
@@ -756,188 +763,189 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
     }
   }
   for (size_t i = 0; elements != nullptr && i < elements->GetChildren().size(); ++i) {
-    values.push_back(value_in(rows.fields, *elements->GetChildren()[i]));
+    values.push_back(translate_expression(rows.fields, *elements->GetChildren()[i]));
   }
   if (values.empty() && hop) {
-    refuse_for_flink(
+    throw_unsupported_in_flink(
         "a hop() with this many slides per window, over rows that an earlier operator has "
         "buffered");
   }
   if (values.empty()) {
-    const std::string element = rows.unnest(flink_elements(value_in(rows.fields, list)));
-    (void)rows.add(flink_unpacked(element, clause.types.back()),
-                   flink_type_of(clause.types.back()));
+    const std::string element =
+        rows.unnest(flink_elements(translate_expression(rows.fields, list)));
+    (void)rows.add(flink_unpacked(element, op.types.back()), flink_type_of(op.types.back()));
     return rows;
   }
   std::vector<FlinkRelation> copies(values.size(), rows);
   for (size_t i = 0; i < values.size(); ++i) {
-    (void)copies[i].add(values[i], flink_type_of(clause.types.back()));
+    (void)copies[i].add(values[i], flink_type_of(op.types.back()));
   }
-  return FlinkRelation::unite(std::move(copies));
+  return FlinkRelation::union_all(std::move(copies));
 }
 
 // Translates a GROUP BY. GROUPING SETS become a UNION ALL with one aggregation per set.
-FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
-  FlinkRelation rows = input_of(clause);
-  if (!clause.grouping_functions.empty()) {
-    refuse_for_flink("grouping()");
+FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& aggregate) {
+  FlinkRelation rows = input_of(aggregate);
+  if (!aggregate.grouping_functions.empty()) {
+    throw_unsupported_in_flink("grouping()");
   }
   std::vector<FlinkRelation::FunctionCall> calls;
-  for (const auto& expression : clause.expressions) {
+  for (const auto& expression : aggregate.expressions) {
     const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
     const std::string name = call.Function().GetName().GetIdentifierName();
     if (name == "string_agg") {
-      calls.push_back(concatenation_in(rows, call));
+      calls.push_back(translate_string_agg(rows, call));
     } else if (name == "list" || name == "array_agg") {
-      calls.push_back(list_in(rows, call));
+      calls.push_back(translate_list(rows, call));
     } else {
-      calls.push_back(call_in(rows, {name, call.GetChildren(), call.GetFilter().get(),
-                                     call.GetReturnType(), call.IsDistinct()}));
+      calls.push_back(translate_aggregate(rows, {name, call.GetChildren(), call.GetFilter().get(),
+                                                 call.GetReturnType(), call.IsDistinct()}));
     }
   }
-  if (calls.empty() && clause.groups.empty()) {
-    refuse_for_flink("an aggregation whose result is not used");
+  if (calls.empty() && aggregate.groups.empty()) {
+    throw_unsupported_in_flink("an aggregation whose result is not used");
   }
-  const FlinkFields groups = keys_in(rows, clause.groups);
-  std::vector<FlinkRelation> sets(std::max<size_t>(clause.grouping_sets.size(), 1), rows);
+  const FlinkFields groups = ensure_keys(rows, aggregate.groups);
+  std::vector<FlinkRelation> sets(std::max<size_t>(aggregate.grouping_sets.size(), 1), rows);
   for (size_t set = 0; set < sets.size(); ++set) {
-    const auto has = [&](size_t group) {
-      return clause.grouping_sets.empty() ||
-             clause.grouping_sets[set].contains(duckdb::ProjectionIndex(group));
+    const auto has_group = [&](size_t group) {
+      return aggregate.grouping_sets.empty() ||
+             aggregate.grouping_sets[set].contains(duckdb::ProjectionIndex(group));
     };
     FlinkFields keys;
     for (size_t i = 0; i < groups.size(); ++i) {
-      keys.insert(keys.end(), has(i) ? 1 : 0, groups[i]);
+      keys.insert(keys.end(), has_group(i) ? 1 : 0, groups[i]);
     }
-    FlinkRelation& one = sets[set];
-    one.group(keys, calls);
+    FlinkRelation& relation = sets[set];
+    relation.group(keys, calls);
     for (size_t i = 0; i < groups.size(); ++i) {
-      if (!has(i)) {
-        (void)one.add("CAST(NULL AS " + groups[i].type + ")", groups[i].type);
-        std::rotate(one.fields.begin() + static_cast<ptrdiff_t>(i), one.fields.end() - 1,
-                    one.fields.end());
+      if (!has_group(i)) {
+        (void)relation.add("CAST(NULL AS " + groups[i].type + ")", groups[i].type);
+        std::rotate(relation.fields.begin() + static_cast<ptrdiff_t>(i), relation.fields.end() - 1,
+                    relation.fields.end());
       }
     }
   }
   if (sets.size() == 1) {
     rows = sets.front();
   } else {
-    rows = FlinkRelation::unite(std::move(sets));
+    rows = FlinkRelation::union_all(std::move(sets));
   }
   if (std::ranges::count(calls, std::string("LISTAGG("), &FlinkRelation::FunctionCall::function) >
       0) {
-    rows.note_arbitrary("string_agg() over " + sources_of(clause));
+    rows.mark_order_dependent("string_agg() over " + sources_of(aggregate));
   }
   return rows;
 }
 
-FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& clause) {
-  FlinkRelation rows = input_of(clause);
+FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& op) {
+  FlinkRelation rows = input_of(op);
   const size_t count = rows.fields.size();
-  const FlinkFields keys = keys_in(rows, clause.distinct_targets);
+  const FlinkFields keys = ensure_keys(rows, op.distinct_targets);
   const bool is_whole =
-      rows.fields.size() == count && std::ranges::all_of(rows.fields, [&keys](const auto& one) {
-        return std::ranges::count(keys, one.name, &FlinkField::name) > 0;
+      rows.fields.size() == count && std::ranges::all_of(rows.fields, [&keys](const auto& field) {
+        return std::ranges::count(keys, field.name, &FlinkField::name) > 0;
       });
   if (is_whole) {
     rows.distinct();
-  } else if (clause.order_by) {
-    rows.top(keys, orders_in(rows, clause.order_by->orders), 1);
-  } else if (!rows.is_updating() && std::ranges::none_of(keys, &FlinkField::is_bound)) {
-    rows.keep_any(keys);
+  } else if (op.order_by) {
+    rows.top_n(keys, add_sort_fields(rows, op.order_by->orders), 1);
+  } else if (!rows.is_updating() && std::ranges::none_of(keys, &FlinkField::is_window_bound)) {
+    rows.deduplicate(keys);
   } else {
-    refuse_for_flink("DISTINCT ON without ORDER BY, if its input is windowed or has updates");
+    throw_unsupported_in_flink(
+        "DISTINCT ON without ORDER BY, if its input is windowed or has updates");
   }
-  if (!is_whole &&
-      (!clause.order_by || may_tie(clause, clause.distinct_targets, clause.order_by->orders))) {
-    rows.note_arbitrary("DISTINCT ON with possible ties over " + sources_of(clause));
+  if (!is_whole && (!op.order_by || may_tie(op, op.distinct_targets, op.order_by->orders))) {
+    rows.mark_order_dependent("DISTINCT ON with possible ties over " + sources_of(op));
   }
   rows.fields.resize(count);
   return rows;
 }
 
-FlinkRelation FlinkPlanner::window_function(duckdb::LogicalOperator& clause) {
-  FlinkRelation rows = input_of(clause);
-  rows.forget_session();
-  const int64_t rank_max = rank_limit(clause, path_).value_or(kFlinkAllRows);
-  for (const auto& call : clause.expressions) {
+FlinkRelation FlinkPlanner::window_function(duckdb::LogicalOperator& op) {
+  FlinkRelation rows = input_of(op);
+  rows.clear_session();
+  const int64_t rank_max = rank_limit(op, path_).value_or(kFlinkAllRows);
+  for (const auto& call : op.expressions) {
     const ptrdiff_t count = std::ssize(rows.fields);
     FlinkOverTranslator(rows, call->Cast<duckdb::BoundWindowExpression>())
         .add(std::clamp<int64_t>(rank_max, 1, kFlinkAllRows));
     rows.fields.erase(rows.fields.begin() + count, rows.fields.end() - 1);
     rows.flush();
   }
-  for (const auto& expression : clause.expressions) {
+  for (const auto& expression : op.expressions) {
     const auto& call = expression->Cast<duckdb::BoundWindowExpression>();
-    if (counts_rows(call) && may_tie(clause, call.Partitions(), call.OrderBy())) {
-      rows.note_arbitrary("a window function with possible ties over " + sources_of(clause));
+    if (depends_on_tie_order(call) && may_tie(op, call.Partitions(), call.OrderBy())) {
+      rows.mark_order_dependent("a window function with possible ties over " + sources_of(op));
     }
   }
   return rows;
 }
 
 // Returns the count and the offset of a LIMIT.
-std::pair<uint64_t, uint64_t> range_of(const duckdb::LogicalLimit& limit) {
+std::pair<uint64_t, uint64_t> limit_and_offset(const duckdb::LogicalLimit& limit) {
   using enum duckdb::LimitNodeType;
   const bool has_offset = limit.offset_val.Type() == CONSTANT_VALUE;
   if (limit.limit_val.Type() != CONSTANT_VALUE || limit.limit_val.GetConstantValue() == 0 ||
       (!has_offset && limit.offset_val.Type() != UNSET)) {
-    refuse_for_flink("a LIMIT that is not a positive constant");
+    throw_unsupported_in_flink("a LIMIT that is not a positive constant");
   }
   return {limit.limit_val.GetConstantValue(), has_offset ? limit.offset_val.GetConstantValue() : 0};
 }
 
 // Translates an ORDER BY together with the LIMIT that follows it, if there is one.
-FlinkRelation FlinkPlanner::order(duckdb::LogicalOrder& clause) {
+FlinkRelation FlinkPlanner::order(duckdb::LogicalOrder& op) {
   using enum duckdb::LogicalOperatorType;
-  FlinkRelation rows = input_of(clause);
-  const duckdb::LogicalOperator* const above = consumer();
-  if (above == nullptr || above->type != LOGICAL_LIMIT) {
-    const duckdb::LogicalOperator& below = *clause.children[0];
+  FlinkRelation rows = input_of(op);
+  const duckdb::LogicalOperator* const parent = parent_operator();
+  if (parent == nullptr || parent->type != LOGICAL_LIMIT) {
+    const duckdb::LogicalOperator& below = *op.children[0];
     const auto limit = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
       return one->type != LOGICAL_PROJECTION && one->type != LOGICAL_FILTER;
     });
     if (below.type != LOGICAL_DISTINCT || !below.Cast<duckdb::LogicalDistinct>().order_by ||
         (limit != path_.rend() && (*limit)->type == LOGICAL_LIMIT)) {
-      refuse_for_flink("ORDER BY without LIMIT");
+      throw_unsupported_in_flink("ORDER BY without LIMIT");
     }
     return rows;
   }
-  const auto [count, offset] = range_of(above->Cast<duckdb::LogicalLimit>());
+  const auto [count, offset] = limit_and_offset(parent->Cast<duckdb::LogicalLimit>());
   const size_t columns = rows.fields.size();
-  rows.top({}, orders_in(rows, clause.orders), static_cast<int64_t>(count + offset));
+  rows.top_n({}, add_sort_fields(rows, op.orders), static_cast<int64_t>(count + offset));
   if (offset > 0) {
     rows.filter(rows.fields.back().name + " > " + std::to_string(offset));
   }
-  if (may_tie(clause, {}, clause.orders)) {
-    rows.note_arbitrary("LIMIT with possible ties over " + sources_of(clause));
+  if (may_tie(op, {}, op.orders)) {
+    rows.mark_order_dependent("LIMIT with possible ties over " + sources_of(op));
   }
   rows.fields.resize(columns);
   return rows;
 }
 
 // Returns true for an aggregation that reads no column of its input, such as count(*).
-bool ignores_values(const duckdb::LogicalOperator& clause) {
-  bool ignores = clause.type == duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
+bool reads_no_columns(const duckdb::LogicalOperator& op) {
+  bool reads_nothing = op.type == duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-      clause, [&ignores](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+      op, [&reads_nothing](const duckdb::unique_ptr<duckdb::Expression>* expression) {
         duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
-            **expression, [&ignores](const duckdb::BoundColumnRefExpression&) { ignores = false; });
+            **expression,
+            [&reads_nothing](const duckdb::BoundColumnRefExpression&) { reads_nothing = false; });
       });
-  return ignores;
+  return reads_nothing;
 }
 
-FlinkRelation FlinkPlanner::limit(duckdb::LogicalLimit& clause) {
-  FlinkRelation rows = input_of(clause);
-  const duckdb::LogicalOperator* below = clause.children[0].get();
+FlinkRelation FlinkPlanner::limit(duckdb::LogicalLimit& op) {
+  FlinkRelation rows = input_of(op);
+  const duckdb::LogicalOperator* below = op.children[0].get();
   while (below->type == duckdb::LogicalOperatorType::LOGICAL_PROJECTION) {
     below = below->children[0].get();
   }
   if (below->type != duckdb::LogicalOperatorType::LOGICAL_ORDER_BY) {
-    const auto [count, offset] = range_of(clause);
+    const auto [count, offset] = limit_and_offset(op);
     rows.limit(count, offset);
-    if (consumer() == nullptr || !ignores_values(*consumer())) {
-      rows.note_arbitrary("LIMIT without ORDER BY over " + sources_of(clause));
+    if (parent_operator() == nullptr || !reads_no_columns(*parent_operator())) {
+      rows.mark_order_dependent("LIMIT without ORDER BY over " + sources_of(op));
     }
   }
   return rows;
@@ -945,41 +953,41 @@ FlinkRelation FlinkPlanner::limit(duckdb::LogicalLimit& clause) {
 
 // Translates UNION, EXCEPT and INTERSECT. For EXCEPT and INTERSECT, each row is tagged with the
 // number of its input, and equal rows are grouped. The tags show which inputs contain the row.
-FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
-  const bool is_union = clause.type == duckdb::LogicalOperatorType::LOGICAL_UNION;
-  if (!is_union && (clause.setop_all || clause.children.size() != 2)) {
-    refuse_for_flink(clause.GetName() + " ALL");
+FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& op) {
+  const bool is_union = op.type == duckdb::LogicalOperatorType::LOGICAL_UNION;
+  if (!is_union && (op.setop_all || op.children.size() != 2)) {
+    throw_unsupported_in_flink(op.GetName() + " ALL");
   }
   std::vector<FlinkRelation> inputs;
-  for (size_t i = 0; i < clause.children.size(); ++i) {
-    inputs.push_back(input_of(clause, i));
+  for (size_t i = 0; i < op.children.size(); ++i) {
+    inputs.push_back(input_of(op, i));
     (void)inputs.back().add(std::to_string(i), "INT");
   }
-  FlinkRelation rows = FlinkRelation::unite(std::move(inputs));
+  FlinkRelation rows = FlinkRelation::union_all(std::move(inputs));
   const FlinkField side = rows.fields.back();
   rows.fields.pop_back();
   const size_t count = rows.fields.size();
-  for (size_t i = 0; i < count && !clause.setop_all; ++i) {
+  for (size_t i = 0; i < count && !op.setop_all; ++i) {
     // Collations cannot be translated. In other clauses, DuckDB's binder adds them to the plan,
     // where they are rejected. It does not do so for set operations, so check the types here.
-    duckdb::unique_ptr<duckdb::Expression> key = constant(duckdb::Value(clause.types[i]));
-    if (duckdb::ExpressionBinder::PushCollation(*connection_.context, key, clause.types[i])) {
-      refuse_for_flink("a collation in " + clause.GetName());
+    duckdb::unique_ptr<duckdb::Expression> key = constant(duckdb::Value(op.types[i]));
+    if (duckdb::ExpressionBinder::PushCollation(*connection_.context, key, op.types[i])) {
+      throw_unsupported_in_flink("a collation in " + op.GetName());
     }
     (void)make_comparable(rows, i);
   }
   if (!is_union) {
     rows.group(FlinkFields(rows.fields), {{"MIN(", side, "INT"}, {"MAX(", side, "INT"}});
     rows.filter(rows.fields[count].name + " = 0 AND " + rows.fields[count + 1].name +
-                (clause.type == duckdb::LogicalOperatorType::LOGICAL_EXCEPT ? " = 0" : " = 1"));
+                (op.type == duckdb::LogicalOperatorType::LOGICAL_EXCEPT ? " = 0" : " = 1"));
     rows.fields.resize(count);
-  } else if (!clause.setop_all) {
+  } else if (!op.setop_all) {
     rows.distinct();
   }
   return rows;
 }
 
-bool asks_existence(duckdb::JoinType type) {
+bool is_existence_join(duckdb::JoinType type) {
   using enum duckdb::JoinType;
   return type == MARK || type == SEMI || type == ANTI;
 }
@@ -989,11 +997,11 @@ bool asks_existence(duckdb::JoinType type) {
 FlinkRelation FlinkPlanner::outer_values() {
   using enum duckdb::LogicalOperatorType;
   FlinkRelation rows = outer_.back();
-  const auto above = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
+  const auto parent = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
     return one->type != LOGICAL_PROJECTION && one->type != LOGICAL_FILTER &&
            one->type != LOGICAL_COMPARISON_JOIN && one->type != LOGICAL_CROSS_PRODUCT;
   });
-  if ((*above)->type != LOGICAL_DELIM_JOIN || !asks_existence(type_of_join(**above)) ||
+  if ((*parent)->type != LOGICAL_DELIM_JOIN || !is_existence_join(type_of_join(**parent)) ||
       outer_.size() > 1) {
     rows.distinct();
   }
@@ -1003,52 +1011,53 @@ FlinkRelation FlinkPlanner::outer_values() {
 
 // Derives lower and upper bounds for the difference between the event times of the two inputs from
 // the join conditions. Returns nullopt unless both bounds exist.
-std::optional<FlinkRelation::IntervalJoinBounds> interval_in(
+std::optional<FlinkRelation::IntervalJoinBounds> find_interval_bounds(
     const duckdb::LogicalComparisonJoin& join, const FlinkFields& left, const FlinkFields& right) {
   using enum duckdb::ExpressionType;
   std::map<std::pair<size_t, size_t>, FlinkRelation::IntervalJoinBounds> found;
   for (const duckdb::JoinCondition& condition : join.conditions) {
-    const auto first = condition.IsComparison() ? shift_of(condition.GetLHS()) : std::nullopt;
-    const auto second = first ? shift_of(condition.GetRHS()) : std::nullopt;
+    const auto first =
+        condition.IsComparison() ? as_shifted_column(condition.GetLHS()) : std::nullopt;
+    const auto second = first ? as_shifted_column(condition.GetRHS()) : std::nullopt;
     if (!second) {
       continue;
     }
-    const size_t l = index_in(left, first->column);
-    const size_t r = index_in(right, second->column);
-    auto& known =
+    const size_t l = field_index(left, first->column);
+    const size_t r = field_index(right, second->column);
+    auto& bounds =
         found.emplace(std::pair(l, r), FlinkRelation::IntervalJoinBounds{l, r}).first->second;
     const Time distance = first->length + left[l].offset - second->length - right[r].offset;
     const duckdb::ExpressionType type = condition.GetComparisonType();
     if (type == COMPARE_EQUAL || type == COMPARE_LESSTHAN || type == COMPARE_LESSTHANOREQUALTO) {
-      known.lower = std::max(known.lower, distance);
+      bounds.lower = std::max(bounds.lower, distance);
     }
     if (type == COMPARE_EQUAL || type == COMPARE_GREATERTHAN ||
         type == COMPARE_GREATERTHANOREQUALTO) {
-      known.upper = std::min(known.upper, distance);
+      bounds.upper = std::min(bounds.upper, distance);
     }
-    if (!left[l].rowtime.empty() && !right[r].rowtime.empty() && known.lower != kBeginOfTime &&
-        known.upper != kEndOfTime) {
-      return known;
+    if (!left[l].rowtime.empty() && !right[r].rowtime.empty() && bounds.lower != kBeginOfTime &&
+        bounds.upper != kEndOfTime) {
+      return bounds;
     }
   }
   return std::nullopt;
 }
 
 // Splits a join's conditions into equality keys and the rest. Adds a field for each computed key.
-FlinkRelation::Join conditions_of(duckdb::LogicalOperator& clause, FlinkRelation& left,
-                                  FlinkRelation& right) {
+FlinkRelation::Join split_conditions(duckdb::LogicalOperator& op, FlinkRelation& left,
+                                     FlinkRelation& right) {
   FlinkRelation::Join join;
   const auto rest = std::make_shared<FlinkExpressions>();
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
-    rest->push_back(clause.Cast<duckdb::LogicalAnyJoin>().condition->Copy());
-  } else if (clause.type != duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT) {
-    const auto& compared = clause.Cast<duckdb::LogicalComparisonJoin>();
-    join.interval = interval_in(compared, left.fields, right.fields);
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
+    rest->push_back(op.Cast<duckdb::LogicalAnyJoin>().condition->Copy());
+  } else if (op.type != duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT) {
+    const auto& compared = op.Cast<duckdb::LogicalComparisonJoin>();
+    join.interval = find_interval_bounds(compared, left.fields, right.fields);
     for (const duckdb::JoinCondition& condition : compared.conditions) {
       if (is_equality(condition)) {
         join.keys.push_back(
-            {make_comparable(left, compute_in(left, condition.GetLHS())),
-             make_comparable(right, compute_in(right, condition.GetRHS())),
+            {make_comparable(left, ensure_field_index(left, condition.GetLHS())),
+             make_comparable(right, ensure_field_index(right, condition.GetRHS())),
              condition.GetComparisonType() != duckdb::ExpressionType::COMPARE_EQUAL});
       } else {
         rest->push_back(duckdb::JoinCondition::CreateExpression(condition.Copy()));
@@ -1059,7 +1068,7 @@ FlinkRelation::Join conditions_of(duckdb::LogicalOperator& clause, FlinkRelation
     join.condition = [rest](const FlinkFields& fields) {
       std::string text;
       for (const auto& condition : *rest) {
-        text += " AND " + value_in(fields, *condition);
+        text += " AND " + translate_expression(fields, *condition);
       }
       return text;
     };
@@ -1070,10 +1079,10 @@ FlinkRelation::Join conditions_of(duckdb::LogicalOperator& clause, FlinkRelation
 // Translates a join that only tests whether each left row has a match. The left rows are joined
 // with the distinct right keys. A SEMI join keeps the rows with a match, and an ANTI join keeps the
 // others. DuckDB's MARK join keeps all rows, and appends the test's result as a BOOLEAN column.
-void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation right,
-                   FlinkRelation::Join join) {
+void join_exists(duckdb::JoinType type, FlinkRelation& left, FlinkRelation right,
+                 FlinkRelation::Join join) {
   if (join.condition || join.keys.empty()) {
-    refuse_for_flink("a semi or anti join whose condition is not an equality");
+    throw_unsupported_in_flink("a semi or anti join whose condition is not an equality");
   }
   std::vector<size_t> indexes;
   bool is_timed = false;
@@ -1086,7 +1095,7 @@ void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation rig
   (void)right.add("TRUE", "BOOLEAN");
   join.interval.reset();
   join.type = type == duckdb::JoinType::SEMI ? "INNER" : "LEFT";
-  join.ignores_keep = true;
+  join.ignores_retention = true;
   left.join(std::move(right), std::move(join));
   const std::string has_match = left.fields.back().name + " IS NOT NULL";
   if (type == duckdb::JoinType::ANTI) {
@@ -1097,13 +1106,13 @@ void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation rig
 
 // Appends a field with the value of `x IN (subquery)`. As SQL requires, the value is NULL instead
 // of false if x is NULL or the subquery contains a NULL. For an empty subquery, it is always false.
-void join_membership(FlinkRelation& left, FlinkRelation right, const FlinkRelation::Join& join) {
+void join_in_subquery(FlinkRelation& left, FlinkRelation right, const FlinkRelation::Join& join) {
   const FlinkRelation::JoinKey key = join.keys.front();
   right.flush();
   FlinkRelation nulls = right;
   const FlinkField is_null = nulls.add(right.fields[key.right].name + " IS NULL", "BOOLEAN");
   nulls.group({}, {{"MAX(", is_null, "BOOLEAN"}});
-  join_existing(duckdb::JoinType::MARK, left, std::move(right), join);
+  join_exists(duckdb::JoinType::MARK, left, std::move(right), join);
   join_groups(left, {}, std::move(nulls));
   const std::string has_null = left.fields.back().name;
   (void)left.add("CASE WHEN " + left.fields.end()[-2].name + " THEN TRUE WHEN " + has_null +
@@ -1115,36 +1124,35 @@ void join_membership(FlinkRelation& left, FlinkRelation right, const FlinkRelati
 bool has_one_match(duckdb::LogicalOperator& join);
 
 // Returns true if no two rows of the clause can be equal in all of these expressions.
-bool is_unique_by(duckdb::LogicalOperator& clause,
-                  const std::vector<const duckdb::Expression*>& keys) {
+bool is_unique_by(duckdb::LogicalOperator& op, const std::vector<const duckdb::Expression*>& keys) {
   using enum duckdb::LogicalOperatorType;
-  auto columns = clause.GetColumnBindings();
+  auto columns = op.GetColumnBindings();
   const auto is_key = [&keys](const duckdb::ColumnBinding& column) {
     return std::ranges::any_of(keys, [&column](const duckdb::Expression* key) {
       return key->GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF &&
              key->Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
     });
   };
-  switch (clause.type) {
+  switch (op.type) {
     case LOGICAL_PROJECTION: {
       std::vector<const duckdb::Expression*> below;
       for (size_t i = 0; i < columns.size(); ++i) {
         if (is_key(columns[i])) {
-          below.push_back(clause.expressions[i].get());
+          below.push_back(op.expressions[i].get());
         }
       }
-      return is_unique_by(*clause.children[0], below);
+      return is_unique_by(*op.children[0], below);
     }
     case LOGICAL_AGGREGATE_AND_GROUP_BY: {
-      const auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
+      const auto& aggregate = op.Cast<duckdb::LogicalAggregate>();
       columns.resize(aggregate.groups.size());
       return aggregate.grouping_sets.size() <= 1 && std::ranges::all_of(columns, is_key);
     }
     case LOGICAL_DELIM_GET: return std::ranges::all_of(columns, is_key);
     case LOGICAL_COMPARISON_JOIN:
-      return (type_of_join(clause) == duckdb::JoinType::LEFT ||
-              type_of_join(clause) == duckdb::JoinType::INNER) &&
-             has_one_match(clause) && is_unique_by(*clause.children[0], keys);
+      return (type_of_join(op) == duckdb::JoinType::LEFT ||
+              type_of_join(op) == duckdb::JoinType::INNER) &&
+             has_one_match(op) && is_unique_by(*op.children[0], keys);
     default: return false;
   }
 }
@@ -1161,17 +1169,17 @@ bool has_one_match(duckdb::LogicalOperator& join) {
   return is_unique_by(*join.children[1], keys);
 }
 
-bool FlinkPlanner::is_fixed(const duckdb::LogicalOperator& clause) const {
-  return stream_of(clause, tables_) == nullptr &&
-         clause.type != duckdb::LogicalOperatorType::LOGICAL_DELIM_GET &&
-         std::ranges::all_of(clause.children, [this](const auto& one) { return is_fixed(*one); });
+bool FlinkPlanner::is_static(const duckdb::LogicalOperator& op) const {
+  return stream_of(op, tables_) == nullptr &&
+         op.type != duckdb::LogicalOperatorType::LOGICAL_DELIM_GET &&
+         std::ranges::all_of(op.children, [this](const auto& one) { return is_static(*one); });
 }
 
-FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys) {
+FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys) {
   FlinkConstantTable table;
   FlinkExpressions columns;
-  for (const duckdb::ColumnBinding& column : clause.GetColumnBindings()) {
-    const duckdb::LogicalType& type = clause.types[columns.size()];
+  for (const duckdb::ColumnBinding& column : op.GetColumnBindings()) {
+    const duckdb::LogicalType& type = op.types[columns.size()];
     table.nulls.push_back({flink_constant(duckdb::Value(type)), flink_type_of(type), column});
     columns.push_back(duckdb::make_uniq<duckdb::BoundColumnRefExpression>(type, column));
   }
@@ -1180,19 +1188,20 @@ FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, Flink
   // The new projection needs a table index that is larger than any that DuckDB has assigned.
   auto plan = duckdb::make_uniq<duckdb::LogicalProjection>(duckdb::TableIndex(3'000'000),
                                                            std::move(columns));
-  plan->children.push_back(clause.Copy(*connection_.context));
+  plan->children.push_back(op.Copy(*connection_.context));
   plan->ResolveOperatorTypes();
-  std::vector<std::string> unrepeatable;
-  find_unrepeatable(*plan, unrepeatable);
-  if (!unrepeatable.empty()) {
-    refuse_for_flink("the expression " + unrepeatable.front());
+  std::vector<std::string> nondeterministic;
+  find_nondeterministic(*plan, nondeterministic);
+  if (!nondeterministic.empty()) {
+    throw_unsupported_in_flink("the expression " + nondeterministic.front());
   }
   const auto result =
       connection_.Query(duckdb::make_uniq<duckdb::LogicalPlanStatement>(std::move(plan)));
   result->ThrowIfError();
   if (result->RowCount() > kFlinkFixedRowsMax) {
-    refuse_for_flink("a fixed table with more than " + std::to_string(kFlinkFixedRowsMax) +
-                     " rows. Read it from a file (connector = 'file')");
+    throw_unsupported_in_flink("a fixed table with more than " +
+                               std::to_string(kFlinkFixedRowsMax) +
+                               " rows. Read it from a file (connector = 'file')");
   }
   const auto rows = result->Collection().GetRows();
   for (size_t row = 0; row < rows.size(); ++row) {
@@ -1204,17 +1213,17 @@ FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, Flink
   return table;
 }
 
-FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& clause) {
-  const FlinkConstantTable table = evaluate(clause, {});
+FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& op) {
+  const FlinkConstantTable table = evaluate(op, {});
   std::string numbers = "(1)";
   for (size_t number = 2; number <= table.rows.size(); ++number) {
     numbers += ", (" + std::to_string(number) + ")";
   }
-  FlinkRelation rows(scope_, "SELECT n FROM (VALUES " + numbers + ") AS t(n)", false);
+  FlinkRelation rows(context_, "SELECT n FROM (VALUES " + numbers + ") AS t(n)", false);
   rows.filter(table.rows.empty() ? "FALSE" : "TRUE");
   table.add_row(rows, "n");
   rows.rename();
-  scope_.query.has_permanent_state = true;
+  context_.query.has_permanent_state = true;
   return rows;
 }
 
@@ -1228,69 +1237,71 @@ duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperato
   if (join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT) {
     return constant(duckdb::Value(true));
   }
-  duckdb::vector<duckdb::JoinCondition> all;
+  duckdb::vector<duckdb::JoinCondition> all_conditions;
   for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
-    all.push_back(condition.Copy());
+    all_conditions.push_back(condition.Copy());
     if (is_equality(condition) && !condition.GetLHS().GetReturnType().IsFloating()) {
       keys.push_back((side == 0 ? condition.GetLHS() : condition.GetRHS()).Copy());
     }
   }
-  if (all.empty()) {
+  if (all_conditions.empty()) {
     return constant(duckdb::Value(true));
   }
-  return duckdb::JoinCondition::CreateExpression(std::move(all));
+  return duckdb::JoinCondition::CreateExpression(std::move(all_conditions));
 }
 
 // Translates a join between a stream and an ordinary table. `side` says which input is the stream.
 // The table becomes a CASE expression with one WHEN per row, so the join needs no state. A CASE
 // finds only one match, so rows with the same key go into separate CASE expressions (`parts`).
-FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side) {
-  FlinkRelation rows = input_of(clause, side);
-  rows.forget_session();
+FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side) {
+  FlinkRelation rows = input_of(op, side);
+  rows.clear_session();
   FlinkExpressions keys;
-  const auto condition = condition_of(clause, 1 - side, keys);
-  const FlinkConstantTable table = evaluate(*clause.children[1 - side], std::move(keys));
-  const std::string none = std::to_string(table.rows.size() + 1);
-  std::vector<std::string> parts = {" WHEN FALSE THEN " + none};
+  const auto condition = condition_of(op, 1 - side, keys);
+  const FlinkConstantTable table = evaluate(*op.children[1 - side], std::move(keys));
+  const std::string no_match_index = std::to_string(table.rows.size() + 1);
+  std::vector<std::string> parts = {" WHEN FALSE THEN " + no_match_index};
   std::map<std::string, size_t> counts;
-  std::string any = "(FALSE";
+  std::string any_match = "(FALSE";
   for (size_t i = 0; i < table.rows.size(); ++i) {
-    FlinkFields both = table.rows[i];
+    FlinkFields joined_fields = table.rows[i];
     std::string key;
-    for (size_t column = table.nulls.size(); column < both.size(); ++column) {
-      key += both[column].name;
+    for (size_t column = table.nulls.size(); column < joined_fields.size(); ++column) {
+      key += joined_fields[column].name;
     }
-    both.insert(both.end(), rows.fields.begin(), rows.fields.end());
-    const std::string matches = value_in(both, *condition);
+    joined_fields.insert(joined_fields.end(), rows.fields.begin(), rows.fields.end());
+    const std::string matches = translate_expression(joined_fields, *condition);
     const size_t part = counts[key]++;
     parts.resize(std::max(parts.size(), part + 1));
     parts[part] += " WHEN " + matches + " THEN " + std::to_string(i + 1);
-    any += " OR " + matches;
+    any_match += " OR " + matches;
   }
-  any += ")";
-  const duckdb::JoinType type = type_of_join(clause);
+  any_match += ")";
+  const duckdb::JoinType type = type_of_join(op);
   if (type == duckdb::JoinType::MARK) {
-    (void)rows.add(any, "BOOLEAN");
-    rows.fields.back().binding = clause.GetColumnBindings().back();
+    (void)rows.add(any_match, "BOOLEAN");
+    rows.fields.back().binding = op.GetColumnBindings().back();
     return rows;
   }
-  if (asks_existence(type)) {
-    rows.filter(any + (type == duckdb::JoinType::ANTI ? " IS NOT TRUE" : ""));
+  if (is_existence_join(type)) {
+    rows.filter(any_match + (type == duckdb::JoinType::ANTI ? " IS NOT TRUE" : ""));
     return rows;
   }
   if (parts.size() > kFlinkMatchesMax) {
-    refuse_for_flink("a join with more than " + std::to_string(kFlinkMatchesMax) +
-                     " rows of a fixed table for one key");
+    throw_unsupported_in_flink("a join with more than " + std::to_string(kFlinkMatchesMax) +
+                               " rows of a fixed table for one key");
   }
   std::vector<FlinkRelation> copies(parts.size(), rows);
   for (size_t i = 0; i < parts.size(); ++i) {
     FlinkRelation& copy = copies[i];
-    const std::string number = copy.add("CASE" + parts[i] + " ELSE " + none + " END", "INT").name;
-    const bool pads = i == 0 && type != duckdb::JoinType::INNER;
-    if (pads && parts.size() == 1) {
+    const std::string number =
+        copy.add("CASE" + parts[i] + " ELSE " + no_match_index + " END", "INT").name;
+    const bool pads_nulls = i == 0 && type != duckdb::JoinType::INNER;
+    if (pads_nulls && parts.size() == 1) {
       copy.filter("TRUE");
     } else {
-      copy.filter(number + " < " + none + (pads ? " OR " + any + " IS NOT TRUE" : ""));
+      copy.filter(number + " < " + no_match_index +
+                  (pads_nulls ? " OR " + any_match + " IS NOT TRUE" : ""));
     }
     copy.fields.pop_back();
     table.add_row(copy, number);
@@ -1300,31 +1311,31 @@ FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side
   if (copies.size() == 1) {
     return copies.front();
   }
-  return FlinkRelation::unite(std::move(copies));
+  return FlinkRelation::union_all(std::move(copies));
 }
 
 // Emulates an ASOF join: it sorts the union of both inputs by time, and gives each left row the
 // values of the preceding right row. The union has the left columns, the keys, the right columns as
 // text (see boxed()), and a field that says which input the row came from.
-FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
+FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& op) {
   using enum duckdb::ExpressionType;
-  FlinkRelation left = input_of(clause, 0);
-  FlinkRelation right = input_of(clause, 1);
+  FlinkRelation left = input_of(op, 0);
+  FlinkRelation right = input_of(op, 1);
   const size_t count = left.fields.size();
   const FlinkFields columns = right.fields;
-  const auto order = std::ranges::find_if_not(clause.conditions, is_equality);
-  const FlinkRelation::Join join = conditions_of(clause, left, right);
-  const bool is_inner = clause.join_type == duckdb::JoinType::INNER;
-  if (join.keys.size() + 1 != clause.conditions.size() ||
-      (!is_inner && clause.join_type != duckdb::JoinType::LEFT)) {
-    refuse_for_flink("an ASOF JOIN other than an inner or left one by keys and time");
+  const auto order = std::ranges::find_if_not(op.conditions, is_equality);
+  const FlinkRelation::Join join = split_conditions(op, left, right);
+  const bool is_inner = op.join_type == duckdb::JoinType::INNER;
+  if (join.keys.size() + 1 != op.conditions.size() ||
+      (!is_inner && op.join_type != duckdb::JoinType::LEFT)) {
+    throw_unsupported_in_flink("an ASOF JOIN other than an inner or left one by keys and time");
   }
-  const size_t time = compute_in(left, order->GetLHS());
-  const FlinkField times[] = {left.fields[time], field_in(right, order->GetRHS())};
+  const size_t time = ensure_field_index(left, order->GetLHS());
+  const FlinkField times[] = {left.fields[time], ensure_field(right, order->GetRHS())};
   const bool is_strict = order->GetComparisonType() == COMPARE_GREATERTHAN;
   if (times[0].rowtime.empty() || times[1].rowtime.empty() || times[0].offset != times[1].offset ||
       (!is_strict && order->GetComparisonType() != COMPARE_GREATERTHANOREQUALTO)) {
-    refuse_for_flink(
+    throw_unsupported_in_flink(
         "FOR SYSTEM_TIME AS OF, or an ASOF JOIN that does not match by earlier event time");
   }
   const FlinkFields before[] = {left.fields, std::exchange(right.fields, {})};
@@ -1344,83 +1355,85 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   }
   (void)left.add("1", "INT");
   (void)right.add("0", "INT");
-  FlinkRelation rows = FlinkRelation::unite({left, right});
-  const FlinkFields all = rows.fields;
-  const auto boxes = all.end() - 1 - std::ssize(columns);
+  FlinkRelation rows = FlinkRelation::union_all({left, right});
+  const FlinkFields all_fields = rows.fields;
+  const auto boxes = all_fields.end() - 1 - std::ssize(columns);
   const FlinkFields keys(boxes - std::ssize(join.keys), boxes);
   std::vector<FlinkRelation::FunctionCall> calls;
-  std::vector<FlinkRelation::SortField> orders = {{all[time]}, {all.back(), is_strict}};
-  for (auto box = boxes; box + 1 != all.end(); ++box) {
+  std::vector<FlinkRelation::SortField> orders = {{all_fields[time]},
+                                                  {all_fields.back(), is_strict}};
+  for (auto box = boxes; box + 1 != all_fields.end(); ++box) {
     calls.push_back({"LAST_VALUE(", *box, "STRING"});
     // Flink may compute this join twice if the query uses its result twice. Break ties by value, so
     // that the same row is chosen each time.
     orders.push_back({*box});
   }
   rows.sort(keys, orders);
-  rows.over(calls, keys, all[time], "ROWS UNBOUNDED PRECEDING");
+  rows.over(calls, keys, all_fields[time], "ROWS UNBOUNDED PRECEDING");
   const FlinkFields found(rows.fields.end() - std::ssize(columns), rows.fields.end());
-  rows.filter(all.back().name + " = 1" +
+  rows.filter(all_fields.back().name + " = 1" +
               (is_inner ? " AND " + found[0].name + " IS NOT NULL" : ""));
   rows.fields.resize(count);
-  rows.fields[time].keep = times[0].keep;
+  rows.fields[time].retention = times[0].retention;
   for (size_t i = 0; i < columns.size(); ++i) {
     (void)rows.add(unboxed(found[i].name, columns[i].type), columns[i].type);
     rows.fields.back().binding = columns[i].binding;
   }
-  scope_.query.has_permanent_state = true;
+  context_.query.has_permanent_state = true;
   return rows;
 }
 
-FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
+FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& op) {
   using duckdb::JoinType;
   static const std::map<JoinType, std::string> kTypes = {{JoinType::INNER, "INNER"},
                                                          {JoinType::LEFT, "LEFT"},
                                                          {JoinType::SINGLE, "LEFT"},
                                                          {JoinType::RIGHT, "RIGHT"},
                                                          {JoinType::OUTER, "FULL"}};
-  const JoinType type = type_of_join(clause);
-  const bool is_correlated = clause.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN;
+  const JoinType type = type_of_join(op);
+  const bool is_correlated = op.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN;
   const bool is_mark = type == JoinType::MARK;
   for (const size_t side : {0, 1}) {
     const bool follows_side =
         type == JoinType::INNER ||
-        (side == 0 ? type == JoinType::LEFT || asks_existence(type) : type == JoinType::RIGHT);
-    if (!is_correlated && follows_side && is_fixed(*clause.children[1 - side])) {
-      return look_up(clause, side);
+        (side == 0 ? type == JoinType::LEFT || is_existence_join(type) : type == JoinType::RIGHT);
+    if (!is_correlated && follows_side && is_static(*op.children[1 - side])) {
+      return lookup_join(op, side);
     }
   }
-  const bool is_scalar = is_correlated && type == JoinType::SINGLE && has_one_match(clause);
-  if (!asks_existence(type) && !is_scalar &&
+  const bool is_scalar = is_correlated && type == JoinType::SINGLE && has_one_match(op);
+  if (!is_existence_join(type) && !is_scalar &&
       (is_correlated || type == JoinType::SINGLE || !kTypes.contains(type))) {
-    refuse_for_flink("a correlated subquery other than EXISTS, IN and an aggregate");
+    throw_unsupported_in_flink("a correlated subquery other than EXISTS, IN and an aggregate");
   }
-  FlinkRelation left = input_of(clause, 0);
+  FlinkRelation left = input_of(op, 0);
   if (is_correlated) {
     outer_.push_back(left);
-    outer_.back().fields = keys_in(
-        outer_.back(), clause.Cast<duckdb::LogicalComparisonJoin>().duplicate_eliminated_columns);
+    outer_.back().fields = ensure_keys(
+        outer_.back(), op.Cast<duckdb::LogicalComparisonJoin>().duplicate_eliminated_columns);
   }
-  FlinkRelation right = input_of(clause, 1);
+  FlinkRelation right = input_of(op, 1);
   if (is_correlated) {
     outer_.pop_back();
   }
   const ptrdiff_t counts[] = {std::ssize(left.fields), std::ssize(right.fields)};
-  FlinkRelation::Join conditions = conditions_of(clause, left, right);
+  FlinkRelation::Join conditions = split_conditions(op, left, right);
   const ptrdiff_t with_keys = std::ssize(left.fields);
-  if (asks_existence(type)) {
+  if (is_existence_join(type)) {
     if (!is_mark || std::ranges::all_of(conditions.keys, &FlinkRelation::JoinKey::matches_null)) {
-      join_existing(type, left, std::move(right), std::move(conditions));
+      join_exists(type, left, std::move(right), std::move(conditions));
     } else if (conditions.keys.size() == 1 && !is_correlated) {
-      join_membership(left, std::move(right), conditions);
+      join_in_subquery(left, std::move(right), conditions);
     } else {
-      refuse_for_flink("a correlated or multi-column subquery in NOT IN (or IN used as a value)");
+      throw_unsupported_in_flink(
+          "a correlated or multi-column subquery in NOT IN (or IN used as a value)");
     }
-    left.fields.back().binding = clause.GetColumnBindings().back();
+    left.fields.back().binding = op.GetColumnBindings().back();
     left.fields.erase(left.fields.begin() + counts[0], left.fields.end() - (is_mark ? 1 : 0));
     return left;
   }
   conditions.type = kTypes.at(type);
-  conditions.ignores_keep = !outer_.empty();
+  conditions.ignores_retention = !outer_.empty();
   left.join(std::move(right), std::move(conditions));
   left.fields.erase(left.fields.begin() + with_keys + counts[1], left.fields.end());
   left.fields.erase(left.fields.begin() + counts[0], left.fields.begin() + with_keys);
@@ -1436,7 +1449,7 @@ FlinkQuery flink_query(duckdb::Connection& connection,
   duckdb::Value is_ieee;
   (void)connection.context->TryGetCurrentSetting("ieee_floating_point_ops", is_ieee);
   if (is_ieee.ToString() == "false") {
-    refuse_for_flink("the setting ieee_floating_point_ops = false");
+    throw_unsupported_in_flink("the setting ieee_floating_point_ops = false");
   }
   move_conditions_into_joins(plan);
   plan->ResolveOperatorTypes();

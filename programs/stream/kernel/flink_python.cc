@@ -15,7 +15,7 @@ bool is_python_call(const duckdb::Expression& expression) {
     return false;
   }
   const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
-  return runs_outside(call) && call.Function().GetName().GetIdentifierName() != "get_key";
+  return is_external_call(call) && call.Function().GetName().GetIdentifierName() != "get_key";
 }
 
 class PythonCallExtractor {
@@ -41,7 +41,7 @@ class PythonCallExtractor {
     duckdb::ExpressionIterator::EnumerateChildren(*expression, [&](Owned& child) {
       extract(child, guard);
       if (test != kContinuesIf.end()) {
-        guard += " AND " + value_in(rows_.fields, *child) + test->second;
+        guard += " AND " + translate_expression(rows_.fields, *child) + test->second;
       }
     });
     if (is_python_call(*expression)) {
@@ -50,22 +50,22 @@ class PythonCallExtractor {
   }
 
  private:
-  void extract_from_case(duckdb::BoundCaseExpression& choice, std::string guard) {
-    for (duckdb::BoundCaseCheck& check : choice.CaseChecksMutable()) {
+  void extract_from_case(duckdb::BoundCaseExpression& case_expression, std::string guard) {
+    for (duckdb::BoundCaseCheck& check : case_expression.CaseChecksMutable()) {
       extract(check.when_expr, guard);
-      guard += " AND " + value_in(rows_.fields, *check.when_expr);
+      guard += " AND " + translate_expression(rows_.fields, *check.when_expr);
       extract(check.then_expr, guard);
       guard += " IS NOT TRUE";
     }
-    extract(choice.ElseMutable(), guard);
+    extract(case_expression.ElseMutable(), guard);
   }
 
   Owned add_call(const duckdb::BoundFunctionExpression& call, const std::string& guard) {
     const std::string name = call.Function().GetName().GetIdentifierName();
     std::string arguments = "''";
     for (const Owned& argument : call.GetChildren()) {
-      arguments +=
-          " || " + flink_packed(value_in(rows_.fields, *argument), argument->GetReturnType());
+      arguments += " || " + flink_packed(translate_expression(rows_.fields, *argument),
+                                         argument->GetReturnType());
     }
     const std::string type = flink_type_of(call.GetReturnType());
     const std::string result =
@@ -84,15 +84,15 @@ class PythonCallExtractor {
 
 }  // namespace
 
-void extract_python_calls(duckdb::LogicalOperator& clause, FlinkRelation& input) {
+void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input) {
   using enum duckdb::LogicalOperatorType;
-  PythonCallExtractor extractor(input, clause.type == LOGICAL_AGGREGATE_AND_GROUP_BY);
+  PythonCallExtractor extractor(input, op.type == LOGICAL_AGGREGATE_AND_GROUP_BY);
   std::string guard = "TRUE";
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-      clause, [&](PythonCallExtractor::Owned* expression) {
+      op, [&](PythonCallExtractor::Owned* expression) {
         extractor.extract(*expression, guard);
-        if (clause.type == LOGICAL_FILTER) {
-          guard += " AND " + value_in(input.fields, **expression);
+        if (op.type == LOGICAL_FILTER) {
+          guard += " AND " + translate_expression(input.fields, **expression);
         }
       });
 }

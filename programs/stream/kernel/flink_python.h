@@ -17,9 +17,9 @@
 
 namespace quorate::stream::kernel {
 
-// Appends a field to `input` for each Python call in `clause`, and replaces the call by a reference
+// Appends a field to `input` for each Python call in `op`, and replaces the call by a reference
 // to that field.
-void extract_python_calls(duckdb::LogicalOperator& clause, FlinkRelation& input);
+void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input);
 
 // Returns true for a field that extract_python_calls() has appended.
 [[nodiscard]] bool is_python_result(const FlinkField& field);

@@ -32,18 +32,19 @@ struct FlinkField {
   // this is the name of that column. Otherwise it is empty.
   std::string rowtime = {};
   Time offset = 0;
-  Time keep = 0;               // for an event time column: its table's option `keep`
+  Time retention = 0;          // for an event time column: its table's option `retention`
   bool is_comparable = false;  // already normalized by flink_comparable()
   // For a struct that was built from other fields: their names at that time.
   std::vector<std::string> members = {};
 
-  [[nodiscard]] bool is_bound() const { return role == Role::kBegin || role == Role::kEnd; }
+  [[nodiscard]] bool is_window_bound() const { return role == Role::kBegin || role == Role::kEnd; }
 };
 using FlinkFields = std::vector<FlinkField>;
 
-[[nodiscard]] size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column);
+[[nodiscard]] size_t field_index(const FlinkFields& fields, const duckdb::ColumnBinding& column);
 // Translates an expression over these fields.
-[[nodiscard]] std::string value_in(const FlinkFields& fields, const duckdb::Expression& expression);
+[[nodiscard]] std::string translate_expression(const FlinkFields& fields,
+                                               const duckdb::Expression& expression);
 
 // The state that all FlinkRelations of one query share.
 struct FlinkQueryContext {
@@ -83,14 +84,14 @@ class FlinkRelation {
     std::vector<JoinKey> keys = {};
     std::optional<IntervalJoinBounds> interval = {};
     // True for a helper join that the user did not write. Such a join ignores the table option
-    // `keep`, which limits how long a join retains rows.
-    bool ignores_keep = false;
+    // `retention`, which limits how long a join retains rows.
+    bool ignores_retention = false;
     // Returns the SQL for the join conditions besides the keys, given the fields of both sides.
     std::function<std::string(const FlinkFields&)> condition = {};
   };
 
-  FlinkRelation(FlinkQueryContext& scope, std::string select, bool is_updating)
-      : scope_(&scope), select_(std::move(select)), is_updating_(is_updating) {}
+  FlinkRelation(FlinkQueryContext& context, std::string select, bool is_updating)
+      : context_(&context), select_(std::move(select)), is_updating_(is_updating) {}
 
   // Adds a computed field. Consecutive calls add to the same SELECT list, so call flush() first if
   // the expression refers to a field that was just added.
@@ -110,18 +111,18 @@ class FlinkRelation {
   // REQUIRES: time.rowtime is set.
   void add_window(const FlinkField& time, Time size, Time slide, const FlinkFields& keys = {});
   // Appends another field for the start or the end of the window.
-  FlinkField add_bound(FlinkField::Role role);
+  FlinkField add_window_bound(FlinkField::Role role);
   // Turns the start and end of a session window into ordinary fields. Flink supports only one
   // operation on session windows: aggregating whole sessions. Call this before any other operation.
-  void forget_session();
+  void clear_session();
   // Applies a GROUP BY. Afterwards, the fields are the keys followed by the results of the calls.
   void group(const FlinkFields& keys, const std::vector<FunctionCall>& calls);
   // Removes duplicates. With `may_wait`, a row may be held back until the watermark has passed it.
   void distinct(bool may_wait = false);
   // Keeps only the first row to arrive for each key. REQUIRES: !is_updating().
-  void keep_any(const FlinkFields& keys);
+  void deduplicate(const FlinkFields& keys);
   // Keeps the first rows of each partition, and appends their row number.
-  void top(const FlinkFields& partitions, const std::vector<SortField>& orders, int64_t count);
+  void top_n(const FlinkFields& partitions, const std::vector<SortField>& orders, int64_t count);
   // Sorts each partition by `orders`, which determines how over() orders rows with equal event
   // times. REQUIRES: the first sort key is ascending, and its field is derived from an event time
   // column (FlinkField::rowtime).
@@ -136,12 +137,13 @@ class FlinkRelation {
   void limit(uint64_t count, uint64_t offset);
   // Records that the result of `step` depends on the order in which rows arrive, as for a LIMIT
   // without ORDER BY. If a query uses that result twice, Flink may compute it twice and get
-  // different rows. So join() and unite() fail if two of their inputs contain the same such step.
-  void note_arbitrary(const std::string& step) { arbitrary_.insert(step); }
+  // different rows. So join() and union_all() fail if two of their inputs contain the same such
+  // step.
+  void mark_order_dependent(const std::string& step) { order_dependent_steps_.insert(step); }
   // Joins this relation with `right`, whose fields are appended.
   void join(FlinkRelation right, Join join);
   // Returns the UNION ALL of relations with the same number of fields.
-  [[nodiscard]] static FlinkRelation unite(std::vector<FlinkRelation> inputs);
+  [[nodiscard]] static FlinkRelation union_all(std::vector<FlinkRelation> inputs);
 
   // Returns the query, whose columns are the fields.
   [[nodiscard]] std::string result();
@@ -150,7 +152,7 @@ class FlinkRelation {
   [[nodiscard]] bool is_updating() const { return is_updating_; }
   // Returns true if a GROUP BY on these keys is a windowed aggregation, whose groups are final once
   // their window closes.
-  [[nodiscard]] bool is_by_window(const FlinkFields& keys) const;
+  [[nodiscard]] bool is_windowed(const FlinkFields& keys) const;
 
   // The visible columns. The caller may drop, repeat and reorder them, and set FlinkField::binding.
   FlinkFields fields;
@@ -170,22 +172,23 @@ class FlinkRelation {
     }
   };
 
-  [[nodiscard]] std::string new_name() const { return "c" + std::to_string(++scope_->names); }
-  [[nodiscard]] std::string from();
+  [[nodiscard]] std::string new_name() const { return "c" + std::to_string(++context_->names); }
+  [[nodiscard]] std::string from_clause();
   [[nodiscard]] std::string join_lateral(const std::string& call);
-  void forget_window();
-  void forget_rowtimes();
-  void merge_arbitrary(const FlinkRelation& other);
-  void add_neutral_row(const std::vector<FunctionCall>& calls);
+  void clear_window();
+  void clear_rowtimes();
+  void merge_order_dependent(const FlinkRelation& other);
+  void add_empty_input_row(const std::vector<FunctionCall>& calls);
   void keep_first(const std::string& partitions, const std::string& order, int64_t count);
-  [[nodiscard]] std::optional<IntervalJoinBounds> retention(const FlinkRelation& right) const;
-  void join_rows(FlinkRelation& right, const Join& join, bool is_by_window);
+  [[nodiscard]] std::optional<IntervalJoinBounds> retention_bounds(
+      const FlinkRelation& right) const;
+  void join_rows(FlinkRelation& right, const Join& join, bool windowed);
 
-  FlinkQueryContext* scope_;
+  FlinkQueryContext* context_;
   std::string select_;
-  std::string added_;  // the expressions that add() has not yet put into select_
+  std::string pending_expressions_;  // the expressions that add() has not yet put into select_
   std::optional<Window> window_;
-  std::set<std::string> arbitrary_;
+  std::set<std::string> order_dependent_steps_;
   bool is_updating_ = false;
 };
 

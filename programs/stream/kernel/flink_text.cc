@@ -41,13 +41,13 @@ std::string flink_interval(Time length) {
 
 // Flink has no function that raises an error. Instead, the message is cast to INT: that fails, and
 // Flink's exception quotes the message.
-std::string flink_error(const std::string& message, const std::string& shown,
+std::string flink_error(const std::string& message, const std::string& detail,
                         const std::string& type) {
-  return "CAST(TRIM(CAST(CAST(" + flink_string(message + ": ") + " || CAST(" + shown +
+  return "CAST(TRIM(CAST(CAST(" + flink_string(message + ": ") + " || CAST(" + detail +
          " AS STRING) AS INT) AS STRING)) AS " + type + ")";
 }
 
-std::string flink_time_of(const std::string& millis) {
+std::string flink_timestamp(const std::string& millis) {
   return "CAST(TO_TIMESTAMP_LTZ(CASE WHEN " + millis +
          " NOT BETWEEN -62135596800000 AND 253402300799999 THEN " +
          flink_error("the time is out of range", millis, "BIGINT") + " ELSE " + millis +

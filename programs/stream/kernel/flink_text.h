@@ -41,16 +41,16 @@ struct FlinkQuery {
 [[nodiscard]] std::string flink_type(const std::string& type);
 
 // Returns a SQL expression of the given type. Evaluating it fails the job with `message`, followed
-// by the value of the expression `shown`. REQUIRES: `shown` does not evaluate to NULL.
-[[nodiscard]] std::string flink_error(const std::string& message, const std::string& shown,
+// by the value of the expression `detail`. REQUIRES: `detail` does not evaluate to NULL.
+[[nodiscard]] std::string flink_error(const std::string& message, const std::string& detail,
                                       const std::string& type);
 
 // Returns SQL that converts milliseconds since 1970 to a timestamp, and fails the job if the year
 // is not between 1 and 9999.
-[[nodiscard]] std::string flink_time_of(const std::string& millis);
+[[nodiscard]] std::string flink_timestamp(const std::string& millis);
 
 // Returns the message for a feature that cannot be translated.
-[[nodiscard]] inline std::string flink_lacks(const std::string& feature) {
+[[nodiscard]] inline std::string flink_unsupported_message(const std::string& feature) {
   return "the runner for Flink does not support " + feature;
 }
 

@@ -20,17 +20,17 @@ constexpr const char* kFunctionForm =
 using Token = std::string_view;
 using Tokens = std::span<const Token>;
 
-bool is_in_word(char c) {
+bool is_identifier_char(char c) {
   const auto byte = static_cast<unsigned char>(c);
   return std::isalnum(byte) != 0 || c == '_' || byte >= 0x80;
 }
 
 // Returns the length of the $$ or $tag$ at the start of the text, or 0.
-size_t dollar_length(std::string_view text) {
+size_t dollar_quote_length(std::string_view text) {
   if (!text.starts_with('$')) {
     return 0;
   }
-  const auto end = std::find_if_not(text.begin() + 1, text.end(), is_in_word);
+  const auto end = std::find_if_not(text.begin() + 1, text.end(), is_identifier_char);
   if (end == text.end() || *end != '$') {
     return 0;
   }
@@ -54,24 +54,24 @@ size_t comment_length(std::string_view text) {
 
 // Returns the length of the token or comment at the start of the text.
 size_t token_length(std::string_view text) {
-  const auto through = [text](std::string_view end, size_t from) {
+  const auto length_through = [text](std::string_view end, size_t from) {
     const size_t found = text.find(end, from);
     return found == std::string_view::npos ? text.size() : found + end.size();
   };
   if (text.starts_with("--")) {
-    return through("\n", 0);
+    return length_through("\n", 0);
   }
   if (text.starts_with("/*")) {
     return comment_length(text);
   }
   if (text[0] == '\'' || text[0] == '"') {
-    return through(text.substr(0, 1), 1);
+    return length_through(text.substr(0, 1), 1);
   }
-  if (const size_t tag = dollar_length(text); tag > 0) {
-    return through(text.substr(0, tag), tag);
+  if (const size_t tag_length = dollar_quote_length(text); tag_length > 0) {
+    return length_through(text.substr(0, tag_length), tag_length);
   }
   size_t at = 1;
-  if (is_word(text.substr(0, 2), "e'")) {  // a string literal with backslash escapes
+  if (equals_ignore_case(text.substr(0, 2), "e'")) {  // a string literal with backslash escapes
     for (at = 2; at < text.size() && text[at] != '\''; ++at) {
       if (text[at] == '\\') {
         ++at;
@@ -79,13 +79,14 @@ size_t token_length(std::string_view text) {
     }
     return std::min(at + 1, text.size());
   }
-  while (is_in_word(text[0]) && at < text.size() && (is_in_word(text[at]) || text[at] == '$')) {
+  while (is_identifier_char(text[0]) && at < text.size() &&
+         (is_identifier_char(text[at]) || text[at] == '$')) {
     ++at;
   }
   return at;
 }
 
-std::vector<Token> tokens_of(std::string_view text) {
+std::vector<Token> tokenize(std::string_view text) {
   std::vector<Token> tokens;
   while (!text.empty()) {
     const Token token = text.substr(0, token_length(text));
@@ -114,7 +115,7 @@ class FunctionParser {
     if (!consume("(")) {
       return std::nullopt;
     }
-    text_.parameters = until({")"});
+    text_.parameters = consume_until({")"});
     if (!consume(")") || !(is_next("returns") || is_next("language"))) {
       return std::nullopt;
     }
@@ -122,7 +123,7 @@ class FunctionParser {
       read_clause();
     }
     const std::string& name = text_.function.name;
-    expect(std::all_of(name.begin(), name.end(), is_in_word) && has_language_ &&
+    expect(std::all_of(name.begin(), name.end(), is_identifier_char) && has_language_ &&
            !text_.result.empty() && text_.function.line > 0);
     return std::move(text_);
   }
@@ -130,7 +131,7 @@ class FunctionParser {
  private:
   void read_clause() {
     if (consume("returns")) {
-      text_.result = until({"language", "with", "as"});
+      text_.result = consume_until({"language", "with", "as"});
     } else if (consume("language")) {
       has_language_ = consume("python");
       expect(has_language_);
@@ -139,9 +140,10 @@ class FunctionParser {
     } else {
       expect(consume("as") && !rest_.empty());
       const Token body = rest_.front();
-      const size_t tag = dollar_length(body);
-      expect(tag > 0 && body.size() >= 2 * tag && body.ends_with(body.substr(0, tag)));
-      text_.function.source = next().substr(tag, body.size() - 2 * tag);
+      const size_t tag_length = dollar_quote_length(body);
+      expect(tag_length > 0 && body.size() >= 2 * tag_length &&
+             body.ends_with(body.substr(0, tag_length)));
+      text_.function.source = next().substr(tag_length, body.size() - 2 * tag_length);
       text_.function.line = static_cast<size_t>(std::count(script_.data(), body.data(), '\n')) + 1;
     }
   }
@@ -161,28 +163,31 @@ class FunctionParser {
     expect(consume(")"));
   }
 
-  // Consumes and returns the text up to the first word of `ends` that is outside parentheses. The
-  // WITH in TIMESTAMP WITH TIME ZONE does not count.
-  std::string until(std::initializer_list<std::string_view> ends) {
+  // Consumes and returns the text up to the first word of `terminators` that is outside
+  // parentheses. The WITH in TIMESTAMP WITH TIME ZONE does not count.
+  std::string consume_until(std::initializer_list<std::string_view> terminators) {
     std::string text;
     const auto is_end = [this](std::string_view end) {
-      return is_next(end) && !(end == "with" && rest_.size() > 1 && is_word(rest_[1], "time"));
+      return is_next(end) &&
+             !(end == "with" && rest_.size() > 1 && equals_ignore_case(rest_[1], "time"));
     };
-    for (int depth = 0; !rest_.empty() && (depth > 0 || std::ranges::none_of(ends, is_end));) {
+    for (int depth = 0;
+         !rest_.empty() && (depth > 0 || std::ranges::none_of(terminators, is_end));) {
       if (is_next("(")) {
         ++depth;
       } else if (is_next(")")) {
         --depth;
       }
       const Token token = next();
-      const bool touches = !rest_.empty() && rest_.front().data() == token.data() + token.size();
-      text.append(token).append(touches ? "" : " ");
+      const bool is_adjacent =
+          !rest_.empty() && rest_.front().data() == token.data() + token.size();
+      text.append(token).append(is_adjacent ? "" : " ");
     }
     return text;
   }
 
   [[nodiscard]] bool is_next(std::string_view word) const {
-    return !rest_.empty() && is_word(rest_.front(), word);
+    return !rest_.empty() && equals_ignore_case(rest_.front(), word);
   }
   bool consume(std::string_view word) { return is_next(word) && !next().empty(); }
   Token next() {
@@ -191,9 +196,9 @@ class FunctionParser {
   }
   void expect(bool condition) const {
     if (!condition) {
-      const auto place = (rest_.empty() ? last_ : rest_.front()).data() - script_.data();
-      throw duckdb::Exception({{"position", std::to_string(place)}}, duckdb::ExceptionType::PARSER,
-                              kFunctionForm);
+      const auto position = (rest_.empty() ? last_ : rest_.front()).data() - script_.data();
+      throw duckdb::Exception({{"position", std::to_string(position)}},
+                              duckdb::ExceptionType::PARSER, kFunctionForm);
     }
   }
 
@@ -206,10 +211,10 @@ class FunctionParser {
 
 }  // namespace
 
-std::deque<FunctionStatement> take_functions(std::string_view name, std::string& script) {
+std::deque<FunctionStatement> extract_functions(std::string_view name, std::string& script) {
   std::deque<FunctionStatement> functions;
   const std::string original = script;
-  const std::vector<Token> tokens = tokens_of(original);
+  const std::vector<Token> tokens = tokenize(original);
   for (auto begin = tokens.begin(); begin != tokens.end();) {
     const auto end = std::find(begin, tokens.end(), ";");
     auto text = begin == end ? std::nullopt : FunctionParser(original, {begin, end}).parse();
@@ -228,13 +233,14 @@ std::deque<FunctionStatement> take_functions(std::string_view name, std::string&
 
 void mark_materialized_views(std::string& script) {
   const std::string original = script;
-  const std::vector<Token> tokens = tokens_of(original);
+  const std::vector<Token> tokens = tokenize(original);
   const auto replace = [&](Token token, std::string_view text) {
     script.replace(static_cast<size_t>(token.data() - original.data()), token.size(), text);
   };
   for (size_t i = 0; i + 2 < tokens.size(); ++i) {
-    if (is_word(tokens[i], "create") && is_word(tokens[i + 1], "materialized") &&
-        is_word(tokens[i + 2], "view")) {
+    if (equals_ignore_case(tokens[i], "create") &&
+        equals_ignore_case(tokens[i + 1], "materialized") &&
+        equals_ignore_case(tokens[i + 2], "view")) {
       replace(tokens[i + 1], kViewMark);
       replace(tokens[i + 2], "    ");
     }
@@ -243,9 +249,9 @@ void mark_materialized_views(std::string& script) {
 
 void mark_temporal_joins(std::string& script) {
   const std::string original = script;
-  const std::vector<Token> tokens = tokens_of(original);
+  const std::vector<Token> tokens = tokenize(original);
   const auto is_at = [&tokens](size_t at, std::string_view word) {
-    return at < tokens.size() && is_word(tokens[at], word);
+    return at < tokens.size() && equals_ignore_case(tokens[at], word);
   };
   for (size_t i = 0; i + 4 < tokens.size(); ++i) {
     if (!is_at(i, "for") || !is_at(i + 1, "system_time") || !is_at(i + 2, "as") ||

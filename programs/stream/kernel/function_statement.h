@@ -23,8 +23,8 @@ struct FunctionStatement {
 // Extracts the CREATE FUNCTION statements for Python, which DuckDB cannot parse. Each is replaced
 // by a placeholder of the same length, so that error positions stay correct. Throws if a statement
 // is malformed.
-[[nodiscard]] std::deque<FunctionStatement> take_functions(std::string_view name,
-                                                           std::string& script);
+[[nodiscard]] std::deque<FunctionStatement> extract_functions(std::string_view name,
+                                                              std::string& script);
 [[nodiscard]] bool is_placeholder(const duckdb::SQLStatement& statement);
 
 // Rewrites each CREATE MATERIALIZED VIEW as CREATE TABLE ... AS, and marks the statement so that
@@ -36,13 +36,13 @@ void mark_materialized_views(std::string& script);
 // its length, to preserve error positions. Throws unless a column and ON follow the AS OF.
 void mark_temporal_joins(std::string& script);
 
-// Makes a Python function callable from SQL. Its calls are passed to `outside`, which must outlive
-// the database. Returns the function with its signature.
+// Makes a Python function callable from SQL. Its calls are passed to `functions`, which must
+// outlive the database. Returns the function with its signature.
 [[nodiscard]] PythonFunction create_function(duckdb::Connection& connection, FunctionStatement text,
-                                             ExternalFunctions& outside);
-// Registers the SQL function get_key(name), which reads a key of the cluster through `outside`.
-void add_lookups(duckdb::Connection& connection, ExternalFunctions& outside);
+                                             ExternalFunctions& functions);
+// Registers the SQL function get_key(name), which reads a key of the cluster through `functions`.
+void register_get_key(duckdb::Connection& connection, ExternalFunctions& functions);
 // Returns true for a call that DuckDB does not evaluate itself: a Python function or get_key().
-[[nodiscard]] bool runs_outside(const duckdb::BoundFunctionExpression& call);
+[[nodiscard]] bool is_external_call(const duckdb::BoundFunctionExpression& call);
 
 }  // namespace quorate::stream::kernel

@@ -32,9 +32,9 @@ T value_or_throw(Result<T> result) {
   if (result.ok()) {
     return std::move(*result);
   }
-  const bool may_pass = result.status().code() != Code::kInvalidArgument;
+  const bool is_transient = result.status().code() != Code::kInvalidArgument;
   throw duckdb::Exception(
-      may_pass ? duckdb::ExceptionType::IO : duckdb::ExceptionType::INVALID_INPUT,
+      is_transient ? duckdb::ExceptionType::IO : duckdb::ExceptionType::INVALID_INPUT,
       result.status().message());
 }
 
@@ -47,9 +47,9 @@ std::string describe_type(const duckdb::LogicalType& type) {
              describe_type(duckdb::MapType::ValueType(type)) + "]";
     case STRUCT: {
       std::string fields;
-      for (const auto& [name, part] : duckdb::StructType::GetChildTypes(type)) {
+      for (const auto& [name, child] : duckdb::StructType::GetChildTypes(type)) {
         fields += (fields.empty() ? "\"" : ",\"") + percent_encode(name.GetIdentifierName()) +
-                  "\":" + describe_type(part);
+                  "\":" + describe_type(child);
       }
       return "[\"STRUCT\",{" + fields + "}]";
     }
@@ -77,17 +77,17 @@ Positions write_nulls(const duckdb::UnifiedVectorFormat& format, const Positions
                       std::string& out) {
   Positions valid;
   valid.reserve(rows.size());
-  std::string marks(rows.size(), '\0');
+  std::string validity(rows.size(), '\0');
   for (size_t i = 0; i < rows.size(); ++i) {
     if (const auto index = format.sel->get_index(rows[i]); format.validity.RowIsValid(index)) {
-      marks[i] = 1;
+      validity[i] = 1;
       valid.push_back(index);
     }
   }
   if (valid.size() == rows.size()) {
     out += '\0';
   } else {
-    out += '\1' + marks;
+    out += '\1' + validity;
   }
   return valid;
 }
@@ -223,24 +223,25 @@ void call_python(const ExternalFunctions::Call& call, duckdb::DataChunk& input,
 
 // Implements the SQL function get_key(), which looks up a key in the cluster. For a batch of rows,
 // it sends one request per keyspace, without duplicate keys.
-void get_keys(ExternalFunctions& outside, duckdb::DataChunk& input, duckdb::Vector& result) {
-  std::map<std::string, std::map<std::string, Positions>> wanted;
+void get_keys(ExternalFunctions& functions, duckdb::DataChunk& input, duckdb::Vector& result) {
+  std::map<std::string, std::map<std::string, Positions>> rows_by_keyspace;
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
     const duckdb::Value key = input.GetValue(0, row);
     const duckdb::Value keyspace = input.ColumnCount() > 1 ? input.GetValue(1, row) : "";
     if (key.IsNull() || keyspace.IsNull() || duckdb::StringValue::Get(key).empty()) {
       duckdb::FlatVector::SetNull(result, row, true);
     } else {
-      wanted[duckdb::StringValue::Get(keyspace)][duckdb::StringValue::Get(key)].push_back(row);
+      rows_by_keyspace[duckdb::StringValue::Get(keyspace)][duckdb::StringValue::Get(key)].push_back(
+          row);
     }
   }
   auto* const texts = duckdb::FlatVector::GetDataMutable<duckdb::string_t>(result);
-  for (const auto& [keyspace, rows_by_key] : wanted) {
+  for (const auto& [keyspace, rows_by_key] : rows_by_keyspace) {
     std::vector<std::string> keys;
     for (const auto& [key, rows] : rows_by_key) {
       keys.push_back(key);
     }
-    const ExternalFunctions::Values values = value_or_throw(outside.look_up(keyspace, keys));
+    const ExternalFunctions::Values values = value_or_throw(functions.look_up(keyspace, keys));
     for (size_t i = 0; i < keys.size(); ++i) {
       const auto text = duckdb::StringVector::AddString(result, values[i].value_or(""));
       for (const auto row : rows_by_key.at(keys[i])) {
@@ -253,7 +254,7 @@ void get_keys(ExternalFunctions& outside, duckdb::DataChunk& input, duckdb::Vect
 
 // Registers a function that is evaluated outside DuckDB. It is marked volatile, so that DuckDB
 // evaluates it for every row and never folds it into a constant during planning.
-void add_outside(duckdb::Connection& connection, duckdb::ScalarFunction function) {
+void register_external(duckdb::Connection& connection, duckdb::ScalarFunction function) {
   function.SetVolatile();
   function.SetFallible();
   function.SetNullHandling(duckdb::FunctionNullHandling::SPECIAL_HANDLING);
@@ -269,8 +270,8 @@ duckdb::LogicalType type_named(duckdb::ClientContext& context, const std::string
   return type;
 }
 
-void add_python(duckdb::Connection& connection, FunctionStatement& text,
-                ExternalFunctions& outside) {
+void register_python(duckdb::Connection& connection, FunctionStatement& text,
+                     ExternalFunctions& functions) {
   duckdb::ClientContext& context = *connection.context;
   const duckdb::Identifier name(text.function.name);
   context.RunFunctionInTransaction([&] {
@@ -285,25 +286,28 @@ void add_python(duckdb::Connection& connection, FunctionStatement& text,
   text.function.signature = "[" + describe_type(result);
   duckdb::vector<duckdb::LogicalType> parameters;
   if (!text.parameters.empty()) {
-    const duckdb::LogicalType all = type_named(context, "STRUCT(" + text.parameters + ")");
-    for (const auto& [unused, type] : duckdb::StructType::GetChildTypes(all)) {
+    const duckdb::LogicalType parameter_struct =
+        type_named(context, "STRUCT(" + text.parameters + ")");
+    for (const auto& [unused, type] : duckdb::StructType::GetChildTypes(parameter_struct)) {
       parameters.push_back(type);
       text.function.signature += "," + describe_type(type);
     }
   }
   text.function.signature += "]";
-  add_outside(connection, {name, std::move(parameters), result,
-                           [call = value_or_throw(outside.define(text.function))](
-                               duckdb::DataChunk& input, duckdb::ExpressionState&,
-                               duckdb::Vector& output) { call_python(call, input, output); }});
+  register_external(
+      connection, {name, std::move(parameters), result,
+                   [call = value_or_throw(functions.define(text.function))](
+                       duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vector& output) {
+                     call_python(call, input, output);
+                   }});
 }
 
 }  // namespace
 
 PythonFunction create_function(duckdb::Connection& connection, FunctionStatement text,
-                               ExternalFunctions& outside) {
+                               ExternalFunctions& functions) {
   try {
-    add_python(connection, text, outside);
+    register_python(connection, text, functions);
     return std::move(text.function);
   } catch (const std::exception& error) {
     // Rethrow only the message. DuckDB's error position is not an offset into the user's script.
@@ -312,19 +316,19 @@ PythonFunction create_function(duckdb::Connection& connection, FunctionStatement
   }
 }
 
-void add_lookups(duckdb::Connection& connection, ExternalFunctions& outside) {
+void register_get_key(duckdb::Connection& connection, ExternalFunctions& functions) {
   for (const size_t parameters : {1, 2}) {
-    add_outside(
+    register_external(
         connection,
         {"get_key", duckdb::vector<duckdb::LogicalType>(parameters, duckdb::LogicalType::VARCHAR),
          duckdb::LogicalType::VARCHAR,
-         [&outside](duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vector& result) {
-           get_keys(outside, input, result);
+         [&functions](duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vector& result) {
+           get_keys(functions, input, result);
          }});
   }
 }
 
-bool runs_outside(const duckdb::BoundFunctionExpression& call) {
+bool is_external_call(const duckdb::BoundFunctionExpression& call) {
   return call.Function().HasExtraFunctionInfo() &&
          dynamic_cast<const ExternalFunctionTag*>(&call.Function().GetExtraFunctionInfo()) !=
              nullptr;

@@ -26,7 +26,7 @@ using duckdb::DataChunk;
 using duckdb::idx_t;
 
 // Makes each column i of `target` reference column `first` + i of `source`, without copying.
-void refer(DataChunk& target, DataChunk& source, size_t first) {
+void reference_columns(DataChunk& target, DataChunk& source, size_t first) {
   for (idx_t column = 0; column < target.ColumnCount(); ++column) {
     target.data[column].Reference(source.data[first + column]);
   }
@@ -38,8 +38,8 @@ void write_table(const AggregateHashTable::Collections& rows, std::string& out) 
   // Reserve space for the length, which is filled in below.
   Writer(out).u64(0);
   std::vector<const duckdb::ColumnDataCollection*> views;
-  for (const auto& some : rows) {
-    views.push_back(some.get());
+  for (const auto& collection : rows) {
+    views.push_back(collection.get());
   }
   write_rows(views, out);
   std::string size;
@@ -47,7 +47,7 @@ void write_table(const AggregateHashTable::Collections& rows, std::string& out) 
   out.replace(begin, size.size(), size);
 }
 
-duckdb::unique_ptr<DataChunk> chunk_of(const duckdb::vector<duckdb::LogicalType>& types) {
+duckdb::unique_ptr<DataChunk> make_chunk(const duckdb::vector<duckdb::LogicalType>& types) {
   auto chunk = duckdb::make_uniq<DataChunk>();
   chunk->InitializeEmpty(types);
   return chunk;
@@ -71,11 +71,11 @@ duckdb::vector<duckdb::LogicalType> distinct_keys(const GroupBySpec& aggregation
 
 AggregateHashTable::Types result_types(const GroupBySpec& aggregation) {
   auto types = aggregation.keys;
-  types.insert(types.end(), aggregation.results.begin(), aggregation.results.end());
+  types.insert(types.end(), aggregation.result_types.begin(), aggregation.result_types.end());
   return types;
 }
 
-std::unique_ptr<AggregateHashTable> main_table(const GroupBySpec& aggregation) {
+std::unique_ptr<AggregateHashTable> make_main_table(const GroupBySpec& aggregation) {
   std::vector<duckdb::BoundAggregateExpression*> functions;
   for (const auto& function : aggregation.functions) {
     functions.push_back(function.get());
@@ -88,8 +88,8 @@ std::unique_ptr<AggregateHashTable> main_table(const GroupBySpec& aggregation) {
 Status visit_results(const GroupBySpec& aggregation, AggregateHashTable& table,
                      const BatchVisitor& visit) {
   Status result;
-  const auto rows = chunk_of(result_types(aggregation));
-  table.scan(aggregation.results, [&](DataChunk& keys, DataChunk& values) {
+  const auto rows = make_chunk(result_types(aggregation));
+  table.scan(aggregation.result_types, [&](DataChunk& keys, DataChunk& values) {
     for (idx_t column = 0; column < rows->ColumnCount(); ++column) {
       if (column < keys.ColumnCount()) {
         rows->data[column].Reference(keys.data[column]);
@@ -117,8 +117,8 @@ Status visit_states(AggregateHashTable& table, const BatchVisitor& visit) {
 
 // Applies the FILTER clause of an aggregate to `rows`. The filter's condition has already been
 // evaluated into a column of `arguments`.
-void select_rows(const duckdb::BoundAggregateExpression& function, DataChunk& arguments,
-                 DataChunk& rows) {
+void apply_filter(const duckdb::BoundAggregateExpression& function, DataChunk& arguments,
+                  DataChunk& rows) {
   if (!function.GetFilter()) {
     return;
   }
@@ -139,9 +139,10 @@ void select_rows(const duckdb::BoundAggregateExpression& function, DataChunk& ar
 
 }  // namespace
 
-std::string key_of(const GroupBySpec& aggregation, const Batch& batch, size_t row) {
+std::string format_key(const GroupBySpec& aggregation, const Batch& batch, size_t row) {
   std::string text;
-  for (idx_t column = 0; column < aggregation.keys.size() && !aggregation.without_keys; ++column) {
+  for (idx_t column = 0; column < aggregation.keys.size() && !aggregation.has_no_group_by;
+       ++column) {
     if (column != 0) {
       text += ", ";
     }
@@ -150,7 +151,7 @@ std::string key_of(const GroupBySpec& aggregation, const Batch& batch, size_t ro
   return text;
 }
 
-RowBuffer results_of(const GroupBySpec& aggregation) {
+RowBuffer make_result_buffer(const GroupBySpec& aggregation) {
   return RowBuffer(aggregation.context, std::make_unique<duckdb::ColumnDataCollection>(
                                             aggregation.context, result_types(aggregation)));
 }
@@ -175,28 +176,28 @@ struct GroupByState::SavedGroups {
   // Each checkpoint adds the groups that changed since the previous one to `changes`. This merges
   // them into `tables`, and serializes the full or incremental snapshot for each checkpoint.
   void merge_changes();
-  void absorb(HashTables& fresh);
+  void absorb(HashTables& delta);
   // Brings all groups together in the hash tables of `tables`. The groups may be in `changes`, in
-  // columnar form (AggregateHashTable::exported()), or in `fresh`, the changes since the last
+  // columnar form (AggregateHashTable::exported()), or in `delta`, the changes since the last
   // checkpoint.
-  void gather(HashTables& fresh);
+  void gather(HashTables& delta);
 };
 
-GroupByState::GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected,
+GroupByState::GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected_groups,
                            bool is_shared)
     : aggregation_(std::move(aggregation)),
       saved_(std::make_shared<SavedGroups>(make_tables(), is_shared)),
-      fresh_(make_tables()) {
-  fresh_.main->expect(expected);
+      delta_(make_tables()) {
+  delta_.main->reserve(expected_groups);
 }
 
-size_t GroupByState::groups() const { return fresh_.main->groups(); }
+size_t GroupByState::group_count() const { return delta_.main->group_count(); }
 
 size_t GroupByState::rows() const {
   const std::lock_guard lock(saved_->mutex);
-  size_t rows = fresh_.rows() + saved_->tables.rows();
-  for (const std::shared_ptr<ChangedGroups>& one : saved_->changes) {
-    rows += one->tables.rows();
+  size_t rows = delta_.rows() + saved_->tables.rows();
+  for (const std::shared_ptr<ChangedGroups>& change : saved_->changes) {
+    rows += change->tables.rows();
   }
   return rows;
 }
@@ -215,7 +216,7 @@ size_t GroupByState::bytes() const {
   if (const std::unique_lock lock(saved_->mutex, std::try_to_lock); lock.owns_lock()) {
     saved_bytes_ = saved_->tables.bytes();
   }
-  return saved_bytes_ + fresh_.bytes();
+  return saved_bytes_ + delta_.bytes();
 }
 
 size_t GroupByState::HashTables::bytes() const {
@@ -228,11 +229,11 @@ size_t GroupByState::HashTables::bytes() const {
   return bytes;
 }
 
-void GroupByState::HashTables::divide() const {
-  main->parts();
+void GroupByState::HashTables::partition() const {
+  main->exported_partitions();
   for (const auto& table : distinct) {
     if (table) {
-      table->parts();
+      table->exported_partitions();
     }
   }
 }
@@ -247,53 +248,53 @@ GroupByState::HashTables GroupByState::make_tables() const {
                                         std::vector<duckdb::BoundAggregateExpression*>())
                                   : nullptr);
   }
-  tables.main = main_table(*aggregation_);
+  tables.main = make_main_table(*aggregation_);
   return tables;
 }
 
-void GroupByState::SavedGroups::absorb(HashTables& fresh) {
-  const auto absorb_one = [](std::unique_ptr<AggregateHashTable>& saved,
-                             std::unique_ptr<AggregateHashTable>& table) {
+void GroupByState::SavedGroups::absorb(HashTables& delta) {
+  const auto absorb_table = [](std::unique_ptr<AggregateHashTable>& saved,
+                               std::unique_ptr<AggregateHashTable>& table) {
     if (saved && saved->empty()) {
       saved.swap(table);
     } else if (saved && !table->empty()) {
       saved->absorb(*table);
     }
   };
-  absorb_one(tables.main, fresh.main);
+  absorb_table(tables.main, delta.main);
   for (size_t i = 0; i < tables.distinct.size(); ++i) {
-    absorb_one(tables.distinct[i], fresh.distinct[i]);
+    absorb_table(tables.distinct[i], delta.distinct[i]);
   }
   if (is_shared && tables.rows() > kRowsPerStep) {
-    tables.divide();
+    tables.partition();
   }
 }
 
-// Merges the tables from oldest to newest, ending with `fresh`, because the results of SQL's
+// Merges the tables from oldest to newest, ending with `delta`, because the results of SQL's
 // first() and list() depend on row order.
-void GroupByState::SavedGroups::gather(HashTables& fresh) {
+void GroupByState::SavedGroups::gather(HashTables& delta) {
   merge_changes();
-  tables.main->gather();
+  tables.main->reload_exported();
   for (const auto& table : tables.distinct) {
     if (table) {
-      table->gather();
+      table->reload_exported();
     }
   }
-  absorb(fresh);
+  absorb(delta);
 }
 
 void GroupByState::SavedGroups::merge_changes() {
-  for (const std::shared_ptr<ChangedGroups>& one : std::exchange(changes, {})) {
+  for (const std::shared_ptr<ChangedGroups>& change : std::exchange(changes, {})) {
     // An incremental snapshot holds only these changes, so it is serialized before they are merged
     // into `tables`. A full snapshot is serialized after the merge.
-    if (one->scope == SnapshotScope::kChanges) {
-      one->bytes = to_bytes(one->tables, one->is_first);
+    if (change->scope == SnapshotScope::kChanges) {
+      change->bytes = to_bytes(change->tables, change->is_first);
     }
-    absorb(one->tables);
-    if (one->scope == SnapshotScope::kAll) {
-      one->bytes = to_bytes(tables, true);
+    absorb(change->tables);
+    if (change->scope == SnapshotScope::kAll) {
+      change->bytes = to_bytes(tables, true);
     }
-    one->tables = {};
+    change->tables = {};
   }
 }
 
@@ -302,18 +303,18 @@ GroupByState::GroupByState(GroupByState&&) noexcept = default;
 GroupByState& GroupByState::operator=(GroupByState&&) noexcept = default;
 
 Status GroupByState::push(Batch& batch) {
-  return guarded([&] {
-    const auto keys = chunk_of(aggregation_->keys);
-    refer(*keys, batch.chunk(), 0);
-    const auto arguments = chunk_of(aggregation_->arguments);
-    refer(*arguments, batch.chunk(), keys->ColumnCount());
-    duckdb::unsafe_vector<idx_t> plain;
-    for (size_t i = 0; i < fresh_.distinct.size(); ++i) {
-      if (!fresh_.distinct[i]) {
-        plain.push_back(i);
+  return catch_as_status([&] {
+    const auto keys = make_chunk(aggregation_->keys);
+    reference_columns(*keys, batch.chunk(), 0);
+    const auto arguments = make_chunk(aggregation_->arguments);
+    reference_columns(*arguments, batch.chunk(), keys->ColumnCount());
+    duckdb::unsafe_vector<idx_t> non_distinct;
+    for (size_t i = 0; i < delta_.distinct.size(); ++i) {
+      if (!delta_.distinct[i]) {
+        non_distinct.push_back(i);
         continue;
       }
-      const auto rows = chunk_of(distinct_keys(*aggregation_, i));
+      const auto rows = make_chunk(distinct_keys(*aggregation_, i));
       const size_t first = first_argument(*aggregation_, i);
       for (size_t column = 0; column < rows->ColumnCount(); ++column) {
         if (column < keys->ColumnCount()) {
@@ -323,47 +324,47 @@ Status GroupByState::push(Batch& batch) {
         }
       }
       rows->SetCardinalityUnsafe(keys->size());
-      select_rows(*aggregation_->functions[i], *arguments, *rows);
-      DataChunk nothing;
-      nothing.SetCardinalityUnsafe(rows->size());
+      apply_filter(*aggregation_->functions[i], *arguments, *rows);
+      DataChunk empty_chunk;
+      empty_chunk.SetCardinalityUnsafe(rows->size());
       if (rows->size() > 0) {
-        fresh_.distinct[i]->push(*rows, nothing, {});
+        delta_.distinct[i]->push(*rows, empty_chunk, {});
       }
     }
-    fresh_.main->push(*keys, *arguments, plain);
+    delta_.main->push(*keys, *arguments, non_distinct);
   });
 }
 
 Status GroupByState::merge(GroupByState& other, size_t first, size_t end) {
-  return guarded([&] {
+  return catch_as_status([&] {
     const std::lock_guard lock(other.saved_->mutex);
     other.saved_->merge_changes();
-    for (const HashTables* const tables : {&other.saved_->tables, &other.fresh_}) {
-      fresh_.main->merge(*tables->main, first, end);
+    for (const HashTables* const tables : {&other.saved_->tables, &other.delta_}) {
+      delta_.main->merge(*tables->main, first, end);
       for (size_t i = 0; i < tables->distinct.size(); ++i) {
         if (tables->distinct[i]) {
-          fresh_.distinct[i]->merge(*tables->distinct[i], first, end);
+          delta_.distinct[i]->merge(*tables->distinct[i], first, end);
         }
       }
     }
   });
 }
 
-Status GroupByState::divide() {
-  return guarded([&] {
+Status GroupByState::partition() {
+  return catch_as_status([&] {
     const std::lock_guard lock(saved_->mutex);
     saved_->merge_changes();
-    saved_->tables.divide();
-    fresh_.divide();
+    saved_->tables.partition();
+    delta_.partition();
   });
 }
 
-// Serializes the groups. The flag `is_whole` comes first, and is true for a full snapshot. If there
+// Serializes the groups. The flag `is_full` comes first, and is true for a full snapshot. If there
 // are any groups, the main table and the tables of the DISTINCT aggregates follow, each with a
 // length prefix.
-std::string GroupByState::to_bytes(const HashTables& tables, bool is_whole) {
+std::string GroupByState::to_bytes(const HashTables& tables, bool is_full) {
   std::string bytes;
-  Writer(bytes).boolean(is_whole);
+  Writer(bytes).boolean(is_full);
   if (!tables.main->empty()) {
     write_table(tables.main->exported(), bytes);
     for (const auto& table : tables.distinct) {
@@ -376,36 +377,36 @@ std::string GroupByState::to_bytes(const HashTables& tables, bool is_whole) {
 }
 
 SnapshotSerializer GroupByState::snapshot(SnapshotScope scope) {
-  const size_t expected = groups();
-  moved_ += fresh_.rows();
-  auto changes = std::make_shared<ChangedGroups>(
-      ChangedGroups{std::exchange(fresh_, make_tables()), scope, std::exchange(is_new_, false)});
-  fresh_.main->expect(expected);
+  const size_t expected_groups = group_count();
+  moved_rows_ += delta_.rows();
+  auto changes = std::make_shared<ChangedGroups>(ChangedGroups{
+      std::exchange(delta_, make_tables()), scope, std::exchange(needs_full_snapshot_, false)});
+  delta_.main->reserve(expected_groups);
   const std::lock_guard lock(saved_->mutex);
   saved_->changes.push_back(changes);
   return [saved = saved_, changes]() -> Result<std::string> {
-    const std::lock_guard settling(saved->mutex);
-    RETURN_IF_ERROR(guarded([&] { saved->merge_changes(); }));
+    const std::lock_guard merge_lock(saved->mutex);
+    RETURN_IF_ERROR(catch_as_status([&] { saved->merge_changes(); }));
     return std::move(changes->bytes);
   };
 }
 
-Status GroupByState::import(const SnapshotChain& pieces) {
-  return guarded([&] {
+Status GroupByState::import(const SnapshotChain& chain) {
+  return catch_as_status([&] {
     // Skip to the last full snapshot (first byte 1), because it supersedes all pieces before it.
-    const auto is_whole = [](std::string_view piece) { return piece.starts_with('\1'); };
-    auto piece = std::find_if(pieces.rbegin(), pieces.rend(), is_whole).base();
-    for (piece -= piece == pieces.begin() ? 0 : 1; piece != pieces.end(); ++piece) {
+    const auto is_full = [](std::string_view piece) { return piece.starts_with('\1'); };
+    auto piece = std::find_if(chain.rbegin(), chain.rend(), is_full).base();
+    for (piece -= piece == chain.begin() ? 0 : 1; piece != chain.end(); ++piece) {
       Reader reader(*piece);
       (void)reader.boolean();
-      if (reader.left() == 0) {
+      if (reader.remaining() == 0) {
         continue;
       }
       const auto import = [&](AggregateHashTable& table) {
         table.import(*from_bytes(reader.raw(reader.u64()), table.exported_types()));
       };
-      import(*fresh_.main);
-      for (const auto& table : fresh_.distinct) {
+      import(*delta_.main);
+      for (const auto& table : delta_.distinct) {
         if (table) {
           import(*table);
         }
@@ -417,44 +418,44 @@ Status GroupByState::import(const SnapshotChain& pieces) {
   });
 }
 
-Status GroupByState::gather() {
-  return guarded([&] {
+Status GroupByState::consolidate() {
+  return catch_as_status([&] {
     const std::lock_guard lock(saved_->mutex);
-    saved_->gather(fresh_);
+    saved_->gather(delta_);
   });
 }
 
-AggregateHashTable& GroupByState::complete(const Select& select) {
-  saved_->gather(fresh_);
-  HashTables& all = saved_->tables;
+AggregateHashTable& GroupByState::merged_table(const Select& select) {
+  saved_->gather(delta_);
+  HashTables& tables = saved_->tables;
   // An aggregate without GROUP BY returns one row even if it had no input.
-  if (aggregation_->without_keys && all.main->empty()) {
+  if (aggregation_->has_no_group_by && tables.main->empty()) {
     DataChunk keys;
     keys.Initialize(aggregation_->context, aggregation_->keys);
     keys.data[0].Reference(duckdb::Value::TINYINT(0), duckdb::count_t(1));
     keys.SetCardinalityUnsafe(1);
-    all.main->touch(keys);
+    tables.main->ensure_groups(keys);
   }
-  all.main->gather();
-  for (size_t i = 0; i < all.distinct.size(); ++i) {
-    if (!all.distinct[i]) {
+  tables.main->reload_exported();
+  for (size_t i = 0; i < tables.distinct.size(); ++i) {
+    if (!tables.distinct[i]) {
       continue;
     }
-    const auto keys = chunk_of(aggregation_->keys);
+    const auto keys = make_chunk(aggregation_->keys);
     DataChunk arguments;
     arguments.Initialize(aggregation_->context, aggregation_->arguments);
     const size_t first = first_argument(*aggregation_, i);
     const auto count = [&](Batch& values) {
       DataChunk& rows = values.chunk();
-      refer(*keys, rows, 0);
+      reference_columns(*keys, rows, 0);
       arguments.Reset();
       for (size_t column = keys->ColumnCount(); column < rows.ColumnCount(); ++column) {
         arguments.data[first + column - keys->ColumnCount()].Reference(rows.data[column]);
       }
       arguments.SetCardinalityUnsafe(rows.size());
-      all.main->push(*keys, arguments, {i});
+      tables.main->push(*keys, arguments, {i});
     };
-    all.distinct[i]->scan({}, [&](DataChunk& rows, DataChunk&) {
+    tables.distinct[i]->scan({}, [&](DataChunk& rows, DataChunk&) {
       Batch values(rows);
       if (select) {
         pick(values, select(i, values), count);
@@ -464,14 +465,14 @@ AggregateHashTable& GroupByState::complete(const Select& select) {
       return true;
     });
   }
-  return *all.main;
+  return *tables.main;
 }
 
 Status GroupByState::finish(const BatchVisitor& visit) {
   Status result;
-  const Status scan = guarded([&] {
+  const Status scan = catch_as_status([&] {
     const std::lock_guard lock(saved_->mutex);
-    result = visit_results(*aggregation_, complete(nullptr), visit);
+    result = visit_results(*aggregation_, merged_table(nullptr), visit);
   });
   if (!result.ok()) {
     return result;
@@ -481,9 +482,9 @@ Status GroupByState::finish(const BatchVisitor& visit) {
 
 Status GroupByState::drain(const Select& select, const BatchVisitor& visit) {
   Status result;
-  const Status scan = guarded([&] {
+  const Status scan = catch_as_status([&] {
     const std::lock_guard lock(saved_->mutex);
-    result = visit_states(complete(select), visit);
+    result = visit_states(merged_table(select), visit);
   });
   if (!result.ok()) {
     return result;
@@ -494,11 +495,11 @@ Status GroupByState::drain(const Select& select, const BatchVisitor& visit) {
 Status merge_states(const GroupBySpec& aggregation, const BatchProducer& states_in_order,
                     const BatchVisitor& results, const BatchVisitor& states) {
   Status result;
-  const Status run = guarded([&] {
-    const auto table = main_table(aggregation);
-    table->expect(kBatchRowsMax);
+  const Status run = catch_as_status([&] {
+    const auto table = make_main_table(aggregation);
+    table->reserve(kBatchRowsMax);
     result = states_in_order(
-        [&](Batch& rows) { return guarded([&] { table->combine(rows.chunk()); }); });
+        [&](Batch& rows) { return catch_as_status([&] { table->combine(rows.chunk()); }); });
     if (result.ok()) {
       result = visit_results(aggregation, *table, results);
     }
@@ -512,9 +513,9 @@ Status merge_states(const GroupBySpec& aggregation, const BatchProducer& states_
   return run;
 }
 
-std::vector<RowCodec> formats_of(const GroupBySpec& aggregation) {
-  return {format_of(result_types(aggregation)),
-          format_of(main_table(aggregation)->exported_types())};
+std::vector<RowCodec> codecs_of(const GroupBySpec& aggregation) {
+  return {codec_of(result_types(aggregation)),
+          codec_of(make_main_table(aggregation)->exported_types())};
 }
 
 }  // namespace quorate::stream::kernel

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// guarded() runs a function and converts DuckDB's exceptions into a Status. Exceptions must not
-// propagate to code outside programs/stream/kernel.
+// catch_as_status() runs a function and converts DuckDB's exceptions into a Status. Exceptions must
+// not propagate to code outside programs/stream/kernel.
 #pragma once
 
 #include <utility>
@@ -22,7 +22,7 @@ namespace quorate::stream::kernel {
 }
 
 // Returns true if the error may be specific to this machine, such as a missing file or extension.
-[[nodiscard]] inline bool is_of_this_machine(const duckdb::ErrorData& error) {
+[[nodiscard]] inline bool is_machine_specific(const duckdb::ErrorData& error) {
   switch (error.Type()) {
     case duckdb::ExceptionType::IO:
     case duckdb::ExceptionType::HTTP:
@@ -37,14 +37,14 @@ namespace quorate::stream::kernel {
 }
 
 template <class Function>
-[[nodiscard]] Status guarded(Function&& function) {
+[[nodiscard]] Status catch_as_status(Function&& function) {
   try {
     std::forward<Function>(function)();
     return Status::success();
   } catch (const std::exception& error) {
     const duckdb::ErrorData data(error);
     if (data.Type() == duckdb::ExceptionType::OUT_OF_MEMORY) {
-      return no_memory();
+      return out_of_memory_error();
     }
     return Status(code_of(data), data.RawMessage());
   }

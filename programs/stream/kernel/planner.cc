@@ -13,7 +13,7 @@ using duckdb::LogicalOperator;
 using duckdb::LogicalOperatorType;
 
 template <class Expressions>
-std::string list_of(const Expressions& expressions) {
+std::string format_expressions(const Expressions& expressions) {
   std::string text;
   for (const auto& expression : expressions) {
     if (!text.empty()) {
@@ -26,7 +26,7 @@ std::string list_of(const Expressions& expressions) {
 
 // Returns true for the kinds of plan nodes that DuckDB can run for us over the rows of a window, or
 // of the whole input. A query with any other kind is rejected.
-bool is_known_clause(LogicalOperatorType type) {
+bool is_supported_operator(LogicalOperatorType type) {
   using enum LogicalOperatorType;
   constexpr LogicalOperatorType kKnown[] = {LOGICAL_GET,
                                             LOGICAL_CHUNK_GET,
@@ -63,14 +63,15 @@ bool is_known_clause(LogicalOperatorType type) {
 // Returns true if the clause is the filter with which tumble() and hop() drop rows without a
 // timestamp. That filter gets its own operator, so that the dropped rows can be counted. Returns
 // false inside a correlated subquery or a CTE: there the filter may depend on the enclosing clauses
-// (`above`), and must run in the same DuckDB query as they do.
-bool counts_timeless_rows(const LogicalOperator& clause,
-                          const std::vector<LogicalOperator*>& above) {
+// (`ancestors`), and must run in the same DuckDB query as they do.
+bool is_null_time_filter(const LogicalOperator& op,
+                         const std::vector<LogicalOperator*>& ancestors) {
   using enum LogicalOperatorType;
-  return clause.type == LOGICAL_FILTER &&
-         std::any_of(clause.expressions.begin(), clause.expressions.end(),
-                     [](const auto& one) { return time_checked_by(*one) != nullptr; }) &&
-         std::none_of(above.begin(), above.end(), [](const LogicalOperator* one) {
+  return op.type == LOGICAL_FILTER &&
+         std::any_of(
+             op.expressions.begin(), op.expressions.end(),
+             [](const auto& expression) { return time_checked_by(*expression) != nullptr; }) &&
+         std::none_of(ancestors.begin(), ancestors.end(), [](const LogicalOperator* one) {
            return one->type == LOGICAL_DELIM_JOIN || one->type == LOGICAL_RECURSIVE_CTE ||
                   one->type == LOGICAL_MATERIALIZED_CTE;
          });
@@ -94,66 +95,66 @@ std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Connector
 // Planning needs a transaction, because some functions, such as list_sort(), read the catalogue
 // whenever an expression that calls them is copied.
 std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
-  const bool begins = !connection_.HasActiveTransaction();
-  if (begins) {
+  const bool needs_transaction = !connection_.HasActiveTransaction();
+  if (needs_transaction) {
     connection_.BeginTransaction();
   }
   try {
-    check(*plan);
+    check_supported(*plan);
     move_conditions_into_joins(plan);
     plan->ResolveOperatorTypes();
     plan_all(*plan);
   } catch (...) {
-    if (begins) {
+    if (needs_transaction) {
       connection_.Rollback();
     }
     throw;
   }
-  if (begins) {
+  if (needs_transaction) {
     connection_.Commit();
   }
   return std::move(nodes_);
 }
 
 void Planner::plan_all(LogicalOperator& plan) {
-  cut(plan);
-  inherited_.is_live = is_live(plan);
-  if (!flows_.contains(&plan)) {
-    scans_ = flows_below(plan);
+  plan_operator(plan);
+  inherited_.is_unbounded = is_unbounded(plan);
+  if (!outputs_.contains(&plan)) {
+    scans_ = outputs_below(plan);
     find_max_filter(plan);
-    inherited_.state_ttl = ttl_of(close(plan).node);
+    inherited_.state_ttl = ttl_of(make_query_node(plan).node);
     return;
   }
-  NodeOutput& flow = flows_.at(&plan);
-  expand(flow);
-  inherited_.state_ttl = ttl_of(flow.node);
-  if (flow.is_updating()) {
+  NodeOutput& output = outputs_.at(&plan);
+  expand_panes(output);
+  inherited_.state_ttl = ttl_of(output.node);
+  if (output.is_updating()) {
     PlanNode& node = nodes_.emplace_back();
     node.kind = PlanNode::Kind::kChanges;
     node.text = "changes";
-    node.inputs = {flow.node};
-    node.result = format_of(plan.types);
+    node.inputs = {output.node};
+    node.result = codec_of(plan.types);
     node.is_updating = true;
     return;
   }
-  for (size_t i = 0; i < flow.columns.size(); ++i) {  // the last event time column is used
-    if (const auto time = times_.of(flow.columns[i]);
+  for (size_t i = 0; i < output.columns.size(); ++i) {  // the last event time column is used
+    if (const auto time = time_columns_.find(output.columns[i]);
         time && time->kind == TimeColumn::Kind::kEvent) {
       inherited_.event_time = i;
-      inherited_.keep = time->size;
+      inherited_.retention = time->size;
     }
   }
-  if (flow.node + 1 != nodes_.size()) {
+  if (output.node + 1 != nodes_.size()) {
     // The sink is connected to the last node, but the result comes from an earlier node that was
     // reused. So append a node that passes the result through.
-    map(flow.node, {}, columns_of(flow), "result");
+    add_map(output.node, {}, columns_of(output), "result");
   }
 }
 
 // Throws if the plan has a node that a stream job cannot run. That includes a scan that DuckDB
 // cannot copy, because a job runs its query many times, each time from a new copy of the plan.
-void Planner::check(const LogicalOperator& clause) const {
-  switch (clause.type) {
+void Planner::check_supported(const LogicalOperator& op) const {
+  switch (op.type) {
     case LogicalOperatorType::LOGICAL_INSERT:
     case LogicalOperatorType::LOGICAL_UPDATE:
     case LogicalOperatorType::LOGICAL_DELETE:
@@ -163,7 +164,7 @@ void Planner::check(const LogicalOperator& clause) const {
           "without RETURNING");
     case LogicalOperatorType::LOGICAL_GET: {
       try {
-        (void)clause.Copy(context_);
+        (void)op.Copy(context_);
       } catch (const duckdb::NotImplementedException&) {
         throw duckdb::BinderException(
             "a query cannot read this file directly. Load it into a table first: "
@@ -173,155 +174,155 @@ void Planner::check(const LogicalOperator& clause) const {
     }
     default: break;
   }
-  if (!is_known_clause(clause.type)) {
+  if (!is_supported_operator(op.type)) {
     throw duckdb::BinderException(
         "a query cannot contain the clause %s. Write it with SELECT, joins and ordinary views",
-        duckdb::LogicalOperatorToString(clause.type));
+        duckdb::LogicalOperatorToString(op.type));
   }
-  for (const auto& child : clause.children) {
-    check(*child);
+  for (const auto& child : op.children) {
+    check_supported(*child);
   }
 }
 
-void Planner::cut(LogicalOperator& clause) {
-  if (flows_.contains(&clause) || is_fixed(clause)) {
+void Planner::plan_operator(LogicalOperator& op) {
+  if (outputs_.contains(&op) || is_static(op)) {
     return;
   }
-  path_.push_back(&clause);
-  cut_inputs(clause);
+  path_.push_back(&op);
+  plan_inputs(op);
   path_.pop_back();
-  if (auto flow = choose(clause)) {
-    flows_[&clause] = std::move(*flow);
+  if (auto output = choose_node(op)) {
+    outputs_[&op] = std::move(*output);
   }
 }
 
-void Planner::cut_inputs(LogicalOperator& clause) {
-  if ((clause.type == LogicalOperatorType::LOGICAL_RECURSIVE_CTE ||
-       clause.type == LogicalOperatorType::LOGICAL_MATERIALIZED_CTE) &&
-      is_live(clause)) {
+void Planner::plan_inputs(LogicalOperator& op) {
+  if ((op.type == LogicalOperatorType::LOGICAL_RECURSIVE_CTE ||
+       op.type == LogicalOperatorType::LOGICAL_MATERIALIZED_CTE) &&
+      is_unbounded(op)) {
     throw NotStreamableError{
         "a CTE that is recursive, or that calls a function such as random(), needs all rows "
         "of its input at once. Replace the CTE with a view"};
   }
-  if (clause.type == LogicalOperatorType::LOGICAL_DELIM_JOIN && inputs_of(clause).size() > 1 &&
-      is_live(clause)) {
-    decorrelate(clause.Cast<duckdb::LogicalComparisonJoin>());
+  if (op.type == LogicalOperatorType::LOGICAL_DELIM_JOIN && inputs_of(op).size() > 1 &&
+      is_unbounded(op)) {
+    decorrelate(op.Cast<duckdb::LogicalComparisonJoin>());
   }
-  if (versioned_table(clause) != nullptr) {
-    cut_versioned(clause.Cast<duckdb::LogicalComparisonJoin>());
+  if (versioned_table(op) != nullptr) {
+    plan_versioned_inputs(op.Cast<duckdb::LogicalComparisonJoin>());
   }
-  for (LogicalOperator* const input : inputs_of(clause)) {
-    cut(*input);
+  for (LogicalOperator* const input : inputs_of(op)) {
+    plan_operator(*input);
   }
-  if (const ConnectorTable* const table = versioned_table(clause)) {
-    join_periods(clause.Cast<duckdb::LogicalComparisonJoin>(), *table);
+  if (const ConnectorTable* const table = versioned_table(op)) {
+    join_periods(op.Cast<duckdb::LogicalComparisonJoin>(), *table);
   }
 }
 
-std::optional<Planner::NodeOutput> Planner::choose(LogicalOperator& clause) {
+std::optional<Planner::NodeOutput> Planner::choose_node(LogicalOperator& op) {
   // `open` are the inputs of this clause that read a stream but have no streaming node yet.
-  std::vector<LogicalOperator*> open = inputs_of(clause);
-  std::erase_if(open, [this](const auto* one) { return flows_.contains(one) || is_fixed(*one); });
-  if (auto flow = open.empty() ? make(clause) : std::nullopt) {
-    return flow;
+  std::vector<LogicalOperator*> open = inputs_of(op);
+  std::erase_if(open,
+                [this](const auto* one) { return outputs_.contains(one) || is_static(*one); });
+  if (auto output = open.empty() ? make(op) : std::nullopt) {
+    return output;
   }
-  const bool needs_operator = counts_timeless_rows(clause, path_);
+  const bool needs_operator = is_null_time_filter(op, path_);
   // If DuckDB can run the clause for each window separately, create no node now. A clause further
   // up will include it in a per-window query.
-  if (!needs_operator && apart(clause)) {
+  if (!needs_operator && plan_per_window(op)) {
     return std::nullopt;
   }
   // If the input is bounded, create no node yet, so that the clause and its inputs run as a single
   // DuckDB query. An aggregate must not be separated from its input, because a function such as
   // list() must see the row order that an ORDER BY in that input produces.
-  const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
-  if (!needs_operator && !is_live(clause) &&
+  const bool is_aggregate = op.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
+  if (!needs_operator && !is_unbounded(op) &&
       std::any_of(open.begin(), open.end(),
-                  [&](LogicalOperator* one) { return is_aggregate || !apart(*one); })) {
+                  [&](LogicalOperator* one) { return is_aggregate || !plan_per_window(*one); })) {
     return std::nullopt;
   }
   // The clause cannot share a DuckDB query with its inputs. Run each input as a DuckDB query of its
   // own, and then try again to implement the clause as a streaming operator over their results.
   for (LogicalOperator* const input : open) {
-    flows_[input] = close(*input);
+    outputs_[input] = make_query_node(*input);
   }
-  auto flow = open.empty() ? std::nullopt : make(clause);
-  if (flow || (!open.empty() && apart(clause))) {
-    return flow;
+  auto output = open.empty() ? std::nullopt : make(op);
+  if (output || (!open.empty() && plan_per_window(op))) {
+    return output;
   }
-  flow = make_waiting(clause);
-  if (flow || !is_live(clause)) {
-    return flow;
+  output = make_blocking(op);
+  if (output || !is_unbounded(op)) {
+    return output;
   }
   // The clause needs an operator that takes all its inputs as streams. Turn each ordinary table
   // among them into a query node, which emits the table's rows once and then ends.
-  for (LogicalOperator* const input : inputs_of(clause)) {
-    if (!flows_.contains(input)) {
-      flows_[input] = close(*input);
+  for (LogicalOperator* const input : inputs_of(op)) {
+    if (!outputs_.contains(input)) {
+      outputs_[input] = make_query_node(*input);
     }
   }
-  flow = clause.type == LogicalOperatorType::LOGICAL_UNION ? make(clause) : std::nullopt;
-  return flow ? flow : update(clause);
+  output = op.type == LogicalOperatorType::LOGICAL_UNION ? make(op) : std::nullopt;
+  return output ? output : plan_updating(op);
 }
 
-std::optional<Planner::NodeOutput> Planner::make(LogicalOperator& clause) {
+std::optional<Planner::NodeOutput> Planner::make(LogicalOperator& op) {
   using enum LogicalOperatorType;
-  const std::vector<LogicalOperator*> inputs = inputs_of(clause);
-  const auto first = inputs.empty() ? flows_.end() : flows_.find(inputs[0]);
+  const std::vector<LogicalOperator*> inputs = inputs_of(op);
+  const auto first = inputs.empty() ? outputs_.end() : outputs_.find(inputs[0]);
   // A stateless operator handles a retraction by computing the same output row again. That is
   // impossible with a volatile expression such as now(), so such a clause needs an operator that
   // stores its results.
-  if (const auto flows = flows_below(clause);
-      is_volatile(clause) && std::any_of(flows.begin(), flows.end(), [](const NodeOutput* one) {
-        return one->is_updating();
-      })) {
+  if (const auto outputs = outputs_below(op);
+      is_volatile(op) && std::any_of(outputs.begin(), outputs.end(),
+                                     [](const NodeOutput* one) { return one->is_updating(); })) {
     return std::nullopt;
   }
-  switch (clause.type) {
-    case LOGICAL_GET: return source(clause.Cast<duckdb::LogicalGet>());
-    case LOGICAL_FILTER: return filter(clause.Cast<duckdb::LogicalFilter>(), first->second);
+  switch (op.type) {
+    case LOGICAL_GET: return source(op.Cast<duckdb::LogicalGet>());
+    case LOGICAL_FILTER: return plan_filter(op.Cast<duckdb::LogicalFilter>(), first->second);
     case LOGICAL_PROJECTION:
-      return project(clause.Cast<duckdb::LogicalProjection>(), first->second);
+      return plan_projection(op.Cast<duckdb::LogicalProjection>(), first->second);
     case LOGICAL_UNNEST: {
-      auto flow = panes(clause.Cast<duckdb::LogicalUnnest>(), first->second);
-      if (flow) {
-        return flow;
+      auto output = plan_panes(op.Cast<duckdb::LogicalUnnest>(), first->second);
+      if (output) {
+        return output;
       }
-      return lookup(clause, "unnest " + list_of(clause.expressions));
+      return plan_lookup(op, "unnest " + format_expressions(op.expressions));
     }
     case LOGICAL_AGGREGATE_AND_GROUP_BY:
-      return aggregate(clause.Cast<duckdb::LogicalAggregate>(), first->second);
-    case LOGICAL_UNION: return unite(clause.Cast<duckdb::LogicalSetOperation>());
+      return plan_aggregate(op.Cast<duckdb::LogicalAggregate>(), first->second);
+    case LOGICAL_UNION: return plan_union(op.Cast<duckdb::LogicalSetOperation>());
     case LOGICAL_DELIM_JOIN:
-      if (inputs.size() != 1 || !is_linear(clause, 0)) {
+      if (inputs.size() != 1 || !is_linear(op, 0)) {
         return std::nullopt;
       }
-      return lookup(clause, text_of_join(clause));
+      return plan_lookup(op, describe_join(op));
     case LOGICAL_COMPARISON_JOIN:
-      if (times_.joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>())) {
+      if (time_columns_.joins_by_window(op.Cast<duckdb::LogicalComparisonJoin>())) {
         return std::nullopt;
       }
-      return join(clause);
+      return plan_join(op);
     case LOGICAL_ASOF_JOIN:
     case LOGICAL_ANY_JOIN:
-    case LOGICAL_CROSS_PRODUCT: return join(clause);
+    case LOGICAL_CROSS_PRODUCT: return plan_join(op);
     default: return std::nullopt;
   }
 }
 
-std::optional<Planner::NodeOutput> Planner::make_waiting(LogicalOperator& clause) {
-  const std::vector<NodeOutput*> flows = flows_below(clause);
-  if (std::any_of(flows.begin(), flows.end(),
+std::optional<Planner::NodeOutput> Planner::make_blocking(LogicalOperator& op) {
+  const std::vector<NodeOutput*> outputs = outputs_below(op);
+  if (std::any_of(outputs.begin(), outputs.end(),
                   [](const NodeOutput* one) { return one->is_updating(); })) {
     return std::nullopt;
   }
-  switch (clause.type) {
+  switch (op.type) {
     case LogicalOperatorType::LOGICAL_WINDOW:
-    case LogicalOperatorType::LOGICAL_ORDER_BY: return over(clause);
-    case LogicalOperatorType::LOGICAL_LIMIT: return limit(clause.Cast<duckdb::LogicalLimit>());
+    case LogicalOperatorType::LOGICAL_ORDER_BY: return plan_over(op);
+    case LogicalOperatorType::LOGICAL_LIMIT: return limit(op.Cast<duckdb::LogicalLimit>());
     // A join on window bounds normally runs as one DuckDB query per window. If that is impossible,
     // for example because the two windows differ in size, it is planned here as an ordinary join.
-    case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return join(clause);
+    case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return plan_join(op);
     default: return std::nullopt;
   }
 }
@@ -332,181 +333,184 @@ Planner::NodeOutput Planner::source(duckdb::LogicalGet& scan, bool as_versions) 
   node.kind = PlanNode::Kind::kSource;
   node.table = node.text = table.name;
   const size_t source = add(std::move(node), "source " + table.name);
-  auto& used = used_[table.name];
+  auto& used = used_columns_[table.name];
   used.resize(table.columns.size());
-  NodeOutput flow{0, scan.GetColumnBindings(), scan.types};
+  NodeOutput output{0, scan.GetColumnBindings(), scan.types};
   Expressions columns;
-  for (size_t i = 0; i < flow.columns.size(); ++i) {
-    const auto& index = scan.GetColumnIndex(flow.columns[i]);
+  for (size_t i = 0; i < output.columns.size(); ++i) {
+    const auto& index = scan.GetColumnIndex(output.columns[i]);
     // count(*) needs no column, so DuckDB scans a placeholder ("virtual") column. Supply NULL.
     if (index.IsVirtualColumn()) {
-      columns.push_back(constant(duckdb::Value(flow.types[i])));
+      columns.push_back(constant(duckdb::Value(output.types[i])));
       continue;
     }
     const size_t column = index.GetPrimaryIndex();
     used[column] = true;
-    columns.push_back(reference(flow.types[i], column));
+    columns.push_back(reference(output.types[i], column));
     if (table.columns[column].name == table.event_time) {
-      times_.set(flow.columns[i], {TimeColumn::Kind::kEvent, table.keep, 0});
+      time_columns_.set(output.columns[i], {TimeColumn::Kind::kEvent, table.retention, 0});
     }
   }
   if (as_versions) {
-    add_version_columns(scan, flow, columns);
+    add_version_columns(scan, output, columns);
   }
-  if (!table.is_changing || as_versions) {
-    flow.node = map(source, {}, std::move(columns), "columns");
-    return flow;
+  if (!table.is_changelog || as_versions) {
+    output.node = add_map(source, {}, std::move(columns), "columns");
+    return output;
   }
   if (table.is_view) {  // a view emits retractions itself, so it needs no upsert node
     columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
-    flow = as_updating(flow);
-    forget_times(flow);
-    flow.node = map(source, {}, std::move(columns), "columns");
-    return flow;
+    output = as_updating(output);
+    clear_time_columns(output);
+    output.node = add_map(source, {}, std::move(columns), "columns");
+    return output;
   }
   // Rows of this table replace or delete earlier rows with the same key. The upsert node for that
   // needs the key columns and the deletion flag, even if the query does not use them.
-  NodeOutput rows = flow;
+  NodeOutput rows = output;
   for (size_t column = 0; column + 1 < table.columns.size(); ++column) {
     if (std::count(table.key.begin(), table.key.end(), table.columns[column].name) > 0) {
       used[column] = true;
-      rows.add(own_column(1 + column), scan.returned_types[column]);
+      rows.add(synthetic_column(1 + column), scan.returned_types[column]);
       columns.push_back(reference(rows.types.back(), column));
     }
   }
   used.back() = true;
   columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
-  rows.node = map(source, {}, std::move(columns), "columns");
-  rows = upsert(table, as_updating(rows));
-  flow = as_updating(flow);
-  forget_times(flow);
+  rows.node = add_map(source, {}, std::move(columns), "columns");
+  rows = plan_upsert(table, as_updating(rows));
+  output = as_updating(output);
+  clear_time_columns(output);
   columns.clear();
-  for (const auto& name : names_of(flow)) {
+  for (const auto& name : bindings_of(output)) {
     columns.push_back(resolve(*name, rows));
   }
-  flow.node = map(rows.node, {}, std::move(columns), "columns");
-  return flow;
+  output.node = add_map(rows.node, {}, std::move(columns), "columns");
+  return output;
 }
 
-void Planner::add_version_columns(duckdb::LogicalGet& scan, NodeOutput& flow,
+void Planner::add_version_columns(duckdb::LogicalGet& scan, NodeOutput& output,
                                   Expressions& columns) {
   const ConnectorTable& table = *stream_of(scan, tables_);
-  used_[versions_table(table.name)] = {true};
+  used_columns_[versions_table(table.name)] = {true};
   for (const size_t column : unread_key_columns(scan, table)) {
-    used_[table.name][column] = true;
-    flow.add(own_column(2'000'000 + column), scan.returned_types[column]);
-    columns.push_back(reference(flow.types.back(), column));
+    used_columns_[table.name][column] = true;
+    output.add(synthetic_column(2'000'000 + column), scan.returned_types[column]);
+    columns.push_back(reference(output.types.back(), column));
   }
   const auto time = std::ranges::find(table.columns, table.event_time, &ColumnSpec::name);
   columns.push_back(
       reference(duckdb::LogicalType::TIMESTAMP, static_cast<size_t>(time - table.columns.begin())));
   columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
-  flow.add(version_time(), duckdb::LogicalType::TIMESTAMP);
-  flow.add(version_deletes(), duckdb::LogicalType::BOOLEAN);
-  times_.set(version_time(), {TimeColumn::Kind::kEvent, table.keep, 0});
+  output.add(version_time(), duckdb::LogicalType::TIMESTAMP);
+  output.add(version_is_deletion(), duckdb::LogicalType::BOOLEAN);
+  time_columns_.set(version_time(), {TimeColumn::Kind::kEvent, table.retention, 0});
 }
 
-Planner::NodeOutput Planner::filter(duckdb::LogicalFilter& clause, NodeOutput& input) {
-  expand_unless_named(clause.expressions, clause.GetColumnBindings(), input);
+Planner::NodeOutput Planner::plan_filter(duckdb::LogicalFilter& op, NodeOutput& input) {
+  expand_panes_if_needed(op.expressions, op.GetColumnBindings(), input);
   Expressions conditions;
-  for (const auto& condition : clause.expressions) {
+  for (const auto& condition : op.expressions) {
     if (const auto* const time = time_checked_by(*condition)) {
-      input = timed(input, *time);
+      input = drop_null_times(input, *time);
     } else {
       conditions.push_back(resolve(*condition, input));
     }
   }
-  const std::string text = conditions.empty() ? "columns" : "where " + list_of(clause.expressions);
-  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
+  const std::string text =
+      conditions.empty() ? "columns" : "where " + format_expressions(op.expressions);
+  NodeOutput output{0, op.GetColumnBindings(), op.types};
   if (input.is_updating()) {
-    flow = as_updating(flow);
+    output = as_updating(output);
   }
   Expressions columns;
-  for (const auto& name : names_of(flow)) {
+  for (const auto& name : bindings_of(output)) {
     columns.push_back(resolve(*name, input));
   }
-  flow.node = map(input.node, std::move(conditions), std::move(columns), text);
-  return flow;
+  output.node = add_map(input.node, std::move(conditions), std::move(columns), text);
+  return output;
 }
 
-Planner::NodeOutput Planner::timed(NodeOutput input, const duckdb::ColumnBinding& time) {
+Planner::NodeOutput Planner::drop_null_times(NodeOutput input, const duckdb::ColumnBinding& time) {
   PlanNode node;
   node.kind = PlanNode::Kind::kTimed;
   node.text = "rows with a time";
   node.inputs = {input.node};
-  node.times = {input.add(time, duckdb::LogicalType::TIMESTAMP)};
+  node.time_columns = {input.add(time, duckdb::LogicalType::TIMESTAMP)};
   node.is_updating = input.is_updating();
   const std::string signature =
-      "timed " + std::to_string(input.node) + " " + std::to_string(node.times[0]);
+      "timed " + std::to_string(input.node) + " " + std::to_string(node.time_columns[0]);
   input.node = add(std::move(node), signature);
   return input;
 }
 
-Planner::NodeOutput Planner::project(duckdb::LogicalProjection& clause, NodeOutput& input) {
-  expand_unless_named(clause.expressions, {}, input);
-  const auto call = std::find_if(clause.expressions.begin(), clause.expressions.end(),
-                                 [](const auto& one) { return session_of(*one).has_value(); });
-  const auto session = call == clause.expressions.end() ? std::nullopt : session_of(**call);
+Planner::NodeOutput Planner::plan_projection(duckdb::LogicalProjection& op, NodeOutput& input) {
+  expand_panes_if_needed(op.expressions, {}, input);
+  const auto call = std::find_if(op.expressions.begin(), op.expressions.end(),
+                                 [](const auto& item) { return session_of(*item).has_value(); });
+  const auto session = call == op.expressions.end() ? std::nullopt : session_of(**call);
   const size_t begin = session ? add_session(*session, input) : 0;
-  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
+  NodeOutput output{0, op.GetColumnBindings(), op.types};
   Expressions columns;
-  for (size_t i = 0; i < clause.expressions.size(); ++i) {
-    const Expression& expression = *clause.expressions[i];
+  for (size_t i = 0; i < op.expressions.size(); ++i) {
+    const Expression& expression = *op.expressions[i];
     if (const auto bound = session_of(expression)) {
       columns.push_back(
-          reference(flow.types[i], begin + (bound->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
-      times_.set(flow.columns[i], {bound->kind, 0, 0});
+          reference(output.types[i], begin + (bound->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
+      time_columns_.set(output.columns[i], {bound->kind, 0, 0});
       continue;
     }
     columns.push_back(resolve(expression, input));
     if (session && expression.Equals(session->key)) {
-      times_.set(flow.columns[i], {TimeColumn::Kind::kKey, 0, 0});
-    } else if (const auto time = times_.of(expression)) {
+      time_columns_.set(output.columns[i], {TimeColumn::Kind::kKey, 0, 0});
+    } else if (const auto time = time_columns_.find(expression)) {
       // A session operator buffers rows until their session ends. By then, the timestamps in these
       // rows may be behind the watermark, so later windows cannot be based on them.
-      times_.set(flow.columns[i], session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
+      time_columns_.set(output.columns[i],
+                        session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
     }
   }
   if (input.is_updating()) {
-    flow = as_updating(flow);
+    output = as_updating(output);
     columns.push_back(std::move(columns_of(input).back()));
   }
-  flow.node = map(input.node, {}, std::move(columns), "select " + list_of(clause.expressions));
-  return flow;
+  output.node =
+      add_map(input.node, {}, std::move(columns), "select " + format_expressions(op.expressions));
+  return output;
 }
 
 // Recognizes the UNNEST by which hop() would copy a row into each of its sliding windows. The row
 // is instead tagged with its pane (a slice as long as the slide), so that it is aggregated once and
 // not once per window. Returns nullopt for any other UNNEST.
-std::optional<Planner::NodeOutput> Planner::panes(duckdb::LogicalUnnest& clause,
-                                                  NodeOutput& input) {
-  if (clause.expressions.size() != 1) {
+std::optional<Planner::NodeOutput> Planner::plan_panes(duckdb::LogicalUnnest& op,
+                                                       NodeOutput& input) {
+  if (op.expressions.size() != 1) {
     return std::nullopt;
   }
-  const auto& list = *clause.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
-  auto time = times_.of(list);
-  if (!time || !time->names_window()) {
+  const auto& list = *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
+  auto time = time_columns_.find(list);
+  if (!time || !time->is_window_bound()) {
     return std::nullopt;
   }
   // hop() normally only tags a row with its time slice (pane), instead of copying it into each
   // window. A row can have only one tag, so first make the copies for an earlier hop().
-  expand(input);
-  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
-  time->window = flow.columns.back().ToString();
+  expand_panes(input);
+  NodeOutput output{0, op.GetColumnBindings(), op.types};
+  time->window = output.columns.back().ToString();
   Expressions columns = columns_of(input);
   columns.push_back(resolve(*list.Cast<duckdb::BoundFunctionExpression>().GetChildren()[0], input));
-  times_.set(flow.columns.back(), *time);
-  flow.node = map(input.node, {}, std::move(columns), "panes");
-  return flow;
+  time_columns_.set(output.columns.back(), *time);
+  output.node = add_map(input.node, {}, std::move(columns), "panes");
+  return output;
 }
 
-std::optional<Planner::NodeOutput> Planner::unite(duckdb::LogicalSetOperation& clause) {
+std::optional<Planner::NodeOutput> Planner::plan_union(duckdb::LogicalSetOperation& op) {
   std::vector<NodeOutput> inputs;
-  for (NodeOutput* const input : flows_below(clause)) {
-    expand(*input);
+  for (NodeOutput* const input : outputs_below(op)) {
+    expand_panes(*input);
     inputs.push_back(*input);
   }
-  if (!clause.setop_all || inputs.size() != clause.children.size()) {
+  if (!op.setop_all || inputs.size() != op.children.size()) {
     return std::nullopt;
   }
   const bool is_updating = std::any_of(inputs.begin(), inputs.end(),
@@ -516,36 +520,36 @@ std::optional<Planner::NodeOutput> Planner::unite(duckdb::LogicalSetOperation& c
     Expressions columns = columns_of(input);
     columns.push_back(constant(duckdb::Value(false)));
     if (is_updating && !input.is_updating()) {
-      nodes.push_back(map(input.node, {}, std::move(columns), "rows that stay"));
+      nodes.push_back(add_map(input.node, {}, std::move(columns), "rows that stay"));
     } else {
       nodes.push_back(input.node);
     }
   }
-  NodeOutput flow{add_union(nodes), clause.GetColumnBindings(), clause.types};
-  forget_times(flow);
+  NodeOutput output{add_union(nodes), op.GetColumnBindings(), op.types};
+  clear_time_columns(output);
   if (is_updating) {
-    return as_updating(flow);
+    return as_updating(output);
   }
   // A column of the union is a time column only if all inputs agree on its kind (such as event time
   // or window end) and on the window size.
-  for (size_t i = 0; i < flow.columns.size(); ++i) {
-    auto time = times_.of(inputs[0].columns[i]);
+  for (size_t i = 0; i < output.columns.size(); ++i) {
+    auto time = time_columns_.find(inputs[0].columns[i]);
     // Session bounds become ordinary columns. Each input emits its sessions at different times, so
     // an operator after the union could not tell when it has all rows of a session.
-    bool same = time && !time->names_session() && time->kind != TimeColumn::Kind::kKey;
-    for (size_t input = 1; same && input < inputs.size(); ++input) {
-      const auto other = times_.of(inputs[input].columns[i]);
-      same = other && other->kind == time->kind && other->size == time->size;
-      if (same) {
+    bool keeps_time = time && !time->is_session_bound() && time->kind != TimeColumn::Kind::kKey;
+    for (size_t input = 1; keeps_time && input < inputs.size(); ++input) {
+      const auto other = time_columns_.find(inputs[input].columns[i]);
+      keeps_time = other && other->kind == time->kind && other->size == time->size;
+      if (keeps_time) {
         time->window += other->window;
       }
-      time->is_sliding |= same && other->is_sliding;
+      time->is_sliding |= keeps_time && other->is_sliding;
     }
-    if (same) {
-      times_.set(flow.columns[i], *time);
+    if (keeps_time) {
+      time_columns_.set(output.columns[i], *time);
     }
   }
-  return flow;
+  return output;
 }
 
 size_t Planner::add_union(const std::vector<size_t>& inputs) {
@@ -560,55 +564,59 @@ size_t Planner::add_union(const std::vector<size_t>& inputs) {
   return add(std::move(node), signature);
 }
 
-void Planner::forget_times(const NodeOutput& flow) {
-  for (size_t i = 0; i < flow.columns.size(); ++i) {
-    if (flow.types[i] == duckdb::LogicalType::TIMESTAMP || times_.of(flow.columns[i])) {
-      times_.set(flow.columns[i], {TimeColumn::Kind::kLater, 0, 0});
+void Planner::clear_time_columns(const NodeOutput& output) {
+  for (size_t i = 0; i < output.columns.size(); ++i) {
+    if (output.types[i] == duckdb::LogicalType::TIMESTAMP ||
+        time_columns_.find(output.columns[i])) {
+      time_columns_.set(output.columns[i], {TimeColumn::Kind::kLater, 0, 0});
     }
   }
 }
 
-void Planner::expand(NodeOutput& flow) {
+void Planner::expand_panes(NodeOutput& output) {
   PlanNode node;
   node.kind = PlanNode::Kind::kExpand;
   node.text = "a row for each window";
   WindowSpec window;
-  for (size_t i = 0; i < flow.columns.size(); ++i) {
-    if (auto time = times_.of(flow.columns[i]); time && time->names_pane()) {
-      node.times.push_back(i);
+  for (size_t i = 0; i < output.columns.size(); ++i) {
+    if (auto time = time_columns_.find(output.columns[i]); time && time->is_pane_bound()) {
+      node.time_columns.push_back(i);
       window = {time->size, time->slide, i, 0};
       time->slide = time->size;
-      times_.set(flow.columns[i], *time);
+      time_columns_.set(output.columns[i], *time);
     }
   }
-  if (node.times.empty()) {
+  if (node.time_columns.empty()) {
     return;
   }
-  node.inputs = {flow.node};
+  node.inputs = {output.node};
   node.windows = {window};
-  flow.node = add(std::move(node), "expand " + std::to_string(flow.node) + signature_of(window));
+  output.node =
+      add(std::move(node), "expand " + std::to_string(output.node) + signature_of(window));
 }
 
-void Planner::expand_unless_named(const Expressions& computed,
-                                  const duckdb::vector<duckdb::ColumnBinding>& handed_on,
-                                  NodeOutput& input) {
-  const auto names_pane = [&](const auto& column) {
-    const auto time = times_.of(column);
-    return time && time->names_pane();
+void Planner::expand_panes_if_needed(const Expressions& computed,
+                                     const duckdb::vector<duckdb::ColumnBinding>& forwarded,
+                                     NodeOutput& input) {
+  const auto is_pane_bound = [&](const auto& column) {
+    const auto time = time_columns_.find(column);
+    return time && time->is_pane_bound();
   };
-  const bool named = std::any_of(handed_on.begin(), handed_on.end(), names_pane) ||
-                     std::any_of(computed.begin(), computed.end(),
-                                 [&](const auto& expression) { return names_pane(*expression); });
-  if (!named || std::any_of(computed.begin(), computed.end(), [&](const auto& expression) {
-        return times_.computes_with_pane(*expression);
+  const bool forwards_pane =
+      std::any_of(forwarded.begin(), forwarded.end(), is_pane_bound) ||
+      std::any_of(computed.begin(), computed.end(),
+                  [&](const auto& expression) { return is_pane_bound(*expression); });
+  if (!forwards_pane || std::any_of(computed.begin(), computed.end(), [&](const auto& expression) {
+        return time_columns_.computes_with_pane(*expression);
       })) {
-    expand(input);
+    expand_panes(input);
   }
 }
 
-size_t Planner::map(size_t input, Expressions conditions, Expressions columns, std::string text) {
-  std::string signature =
-      "map " + std::to_string(input) + " if " + list_of(conditions) + " then " + list_of(columns);
+size_t Planner::add_map(size_t input, Expressions conditions, Expressions columns,
+                        std::string text) {
+  std::string signature = "map " + std::to_string(input) + " if " + format_expressions(conditions) +
+                          " then " + format_expressions(columns);
   // Nodes with equal signatures are shared. Add the types, because constants of different types can
   // have the same text.
   for (const auto& column : columns) {
@@ -624,53 +632,53 @@ size_t Planner::map(size_t input, Expressions conditions, Expressions columns, s
 }
 
 size_t Planner::add(PlanNode node, const std::string& signature) {
-  const auto [known, fresh] = known_.emplace(signature, nodes_.size());
-  if (fresh) {
+  const auto [entry, is_new] = node_by_signature_.emplace(signature, nodes_.size());
+  if (is_new) {
     nodes_.push_back(std::move(node));
   }
-  return known->second;
+  return entry->second;
 }
 
 duckdb::unique_ptr<Expression> Planner::resolve(const Expression& expression,
                                                 const NodeOutput& input) const {
   auto copy = expression.Copy();
   duckdb::ExpressionIterator::VisitExpressionMutable<duckdb::BoundColumnRefExpression>(
-      copy, [&](duckdb::BoundColumnRefExpression& column, duckdb::unique_ptr<Expression>& place) {
+      copy, [&](duckdb::BoundColumnRefExpression& column, duckdb::unique_ptr<Expression>& slot) {
         const auto found = std::find(input.columns.begin(), input.columns.end(), column.Binding());
         if (found == input.columns.end()) {
           throw duckdb::BinderException(
               "this subquery cannot refer to the enclosing query. Rewrite it as a join");
         }
-        place =
+        slot =
             reference(column.GetReturnType(), static_cast<size_t>(found - input.columns.begin()));
       });
   return copy;
 }
 
-Planner::Expressions Planner::columns_of(const NodeOutput& flow) {
+Planner::Expressions Planner::columns_of(const NodeOutput& output) {
   Expressions columns;
-  for (size_t i = 0; i < flow.types.size(); ++i) {
-    columns.push_back(reference(flow.types[i], i));
+  for (size_t i = 0; i < output.types.size(); ++i) {
+    columns.push_back(reference(output.types[i], i));
   }
   return columns;
 }
 
-Planner::Expressions Planner::names_of(const NodeOutput& flow) {
+Planner::Expressions Planner::bindings_of(const NodeOutput& output) {
   Expressions names;
-  for (size_t i = 0; i < flow.types.size(); ++i) {
+  for (size_t i = 0; i < output.types.size(); ++i) {
     names.push_back(
-        duckdb::make_uniq<duckdb::BoundColumnRefExpression>(flow.types[i], flow.columns[i]));
+        duckdb::make_uniq<duckdb::BoundColumnRefExpression>(output.types[i], output.columns[i]));
   }
   return names;
 }
 
-Planner::Expressions Planner::names_of(LogicalOperator& clause) {
-  return names_of({0, clause.GetColumnBindings(), clause.types});
+Planner::Expressions Planner::bindings_of(LogicalOperator& op) {
+  return bindings_of({0, op.GetColumnBindings(), op.types});
 }
 
-Planner::NodeOutput Planner::as_updating(NodeOutput flow) {
-  flow.add(own_column(0), duckdb::LogicalType::BOOLEAN);
-  return flow;
+Planner::NodeOutput Planner::as_updating(NodeOutput output) {
+  output.add(synthetic_column(0), duckdb::LogicalType::BOOLEAN);
+  return output;
 }
 
 size_t Planner::NodeOutput::add(const duckdb::ColumnBinding& column,
@@ -699,28 +707,29 @@ bool is_mergeable(const duckdb::BoundAggregateExpression& call) {
 
 }  // namespace
 
-std::optional<Planner::NodeOutput> Planner::aggregate(duckdb::LogicalAggregate& clause,
-                                                      NodeOutput& input) {
-  if (input.is_updating() || clause.grouping_sets.size() > 1 ||
-      !clause.grouping_functions.empty() ||
-      !std::all_of(clause.expressions.begin(), clause.expressions.end(), [](const auto& call) {
-        return is_mergeable(call->template Cast<duckdb::BoundAggregateExpression>());
-      })) {
+std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggregate& aggregate,
+                                                           NodeOutput& input) {
+  if (input.is_updating() || aggregate.grouping_sets.size() > 1 ||
+      !aggregate.grouping_functions.empty() ||
+      !std::all_of(aggregate.expressions.begin(), aggregate.expressions.end(),
+                   [](const auto& call) {
+                     return is_mergeable(call->template Cast<duckdb::BoundAggregateExpression>());
+                   })) {
     return std::nullopt;
   }
-  choose_window(clause, input);
+  choose_window(aggregate, input);
   auto aggregation = std::make_shared<GroupBySpec>(GroupBySpec{context_, {}, {}, {}, {}, false});
-  Expressions arranged = arrange_keys(clause, input, *aggregation);
-  arrange_arguments(clause, input, *aggregation, arranged);
+  Expressions arranged = arrange_keys(aggregate, input, *aggregation);
+  arrange_arguments(aggregate, input, *aggregation, arranged);
 
   PlanNode node;
   node.kind = PlanNode::Kind::kAggregate;
   node.aggregation = aggregation;
   node.windows.emplace_back();
-  // `is_whole`: the GROUP BY has a window bound, so each group completes at one watermark. The loop
-  // below overwrites this for a tumbling or sliding window.
-  node.windows[0].is_whole = times_.close_together(clause.groups);
-  for (const auto& group : clause.groups) {
+  // `is_per_watermark`: the GROUP BY has a window bound, so each group completes at one watermark.
+  // The loop below overwrites this for a tumbling or sliding window.
+  node.windows[0].is_per_watermark = time_columns_.includes_window_bound(aggregate.groups);
+  for (const auto& group : aggregate.groups) {
     if (const auto time = window_of(*group)) {
       node.windows[0] = {time->size, time->slide, arranged.size(),
                          time->kind == TimeColumn::Kind::kEnd ? time->size : 0};
@@ -729,24 +738,24 @@ std::optional<Planner::NodeOutput> Planner::aggregate(duckdb::LogicalAggregate& 
     }
   }
   node.text = "group by";
-  for (const auto& part : {&clause.groups, &clause.expressions}) {
-    for (const auto& expression : *part) {
+  for (const auto& expressions : {&aggregate.groups, &aggregate.expressions}) {
+    for (const auto& expression : *expressions) {
       node.text += (node.text.back() == 'y' ? " " : ", ") + expression->ToString();
     }
   }
-  const size_t source = map(input.node, {}, std::move(arranged), "keys and arguments");
+  const size_t source = add_map(input.node, {}, std::move(arranged), "keys and arguments");
   const std::string signature =
       "aggregate " + std::to_string(source) + " " + node.text + signature_of(node.windows[0]);
   node.inputs = {source};
   // Without a window, unbounded input never completes a group, so the node emits running totals.
-  if (!node.windows[0].is_timed() && !node.windows[0].is_whole && is_live(clause)) {
+  if (!node.windows[0].is_timed() && !node.windows[0].is_per_watermark && is_unbounded(aggregate)) {
     node.kind = PlanNode::Kind::kTotals;
     node.windows.clear();
     node.is_updating = true;
-    node.is_one_group = aggregation->without_keys;
-    node.formats = formats_of(*aggregation);
+    node.is_global = aggregation->has_no_group_by;
+    node.codecs = codecs_of(*aggregation);
     node.ttls = {ttl_of(source)};
-    if (node.is_one_group) {
+    if (node.is_global) {
       never_expire(node, std::any_of(aggregation->functions.begin(), aggregation->functions.end(),
                                      [](const auto& call) { return call->IsDistinct(); }));
     }
@@ -754,7 +763,7 @@ std::optional<Planner::NodeOutput> Planner::aggregate(duckdb::LogicalAggregate& 
       node.keys.push_back(node.keys.size());
     }
   }
-  return arrange_result(clause, add(std::move(node), signature), aggregation->keys.size());
+  return arrange_result(aggregate, add(std::move(node), signature), aggregation->keys.size());
 }
 
 // If GROUP BY names several windows, the shortest one decides when a group is complete, and the
@@ -764,10 +773,10 @@ std::optional<Planner::NodeOutput> Planner::aggregate(duckdb::LogicalAggregate& 
 // once, into a pane (a slice that several windows share). That works only if the sliding window is
 // the shortest and no aggregate function reads its bounds. Otherwise each row is first copied into
 // all of its windows.
-void Planner::choose_window(const duckdb::LogicalAggregate& clause, NodeOutput& input) {
-  expand_unless_named(clause.groups, {}, input);
+void Planner::choose_window(const duckdb::LogicalAggregate& aggregate, NodeOutput& input) {
+  expand_panes_if_needed(aggregate.groups, {}, input);
   std::optional<TimeColumn> shortest;
-  for (const auto& group : clause.groups) {
+  for (const auto& group : aggregate.groups) {
     const auto time = window_of(*group);
     if (time && (!shortest || time->size < shortest->size)) {
       shortest = time;
@@ -776,53 +785,53 @@ void Planner::choose_window(const duckdb::LogicalAggregate& clause, NodeOutput& 
   if (!shortest) {
     return;
   }
-  if (!shortest->names_pane() ||
-      std::any_of(clause.expressions.begin(), clause.expressions.end(),
-                  [this](const auto& call) { return times_.computes_with_pane(*call); })) {
-    expand(input);
+  if (!shortest->is_pane_bound() ||
+      std::any_of(aggregate.expressions.begin(), aggregate.expressions.end(),
+                  [this](const auto& call) { return time_columns_.computes_with_pane(*call); })) {
+    expand_panes(input);
   }
-  times_.keep_only(shortest->window, input.columns);
+  time_columns_.keep_only_window(shortest->window, input.columns);
 }
 
 // If this GROUP BY expression is the start or end of a tumbling or sliding window, returns that
 // window. The start or end of a session counts as an ordinary key, because all rows of a session
 // arrive together.
 std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) const {
-  const auto time = times_.of(group);
-  if (time && time->names_window() && !time->names_session()) {
+  const auto time = time_columns_.find(group);
+  if (time && time->is_window_bound() && !time->is_session_bound()) {
     return time;
   }
   return std::nullopt;
 }
 
-Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& clause,
+Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& aggregate,
                                            const NodeOutput& input,
                                            GroupBySpec& aggregation) const {
   Expressions keys;
-  for (const auto& group : clause.groups) {
+  for (const auto& group : aggregate.groups) {
     if (!window_of(*group)) {
       aggregation.keys.push_back(group->GetReturnType());
       keys.push_back(resolve(*group, input));
     }
   }
   if (keys.empty()) {
-    aggregation.without_keys = clause.groups.empty();
-    aggregation.is_one_group = true;
+    aggregation.has_no_group_by = aggregate.groups.empty();
+    aggregation.is_global = true;
     aggregation.keys.push_back(duckdb::LogicalType::TINYINT);
     keys.push_back(duckdb::make_uniq<duckdb::BoundConstantExpression>(duckdb::Value::TINYINT(0)));
   }
   return keys;
 }
 
-void Planner::arrange_arguments(const duckdb::LogicalAggregate& clause, const NodeOutput& input,
+void Planner::arrange_arguments(const duckdb::LogicalAggregate& aggregate, const NodeOutput& input,
                                 GroupBySpec& aggregation, Expressions& arranged) const {
-  for (const auto& call : clause.expressions) {
+  for (const auto& call : aggregate.expressions) {
     for (const auto& argument : call->Cast<duckdb::BoundAggregateExpression>().GetChildren()) {
       aggregation.arguments.push_back(argument->GetReturnType());
       arranged.push_back(resolve(*argument, input));
     }
   }
-  for (const auto& expression : clause.expressions) {
+  for (const auto& expression : aggregate.expressions) {
     auto call = duckdb::unique_ptr_cast<duckdb::Expression, duckdb::BoundAggregateExpression>(
         expression->Copy());
     if (call->GetFilter()) {
@@ -831,44 +840,44 @@ void Planner::arrange_arguments(const duckdb::LogicalAggregate& clause, const No
           reference(duckdb::LogicalType::BOOLEAN, aggregation.arguments.size());
       aggregation.arguments.push_back(duckdb::LogicalType::BOOLEAN);
     }
-    aggregation.results.push_back(call->GetReturnType());
+    aggregation.result_types.push_back(call->GetReturnType());
     aggregation.functions.push_back(std::move(call));
   }
 }
 
-Planner::NodeOutput Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t node,
+Planner::NodeOutput Planner::arrange_result(duckdb::LogicalAggregate& aggregate, size_t node,
                                             size_t keys) {
-  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
+  NodeOutput output{0, aggregate.GetColumnBindings(), aggregate.types};
   Expressions columns;
   size_t key = 0;
-  forget_times(flow);
+  clear_time_columns(output);
   // The output columns are: keys, aggregates, window start (at index `begin`), window end.
-  const size_t begin = keys + clause.expressions.size();
-  for (size_t i = 0; i < clause.groups.size(); ++i) {
-    auto time = window_of(*clause.groups[i]);
+  const size_t begin = keys + aggregate.expressions.size();
+  for (size_t i = 0; i < aggregate.groups.size(); ++i) {
+    auto time = window_of(*aggregate.groups[i]);
     if (!time) {
-      columns.push_back(reference(flow.types[i], key++));
-      const auto session = times_.of(*clause.groups[i]);
+      columns.push_back(reference(output.types[i], key++));
+      const auto session = time_columns_.find(*aggregate.groups[i]);
       if (session && !nodes_[node].is_updating &&
-          (session->names_session() || session->kind == TimeColumn::Kind::kKey)) {
-        times_.set(flow.columns[i], *session);
+          (session->is_session_bound() || session->kind == TimeColumn::Kind::kKey)) {
+        time_columns_.set(output.columns[i], *session);
       }
       continue;
     }
     columns.push_back(
-        reference(flow.types[i], begin + (time->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
+        reference(output.types[i], begin + (time->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
     time->slide = time->size;  // after the aggregation, the column names a whole window, not a pane
-    times_.set(flow.columns[i], *time);
+    time_columns_.set(output.columns[i], *time);
   }
-  for (size_t i = 0; i < clause.expressions.size(); ++i) {
-    columns.push_back(reference(flow.types[clause.groups.size() + i], keys + i));
+  for (size_t i = 0; i < aggregate.expressions.size(); ++i) {
+    columns.push_back(reference(output.types[aggregate.groups.size() + i], keys + i));
   }
   if (nodes_[node].is_updating) {
     columns.push_back(reference(duckdb::LogicalType::BOOLEAN, begin));
-    flow = as_updating(flow);
+    output = as_updating(output);
   }
-  flow.node = map(node, {}, std::move(columns), "groups");
-  return flow;
+  output.node = add_map(node, {}, std::move(columns), "groups");
+  return output;
 }
 
 // In the query
@@ -879,69 +888,71 @@ Planner::NodeOutput Planner::arrange_result(duckdb::LogicalAggregate& clause, si
 // only the rows with the largest count in each window matter. Rows with smaller counts do not
 // affect max(), and the join drops them. This function detects that pattern, so that the
 // aggregation `counts` can omit such rows. A window may have millions of them.
-void Planner::find_max_filter(const duckdb::LogicalOperator& clause) {
+void Planner::find_max_filter(const duckdb::LogicalOperator& op) {
   using Type = duckdb::ExpressionType;
-  if (flows_.contains(&clause)) {
+  if (outputs_.contains(&op)) {
     return;
   }
-  for (const auto& child : clause.children) {
+  for (const auto& child : op.children) {
     find_max_filter(*child);
   }
-  if (clause.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
+  if (op.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
     return;
   }
-  const auto& join = clause.Cast<duckdb::LogicalComparisonJoin>();
+  const auto& join = op.Cast<duckdb::LogicalComparisonJoin>();
   for (const duckdb::JoinCondition& condition : join.conditions) {
     if (join.join_type != duckdb::JoinType::INNER || !condition.IsComparison()) {
       continue;
     }
     const Type type = condition.GetComparisonType();
     if (type == Type::COMPARE_EQUAL || type == Type::COMPARE_GREATERTHANOREQUALTO) {
-      note_max_filter(join, condition.GetLHS(), condition.GetRHS());
+      record_max_filter(join, condition.GetLHS(), condition.GetRHS());
     }
     if (type == Type::COMPARE_EQUAL || type == Type::COMPARE_LESSTHANOREQUALTO) {
-      note_max_filter(join, condition.GetRHS(), condition.GetLHS());
+      record_max_filter(join, condition.GetRHS(), condition.GetLHS());
     }
   }
 }
 
-void Planner::note_max_filter(const duckdb::LogicalComparisonJoin& join,
-                              const duckdb::Expression& value, const duckdb::Expression& largest) {
+void Planner::record_max_filter(const duckdb::LogicalComparisonJoin& join,
+                                const duckdb::Expression& value,
+                                const duckdb::Expression& largest) {
   const auto rows = origin_of(value);
   const auto maximum = origin_of(largest);
   // Dropping the rows below the maximum is safe only if the join reads both inputs directly from
   // streaming nodes. A clause in between, such as LIMIT, might depend on those rows.
   const bool is_direct =
       std::all_of(join.children.begin(), join.children.end(),
-                  [this](const auto& one) { return flows_.contains(one.get()); });
+                  [this](const auto& one) { return outputs_.contains(one.get()); });
   if (is_direct && rows && maximum && is_maximum(*maximum, *rows) &&
-      joins_windows(join, rows->node, maximum->node) && uses_of(rows->node) == 2) {
-    nodes_[rows->node].largest = rows->column;
+      joins_windows(join, rows->node, maximum->node) && count_consumers(rows->node) == 2) {
+    nodes_[rows->node].max_column = rows->column;
   }
 }
 
 // A helper of find_max_filter(). Returns true if the column `value` is the result of a windowed
 // count(), and the column `largest` is max(value) for each window.
 bool Planner::is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value) const {
-  const PlanNode& top = nodes_[largest.node];
-  const PlanNode& counts = nodes_[value.node];
-  if (top.kind != PlanNode::Kind::kAggregate || counts.kind != PlanNode::Kind::kAggregate ||
-      !counts.windows[0].is_timed() || !top.windows[0].is_timed()) {
+  const PlanNode& max_node = nodes_[largest.node];
+  const PlanNode& count_node = nodes_[value.node];
+  if (max_node.kind != PlanNode::Kind::kAggregate ||
+      count_node.kind != PlanNode::Kind::kAggregate || !count_node.windows[0].is_timed() ||
+      !max_node.windows[0].is_timed()) {
     return false;
   }
-  const GroupBySpec& one = *top.aggregation;
-  const size_t function = value.column - counts.aggregation->keys.size();
+  const GroupBySpec& spec = *max_node.aggregation;
+  const size_t function = value.column - count_node.aggregation->keys.size();
   const auto name = [](const GroupBySpec& aggregation, size_t number) {
     return aggregation.functions[number]->Function().GetName().GetIdentifierName();
   };
-  const auto window = origin_of(top.inputs[0], top.windows[0].column);
+  const auto window = origin_of(max_node.inputs[0], max_node.windows[0].column);
   // Only count() qualifies: rows_with_max(), which drops the smaller rows, needs a non-NULL BIGINT.
-  return one.is_one_group && one.functions.size() == 1 && largest.column == 1 &&
-         name(one, 0) == "max" && !one.functions[0]->GetFilter() &&
-         origin_of(top.inputs[0], 1) == value && window && window->node == value.node &&
-         function < counts.aggregation->functions.size() &&
-         (name(*counts.aggregation, function) == "count" ||
-          name(*counts.aggregation, function) == "count_star");
+  return spec.is_global && spec.functions.size() == 1 && largest.column == 1 &&
+         name(spec, 0) == "max" && !spec.functions[0]->GetFilter() &&
+         origin_of(max_node.inputs[0], 1) == value && window && window->node == value.node &&
+         function < count_node.aggregation->functions.size() &&
+         (name(*count_node.aggregation, function) == "count" ||
+          name(*count_node.aggregation, function) == "count_star");
 }
 
 // True if the join requires the aggregation nodes `one` and `other` to have the same window start
@@ -950,7 +961,7 @@ bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t on
                             size_t other) const {
   const auto end_of = [&](const std::optional<ColumnOrigin>& column, size_t node) {
     const GroupBySpec& aggregation = *nodes_[node].aggregation;
-    const size_t begin = aggregation.keys.size() + aggregation.results.size();
+    const size_t begin = aggregation.keys.size() + aggregation.result_types.size();
     return column && column->node == node && column->column >= begin ? column->column - begin + 1
                                                                      : 0;
   };
@@ -968,7 +979,7 @@ bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t on
 
 std::optional<Planner::ColumnOrigin> Planner::origin_of(size_t node, size_t column) const {
   while (nodes_[node].kind == PlanNode::Kind::kMap) {
-    const auto before = nodes_[node].map->handed_on(column);
+    const auto before = nodes_[node].map->source_column(column);
     if (!before) {
       return std::nullopt;
     }
@@ -993,7 +1004,7 @@ std::optional<Planner::ColumnOrigin> Planner::origin_of(const duckdb::Expression
 }
 
 // Counts the nodes and query inputs that consume this node's rows, directly or through projections.
-size_t Planner::uses_of(size_t node) const {
+size_t Planner::count_consumers(size_t node) const {
   const auto is_used = [&](size_t input) {
     while (nodes_[input].kind == PlanNode::Kind::kMap) {
       input = nodes_[input].inputs[0];
@@ -1019,42 +1030,41 @@ size_t Planner::uses_of(size_t node) const {
 namespace {
 
 // Returns the ORDER BY that determines the row order of this clause, or null.
-duckdb::LogicalOperator* order_of(duckdb::LogicalOperator& clause) {
+duckdb::LogicalOperator* order_of(duckdb::LogicalOperator& op) {
   using enum duckdb::LogicalOperatorType;
-  if (clause.type == LOGICAL_PROJECTION || clause.type == LOGICAL_FILTER) {
-    return order_of(*clause.children[0]);
+  if (op.type == LOGICAL_PROJECTION || op.type == LOGICAL_FILTER) {
+    return order_of(*op.children[0]);
   }
-  return clause.type == LOGICAL_ORDER_BY ? &clause : nullptr;
+  return op.type == LOGICAL_ORDER_BY ? &op : nullptr;
 }
 
 // Returns true if the clause is the row_number() that DuckDB adds to identify outer rows when a
 // subquery is correlated on a nested value, such as a list. These numbers only have to be unique
 // within one run of the query.
-bool numbers_rows_for(duckdb::LogicalOperator& clause, const duckdb::LogicalComparisonJoin& join) {
-  if (clause.type != duckdb::LogicalOperatorType::LOGICAL_WINDOW ||
-      clause.expressions.size() != 1 ||
-      clause.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_ROW_NUMBER ||
+bool is_row_id_for(duckdb::LogicalOperator& op, const duckdb::LogicalComparisonJoin& join) {
+  if (op.type != duckdb::LogicalOperatorType::LOGICAL_WINDOW || op.expressions.size() != 1 ||
+      op.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_ROW_NUMBER ||
       join.conditions.size() != 1) {
     return false;
   }
-  const auto& call = clause.expressions[0]->Cast<duckdb::BoundWindowExpression>();
-  const auto column = shift_of(join.conditions[0].GetLHS());
+  const auto& call = op.expressions[0]->Cast<duckdb::BoundWindowExpression>();
+  const auto column = as_shifted_column(join.conditions[0].GetLHS());
   return call.Partitions().empty() && call.OrderBy().empty() && column &&
-         column->column == clause.GetColumnBindings().back();
+         column->column == op.GetColumnBindings().back();
 }
 
 // Makes the clause output all columns of its inputs, including those that the planner has added.
-void clear_projection_maps(duckdb::LogicalOperator& clause) {
+void clear_projection_maps(duckdb::LogicalOperator& op) {
   using enum duckdb::LogicalOperatorType;
-  switch (clause.type) {
-    case LOGICAL_FILTER: clause.Cast<duckdb::LogicalFilter>().projection_map.clear(); break;
-    case LOGICAL_ORDER_BY: clause.Cast<duckdb::LogicalOrder>().projection_map.clear(); break;
+  switch (op.type) {
+    case LOGICAL_FILTER: op.Cast<duckdb::LogicalFilter>().projection_map.clear(); break;
+    case LOGICAL_ORDER_BY: op.Cast<duckdb::LogicalOrder>().projection_map.clear(); break;
     case LOGICAL_COMPARISON_JOIN:
     case LOGICAL_DELIM_JOIN:
     case LOGICAL_ASOF_JOIN:
     case LOGICAL_ANY_JOIN:
-      static_cast<duckdb::LogicalJoin&>(clause).left_projection_map.clear();
-      static_cast<duckdb::LogicalJoin&>(clause).right_projection_map.clear();
+      static_cast<duckdb::LogicalJoin&>(op).left_projection_map.clear();
+      static_cast<duckdb::LogicalJoin&>(op).right_projection_map.clear();
       break;
     default: break;
   }
@@ -1062,155 +1072,155 @@ void clear_projection_maps(duckdb::LogicalOperator& clause) {
 
 }  // namespace
 
-const ConnectorTable* stream_of(const duckdb::LogicalOperator& clause,
+const ConnectorTable* stream_of(const duckdb::LogicalOperator& op,
                                 const std::map<std::string, ConnectorTable>& streams) {
-  if (clause.type != duckdb::LogicalOperatorType::LOGICAL_GET) {
+  if (op.type != duckdb::LogicalOperatorType::LOGICAL_GET) {
     return nullptr;
   }
-  const auto entry = clause.Cast<duckdb::LogicalGet>().GetTable();
+  const auto entry = op.Cast<duckdb::LogicalGet>().GetTable();
   if (!entry) {
     return nullptr;
   }
   return find_stream(streams, *entry);
 }
 
-bool reads_changing_table(const duckdb::LogicalOperator& clause,
-                          const std::map<std::string, ConnectorTable>& streams) {
-  const ConnectorTable* const table = stream_of(clause, streams);
-  return (table != nullptr && table->is_changing) ||
-         std::any_of(clause.children.begin(), clause.children.end(),
-                     [&](const auto& child) { return reads_changing_table(*child, streams); });
+bool reads_changelog(const duckdb::LogicalOperator& op,
+                     const std::map<std::string, ConnectorTable>& streams) {
+  const ConnectorTable* const table = stream_of(op, streams);
+  return (table != nullptr && table->is_changelog) ||
+         std::any_of(op.children.begin(), op.children.end(),
+                     [&](const auto& child) { return reads_changelog(*child, streams); });
 }
 
-void refuse_row_ids(const duckdb::LogicalOperator& clause,
+void refuse_row_ids(const duckdb::LogicalOperator& op,
                     const std::map<std::string, ConnectorTable>& streams) {
-  if (const ConnectorTable* const table = stream_of(clause, streams)) {
-    for (const auto& column : clause.Cast<duckdb::LogicalGet>().GetColumnIds()) {
+  if (const ConnectorTable* const table = stream_of(op, streams)) {
+    for (const auto& column : op.Cast<duckdb::LogicalGet>().GetColumnIds()) {
       if (column.IsVirtualColumn()) {
         throw duckdb::BinderException(
             "%s is a stream, whose rows have no rowid. Use one of its columns", table->name);
       }
     }
   }
-  for (const auto& child : clause.children) {
+  for (const auto& child : op.children) {
     refuse_row_ids(*child, streams);
   }
 }
 
-std::vector<duckdb::LogicalOperator*> Planner::inputs_of(duckdb::LogicalOperator& clause) const {
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_LIMIT) {
-    if (duckdb::LogicalOperator* const order = order_of(*clause.children[0])) {
+std::vector<duckdb::LogicalOperator*> Planner::inputs_of(duckdb::LogicalOperator& op) const {
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_LIMIT) {
+    if (duckdb::LogicalOperator* const order = order_of(*op.children[0])) {
       return {order->children[0].get()};
     }
   }
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN &&
-      is_fixed(*clause.children[1], {}, true)) {
-    duckdb::LogicalOperator& left = *clause.children[0];
-    const bool is_numbered = numbers_rows_for(left, clause.Cast<duckdb::LogicalComparisonJoin>());
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN &&
+      is_static(*op.children[1], {}, true)) {
+    duckdb::LogicalOperator& left = *op.children[0];
+    const bool is_numbered = is_row_id_for(left, op.Cast<duckdb::LogicalComparisonJoin>());
     return {is_numbered ? left.children[0].get() : &left};
   }
   std::vector<duckdb::LogicalOperator*> inputs;
-  for (const auto& child : clause.children) {
+  for (const auto& child : op.children) {
     inputs.push_back(child.get());
   }
   return inputs;
 }
 
-bool Planner::is_fixed(const duckdb::LogicalOperator& clause, std::vector<duckdb::TableIndex> ctes,
-                       bool is_correlated) const {
+bool Planner::is_static(const duckdb::LogicalOperator& op, std::vector<duckdb::TableIndex> ctes,
+                        bool is_correlated) const {
   using enum duckdb::LogicalOperatorType;
-  switch (clause.type) {
-    case LOGICAL_GET: return stream_of(clause, tables_) == nullptr;
+  switch (op.type) {
+    case LOGICAL_GET: return stream_of(op, tables_) == nullptr;
     case LOGICAL_CTE_REF:
-      return std::count(ctes.begin(), ctes.end(), clause.Cast<duckdb::LogicalCTERef>().cte_index) >
-             0;
-    case LOGICAL_DELIM_GET: return is_correlated && !flows_.contains(&clause);
+      return std::count(ctes.begin(), ctes.end(), op.Cast<duckdb::LogicalCTERef>().cte_index) > 0;
+    case LOGICAL_DELIM_GET: return is_correlated && !outputs_.contains(&op);
     case LOGICAL_MATERIALIZED_CTE:
     case LOGICAL_RECURSIVE_CTE:
-      ctes.push_back(static_cast<const duckdb::LogicalCTE&>(clause).table_index);
+      ctes.push_back(static_cast<const duckdb::LogicalCTE&>(op).table_index);
       break;
     default: break;
   }
-  for (size_t i = 0; i < clause.children.size(); ++i) {
-    const bool is_subquery = clause.type == LOGICAL_DELIM_JOIN && i == 1;
-    if (!is_fixed(*clause.children[i], ctes, is_correlated || is_subquery)) {
+  for (size_t i = 0; i < op.children.size(); ++i) {
+    const bool is_subquery = op.type == LOGICAL_DELIM_JOIN && i == 1;
+    if (!is_static(*op.children[i], ctes, is_correlated || is_subquery)) {
       return false;
     }
   }
   return true;
 }
 
-bool Planner::is_live(const duckdb::LogicalOperator& clause) const {
-  if (const ConnectorTable* const table = stream_of(clause, tables_)) {
-    return live_.contains(table->name);
+bool Planner::is_unbounded(const duckdb::LogicalOperator& op) const {
+  if (const ConnectorTable* const table = stream_of(op, tables_)) {
+    return unbounded_tables_.contains(table->name);
   }
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_GET) {
-    return flows_.contains(&clause);
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_GET) {
+    return outputs_.contains(&op);
   }
-  return std::any_of(clause.children.begin(), clause.children.end(),
-                     [this](const auto& child) { return is_live(*child); });
+  return std::any_of(op.children.begin(), op.children.end(),
+                     [this](const auto& child) { return is_unbounded(*child); });
 }
 
-std::vector<Planner::NodeOutput*> Planner::flows_below(const duckdb::LogicalOperator& clause) {
-  if (const auto found = flows_.find(&clause); found != flows_.end()) {
+std::vector<Planner::NodeOutput*> Planner::outputs_below(const duckdb::LogicalOperator& op) {
+  if (const auto found = outputs_.find(&op); found != outputs_.end()) {
     return {&found->second};
   }
-  std::vector<NodeOutput*> flows;
-  for (const auto& child : clause.children) {
-    const std::vector<NodeOutput*> more = flows_below(*child);
-    flows.insert(flows.end(), more.begin(), more.end());
+  std::vector<NodeOutput*> outputs;
+  for (const auto& child : op.children) {
+    const std::vector<NodeOutput*> child_outputs = outputs_below(*child);
+    outputs.insert(outputs.end(), child_outputs.begin(), child_outputs.end());
   }
-  return flows;
+  return outputs;
 }
 
-std::optional<Planner::PerWindowPlan> Planner::apart(duckdb::LogicalOperator& clause) {
-  const std::vector<NodeOutput*> inputs = flows_below(clause);
+std::optional<Planner::PerWindowPlan> Planner::plan_per_window(duckdb::LogicalOperator& op) {
+  const std::vector<NodeOutput*> inputs = outputs_below(op);
   for (NodeOutput* const input : inputs) {
-    expand(*input);
+    expand_panes(*input);
   }
   for (size_t i = 0; !inputs.empty() && i < inputs[0]->columns.size(); ++i) {
-    const auto time = times_.of(inputs[0]->columns[i]);
-    if (auto found = time && time->names_window() ? apart_by(*time, clause) : std::nullopt) {
+    const auto time = time_columns_.find(inputs[0]->columns[i]);
+    if (auto found =
+            time && time->is_window_bound() ? plan_per_window_by(*time, op) : std::nullopt) {
       return found;
     }
   }
   return std::nullopt;
 }
 
-std::optional<Planner::PerWindowPlan> Planner::apart_by(const TimeColumn& window,
-                                                        duckdb::LogicalOperator& clause) {
-  const std::vector<NodeOutput*> inputs = flows_below(clause);
-  if (window.names_session() && inputs.size() > 1) {
+std::optional<Planner::PerWindowPlan> Planner::plan_per_window_by(const TimeColumn& window,
+                                                                  duckdb::LogicalOperator& op) {
+  const std::vector<NodeOutput*> inputs = outputs_below(op);
+  if (window.is_session_bound() && inputs.size() > 1) {
     // Sessions of different inputs end at different times, so no per-window query can combine them.
     return std::nullopt;
   }
-  PerWindowPlan result{{}, times_};
+  PerWindowPlan result{{}, time_columns_};
   for (const NodeOutput* const input : inputs) {
     const auto& columns = input->columns;
-    const auto found = std::find_if(columns.begin(), columns.end(), [&](const auto& one) {
-      const auto time = result.times.of(one);
-      return time && time->names_window() && time->size == window.size &&
+    const auto found = std::find_if(columns.begin(), columns.end(), [&](const auto& binding) {
+      const auto time = result.times.find(binding);
+      return time && time->is_window_bound() && time->size == window.size &&
              (input != inputs[0] || time->window == window.window);
     });
     if (found == columns.end()) {
       return std::nullopt;
     }
-    const TimeColumn time = *result.times.of(*found);
-    result.times.keep_only(time.window, columns);
+    const TimeColumn time = *result.times.find(*found);
+    result.times.keep_only_window(time.window, columns);
     result.windows.push_back({time.size, time.size, static_cast<size_t>(found - columns.begin()),
                               time.kind == TimeColumn::Kind::kEnd ? time.size : 0,
-                              time.names_session()});
+                              time.is_session_bound()});
   }
-  const auto is_input = [this](const auto& one) { return flows_.contains(&one); };
-  if (!result.times.are_apart(clause, is_input)) {
+  const auto is_input = [this](const auto& one) { return outputs_.contains(&one); };
+  if (!result.times.is_computable_per_window(op, is_input)) {
     return std::nullopt;
   }
   return result;
 }
 
-Planner::NodeOutput Planner::close(duckdb::LogicalOperator& clause) {
-  const std::optional<PerWindowPlan> windows = apart(clause);
-  QueryDraft draft = draft_of(clause);
+Planner::NodeOutput Planner::make_query_node(duckdb::LogicalOperator& op) {
+  const std::optional<PerWindowPlan> windows = plan_per_window(op);
+  QueryDraft draft = draft_query(op);
   PlanNode node;
   node.kind = PlanNode::Kind::kQuery;
   for (const NodeOutput& input : draft.inputs) {
@@ -1222,49 +1232,49 @@ Planner::NodeOutput Planner::close(duckdb::LogicalOperator& clause) {
     node.windows = std::vector<WindowSpec>(std::max<size_t>(node.inputs.size(), 1));
   }
   node.text = "query\n" + draft.plan->ToString();
-  node.query = query_of(std::move(draft), names_of(clause));
-  const NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  node.query = compile_query(std::move(draft), bindings_of(op));
+  const NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   nodes_.push_back(std::move(node));
-  forget_times(flow);
-  for (const auto& column : flow.columns) {
-    const auto time = windows ? windows->times.of(column) : std::nullopt;
-    if (time && time->kind != TimeColumn::Kind::kEvent && !time->is_optional) {
-      times_.set(column, *time);
+  clear_time_columns(output);
+  for (const auto& column : output.columns) {
+    const auto time = windows ? windows->times.find(column) : std::nullopt;
+    if (time && time->kind != TimeColumn::Kind::kEvent && !time->is_nullable) {
+      time_columns_.set(column, *time);
     }
   }
-  return flow;
+  return output;
 }
 
-Planner::QueryDraft Planner::draft_of(const duckdb::LogicalOperator& clause) {
+Planner::QueryDraft Planner::draft_query(const duckdb::LogicalOperator& op) {
   QueryDraft draft;
-  context_.RunFunctionInTransaction([&] { draft.plan = clause.Copy(context_); });
-  add_scans(clause, draft.plan, draft);
+  context_.RunFunctionInTransaction([&] { draft.plan = op.Copy(context_); });
+  add_scans(op, draft.plan, draft);
   clear_projection_maps(*draft.plan);
   refuse_sessions(*draft.plan);
   return draft;
 }
 
-void Planner::add_scans(const duckdb::LogicalOperator& clause,
+void Planner::add_scans(const duckdb::LogicalOperator& op,
                         duckdb::unique_ptr<duckdb::LogicalOperator>& copy, QueryDraft& draft) {
-  const auto found = flows_.find(&clause);
-  if (found == flows_.end()) {
-    for (size_t i = 0; i < clause.children.size(); ++i) {
-      add_scans(*clause.children[i], copy->children[i], draft);
+  const auto found = outputs_.find(&op);
+  if (found == outputs_.end()) {
+    for (size_t i = 0; i < op.children.size(); ++i) {
+      add_scans(*op.children[i], copy->children[i], draft);
     }
     return;
   }
-  NodeOutput& flow = found->second;
-  expand(flow);
+  NodeOutput& output = found->second;
+  expand_panes(output);
   // Replace the streaming input by a scan of buffered rows. DuckDB identifies each scan in a plan
   // by a table index, so choose one above all that DuckDB has assigned.
   draft.scans.emplace_back(1'000'000 + draft.scans.size());
-  draft.inputs.push_back(flow);
+  draft.inputs.push_back(output);
   copy = duckdb::make_uniq<duckdb::LogicalColumnDataGet>(
-      draft.scans.back(), flow.types,
-      duckdb::make_uniq<duckdb::ColumnDataCollection>(context_, flow.types));
+      draft.scans.back(), output.types,
+      duckdb::make_uniq<duckdb::ColumnDataCollection>(context_, output.types));
 }
 
-std::shared_ptr<WindowQuery> Planner::query_of(QueryDraft draft, Expressions columns) const {
+std::shared_ptr<WindowQuery> Planner::compile_query(QueryDraft draft, Expressions columns) const {
   auto body = std::make_unique<WindowQuery::Body>(WindowQuery::Body{connection_, nullptr, {}});
   body->plan = duckdb::make_uniq<duckdb::LogicalProjection>(duckdb::TableIndex(3'000'000),
                                                             std::move(columns));
@@ -1291,11 +1301,11 @@ void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
         "this correlated subquery needs all rows of its input at once. Rewrite it with NOT "
         "EXISTS or a join"};
   }
-  cut(left);
-  if (!flows_.contains(&left)) {
-    flows_[&left] = close(left);
+  plan_operator(left);
+  if (!outputs_.contains(&left)) {
+    outputs_[&left] = make_query_node(left);
   }
-  expand(flows_.at(&left));
+  expand_panes(outputs_.at(&left));
   feed_subquery(
       join.children[1], join,
       join.join_type == duckdb::JoinType::MARK || join.join_type == duckdb::JoinType::SEMI);
@@ -1307,39 +1317,39 @@ void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
 // place where the subquery reads the outer query's values (LOGICAL_DELIM_GET) by a stream of those
 // values. They are deduplicated unless `may_repeat` is true, which means that only the existence of
 // a result row matters, as in EXISTS.
-void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
+void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
                             const duckdb::LogicalComparisonJoin& join, bool may_repeat) {
   using enum duckdb::LogicalOperatorType;
-  if (clause->type != LOGICAL_DELIM_GET) {
-    may_repeat &= clause->type == LOGICAL_PROJECTION || clause->type == LOGICAL_FILTER ||
-                  clause->type == LOGICAL_COMPARISON_JOIN || clause->type == LOGICAL_CROSS_PRODUCT;
-    const size_t own = clause->type == LOGICAL_DELIM_JOIN ? 1 : clause->children.size();
-    for (size_t i = 0; i < own; ++i) {
-      feed_subquery(clause->children[i], join, may_repeat);
+  if (op->type != LOGICAL_DELIM_GET) {
+    may_repeat &= op->type == LOGICAL_PROJECTION || op->type == LOGICAL_FILTER ||
+                  op->type == LOGICAL_COMPARISON_JOIN || op->type == LOGICAL_CROSS_PRODUCT;
+    const size_t own_children = op->type == LOGICAL_DELIM_JOIN ? 1 : op->children.size();
+    for (size_t i = 0; i < own_children; ++i) {
+      feed_subquery(op->children[i], join, may_repeat);
     }
     return;
   }
-  const NodeOutput& left = flows_.at(join.children[0].get());
-  NodeOutput flow{0, clause->GetColumnBindings(), clause->types};
+  const NodeOutput& left = outputs_.at(join.children[0].get());
+  NodeOutput output{0, op->GetColumnBindings(), op->types};
   Expressions columns;
   for (const auto& value : join.duplicate_eliminated_columns) {
-    if (const auto time = times_.of_column(*value)) {
-      times_.set(flow.columns[columns.size()], *time);
+    if (const auto time = time_columns_.find_for_expression(*value)) {
+      time_columns_.set(output.columns[columns.size()], *time);
     }
     columns.push_back(resolve(*value, left));
   }
   if (left.is_updating()) {
-    flow = as_updating(flow);
+    output = as_updating(output);
     columns.push_back(std::move(columns_of(left).back()));
   }
-  flow.node = map(left.node, {}, std::move(columns), "values for the subquery");
-  flows_[clause.get()] = flow;
+  output.node = add_map(left.node, {}, std::move(columns), "values for the subquery");
+  outputs_[op.get()] = output;
   if (!may_repeat) {
-    auto distinct = duckdb::make_uniq<duckdb::LogicalDistinct>(names_of(*clause),
+    auto distinct = duckdb::make_uniq<duckdb::LogicalDistinct>(bindings_of(*op),
                                                                duckdb::DistinctType::DISTINCT);
-    distinct->children.push_back(std::move(clause));
+    distinct->children.push_back(std::move(op));
     distinct->ResolveOperatorTypes();
-    clause = std::move(distinct);
+    op = std::move(distinct);
   }
 }
 

@@ -54,25 +54,25 @@ std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb:
 }
 
 // Returns true if the clause has a bounded number of rows, as a scalar subquery does.
-bool has_few_rows(const duckdb::LogicalOperator& clause) {
+bool has_bounded_rows(const duckdb::LogicalOperator& op) {
   using enum duckdb::LogicalOperatorType;
-  switch (clause.type) {
+  switch (op.type) {
     case LOGICAL_PROJECTION:
-    case LOGICAL_FILTER: return has_few_rows(*clause.children[0]);
-    case LOGICAL_AGGREGATE_AND_GROUP_BY:
-      return clause.Cast<duckdb::LogicalAggregate>().groups.empty();
-    default: return clause.type == LOGICAL_LIMIT;
+    case LOGICAL_FILTER: return has_bounded_rows(*op.children[0]);
+    case LOGICAL_AGGREGATE_AND_GROUP_BY: return op.Cast<duckdb::LogicalAggregate>().groups.empty();
+    default: return op.type == LOGICAL_LIMIT;
   }
 }
 
-bool compares_all_pairs(const duckdb::LogicalOperator& join) {
+bool needs_nested_loop(const duckdb::LogicalOperator& join) {
   const bool has_equality =
       join.type == duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN &&
       std::ranges::any_of(join.Cast<duckdb::LogicalComparisonJoin>().conditions, is_equality);
-  return !has_equality && !has_few_rows(*join.children[0]) && !has_few_rows(*join.children[1]);
+  return !has_equality && !has_bounded_rows(*join.children[0]) &&
+         !has_bounded_rows(*join.children[1]);
 }
 
-std::string partition_of(const std::set<size_t>& keys) {
+std::string partition_by_sql(const std::set<size_t>& keys) {
   std::string text;
   for (const size_t column : keys) {
     text += (text.empty() ? "PARTITION BY c" : ", c") + std::to_string(column);
@@ -82,24 +82,24 @@ std::string partition_of(const std::set<size_t>& keys) {
 
 // Returns SQL that turns a table's changes into row versions, each with the time from which it is
 // valid. That time never decreases within a key, so the last version is always the current row. The
-// rows of `from` have `count` columns followed by a row number. `more` is appended to the SELECT
-// list.
+// rows of `from` have `count` columns followed by a row number. `extra_columns` is appended to the
+// SELECT list.
 //
 // In an upsert stream, a deletion often has the same timestamp as the row that it deletes. That
 // would mean that the row was never valid, so the query raises an error for such a deletion.
 std::string versions_sql(const ConnectorTable& table, size_t count, const std::set<size_t>& keys,
                          const std::string& from = "(SELECT * FROM edge)",
-                         const std::string& more = "") {
+                         const std::string& extra_columns = "") {
   const auto name = [](size_t column) { return "c" + std::to_string(column); };
   const std::string time = name(count - 2);
-  const std::string deletes = name(count - 1);
-  const std::string key = partition_of(keys);
+  const std::string is_deletion = name(count - 1);
+  const std::string key = partition_by_sql(keys);
   std::string columns;
   for (size_t column = 0; column + 2 < count; ++column) {
     columns += name(column) + ", ";
   }
   const bool is_plain =
-      table.options.contains("changes") && table.arrival != table.event_time &&
+      table.options.contains("changes") && table.arrival_column != table.event_time &&
       std::ranges::count(table.computed, table.event_time, &ComputedColumn::name) == 0;
   const std::string error =
       duckdb::Value(
@@ -107,27 +107,28 @@ std::string versions_sql(const ConnectorTable& table, size_t count, const std::s
           table.event_time +
           ", which a temporal join needs. For a topic, declare that column AS (_timestamp)")
           .ToSQLString();
-  return "SELECT " + columns + "since, " + deletes + more + " FROM (SELECT *, max(" + time +
-         ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + deletes + " AND lag(" +
-         deletes + ", 1, true) OVER w AS is_void FROM " + from + " WINDOW w AS (" + key +
-         " ORDER BY " + name(count) + ")) WHERE CASE WHEN is_void THEN false WHEN " + time +
-         " IS NULL" + (is_plain ? " OR " + deletes + " AND " + time + " <= earlier" : "") +
-         " THEN error(" + error + ") ELSE true END QUALIFY row_number() OVER (" + key +
-         ", since ORDER BY " + name(count) + " DESC) = 1 ORDER BY " + name(count);
+  return "SELECT " + columns + "since, " + is_deletion + extra_columns + " FROM (SELECT *, max(" +
+         time + ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + is_deletion +
+         " AND lag(" + is_deletion + ", 1, true) OVER w AS is_void FROM " + from +
+         " WINDOW w AS (" + key + " ORDER BY " + name(count) +
+         ")) WHERE CASE WHEN is_void THEN false WHEN " + time + " IS NULL" +
+         (is_plain ? " OR " + is_deletion + " AND " + time + " <= earlier" : "") + " THEN error(" +
+         error + ") ELSE true END QUALIFY row_number() OVER (" + key + ", since ORDER BY " +
+         name(count) + " DESC) = 1 ORDER BY " + name(count);
 }
 
 // Returns SQL that computes the start and end of each row version's validity period. Its input has
 // the changes of each key in arrival order, with the hash of the key as an extra column.
 std::string periods_sql(const ConnectorTable& table, size_t count, const std::set<size_t>& keys) {
-  const std::string deletes = "c" + std::to_string(count - 1);
+  const std::string is_deletion = "c" + std::to_string(count - 1);
   const std::string last = "c" + std::to_string(count);
   const std::string numbered = "(SELECT * RENAME (" + last +
                                " AS key_hash), row_number() OVER () AS " + last +
                                " FROM (SELECT * FROM edge))";
-  return "SELECT * EXCLUDE (" + deletes +
-         ", key_hash), lead(since, 1, TIMESTAMP 'infinity') OVER (" + partition_of(keys) +
+  return "SELECT * EXCLUDE (" + is_deletion +
+         ", key_hash), lead(since, 1, TIMESTAMP 'infinity') OVER (" + partition_by_sql(keys) +
          " ORDER BY since), key_hash FROM (" +
-         versions_sql(table, count, keys, numbered, ", key_hash") + ") QUALIFY NOT " + deletes;
+         versions_sql(table, count, keys, numbered, ", key_hash") + ") QUALIFY NOT " + is_deletion;
 }
 
 }  // namespace
@@ -145,7 +146,7 @@ bool is_equality(const duckdb::JoinCondition& condition) {
           condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM);
 }
 
-std::optional<int64_t> count_in(const duckdb::Expression& expression) {
+std::optional<int64_t> constant_count(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
       expression.GetReturnType() != duckdb::LogicalType::BIGINT) {
     return std::nullopt;
@@ -157,72 +158,72 @@ std::optional<int64_t> count_in(const duckdb::Expression& expression) {
   return value.GetValue<int64_t>();
 }
 
-std::optional<Planner::NodeOutput> Planner::join(duckdb::LogicalOperator& clause) {
-  const std::vector<NodeOutput*> inputs = flows_below(clause);
+std::optional<Planner::NodeOutput> Planner::plan_join(duckdb::LogicalOperator& op) {
+  const std::vector<NodeOutput*> inputs = outputs_below(op);
   if (inputs.size() == 1) {
-    const size_t side = flows_.contains(clause.children[0].get()) ? 0 : 1;
-    if (!is_linear(clause, side)) {
+    const size_t side = outputs_.contains(op.children[0].get()) ? 0 : 1;
+    if (!is_linear(op, side)) {
       return std::nullopt;
     }
-    return lookup(clause, text_of_join(clause));
+    return plan_lookup(op, describe_join(op));
   }
   if (inputs[0]->is_updating() || inputs[1]->is_updating()) {
     return std::nullopt;
   }
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN) {
-    return as_of_join(clause.Cast<duckdb::LogicalComparisonJoin>());
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN) {
+    return plan_as_of_join(op.Cast<duckdb::LogicalComparisonJoin>());
   }
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
-    auto& join = clause.Cast<duckdb::LogicalComparisonJoin>();
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
+    auto& join = op.Cast<duckdb::LogicalComparisonJoin>();
     if (const auto interval = interval_of(join)) {
-      return interval_join(join, *interval);
+      return plan_interval_join(join, *interval);
     }
   }
-  if (type_of_join(clause) != JoinType::INNER) {
+  if (type_of_join(op) != JoinType::INNER) {
     // An outer join emits unmatched rows and must retract them when a match arrives. This operator
-    // cannot retract rows, so the caller falls back to updating_join().
+    // cannot retract rows, so the caller falls back to plan_updating_join().
     return std::nullopt;
   }
-  PlanNode node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
+  PlanNode node = join_node(draft_query(op), bindings_of(op), describe_join(op));
   node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
-  node.compares_all_pairs = compares_all_pairs(clause);
-  NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  node.is_nested_loop = needs_nested_loop(op);
+  NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   nodes_.push_back(std::move(node));
-  forget_times(flow);
-  return flow;
+  clear_time_columns(output);
+  return output;
 }
 
-Planner::NodeOutput Planner::lookup(duckdb::LogicalOperator& clause, const std::string& text) {
-  QueryDraft draft = draft_of(clause);
-  NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+Planner::NodeOutput Planner::plan_lookup(duckdb::LogicalOperator& op, const std::string& text) {
+  QueryDraft draft = draft_query(op);
+  NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   if (draft.inputs[0].is_updating()) {
-    flow = as_updating(flow);
+    output = as_updating(output);
   }
-  nodes_.push_back(join_node(std::move(draft), names_of(flow), text));
+  nodes_.push_back(join_node(std::move(draft), bindings_of(output), text));
   nodes_.back().kind = PlanNode::Kind::kLookup;
-  if (!flow.is_updating() && clause.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
-    auto in_order = lookup_in_order(clause);
-    nodes_.back().in_order = std::move(in_order);
+  if (!output.is_updating() && op.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
+    auto ordered_query = ordered_lookup_query(op);
+    nodes_.back().ordered_query = std::move(ordered_query);
   }
-  return flow;
+  return output;
 }
 
 // A lookup joins a stream with a table. Returns a variant of its query that keeps the order of the
 // stream's rows, by sorting on an extra column with the row number. Otherwise DuckDB may return
 // them in the other table's order.
-std::shared_ptr<WindowQuery> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
-  NodeOutput& input = *flows_below(clause)[0];
+std::shared_ptr<WindowQuery> Planner::ordered_lookup_query(duckdb::LogicalOperator& op) {
+  NodeOutput& input = *outputs_below(op)[0];
   const NodeOutput before = input;
-  input.add(own_column(1), duckdb::LogicalType::BIGINT);
-  QueryDraft draft = draft_of(clause);
+  input.add(synthetic_column(1), duckdb::LogicalType::BIGINT);
+  QueryDraft draft = draft_query(op);
   duckdb::vector<duckdb::BoundOrderByNode> orders;
   orders.emplace_back(duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
-                      std::move(names_of(input).back()));
+                      std::move(bindings_of(input).back()));
   input = before;
   auto order = duckdb::make_uniq<duckdb::LogicalOrder>(std::move(orders));
   order->children.push_back(std::move(draft.plan));
   draft.plan = std::move(order);
-  return query_of(std::move(draft), names_of(clause));
+  return compile_query(std::move(draft), bindings_of(op));
 }
 
 PlanNode Planner::join_node(QueryDraft draft, Expressions columns, const std::string& text) {
@@ -232,13 +233,13 @@ PlanNode Planner::join_node(QueryDraft draft, Expressions columns, const std::st
   for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
   }
-  node.query = query_of(std::move(draft), std::move(columns));
+  node.query = compile_query(std::move(draft), std::move(columns));
   return node;
 }
 
 // Plans an ASOF JOIN of two streams. The join's output watermark never passes a left row that has
 // not been emitted yet. So later operators can still use the left time column as their event time.
-std::optional<Planner::NodeOutput> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
+std::optional<Planner::NodeOutput> Planner::plan_as_of_join(duckdb::LogicalComparisonJoin& join) {
   const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
                                       [this](const auto& one) { return matches_only_past(one); });
   if (condition == join.conditions.end() || !is_linear(join, 0)) {
@@ -249,19 +250,19 @@ std::optional<Planner::NodeOutput> Planner::as_of_join(duckdb::LogicalComparison
   const auto right = table ? version_time()
                            : condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
   PlanNode node = table ? join_versions(join, *table)
-                        : join_node(draft_of(join), names_of(join), text_of_join(join));
-  const std::vector<NodeOutput*> inputs = flows_below(join);
-  node.left_waits = true;
+                        : join_node(draft_query(join), bindings_of(join), describe_join(join));
+  const std::vector<NodeOutput*> inputs = outputs_below(join);
+  node.buffers_left = true;
   node.windows = {event_time_at(left, *inputs[0]), event_time_at(right, *inputs[1])};
   if (node.windows[1].size > 0) {
-    keep_newest(join, *inputs[1], node);
+    set_newest_rows_query(join, *inputs[1], node);
   }
-  NodeOutput flow{nodes_.size(), join.GetColumnBindings(), join.types};
+  NodeOutput output{nodes_.size(), join.GetColumnBindings(), join.types};
   nodes_.push_back(std::move(node));
-  const TimeColumn time = *times_.of(left);
-  forget_times(flow);
-  times_.set(left, time);
-  return flow;
+  const TimeColumn time = *time_columns_.find(left);
+  clear_time_columns(output);
+  time_columns_.set(left, time);
+  return output;
 }
 
 const ConnectorTable* Planner::versioned_table(const duckdb::LogicalOperator& join) const {
@@ -271,7 +272,7 @@ const ConnectorTable* Planner::versioned_table(const duckdb::LogicalOperator& jo
   const duckdb::LogicalOperator& right = *join.children[1];
   const bool is_filter = right.type == duckdb::LogicalOperatorType::LOGICAL_FILTER;
   const ConnectorTable* const table = stream_of(is_filter ? *right.children[0] : right, tables_);
-  if (table && table->is_changing && !table->is_view && !table->event_time.empty()) {
+  if (table && table->is_changelog && !table->is_view && !table->event_time.empty()) {
     return table;
   }
   return nullptr;
@@ -280,7 +281,7 @@ const ConnectorTable* Planner::versioned_table(const duckdb::LogicalOperator& jo
 // Plans the right side of a temporal join. DuckDB pushes ON conditions that use only the right
 // table down into a filter. If that filter dropped the current version of a row, the join would
 // match an outdated version instead. The conditions are therefore moved back into the join.
-void Planner::cut_versioned(duckdb::LogicalComparisonJoin& join) {
+void Planner::plan_versioned_inputs(duckdb::LogicalComparisonJoin& join) {
   auto& right = join.children[1];
   if (right->type == duckdb::LogicalOperatorType::LOGICAL_FILTER) {
     for (auto& condition : right->expressions) {
@@ -288,18 +289,18 @@ void Planner::cut_versioned(duckdb::LogicalComparisonJoin& join) {
     }
     right = duckdb::unique_ptr<duckdb::LogicalOperator>(std::move(right->children[0]));
   }
-  flows_[right.get()] = source(right->Cast<duckdb::LogicalGet>(), true);
+  outputs_[right.get()] = source(right->Cast<duckdb::LogicalGet>(), true);
 }
 
 // Joins each left row with the version of the right row that was valid at the left row's time. The
 // version is chosen by key and time alone. If that version is a deletion or fails another join
 // condition, the left row has no match.
 PlanNode Planner::join_versions(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table) {
-  const std::string text = text_of_join(join) + " with the versions of " + table.name;
+  const std::string text = describe_join(join) + " with the versions of " + table.name;
   const bool is_usable =
       !is_volatile(join) && (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
-  const NodeOutput& changes = flows_.at(join.children[1].get());
-  Expressions names = names_of(changes);
+  const NodeOutput& changes = outputs_.at(join.children[1].get());
+  Expressions names = bindings_of(changes);
   auto matches = duckdb::BoundComparisonExpression::Create(duckdb::ExpressionType::COMPARE_EQUAL,
                                                            std::move(names.back()),
                                                            constant(duckdb::Value(false)));
@@ -325,8 +326,8 @@ PlanNode Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Conne
         "and has an equality for each column of the PRIMARY KEY",
         table.name);
   }
-  QueryDraft draft = draft_of(join);
-  Expressions columns = names_of(join);
+  QueryDraft draft = draft_query(join);
+  Expressions columns = bindings_of(join);
   for (auto& column : columns) {
     const auto binding = column->Cast<duckdb::BoundColumnRefExpression>().Binding();
     if (join.join_type == JoinType::LEFT && std::ranges::count(changes.columns, binding) > 0) {
@@ -343,7 +344,7 @@ PlanNode Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Conne
   PlanNode node = join_node(std::move(draft), std::move(columns), text);
   auto types = changes.types;
   types.push_back(duckdb::LogicalType::BIGINT);
-  node.versions = make_query_(types, versions_sql(table, changes.types.size(), keys));
+  node.versions_query = make_query_(types, versions_sql(table, changes.types.size(), keys));
   return node;
 }
 
@@ -363,14 +364,14 @@ void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const ConnectorT
     }
   }
   const bool changes =
-      std::ranges::any_of(flows_below(*join.children[0]), &NodeOutput::is_updating);
+      std::ranges::any_of(outputs_below(*join.children[0]), &NodeOutput::is_updating);
   if (time == nullptr || (!changes && keys.size() == table.key.size()) ||
       time->GetLHS().GetReturnType() != duckdb::LogicalType::TIMESTAMP ||
       (join.join_type != JoinType::INNER && join.join_type != JoinType::LEFT)) {
     return;
   }
-  const NodeOutput versions = flows_[&scan] = periods(scan, table);
-  Expressions names = names_of(versions);
+  const NodeOutput versions = outputs_[&scan] = plan_validity_periods(scan, table);
+  Expressions names = bindings_of(versions);
   time->RightReference() = std::move(names.end()[-3]);
   duckdb::JoinCondition until(time->GetLHS().Copy(), std::move(names.end()[-2]),
                               duckdb::ExpressionType::COMPARE_LESSTHAN);
@@ -381,18 +382,19 @@ void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const ConnectorT
 // Returns the row versions of a changelog table, each with the period in which it was valid.
 // Deletions yield no row. The start and end of the period are the last two columns before the
 // retraction flag.
-Planner::NodeOutput Planner::periods(duckdb::LogicalGet& scan, const ConnectorTable& table) {
-  NodeOutput flow = flows_.at(&scan);
-  const size_t count = flow.types.size();
+Planner::NodeOutput Planner::plan_validity_periods(duckdb::LogicalGet& scan,
+                                                   const ConnectorTable& table) {
+  NodeOutput output = outputs_.at(&scan);
+  const size_t count = output.types.size();
   std::set<size_t> keys;
   Expressions values;
   for (size_t i = 0; i + 2 < count; ++i) {
     if (i >= scan.types.size() ||
         std::ranges::count(
-            table.key, table.columns[scan.GetColumnIndex(flow.columns[i]).GetPrimaryIndex()].name) >
-            0) {
+            table.key,
+            table.columns[scan.GetColumnIndex(output.columns[i]).GetPrimaryIndex()].name) > 0) {
       keys.insert(i);
-      values.push_back(std::move(names_of(flow)[i]));
+      values.push_back(std::move(bindings_of(output)[i]));
     }
   }
   PlanNode node;
@@ -401,28 +403,28 @@ Planner::NodeOutput Planner::periods(duckdb::LogicalGet& scan, const ConnectorTa
   node.is_updating = true;
   add_keyed_input(scan, values, node);
   never_expire(node, false);
-  auto types = flows_.at(&scan).types;
+  auto types = outputs_.at(&scan).types;
   node.query = make_query_(types, periods_sql(table, count, keys));
-  flow.columns.back() = version_end();
-  flow.types.back() = types[count - 1] = duckdb::LogicalType::TIMESTAMP;
-  node.result = format_of(types);
+  output.columns.back() = version_end();
+  output.types.back() = types[count - 1] = duckdb::LogicalType::TIMESTAMP;
+  node.result = codec_of(types);
   node.result_key = count;
   nodes_.push_back(std::move(node));
-  Expressions columns = columns_of(flow);
+  Expressions columns = columns_of(output);
   columns.push_back(reference(duckdb::LogicalType::BOOLEAN, count + 1));
-  flow.node = map(nodes_.size() - 1, {}, std::move(columns), "columns");
-  forget_times(flow);
-  return as_updating(flow);
+  output.node = add_map(nodes_.size() - 1, {}, std::move(columns), "columns");
+  clear_time_columns(output);
+  return as_updating(output);
 }
 
 // Plans a join whose condition limits the distance between two event times. An inner join emits
 // matching pairs immediately. For each side of an outer join, a separate anti join emits the
 // unmatched rows once no match can arrive any more. The result is the union of these joins.
-Planner::NodeOutput Planner::interval_join(duckdb::LogicalComparisonJoin& join,
-                                           const IntervalJoinBounds& interval) {
+Planner::NodeOutput Planner::plan_interval_join(duckdb::LogicalComparisonJoin& join,
+                                                const IntervalJoinBounds& interval) {
   const JoinType type = join.join_type;
-  const bool pads[] = {type == JoinType::LEFT || type == JoinType::OUTER,
-                       type == JoinType::RIGHT || type == JoinType::OUTER};
+  const bool pads_nulls[] = {type == JoinType::LEFT || type == JoinType::OUTER,
+                             type == JoinType::RIGHT || type == JoinType::OUTER};
   std::vector<size_t> parts;
   const auto add_part = [&](JoinType part, bool is_swapped) {
     PlanNode node = interval_node(join, interval, part, is_swapped);
@@ -430,28 +432,29 @@ Planner::NodeOutput Planner::interval_join(duckdb::LogicalComparisonJoin& join,
     parts.push_back(nodes_.size());
     nodes_.push_back(std::move(node));
   };
-  add_part(pads[0] || pads[1] ? JoinType::INNER : type, false);
+  add_part(pads_nulls[0] || pads_nulls[1] ? JoinType::INNER : type, false);
   for (const size_t side : {0, 1}) {
-    if (pads[side]) {
+    if (pads_nulls[side]) {
       add_part(JoinType::ANTI, side == 1);
     }
   }
-  const NodeOutput flow{parts.size() == 1 ? parts[0] : add_union(parts), join.GetColumnBindings(),
-                        join.types};
-  const TimeColumn times[] = {*times_.of(interval.columns[0]), *times_.of(interval.columns[1])};
-  forget_times(flow);
-  if (!pads[1]) {
-    times_.set(interval.columns[0], times[0]);
+  const NodeOutput output{parts.size() == 1 ? parts[0] : add_union(parts), join.GetColumnBindings(),
+                          join.types};
+  const TimeColumn times[] = {*time_columns_.find(interval.columns[0]),
+                              *time_columns_.find(interval.columns[1])};
+  clear_time_columns(output);
+  if (!pads_nulls[1]) {
+    time_columns_.set(interval.columns[0], times[0]);
   }
   if (type == JoinType::INNER || type == JoinType::RIGHT) {
-    times_.set(interval.columns[1], times[1]);
+    time_columns_.set(interval.columns[1], times[1]);
   }
-  return flow;
+  return output;
 }
 
 PlanNode Planner::interval_node(duckdb::LogicalComparisonJoin& join, IntervalJoinBounds interval,
                                 JoinType type, bool is_swapped) {
-  QueryDraft draft = draft_of(join);
+  QueryDraft draft = draft_query(join);
   auto& copy = draft.plan->Cast<duckdb::LogicalComparisonJoin>();
   copy.join_type = type;
   if (is_swapped) {
@@ -465,26 +468,26 @@ PlanNode Planner::interval_node(duckdb::LogicalComparisonJoin& join, IntervalJoi
     }
     interval = {{interval.columns[1], interval.columns[0]}, -interval.upper, -interval.lower};
   }
-  Expressions columns = names_of(join);
-  const auto& present = draft.inputs[0].columns;
+  Expressions columns = bindings_of(join);
+  const auto& input_columns = draft.inputs[0].columns;
   const auto bindings = join.GetColumnBindings();
   // An anti join emits the unmatched rows of an outer join, so the other side's columns are NULL.
   for (size_t i = 0; type == JoinType::ANTI && i < columns.size(); ++i) {
-    if (std::find(present.begin(), present.end(), bindings[i]) == present.end()) {
+    if (std::find(input_columns.begin(), input_columns.end(), bindings[i]) == input_columns.end()) {
       columns[i] = constant(duckdb::Value(join.types[i]));
     }
   }
   std::vector<WindowSpec> windows = {event_time_at(interval.columns[0], draft.inputs[0]),
                                      event_time_at(interval.columns[1], draft.inputs[1])};
-  const std::string text = text_of_join(copy);
+  const std::string text = describe_join(copy);
   PlanNode node = join_node(std::move(draft), std::move(columns), text);
   node.is_interval = true;
-  node.left_waits = type != JoinType::INNER;
-  node.delay = std::max<Time>({interval.upper, node.left_waits ? 0 : -interval.lower, 0});
+  node.buffers_left = type != JoinType::INNER;
+  node.delay = std::max<Time>({interval.upper, node.buffers_left ? 0 : -interval.lower, 0});
   // Here `size` is how long each side keeps a row: as long as a match for it can still arrive. The
   // minimum is 1, because 0 means forever.
   windows[0].size = std::max<Time>(interval.upper, 1);
-  windows[1].size = std::max<Time>((node.left_waits ? node.delay : 0) - interval.lower, 1);
+  windows[1].size = std::max<Time>((node.buffers_left ? node.delay : 0) - interval.lower, 1);
   node.windows = std::move(windows);
   return node;
 }
@@ -497,29 +500,31 @@ std::optional<Planner::IntervalJoinBounds> Planner::interval_of(
   }
   std::vector<IntervalJoinBounds> found;  // the bounds found so far for each pair of time columns
   for (const duckdb::JoinCondition& condition : join.conditions) {
-    const auto left = condition.IsComparison() ? shift_of(condition.GetLHS()) : std::nullopt;
-    const auto right = left ? shift_of(condition.GetRHS()) : std::nullopt;
-    if (!right || !times_.is_event_time(left->column) || !times_.is_event_time(right->column)) {
+    const auto left =
+        condition.IsComparison() ? as_shifted_column(condition.GetLHS()) : std::nullopt;
+    const auto right = left ? as_shifted_column(condition.GetRHS()) : std::nullopt;
+    if (!right || !time_columns_.is_event_time(left->column) ||
+        !time_columns_.is_event_time(right->column)) {
       continue;
     }
     const std::array columns = {left->column, right->column};
-    auto known = std::find_if(found.begin(), found.end(), [&](const IntervalJoinBounds& one) {
-      return one.columns == columns;
+    auto existing = std::find_if(found.begin(), found.end(), [&](const IntervalJoinBounds& bounds) {
+      return bounds.columns == columns;
     });
-    if (known == found.end()) {
-      known = found.insert(known, IntervalJoinBounds{columns});
+    if (existing == found.end()) {
+      existing = found.insert(existing, IntervalJoinBounds{columns});
     }
     const Type type = condition.GetComparisonType();
     if (is_equality(condition) || type == Type::COMPARE_LESSTHAN ||
         type == Type::COMPARE_LESSTHANOREQUALTO) {
-      known->lower = std::max(known->lower, left->length - right->length);
+      existing->lower = std::max(existing->lower, left->length - right->length);
     }
     if (is_equality(condition) || type == Type::COMPARE_GREATERTHAN ||
         type == Type::COMPARE_GREATERTHANOREQUALTO) {
-      known->upper = std::min(known->upper, left->length - right->length);
+      existing->upper = std::min(existing->upper, left->length - right->length);
     }
-    if (known->lower != kBeginOfTime && known->upper != kEndOfTime) {
-      return *known;
+    if (existing->lower != kBeginOfTime && existing->upper != kEndOfTime) {
+      return *existing;
     }
   }
   return std::nullopt;
@@ -550,7 +555,7 @@ std::array<Planner::Expressions, 2> Planner::keys_of_join(const duckdb::LogicalO
   return keys;
 }
 
-std::string Planner::text_of_join(const duckdb::LogicalOperator& join) {
+std::string Planner::describe_join(const duckdb::LogicalOperator& join) {
   std::string text = "join";
   for (const auto& [name, value] : join.ParamsToString()) {
     text += " " + duckdb::StringUtil::Replace(value, "\n", " and ");
@@ -567,16 +572,17 @@ bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
        condition.GetComparisonType() != Type::COMPARE_GREATERTHANOREQUALTO)) {
     return false;
   }
-  const auto left = times_.of_column(condition.GetLHS());
-  const auto right = times_.of_column(condition.GetRHS());
+  const auto left = time_columns_.find_for_expression(condition.GetLHS());
+  const auto right = time_columns_.find_for_expression(condition.GetRHS());
   return left && right && left->kind == TimeColumn::Kind::kEvent &&
          (right->kind == TimeColumn::Kind::kEvent ||
-          (right->kind == TimeColumn::Kind::kEnd && !right->names_session()));
+          (right->kind == TimeColumn::Kind::kEnd && !right->is_session_bound()));
 }
 
 WindowSpec Planner::event_time_in(const NodeOutput& input) const {
-  const auto found = std::find_if(input.columns.begin(), input.columns.end(),
-                                  [this](const auto& one) { return times_.is_event_time(one); });
+  const auto found =
+      std::find_if(input.columns.begin(), input.columns.end(),
+                   [this](const auto& binding) { return time_columns_.is_event_time(binding); });
   if (found == input.columns.end()) {
     return WindowSpec();
   }
@@ -584,7 +590,7 @@ WindowSpec Planner::event_time_in(const NodeOutput& input) const {
 }
 
 WindowSpec Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutput input) const {
-  return {.size = times_.is_event_time(column) ? times_.of(column)->size : 0,
+  return {.size = time_columns_.is_event_time(column) ? time_columns_.find(column)->size : 0,
           .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
 
@@ -592,8 +598,8 @@ WindowSpec Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutpu
 // that are older than the option `keep`, but retains these newest rows, because future left rows
 // can still match them. If the join has conditions besides keys and event time, older rows can
 // match too, so this function turns discarding off.
-void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeOutput& right,
-                          PlanNode& node) const {
+void Planner::set_newest_rows_query(const duckdb::LogicalComparisonJoin& join,
+                                    const NodeOutput& right, PlanNode& node) const {
   Expressions columns = columns_of(right);
   std::string keys;
   for (const duckdb::JoinCondition& condition : join.conditions) {
@@ -601,7 +607,7 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeO
       keys += (keys.empty() ? "PARTITION BY c" : ", c") + std::to_string(columns.size());
       columns.push_back(resolve(condition.GetRHS(), right));
     } else if (!matches_only_past(condition) ||
-               times_.of(condition.GetRHS())->kind != TimeColumn::Kind::kEvent) {
+               time_columns_.find(condition.GetRHS())->kind != TimeColumn::Kind::kEvent) {
       node.windows[1].size = 0;
       return;
     }
@@ -616,10 +622,11 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeO
   }
   // The seemingly redundant (SELECT * FROM edge) makes DuckDB keep the input columns in their
   // original order.
-  node.newest = make_query_(
-      types, "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
-                 " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1" +
-                 (node.versions ? " AND NOT c" + std::to_string(right.types.size() - 1) : ""));
+  node.newest_rows_query = make_query_(
+      types,
+      "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
+          " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1" +
+          (node.versions_query ? " AND NOT c" + std::to_string(right.types.size() - 1) : ""));
   node.map = std::make_shared<FilterProject>(
       std::make_unique<FilterProject::Body>(context_, Expressions(), std::move(columns)));
 }
@@ -627,13 +634,13 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeO
 // Adds the node that finds sessions. A session is a sequence of rows with the same key, in which
 // each row follows the previous one within the gap.
 size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input) {
-  const auto time = times_.of(session.time);
+  const auto time = time_columns_.find(session.time);
   if (!time || time->kind != TimeColumn::Kind::kEvent) {
     throw duckdb::BinderException(
         "a session must use the event time of its source, which is the column named in the table's "
         "option watermark");
   }
-  expand(input);
+  expand_panes(input);
   Expressions columns = columns_of(input);
   columns.push_back(resolve(session.time, input));
   columns.push_back(resolve(session.key, input));
@@ -641,10 +648,10 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   for (const auto& column : columns) {
     types.push_back(column->GetReturnType());
   }
-  const std::string at = "c" + std::to_string(types.size() - 2);
+  const std::string time_column = "c" + std::to_string(types.size() - 2);
   const std::string key = "c" + std::to_string(types.size() - 1);
   const std::string gap = "to_microseconds(" + std::to_string(session.gap) + ")";
-  const std::string by_time = " OVER (PARTITION BY " + key + " ORDER BY " + at;
+  const std::string by_time = " OVER (PARTITION BY " + key + " ORDER BY " + time_column;
 
   PlanNode node;
   node.kind = PlanNode::Kind::kSession;
@@ -654,14 +661,14 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   // The query marks the first row of each session with 1. The running sum of these marks is a row's
   // session number. A session lasts from its earliest row to its latest row plus the gap.
   node.query = make_query_(
-      types, "SELECT * EXCLUDE (fresh, number), min(" + at + ") OVER one, max(" + at +
-                 ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" + by_time +
-                 " RANGE UNBOUNDED PRECEDING) AS number FROM (SELECT *, CASE WHEN " + at +
-                 " - lag(" + at + ")" + by_time + ") <= " + gap +
+      types, "SELECT * EXCLUDE (fresh, number), min(" + time_column + ") OVER one, max(" +
+                 time_column + ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" + by_time +
+                 " RANGE UNBOUNDED PRECEDING) AS number FROM (SELECT *, CASE WHEN " + time_column +
+                 " - lag(" + time_column + ")" + by_time + ") <= " + gap +
                  " THEN 0 ELSE 1 END AS fresh FROM edge)) WINDOW one AS (PARTITION BY " + key +
                  ", number)");
   const size_t begin = types.size();
-  node.inputs = {map(input.node, {}, std::move(columns), "time and key")};
+  node.inputs = {add_map(input.node, {}, std::move(columns), "time and key")};
   const std::string signature = "session " + std::to_string(node.inputs[0]) + node.text;
   input.node = add(std::move(node), signature);
   return begin;
@@ -672,9 +679,10 @@ namespace {
 using ClauseType = duckdb::LogicalOperatorType;
 using ExpressionList = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
 
-duckdb::ColumnBinding hash_column(size_t side) { return own_column(1 + side); }
+duckdb::ColumnBinding hash_column(size_t side) { return synthetic_column(1 + side); }
 
-const duckdb::BoundWindowExpression& over_of(const duckdb::unique_ptr<duckdb::Expression>& call) {
+const duckdb::BoundWindowExpression& as_window_call(
+    const duckdb::unique_ptr<duckdb::Expression>& call) {
   return call->Cast<duckdb::BoundWindowExpression>();
 }
 
@@ -687,13 +695,13 @@ ExpressionList copy_of(const ExpressionList& expressions) {
 }
 
 // Returns the PARTITION BY expressions that all window functions of the clause share.
-ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
-  ExpressionList keys = copy_of(over_of(clause.expressions[0]).Partitions());
-  for (const auto& call : clause.expressions) {
-    const ExpressionList& own = over_of(call).Partitions();
-    std::erase_if(keys, [&own](const auto& key) {
-      return std::none_of(own.begin(), own.end(),
-                          [&](const auto& one) { return one->Equals(*key); });
+ExpressionList common_partitions(const duckdb::LogicalOperator& op) {
+  ExpressionList keys = copy_of(as_window_call(op.expressions[0]).Partitions());
+  for (const auto& call : op.expressions) {
+    const ExpressionList& partitions = as_window_call(call).Partitions();
+    std::erase_if(keys, [&partitions](const auto& key) {
+      return std::none_of(partitions.begin(), partitions.end(),
+                          [&](const auto& item) { return item->Equals(*key); });
     });
   }
   return keys;
@@ -701,15 +709,15 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
 
 // Returns true if no key expression is volatile (like random()). A row's key is computed on arrival
 // and again whenever the query reruns over the row, and must have the same value each time.
-bool are_repeatable(const ExpressionList& keys) {
+bool are_deterministic(const ExpressionList& keys) {
   return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
 }
 
-ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
+ExpressionList common_groups(const duckdb::LogicalAggregate& aggregate) {
   ExpressionList keys;
-  for (size_t i = 0; i < clause.groups.size(); ++i) {
-    if (is_in_all_sets(clause, i)) {
-      keys.push_back(clause.groups[i]->Copy());
+  for (size_t i = 0; i < aggregate.groups.size(); ++i) {
+    if (is_in_all_grouping_sets(aggregate, i)) {
+      keys.push_back(aggregate.groups[i]->Copy());
     }
   }
   return keys;
@@ -719,18 +727,18 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
 // result columns of the aggregates if all are of this kind, and an empty list if not. Such an
 // update reuses the stored GROUP BY key, so the key must not have a type in which equal values can
 // differ, as 0.0 and -0.0 do.
-std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
+std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& aggregate) {
   const auto is_plain = [](const auto& key) {
     const duckdb::PhysicalType type = key->GetReturnType().InternalType();
     return duckdb::TypeIsIntegral(type) || type == duckdb::PhysicalType::BOOL ||
            type == duckdb::PhysicalType::VARCHAR;
   };
-  if (clause.grouping_sets.size() > 1 || !clause.grouping_functions.empty() ||
-      is_volatile(clause) || !std::ranges::all_of(clause.groups, is_plain)) {
+  if (aggregate.grouping_sets.size() > 1 || !aggregate.grouping_functions.empty() ||
+      is_volatile(aggregate) || !std::ranges::all_of(aggregate.groups, is_plain)) {
     return {};
   }
   std::vector<size_t> columns;
-  for (const auto& expression : clause.expressions) {
+  for (const auto& expression : aggregate.expressions) {
     const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
     const auto& name = call.Function().GetName();
     const duckdb::LogicalType& type = call.GetReturnType();
@@ -740,14 +748,14 @@ std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
     if (call.IsDistinct() || type.HasAlias() || !(is_count || is_sum)) {
       return {};
     }
-    columns.push_back(clause.groups.size() + columns.size());
+    columns.push_back(aggregate.groups.size() + columns.size());
   }
   return columns;
 }
 
 // Returns the upper bound that the condition imposes on the column, if any.
-std::optional<int64_t> bound_in(const duckdb::Expression& condition,
-                                const duckdb::ColumnBinding& column) {
+std::optional<int64_t> upper_bound_of(const duckdb::Expression& condition,
+                                      const duckdb::ColumnBinding& column) {
   using Comparison = duckdb::BoundComparisonExpression;
   using Type = duckdb::ExpressionType;
   if (!Comparison::IsComparison(condition)) {
@@ -758,7 +766,7 @@ std::optional<int64_t> bound_in(const duckdb::Expression& condition,
   const bool is_upper = type == Type::COMPARE_EQUAL || type == Type::COMPARE_LESSTHAN ||
                         type == Type::COMPARE_LESSTHANOREQUALTO;
   if (is_upper && is_column(Comparison::Left(call), column)) {
-    return count_in(Comparison::Right(call));
+    return constant_count(Comparison::Right(call));
   }
   return std::nullopt;
 }
@@ -771,48 +779,49 @@ bool is_rank(const duckdb::Expression& call) {
          call.Cast<duckdb::BoundWindowExpression>().ArgOrders().empty();
 }
 
-// Records in `memory` which earlier rows the frame of a window function needs. Returns false if the
-// frame may include later rows.
-bool add_frame(const duckdb::BoundWindowExpression& call, RowRetention& memory) {
+// Records in `retention` which earlier rows the frame of a window function needs. Returns false if
+// the frame may include later rows.
+bool retain_for_frame(const duckdb::BoundWindowExpression& call, RowRetention& retention) {
   using duckdb::WindowBoundary;
   const WindowBoundary end = call.WindowEnd();
   if (end != WindowBoundary::CURRENT_ROW_RANGE && end != WindowBoundary::CURRENT_ROW_ROWS &&
       end != WindowBoundary::EXPR_PRECEDING_RANGE &&
-      (end != WindowBoundary::EXPR_PRECEDING_ROWS || !count_in(*call.EndExpr()))) {
+      (end != WindowBoundary::EXPR_PRECEDING_ROWS || !constant_count(*call.EndExpr()))) {
     return false;
   }
   const WindowBoundary start = call.WindowStart();
-  const auto rows =
-      start == WindowBoundary::EXPR_PRECEDING_ROWS ? count_in(*call.StartExpr()) : std::nullopt;
-  const auto range =
-      start == WindowBoundary::EXPR_PRECEDING_RANGE ? shift_of(*call.StartExpr()) : std::nullopt;
+  const auto rows = start == WindowBoundary::EXPR_PRECEDING_ROWS ? constant_count(*call.StartExpr())
+                                                                 : std::nullopt;
+  const auto range = start == WindowBoundary::EXPR_PRECEDING_RANGE
+                         ? as_shifted_column(*call.StartExpr())
+                         : std::nullopt;
   if (rows) {
-    memory.last = std::max(memory.last, static_cast<size_t>(*rows));
+    retention.last = std::max(retention.last, static_cast<size_t>(*rows));
   } else if (range) {
-    memory.length = std::max(memory.length, -range->length);
+    retention.length = std::max(retention.length, -range->length);
   } else if (start != WindowBoundary::CURRENT_ROW_RANGE &&
              start != WindowBoundary::CURRENT_ROW_ROWS) {
-    memory.has_all = true;
+    retention.keeps_all = true;
   }
   return true;
 }
 
-// Records in `memory` which earlier rows a window function of any kind needs. Returns false if the
-// function may need later rows, as lead() does.
-bool add_needs(const duckdb::BoundWindowExpression& call, RowRetention& memory) {
+// Records in `retention` which earlier rows a window function of any kind needs. Returns false if
+// the function may need later rows, as lead() does.
+bool retain_for_call(const duckdb::BoundWindowExpression& call, RowRetention& retention) {
   using Type = duckdb::ExpressionType;
   switch (call.GetExpressionType()) {
     case Type::WINDOW_AGGREGATE:
     case Type::WINDOW_FIRST_VALUE:
     case Type::WINDOW_LAST_VALUE:
-    case Type::WINDOW_NTH_VALUE: return add_frame(call, memory);
+    case Type::WINDOW_NTH_VALUE: return retain_for_frame(call, retention);
     case Type::WINDOW_LAG: {
-      const auto rows = call.GetChildren().size() > 1 ? count_in(*call.GetChildren()[1]) : 1;
-      memory.last = std::max(memory.last, static_cast<size_t>(rows.value_or(0)));
-      memory.has_all |= call.IgnoreNulls();
+      const auto rows = call.GetChildren().size() > 1 ? constant_count(*call.GetChildren()[1]) : 1;
+      retention.last = std::max(retention.last, static_cast<size_t>(rows.value_or(0)));
+      retention.keeps_all |= call.IgnoreNulls();
       return rows && call.ArgOrders().empty();
     }
-    default: memory.has_all = true; return is_rank(call);
+    default: retention.keeps_all = true; return is_rank(call);
   }
 }
 
@@ -829,12 +838,12 @@ void add_filter(duckdb::unique_ptr<duckdb::LogicalOperator>& plan,
 
 // Each input row carries the hash of its key (see add_keyed_input()). Makes the clause pass that
 // hash on to its result rows, and returns the result column.
-duckdb::ColumnBinding hand_on_hash(duckdb::LogicalOperator& clause) {
+duckdb::ColumnBinding forward_hash(duckdb::LogicalOperator& op) {
   auto hash = duckdb::make_uniq<duckdb::BoundColumnRefExpression>(duckdb::LogicalType::UBIGINT,
                                                                   hash_column(0));
-  switch (clause.type) {
+  switch (op.type) {
     case ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
-      auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
+      auto& aggregate = op.Cast<duckdb::LogicalAggregate>();
       const duckdb::ProjectionIndex index(aggregate.groups.size());
       for (duckdb::GroupingSet& set : aggregate.grouping_sets) {
         set.insert(index);
@@ -843,18 +852,18 @@ duckdb::ColumnBinding hand_on_hash(duckdb::LogicalOperator& clause) {
       return {aggregate.group_index, index};
     }
     case ClauseType::LOGICAL_PROJECTION:
-      clause.expressions.push_back(std::move(hash));
-      return clause.GetColumnBindings().back();
+      op.expressions.push_back(std::move(hash));
+      return op.GetColumnBindings().back();
     case ClauseType::LOGICAL_UNION:
     case ClauseType::LOGICAL_EXCEPT:
     case ClauseType::LOGICAL_INTERSECT:
-      ++clause.Cast<duckdb::LogicalSetOperation>().column_count;
-      return clause.GetColumnBindings().back();
+      ++op.Cast<duckdb::LogicalSetOperation>().column_count;
+      return op.GetColumnBindings().back();
     default: return hash_column(0);
   }
 }
 
-std::string text_of_orders(const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
+std::string describe_orders(const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
   std::string text = "order by";
   for (const duckdb::BoundOrderByNode& order : orders) {
     text += (&order == &orders.front() ? " " : ", ") + order.ToString();
@@ -862,7 +871,7 @@ std::string text_of_orders(const duckdb::vector<duckdb::BoundOrderByNode>& order
   return text;
 }
 
-std::string text_of_limit(const duckdb::BoundLimitNode& limit) {
+std::string describe_limit(const duckdb::BoundLimitNode& limit) {
   switch (limit.Type()) {
     case duckdb::LimitNodeType::CONSTANT_VALUE: return std::to_string(limit.GetConstantValue());
     case duckdb::LimitNodeType::CONSTANT_PERCENTAGE:
@@ -871,79 +880,80 @@ std::string text_of_limit(const duckdb::BoundLimitNode& limit) {
   }
 }
 
-// Returns the description of the node that runs `clause` and the clauses below it, down to but
+// Returns the description of the node that runs `op` and the clauses below it, down to but
 // excluding `input`. A checkpoint can only be restored into a node with the same description, so
 // the text includes everything that affects the result.
-std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::LogicalOperator& input) {
-  std::string text = duckdb::StringUtil::Lower(clause.GetName());
-  if (clause.type == ClauseType::LOGICAL_ORDER_BY) {
-    text = text_of_orders(clause.Cast<duckdb::LogicalOrder>().orders);
-  } else if (clause.type == ClauseType::LOGICAL_LIMIT) {
-    const auto& limit = clause.Cast<duckdb::LogicalLimit>();
-    text += " " + text_of_limit(limit.limit_val) + " offset " + text_of_limit(limit.offset_val);
+std::string describe_node(const duckdb::LogicalOperator& op, const duckdb::LogicalOperator& input) {
+  std::string text = duckdb::StringUtil::Lower(op.GetName());
+  if (op.type == ClauseType::LOGICAL_ORDER_BY) {
+    text = describe_orders(op.Cast<duckdb::LogicalOrder>().orders);
+  } else if (op.type == ClauseType::LOGICAL_LIMIT) {
+    const auto& limit = op.Cast<duckdb::LogicalLimit>();
+    text += " " + describe_limit(limit.limit_val) + " offset " + describe_limit(limit.offset_val);
   } else {
     std::string_view separator = " ";
     duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-        clause, [&](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+        op, [&](const duckdb::unique_ptr<duckdb::Expression>* expression) {
           text.append(std::exchange(separator, ", ")).append((*expression)->ToString());
         });
   }
-  if (clause.type == ClauseType::LOGICAL_DISTINCT) {
-    const auto& order = clause.Cast<duckdb::LogicalDistinct>().order_by;
+  if (op.type == ClauseType::LOGICAL_DISTINCT) {
+    const auto& order = op.Cast<duckdb::LogicalDistinct>().order_by;
     if (order) {
-      text += " " + text_of_orders(order->orders);
+      text += " " + describe_orders(order->orders);
     }
   }
-  if (clause.children[0].get() == &input) {
+  if (op.children[0].get() == &input) {
     return text;
   }
-  return title_of(*clause.children[0], input) + " " + text;
+  return describe_node(*op.children[0], input) + " " + text;
 }
 
 }  // namespace
 
-Planner::NodeOutput Planner::update(duckdb::LogicalOperator& clause) {
-  const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
-  switch (clause.type) {
+Planner::NodeOutput Planner::plan_updating(duckdb::LogicalOperator& op) {
+  const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(op);
+  switch (op.type) {
     case ClauseType::LOGICAL_COMPARISON_JOIN:
     case ClauseType::LOGICAL_ASOF_JOIN:
     case ClauseType::LOGICAL_ANY_JOIN:
-    case ClauseType::LOGICAL_CROSS_PRODUCT: return updating_join(clause);
+    case ClauseType::LOGICAL_CROSS_PRODUCT: return plan_updating_join(op);
     case ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY:
-      return partitions(clause, common_groups(clause.Cast<duckdb::LogicalAggregate>()));
-    case ClauseType::LOGICAL_WINDOW: return partitions(clause, common_partitions(clause));
+      return plan_partitions(op, common_groups(op.Cast<duckdb::LogicalAggregate>()));
+    case ClauseType::LOGICAL_WINDOW: return plan_partitions(op, common_partitions(op));
     case ClauseType::LOGICAL_DISTINCT:
-      return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
-    case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
+      return plan_partitions(op, copy_of(op.Cast<duckdb::LogicalDistinct>().distinct_targets));
+    case ClauseType::LOGICAL_LIMIT: return plan_partitions(op, {});
     // A projection or filter gets here only if it is volatile, as with now(). Its output is stored:
     // a retraction must repeat the emitted row exactly, and recomputing could give another row.
     case ClauseType::LOGICAL_PROJECTION:
-    case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
+    case ClauseType::LOGICAL_FILTER: return plan_partitions(op, bindings_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
     case ClauseType::LOGICAL_EXCEPT:
-    case ClauseType::LOGICAL_INTERSECT: return partitions(clause, keys_of_set(clause, *inputs[0]));
+    case ClauseType::LOGICAL_INTERSECT: return plan_partitions(op, keys_of_set(op, *inputs[0]));
     case ClauseType::LOGICAL_ORDER_BY:
       if (const auto& below = *inputs[0]; below.type == ClauseType::LOGICAL_DISTINCT &&
                                           below.Cast<duckdb::LogicalDistinct>().order_by) {
         // This ORDER BY only told the DISTINCT ON below it which row to choose, so it needs no
         // node.
-        return flows_.at(&below);
+        return outputs_.at(&below);
       }
       throw NotStreamableError{
           "ORDER BY needs all rows. Leave it out, add a LIMIT, or order by the event time"};
     default:
       throw NotStreamableError{
-          "the clause " + clause.GetName() +
+          "the clause " + op.GetName() +
           " needs all rows. Write it with joins, GROUP BY and window functions"};
   }
 }
 
-// Makes `clause` an input of `node`, which stores rows by the hash of `keys`. A projection appends
-// that hash to each row. The description of the clause's output in flows_ gets the hash column too.
-void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
+// Makes `op` an input of `node`, which stores rows by the hash of `keys`. A projection appends
+// that hash to each row. The description of the clause's output in outputs_ gets the hash column
+// too.
+void Planner::add_keyed_input(duckdb::LogicalOperator& op, const Expressions& keys,
                               PlanNode& node) {
-  NodeOutput& input = flows_.at(&clause);
-  expand(input);
+  NodeOutput& input = outputs_.at(&op);
+  expand_panes(input);
   Expressions values;
   for (const auto& key : keys) {
     values.push_back(resolve(*key, input));
@@ -957,23 +967,23 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   // DuckDB feeds a correlated subquery with the distinct values of the outer query (DELIM_GET).
   // These must never expire: if an expired value arrived again, the subquery would emit its rows
   // for that value a second time.
-  const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
+  const bool may_expire = !is_updating && op.type != ClauseType::LOGICAL_DELIM_GET;
   node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
-  input.node = map(input.node, {}, std::move(columns), "hash of the key");
+  input.node = add_map(input.node, {}, std::move(columns), "hash of the key");
   if (is_updating) {
     input.columns.pop_back();
     input.types.pop_back();
   }
   input.add(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);
   node.inputs.push_back(input.node);
-  node.formats.push_back(format_of(input.types));
+  node.codecs.push_back(codec_of(input.types));
 }
 
 // Returns the keys of a set operation, such as EXCEPT, with their collations applied. DuckDB's
 // binder applies collations to the keys of all other clauses, but not to these.
 Planner::Expressions Planner::keys_of_set(const duckdb::LogicalOperator& set,
                                           duckdb::LogicalOperator& input) const {
-  Expressions keys = names_of(input);
+  Expressions keys = bindings_of(input);
   context_.RunFunctionInTransaction([&] {
     for (size_t i = 0; i < keys.size(); ++i) {
       duckdb::ExpressionBinder::PushCollation(context_, keys[i], set.types[i]);
@@ -1028,7 +1038,7 @@ void Planner::never_expire(PlanNode& node, bool grows) {
 
 // Adds the node that keeps the newest row of each key of a changing table.
 // REQUIRES: the last columns of `rows` are the key columns, followed by the deletion flag.
-Planner::NodeOutput Planner::upsert(const ConnectorTable& table, NodeOutput rows) {
+Planner::NodeOutput Planner::plan_upsert(const ConnectorTable& table, NodeOutput rows) {
   PlanNode node;
   node.kind = PlanNode::Kind::kUpsert;
   node.text = "newest row of each key";
@@ -1039,8 +1049,8 @@ Planner::NodeOutput Planner::upsert(const ConnectorTable& table, NodeOutput rows
     keys.push_back(columns[i]->Copy());
   }
   columns.insert(columns.end() - 1, hash_of(std::move(keys)));
-  node.inputs = {map(rows.node, {}, std::move(columns), "hash of the key")};
-  node.result = format_of({rows.types.begin(), rows.types.end() - 1});
+  node.inputs = {add_map(rows.node, {}, std::move(columns), "hash of the key")};
+  node.result = codec_of({rows.types.begin(), rows.types.end() - 1});
   node.ttls = {table.state_ttl};
   node.is_updating = true;
   const std::string signature = "upsert " + std::to_string(node.inputs[0]);
@@ -1048,109 +1058,109 @@ Planner::NodeOutput Planner::upsert(const ConnectorTable& table, NodeOutput rows
   return rows;
 }
 
-Planner::NodeOutput Planner::partitions(duckdb::LogicalOperator& clause, const Expressions& keys) {
-  if (!are_repeatable(keys)) {
+Planner::NodeOutput Planner::plan_partitions(duckdb::LogicalOperator& op, const Expressions& keys) {
+  if (!are_deterministic(keys)) {
     throw NotStreamableError{
         "the keys of GROUP BY, PARTITION BY and DISTINCT ON must be the same each time they are "
         "computed. Call get_key(), now() and functions in Python in a subquery, and use its "
         "column"};
   }
-  const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
-  const bool only_grows = !flows_.at(inputs[0]).is_updating();
-  const auto rank_max = rank_limit(clause, path_);
-  const bool is_distinct = clause.type == ClauseType::LOGICAL_DISTINCT;
+  const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(op);
+  const bool is_append_only = !outputs_.at(inputs[0]).is_updating();
+  const auto rank_max = rank_limit(op, path_);
+  const bool is_distinct = op.type == ClauseType::LOGICAL_DISTINCT;
   const bool is_top =
-      clause.type == ClauseType::LOGICAL_LIMIT &&
-      clause.children[0]->type == ClauseType::LOGICAL_ORDER_BY &&
-      clause.Cast<duckdb::LogicalLimit>().offset_val.Type() == duckdb::LimitNodeType::UNSET &&
-      clause.Cast<duckdb::LogicalLimit>().limit_val.Type() == duckdb::LimitNodeType::CONSTANT_VALUE;
+      op.type == ClauseType::LOGICAL_LIMIT &&
+      op.children[0]->type == ClauseType::LOGICAL_ORDER_BY &&
+      op.Cast<duckdb::LogicalLimit>().offset_val.Type() == duckdb::LimitNodeType::UNSET &&
+      op.Cast<duckdb::LogicalLimit>().limit_val.Type() == duckdb::LimitNodeType::CONSTANT_VALUE;
   PlanNode node;
   node.kind = PlanNode::Kind::kPartitions;
-  node.text = title_of(clause, *inputs[0]);
+  node.text = describe_node(op, *inputs[0]);
   // If input rows are never retracted, a row that a top-n or DISTINCT has eliminated can never
   // enter the result again. The operator then stores only its result, not all input rows.
-  node.keeps_result_only = only_grows && (rank_max || is_distinct || is_top);
+  node.keeps_result_only = is_append_only && (rank_max || is_distinct || is_top);
   node.is_updating =
-      !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
-  node.is_one_group = keys.empty();
-  if (!only_grows && clause.type == ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
-    node.sums = adjustable_sums(clause.Cast<duckdb::LogicalAggregate>());
+      !(is_append_only && is_distinct) || op.Cast<duckdb::LogicalDistinct>().order_by;
+  node.is_global = keys.empty();
+  if (!is_append_only && op.type == ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
+    node.sum_columns = adjustable_sums(op.Cast<duckdb::LogicalAggregate>());
   }
   for (duckdb::LogicalOperator* const input : inputs) {
-    add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(clause, *input), node);
+    add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(op, *input), node);
   }
   if (keys.empty()) {
     never_expire(node, !node.keeps_result_only);
   }
-  QueryDraft draft = draft_of(clause);
+  QueryDraft draft = draft_query(op);
   NodeOutput result = node.keeps_result_only ? draft.inputs[0] : NodeOutput();
-  const auto columns = clause.GetColumnBindings();
+  const auto columns = op.GetColumnBindings();
   for (size_t i = 0; i < columns.size(); ++i) {
-    result.add(columns[i], clause.types[i]);
+    result.add(columns[i], op.types[i]);
   }
   if (!keys.empty()) {
-    node.result_key = result.add(hand_on_hash(*draft.plan), duckdb::LogicalType::UBIGINT);
+    node.result_key = result.add(forward_hash(*draft.plan), duckdb::LogicalType::UBIGINT);
   }
   if (rank_max) {
     add_filter(draft.plan, columns.back(), duckdb::ExpressionType::COMPARE_LESSTHANOREQUALTO,
                *rank_max);
   }
-  node.query = query_of(std::move(draft), names_of(result));
-  node.result = format_of(result.types);
-  return add_rounds(std::move(node), std::move(result), clause);
+  node.query = compile_query(std::move(draft), bindings_of(result));
+  node.result = codec_of(result.types);
+  return add_mini_batch_node(std::move(node), std::move(result), op);
 }
 
-// Appends `node` to the plan, followed by a projection to the columns of `clause`. `result` lists
+// Appends `node` to the plan, followed by a projection to the columns of `op`. `result` lists
 // the node's output columns, without the retraction flag.
-Planner::NodeOutput Planner::add_rounds(PlanNode node, NodeOutput result,
-                                        duckdb::LogicalOperator& clause) {
-  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
+Planner::NodeOutput Planner::add_mini_batch_node(PlanNode node, NodeOutput result,
+                                                 duckdb::LogicalOperator& op) {
+  NodeOutput output{0, op.GetColumnBindings(), op.types};
   if (node.is_updating) {
     result = as_updating(result);
-    flow = as_updating(flow);
-    forget_times(flow);
+    output = as_updating(output);
+    clear_time_columns(output);
   }
   Expressions columns;
-  for (const auto& name : names_of(flow)) {
+  for (const auto& name : bindings_of(output)) {
     columns.push_back(resolve(*name, result));
   }
   nodes_.push_back(std::move(node));
-  flow.node = map(nodes_.size() - 1, {}, std::move(columns), "columns");
-  return flow;
+  output.node = add_map(nodes_.size() - 1, {}, std::move(columns), "columns");
+  return output;
 }
 
-bool counts_rows(const duckdb::BoundWindowExpression& call) {
-  const bool is_of_rows = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
-                          call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
+bool depends_on_tie_order(const duckdb::BoundWindowExpression& call) {
+  const bool is_rows_frame = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
+                             call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
   const duckdb::ExpressionType type = call.GetExpressionType();
   return type == duckdb::ExpressionType::WINDOW_LAG ||
          type == duckdb::ExpressionType::WINDOW_LEAD ||
-         type == duckdb::ExpressionType::WINDOW_ROW_NUMBER || (!is_rank(call) && is_of_rows);
+         type == duckdb::ExpressionType::WINDOW_ROW_NUMBER || (!is_rank(call) && is_rows_frame);
 }
 
-std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,
+std::optional<int64_t> rank_limit(duckdb::LogicalOperator& op,
                                   const std::vector<duckdb::LogicalOperator*>& path) {
-  if (clause.type != ClauseType::LOGICAL_WINDOW || clause.expressions.size() != 1 ||
-      !is_rank(*clause.expressions[0])) {
+  if (op.type != ClauseType::LOGICAL_WINDOW || op.expressions.size() != 1 ||
+      !is_rank(*op.expressions[0])) {
     return std::nullopt;
   }
-  duckdb::ColumnBinding rank = clause.GetColumnBindings().back();
-  for (auto above = path.rbegin(); above != path.rend(); ++above) {
-    const ExpressionList& expressions = (*above)->expressions;
-    if ((*above)->type == ClauseType::LOGICAL_FILTER) {
+  duckdb::ColumnBinding rank = op.GetColumnBindings().back();
+  for (auto ancestor = path.rbegin(); ancestor != path.rend(); ++ancestor) {
+    const ExpressionList& expressions = (*ancestor)->expressions;
+    if ((*ancestor)->type == ClauseType::LOGICAL_FILTER) {
       for (const auto& condition : expressions) {
-        if (const auto bound = bound_in(*condition, rank)) {
+        if (const auto bound = upper_bound_of(*condition, rank)) {
           return bound;
         }
       }
       continue;
     }
     const auto found = std::find_if(expressions.begin(), expressions.end(),
-                                    [&rank](const auto& one) { return is_column(*one, rank); });
-    if ((*above)->type != ClauseType::LOGICAL_PROJECTION || found == expressions.end()) {
+                                    [&rank](const auto& item) { return is_column(*item, rank); });
+    if ((*ancestor)->type != ClauseType::LOGICAL_PROJECTION || found == expressions.end()) {
       break;
     }
-    rank = (*above)->GetColumnBindings()[static_cast<size_t>(found - expressions.begin())];
+    rank = (*ancestor)->GetColumnBindings()[static_cast<size_t>(found - expressions.begin())];
   }
   return std::nullopt;
 }
@@ -1165,94 +1175,94 @@ std::optional<duckdb::ColumnBinding> Planner::time_order(
     return std::nullopt;
   }
   const auto column = orders[0].expression->Cast<duckdb::BoundColumnRefExpression>().Binding();
-  const auto time = times_.of(column);
+  const auto time = time_columns_.find(column);
   const bool is_passed = time && (time->kind == TimeColumn::Kind::kEvent ||
-                                  (time->names_window() && !time->names_session()));
+                                  (time->is_window_bound() && !time->is_session_bound()));
   if (!is_passed) {
     return std::nullopt;
   }
   return column;
 }
 
-std::optional<Planner::NodeOutput> Planner::over(duckdb::LogicalOperator& clause) {
-  const bool is_order = clause.type == ClauseType::LOGICAL_ORDER_BY;
-  const auto column = time_order(is_order ? clause.Cast<duckdb::LogicalOrder>().orders
-                                          : over_of(clause.expressions[0]).OrderBy());
+std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& op) {
+  const bool is_order = op.type == ClauseType::LOGICAL_ORDER_BY;
+  const auto column = time_order(is_order ? op.Cast<duckdb::LogicalOrder>().orders
+                                          : as_window_call(op.expressions[0]).OrderBy());
   PlanNode node;
-  const Expressions keys = is_order ? Expressions() : common_partitions(clause);
-  for (const auto& call : clause.expressions) {
-    if (time_order(over_of(call).OrderBy()) != column || !add_needs(over_of(call), node.memory)) {
+  const Expressions keys = is_order ? Expressions() : common_partitions(op);
+  for (const auto& call : op.expressions) {
+    if (time_order(as_window_call(call).OrderBy()) != column ||
+        !retain_for_call(as_window_call(call), node.retention)) {
       return std::nullopt;
     }
-    node.memory.has_all |= over_of(call).Partitions().size() != keys.size();
+    node.retention.keeps_all |= as_window_call(call).Partitions().size() != keys.size();
   }
-  if (!column || !are_repeatable(keys)) {
+  if (!column || !are_deterministic(keys)) {
     return std::nullopt;
   }
-  if (const auto rank_max = rank_limit(clause, path_);
+  if (const auto rank_max = rank_limit(op, path_);
       rank_max &&
-      clause.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_RANK_DENSE) {
-    node.memory = {.first = static_cast<size_t>(*rank_max)};
+      op.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_RANK_DENSE) {
+    node.retention = {.first = static_cast<size_t>(*rank_max)};
   }
   node.kind = PlanNode::Kind::kOver;
-  node.text = title_of(clause, *clause.children[0]);
-  add_keyed_input(*clause.children[0], keys, node);
-  if (keys.empty() || !is_live(clause)) {
-    never_expire(node, node.memory.has_all && is_live(clause));
+  node.text = describe_node(op, *op.children[0]);
+  add_keyed_input(*op.children[0], keys, node);
+  if (keys.empty() || !is_unbounded(op)) {
+    never_expire(node, node.retention.keeps_all && is_unbounded(op));
   }
-  NodeOutput& input = flows_.at(clause.children[0].get());
-  const TimeColumn time = *times_.of(*column);
+  NodeOutput& input = outputs_.at(op.children[0].get());
+  const TimeColumn time = *time_columns_.find(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
   // A window function such as lag() also needs rows that were already emitted. This extra column
   // holds a row number, which is negative for those rows, so that the filter below can drop them.
-  const duckdb::ColumnBinding position = own_column(2);
+  const duckdb::ColumnBinding position = synthetic_column(2);
   input.add(position, duckdb::LogicalType::BIGINT);
 
-  QueryDraft draft = draft_of(clause);
+  QueryDraft draft = draft_query(op);
   for (const auto& call : draft.plan->expressions) {
-    if (counts_rows(over_of(call))) {  // break ties the same way in every run
+    if (depends_on_tie_order(as_window_call(call))) {  // break ties the same way in every run
       call->Cast<duckdb::BoundWindowExpression>().OrderByMutable().emplace_back(
           duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
           duckdb::make_uniq<duckdb::BoundColumnRefExpression>(input.types.back(), position));
     }
   }
   add_filter(draft.plan, position, duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO, 0);
-  node.query = query_of(std::move(draft), names_of(clause));
-  NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  node.query = compile_query(std::move(draft), bindings_of(op));
+  NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   nodes_.push_back(std::move(node));
-  forget_times(flow);
+  clear_time_columns(output);
   if (time.kind == TimeColumn::Kind::kEvent) {
-    times_.set(*column, time);
+    time_columns_.set(*column, time);
   }
-  return flow;
+  return output;
 }
 
-std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& clause) {
+std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& op) {
   using Type = duckdb::LimitNodeType;
-  const bool has_offset = clause.offset_val.Type() == Type::CONSTANT_VALUE;
-  if (inputs_of(clause)[0] != clause.children[0].get() ||
-      clause.limit_val.Type() != Type::CONSTANT_VALUE ||
-      (!has_offset && clause.offset_val.Type() != Type::UNSET)) {
+  const bool has_offset = op.offset_val.Type() == Type::CONSTANT_VALUE;
+  if (inputs_of(op)[0] != op.children[0].get() || op.limit_val.Type() != Type::CONSTANT_VALUE ||
+      (!has_offset && op.offset_val.Type() != Type::UNSET)) {
     return std::nullopt;
   }
-  NodeOutput flow = flows_.at(clause.children[0].get());
-  expand(flow);
+  NodeOutput output = outputs_.at(op.children[0].get());
+  expand_panes(output);
   PlanNode node;
   node.kind = PlanNode::Kind::kLimit;
-  node.offset = has_offset ? clause.offset_val.GetConstantValue() : 0;
-  node.limit = clause.limit_val.GetConstantValue();
-  node.text = title_of(clause, *clause.children[0]);
-  node.inputs = {flow.node};
-  node.result = format_of(flow.types);
-  flow.node = nodes_.size();
+  node.offset = has_offset ? op.offset_val.GetConstantValue() : 0;
+  node.limit = op.limit_val.GetConstantValue();
+  node.text = describe_node(op, *op.children[0]);
+  node.inputs = {output.node};
+  node.result = codec_of(output.types);
+  output.node = nodes_.size();
   nodes_.push_back(std::move(node));
-  return flow;
+  return output;
 }
 
-Planner::NodeOutput Planner::updating_join(duckdb::LogicalOperator& clause) {
-  const bool is_as_of = clause.type == ClauseType::LOGICAL_ASOF_JOIN;
-  if (is_volatile(clause)) {
+Planner::NodeOutput Planner::plan_updating_join(duckdb::LogicalOperator& op) {
+  const bool is_as_of = op.type == ClauseType::LOGICAL_ASOF_JOIN;
+  if (is_volatile(op)) {
     throw NotStreamableError{
         "a join that emits updates needs a deterministic condition. Compute non-deterministic "
         "values in a subquery"};
@@ -1263,23 +1273,23 @@ Planner::NodeOutput Planner::updating_join(duckdb::LogicalOperator& clause) {
         "not change. If the right rows change, they must come directly from a table with a PRIMARY "
         "KEY and the option watermark"};
   }
-  const auto keys = keys_of_join(clause);
+  const auto keys = keys_of_join(op);
   PlanNode node;
   node.kind = PlanNode::Kind::kUpdatingJoin;
-  node.compares_all_pairs = compares_all_pairs(clause) && !is_fixed(*clause.children[0]) &&
-                            !is_fixed(*clause.children[1]);
-  node.text = text_of_join(clause);
+  node.is_nested_loop =
+      needs_nested_loop(op) && !is_static(*op.children[0]) && !is_static(*op.children[1]);
+  node.text = describe_join(op);
   node.is_updating = true;
   for (const size_t side : {0, 1}) {
-    add_keyed_input(*clause.children[side], keys[side], node);
-    node.is_linear[side] = is_linear(clause, side);
+    add_keyed_input(*op.children[side], keys[side], node);
+    node.is_linear[side] = is_linear(op, side);
   }
   if (keys[0].empty()) {
     never_expire(node, true);
   }
-  node.query = query_of(draft_of(clause), names_of(clause));
-  node.result = format_of(clause.types);
-  return add_rounds(std::move(node), {0, clause.GetColumnBindings(), clause.types}, clause);
+  node.query = compile_query(draft_query(op), bindings_of(op));
+  node.result = codec_of(op.types);
+  return add_mini_batch_node(std::move(node), {0, op.GetColumnBindings(), op.types}, op);
 }
 
 }  // namespace quorate::stream::kernel

@@ -17,7 +17,7 @@ FilterProject::~FilterProject() = default;
 
 Status FilterProject::push(Batch& batch, const BatchVisitor& visit) {
   duckdb::DataChunk* output = nullptr;
-  RETURN_IF_ERROR(guarded([&] { output = body_->run(batch.chunk()); }));
+  RETURN_IF_ERROR(catch_as_status([&] { output = body_->run(batch.chunk()); }));
   if (output->size() == 0) {
     return Status::success();
   }
@@ -46,7 +46,7 @@ void shift_times(duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vec
 // Replaces timestamp +/- constant interval by integer arithmetic. DuckDB's calendar arithmetic is
 // slower, and is only needed for intervals with months. Speed matters because the watermark
 // expression runs for every row.
-void speed_up(duckdb::unique_ptr<duckdb::Expression>& expression) {
+void optimize_interval_math(duckdb::unique_ptr<duckdb::Expression>& expression) {
   duckdb::ExpressionIterator::VisitExpressionMutable<duckdb::BoundFunctionExpression>(
       expression,
       [](duckdb::BoundFunctionExpression& call, duckdb::unique_ptr<duckdb::Expression>&) {
@@ -80,12 +80,12 @@ void read_local_time(duckdb::DataChunk& input, duckdb::ExpressionState& state,
 
 // Returns true if the expression is volatile. Python functions and get_key() do not count: they are
 // only marked volatile so that DuckDB does not move or repeat them.
-bool is_unrepeatable(const duckdb::Expression& expression) {
+bool is_nondeterministic(const duckdb::Expression& expression) {
   auto rest = expression.Copy();
-  duckdb::ExpressionIterator::EnumerateExpression(rest, [](duckdb::Expression& part) {
-    if (part.GetExpressionClass() == duckdb::ExpressionClass::BOUND_FUNCTION &&
-        runs_outside(part.Cast<duckdb::BoundFunctionExpression>())) {
-      part.Cast<duckdb::BoundFunctionExpression>().FunctionMutable().SetStability(
+  duckdb::ExpressionIterator::EnumerateExpression(rest, [](duckdb::Expression& child) {
+    if (child.GetExpressionClass() == duckdb::ExpressionClass::BOUND_FUNCTION &&
+        is_external_call(child.Cast<duckdb::BoundFunctionExpression>())) {
+      child.Cast<duckdb::BoundFunctionExpression>().FunctionMutable().SetStability(
           duckdb::FunctionStability::CONSISTENT);
     }
   });
@@ -97,7 +97,7 @@ bool is_unrepeatable(const duckdb::Expression& expression) {
 // Marks now() and similar functions as volatile, so that they are evaluated whenever rows are
 // processed. DuckDB would otherwise replace them by a constant at planning time. The job would use
 // that constant forever, and after a restart its plan would no longer match the saved state.
-void let_the_clock_run(duckdb::Connection& connection) {
+void use_live_clock(duckdb::Connection& connection) {
   connection.context->RunFunctionInTransaction([&context = *connection.context] {
     for (const std::string name :
          {"now", "get_current_timestamp", "transaction_timestamp", "current_date", "today",
@@ -121,24 +121,24 @@ void let_the_clock_run(duckdb::Connection& connection) {
   });
 }
 
-void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found) {
+void find_nondeterministic(const duckdb::LogicalOperator& op, std::vector<std::string>& found) {
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-      clause, [&found](const duckdb::unique_ptr<duckdb::Expression>* expression) {
-        if (is_unrepeatable(**expression)) {
+      op, [&found](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+        if (is_nondeterministic(**expression)) {
           found.push_back((*expression)->ToString());
         }
       });
-  for (const auto& child : clause.children) {
-    find_unrepeatable(*child, found);
+  for (const auto& child : op.children) {
+    find_nondeterministic(*child, found);
   }
 }
 
-void give_whole_columns(duckdb::LogicalOperator& clause) {
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
-    clause.Cast<duckdb::LogicalGet>().function.supports_pushdown_extract = nullptr;
+void disable_struct_pushdown(duckdb::LogicalOperator& op) {
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
+    op.Cast<duckdb::LogicalGet>().function.supports_pushdown_extract = nullptr;
   }
-  for (const auto& child : clause.children) {
-    give_whole_columns(*child);
+  for (const auto& child : op.children) {
+    disable_struct_pushdown(*child);
   }
 }
 
@@ -164,12 +164,12 @@ void refuse_unsupported_call(const duckdb::Expression& expression) {
 
 }  // namespace
 
-void refuse_unsupported_calls(const duckdb::LogicalOperator& clause) {
+void refuse_unsupported_calls(const duckdb::LogicalOperator& op) {
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-      clause, [](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+      op, [](const duckdb::unique_ptr<duckdb::Expression>* expression) {
         refuse_unsupported_call(**expression);
       });
-  for (const auto& child : clause.children) {
+  for (const auto& child : op.children) {
     refuse_unsupported_calls(*child);
   }
 }
@@ -191,7 +191,7 @@ FilterProject::Body::Body(duckdb::ClientContext& context,
   }
   duckdb::vector<duckdb::LogicalType> types;
   for (auto& column : columns_) {
-    speed_up(column);
+    optimize_interval_math(column);
     project_.AddExpression(*column);
     is_volatile_ = is_volatile_ || column->IsVolatile();
     types.push_back(column->GetReturnType());
@@ -199,12 +199,12 @@ FilterProject::Body::Body(duckdb::ClientContext& context,
   output_.Initialize(context, types);
 }
 
-std::optional<size_t> FilterProject::handed_on(size_t column) const {
-  return body_->handed_on(column);
+std::optional<size_t> FilterProject::source_column(size_t column) const {
+  return body_->source_column(column);
 }
 bool FilterProject::is_volatile() const { return body_->is_volatile(); }
 
-std::optional<size_t> FilterProject::Body::handed_on(size_t column) const {
+std::optional<size_t> FilterProject::Body::source_column(size_t column) const {
   const duckdb::Expression& expression = *columns_[column];
   if (condition_ || expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_REF) {
     return std::nullopt;
@@ -255,10 +255,10 @@ namespace {
 
 // A query is planned once, with placeholders for its input tables, and then run on different rows.
 // Replaces the placeholders by scans of `inputs`.
-void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const WindowQuery::Body& body,
-             const std::vector<const RowBuffer*>& inputs) {
+void bind_inputs(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const WindowQuery::Body& body,
+                 const std::vector<const RowBuffer*>& inputs) {
   for (auto& child : plan->children) {
-    connect(child, body, inputs);
+    bind_inputs(child, body, inputs);
   }
   if (plan->type != duckdb::LogicalOperatorType::LOGICAL_CHUNK_GET) {
     return;
@@ -278,12 +278,12 @@ void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const WindowQuer
 Status WindowQuery::run(const std::vector<const RowBuffer*>& inputs,
                         const BatchVisitor& visit) const {
   Status result;
-  const Status run = guarded([&] {
+  const Status status = catch_as_status([&] {
     // Execution consumes a plan, so each run needs a copy.
     duckdb::unique_ptr<duckdb::LogicalOperator> plan;
     body_->connection.context->RunFunctionInTransaction(
         [&] { plan = body_->plan->Copy(*body_->connection.context); });
-    connect(plan, *body_, inputs);
+    bind_inputs(plan, *body_, inputs);
     plan->ResolveOperatorTypes();
     const auto rows =
         body_->connection.Query(duckdb::make_uniq<duckdb::LogicalPlanStatement>(std::move(plan)));
@@ -300,12 +300,12 @@ Status WindowQuery::run(const std::vector<const RowBuffer*>& inputs,
   if (!result.ok()) {
     return result;
   }
-  return run;
+  return status;
 }
 
 Status with_window(Batch& batch, Time begin, Time end, const BatchVisitor& visit) {
   Status result;
-  const Status run = guarded([&] {
+  const Status status = catch_as_status([&] {
     auto types = batch.chunk().GetTypes();
     const size_t columns = types.size();
     types.insert(types.end(), 2, duckdb::LogicalType::TIMESTAMP);
@@ -324,12 +324,12 @@ Status with_window(Batch& batch, Time begin, Time end, const BatchVisitor& visit
   if (!result.ok()) {
     return result;
   }
-  return run;
+  return status;
 }
 
 Status without_window(Batch& batch, const BatchVisitor& visit) {
   Status result;
-  const Status run = guarded([&] {
+  const Status status = catch_as_status([&] {
     auto types = batch.chunk().GetTypes();
     types.resize(types.size() - 2);
     duckdb::DataChunk rows;
@@ -344,12 +344,12 @@ Status without_window(Batch& batch, const BatchVisitor& visit) {
   if (!result.ok()) {
     return result;
   }
-  return run;
+  return status;
 }
 
 Status rows_with_max(Batch& batch, size_t column, int64_t& largest, const BatchVisitor& visit) {
   Status result;
-  const Status run = guarded([&] {
+  const Status status = catch_as_status([&] {
     duckdb::UnifiedVectorFormat format;
     batch.chunk().data[column].ToUnifiedFormat(format);
     const auto* const values = duckdb::UnifiedVectorFormat::GetData<int64_t>(format);
@@ -365,12 +365,12 @@ Status rows_with_max(Batch& batch, size_t column, int64_t& largest, const BatchV
       }
       rows.push_back(row);
     }
-    pick(batch, std::move(rows), [&](Batch& some) { result = visit(some); });
+    pick(batch, std::move(rows), [&](Batch& selected_rows) { result = visit(selected_rows); });
   });
   if (!result.ok()) {
     return result;
   }
-  return run;
+  return status;
 }
 
 Status without_times_after(Time limit, Batch& batch, size_t column, const BatchVisitor& visit) {
@@ -379,7 +379,7 @@ Status without_times_after(Time limit, Batch& batch, size_t column, const BatchV
     return visit(batch);
   }
   Status result;
-  const Status run = guarded([&] {
+  const Status status = catch_as_status([&] {
     duckdb::DataChunk kept;
     kept.Initialize(duckdb::Allocator::DefaultAllocator(), {duckdb::LogicalType::TIMESTAMP});
     for (size_t row = 0; row < times.size(); ++row) {
@@ -399,13 +399,13 @@ Status without_times_after(Time limit, Batch& batch, size_t column, const BatchV
   if (!result.ok()) {
     return result;
   }
-  return run;
+  return status;
 }
 
-Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift,
-               const BatchVisitor& visit) {
+Status with_shifted_times(Batch& batch, const std::vector<size_t>& columns, Time shift,
+                          const BatchVisitor& visit) {
   Status result;
-  const Status run = guarded([&] {
+  const Status status = catch_as_status([&] {
     duckdb::DataChunk rows;
     rows.InitializeEmpty(batch.chunk().GetTypes());
     rows.Reference(batch.chunk());
@@ -422,7 +422,7 @@ Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift,
   if (!result.ok()) {
     return result;
   }
-  return run;
+  return status;
 }
 
 }  // namespace quorate::stream::kernel

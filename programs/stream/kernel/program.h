@@ -27,7 +27,7 @@ class FilterProject {
   // If the output column `column` is a plain copy of an input column, returns the index of that
   // input column. Returns nullopt if the output column is computed, or if this FilterProject
   // filters rows.
-  [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
+  [[nodiscard]] std::optional<size_t> source_column(size_t column) const;
   [[nodiscard]] bool is_volatile() const;
 
  private:
@@ -91,7 +91,7 @@ class WindowQuery {
                                          const BatchVisitor& visit);
 // Calls `visit` with a version of the batch in which `shift` is added to the given timestamp
 // columns.
-[[nodiscard]] Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift,
-                             const BatchVisitor& visit);
+[[nodiscard]] Status with_shifted_times(Batch& batch, const std::vector<size_t>& columns,
+                                        Time shift, const BatchVisitor& visit);
 
 }  // namespace quorate::stream::kernel

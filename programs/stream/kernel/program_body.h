@@ -24,15 +24,15 @@ namespace quorate::stream::kernel {
 
 // Makes now() and similar functions read the clock whenever rows are processed. DuckDB would
 // otherwise replace them by a constant when it plans the query.
-void let_the_clock_run(duckdb::Connection& connection);
+void use_live_clock(duckdb::Connection& connection);
 // Appends the non-deterministic expressions of the plan, such as now() and random(), to `found`.
-void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found);
+void find_nondeterministic(const duckdb::LogicalOperator& op, std::vector<std::string>& found);
 // Throws if the plan uses an SQL sequence or current_query(). A sequence would give the same rows
 // different numbers after a restart.
-void refuse_unsupported_calls(const duckdb::LogicalOperator& clause);
+void refuse_unsupported_calls(const duckdb::LogicalOperator& op);
 // Stops the optimizer from pushing STRUCT field access into scans. A source only provides whole
 // columns.
-void give_whole_columns(duckdb::LogicalOperator& clause);
+void disable_struct_pushdown(duckdb::LogicalOperator& op);
 
 struct FilterProject::Body {
  public:
@@ -44,7 +44,7 @@ struct FilterProject::Body {
 
   // The returned chunk is valid until the next call of run().
   duckdb::DataChunk* run(duckdb::DataChunk& input);
-  [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
+  [[nodiscard]] std::optional<size_t> source_column(size_t column) const;
   [[nodiscard]] bool is_volatile() const { return is_volatile_; }
 
  private:
@@ -64,7 +64,7 @@ struct FilterProject::Body {
 struct RowCodec::Body {
   duckdb::vector<duckdb::LogicalType> types;
 };
-[[nodiscard]] inline RowCodec format_of(duckdb::vector<duckdb::LogicalType> types) {
+[[nodiscard]] inline RowCodec codec_of(duckdb::vector<duckdb::LogicalType> types) {
   return RowCodec(std::make_shared<const RowCodec::Body>(RowCodec::Body{std::move(types)}));
 }
 
@@ -77,14 +77,14 @@ struct GroupBySpec {
   // clause.
   duckdb::vector<duckdb::LogicalType> arguments;
   std::vector<duckdb::unique_ptr<duckdb::BoundAggregateExpression>> functions;
-  duckdb::vector<duckdb::LogicalType> results;
-  bool without_keys = false;  // no GROUP BY: there is one group even without input
+  duckdb::vector<duckdb::LogicalType> result_types;
+  bool has_no_group_by = false;  // no GROUP BY: there is one group even without input
   // True if the query groups by nothing but the window. `keys` then holds a single dummy constant.
-  bool is_one_group = false;
+  bool is_global = false;
 };
 
 // Returns two row formats: first for the aggregation's results, then for its intermediate states.
-[[nodiscard]] std::vector<RowCodec> formats_of(const GroupBySpec& aggregation);
+[[nodiscard]] std::vector<RowCodec> codecs_of(const GroupBySpec& aggregation);
 
 struct WindowQuery::Body {
   duckdb::Connection& connection;

@@ -11,15 +11,15 @@ namespace {
 using Clause = duckdb::unique_ptr<duckdb::LogicalOperator>;
 using Condition = duckdb::unique_ptr<duckdb::Expression>;
 
-bool is_repeatable(const duckdb::LogicalOperator& clause) {
+bool is_deterministic(const duckdb::LogicalOperator& op) {
   std::vector<std::string> calls;
-  find_unrepeatable(clause, calls);
+  find_nondeterministic(op, calls);
   return calls.empty();
 }
 
-// Returns true if the plan operator `clause` outputs all columns that the condition uses.
-bool provides(duckdb::LogicalOperator& clause, const duckdb::Expression& condition) {
-  const auto columns = clause.GetColumnBindings();
+// Returns true if the plan operator `op` outputs all columns that the condition uses.
+bool provides_columns(duckdb::LogicalOperator& op, const duckdb::Expression& condition) {
+  const auto columns = op.GetColumnBindings();
   bool has_all = true;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
       condition, [&](const duckdb::BoundColumnRefExpression& column) {
@@ -28,9 +28,9 @@ bool provides(duckdb::LogicalOperator& clause, const duckdb::Expression& conditi
   return has_all;
 }
 
-// Returns true if the condition uses any output column of the plan operator `clause`.
-bool uses(const duckdb::Expression& condition, duckdb::LogicalOperator& clause) {
-  const auto columns = clause.GetColumnBindings();
+// Returns true if the condition uses any output column of the plan operator `op`.
+bool uses_columns_of(const duckdb::Expression& condition, duckdb::LogicalOperator& op) {
+  const auto columns = op.GetColumnBindings();
   bool has_any = false;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
       condition, [&](const duckdb::BoundColumnRefExpression& column) {
@@ -39,12 +39,11 @@ bool uses(const duckdb::Expression& condition, duckdb::LogicalOperator& clause) 
   return has_any;
 }
 
-duckdb::LogicalComparisonJoin* join_of_type(duckdb::LogicalOperator& clause,
-                                            duckdb::JoinType type) {
-  if (clause.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
+duckdb::LogicalComparisonJoin* join_of_type(duckdb::LogicalOperator& op, duckdb::JoinType type) {
+  if (op.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
     return nullptr;
   }
-  auto& join = clause.Cast<duckdb::LogicalComparisonJoin>();
+  auto& join = op.Cast<duckdb::LogicalComparisonJoin>();
   if (join.join_type == type && !join.HasProjectionMap()) {
     return &join;
   }
@@ -58,7 +57,8 @@ void add_to_join(duckdb::LogicalComparisonJoin& join, Condition condition) {
     const duckdb::Expression& left = BoundComparisonExpression::Left(comparison);
     const duckdb::Expression& right = BoundComparisonExpression::Right(comparison);
     for (const size_t side : {0, 1}) {
-      if (provides(*join.children[side], left) && provides(*join.children[1 - side], right)) {
+      if (provides_columns(*join.children[side], left) &&
+          provides_columns(*join.children[1 - side], right)) {
         duckdb::JoinCondition compared(left.Copy(), right.Copy(), condition->GetExpressionType());
         if (side == 1) {
           compared.Swap();
@@ -79,7 +79,7 @@ bool is_mark_of(const duckdb::LogicalComparisonJoin& join, const duckdb::Express
 
 // Pushes a filter condition down into a join at or below the plan operator `clause`. Returns false
 // if no join can take it.
-bool move_into(Clause& clause, Condition& condition) {
+bool push_into_join(Clause& clause, Condition& condition) {
   const bool is_product = clause->type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT;
   if (clause->type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN) {
     auto& join = clause->Cast<duckdb::LogicalComparisonJoin>();
@@ -89,15 +89,15 @@ bool move_into(Clause& clause, Condition& condition) {
     }
     return false;
   }
-  if (auto* const mark = join_of_type(*clause, duckdb::JoinType::MARK)) {
-    if (is_mark_of(*mark, *condition) && mark->conditions.size() == 1) {
-      mark->join_type = duckdb::JoinType::SEMI;
+  if (auto* const mark_join = join_of_type(*clause, duckdb::JoinType::MARK)) {
+    if (is_mark_of(*mark_join, *condition) && mark_join->conditions.size() == 1) {
+      mark_join->join_type = duckdb::JoinType::SEMI;
       return true;
     }
   } else if (is_product || join_of_type(*clause, duckdb::JoinType::INNER) != nullptr) {
     for (Clause& child : clause->children) {
-      if (provides(*child, *condition)) {
-        return move_into(child, condition);
+      if (provides_columns(*child, *condition)) {
+        return push_into_join(child, condition);
       }
     }
     if (is_product) {
@@ -113,7 +113,8 @@ bool move_into(Clause& clause, Condition& condition) {
   }
   // For LEFT, SEMI and MARK joins (DuckDB's form of IN and EXISTS subqueries), a condition can only
   // be pushed into the left side.
-  return provides(*clause->children[0], *condition) && move_into(clause->children[0], condition);
+  return provides_columns(*clause->children[0], *condition) &&
+         push_into_join(clause->children[0], condition);
 }
 
 // DuckDB can run a LogicalComparisonJoin only if at least one of its conditions is a comparison.
@@ -123,25 +124,26 @@ void repair_joins(Clause& clause) {
     repair_joins(child);
   }
   auto* const join = join_of_type(*clause, duckdb::JoinType::INNER);
-  if (join != nullptr && std::none_of(join->conditions.begin(), join->conditions.end(),
-                                      [](const auto& one) { return one.IsComparison(); })) {
-    auto any = duckdb::make_uniq<duckdb::LogicalAnyJoin>(duckdb::JoinType::INNER);
-    any->condition = duckdb::JoinCondition::CreateExpression(std::move(join->conditions));
-    any->children = std::move(join->children);
-    clause = std::move(any);
+  if (join != nullptr &&
+      std::none_of(join->conditions.begin(), join->conditions.end(),
+                   [](const auto& candidate) { return candidate.IsComparison(); })) {
+    auto any_join = duckdb::make_uniq<duckdb::LogicalAnyJoin>(duckdb::JoinType::INNER);
+    any_join->condition = duckdb::JoinCondition::CreateExpression(std::move(join->conditions));
+    any_join->children = std::move(join->children);
+    clause = std::move(any_join);
   }
 }
 
-void move_conditions(Clause& clause) {
+void push_down_conditions(Clause& clause) {
   for (Clause& child : clause->children) {
-    move_conditions(child);
+    push_down_conditions(child);
   }
   if (clause->type != duckdb::LogicalOperatorType::LOGICAL_FILTER || clause->HasProjectionMap()) {
     return;
   }
   duckdb::vector<Condition> rest;
   for (Condition& condition : clause->expressions) {
-    if (condition->IsVolatile() || !move_into(clause->children[0], condition)) {
+    if (condition->IsVolatile() || !push_into_join(clause->children[0], condition)) {
       rest.push_back(std::move(condition));
     }
   }
@@ -151,14 +153,14 @@ void move_conditions(Clause& clause) {
   }
 }
 
-bool is_inner_join(duckdb::LogicalOperator& clause) {
-  return clause.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT ||
-         join_of_type(clause, duckdb::JoinType::INNER) != nullptr;
+bool is_inner_join(duckdb::LogicalOperator& op) {
+  return op.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT ||
+         join_of_type(op, duckdb::JoinType::INNER) != nullptr;
 }
 
 // Scores a join condition for choosing the join order. An equality scores higher, because with any
 // other condition the join still compares all pairs of rows.
-int rating_of(const duckdb::Expression& condition) {
+int score_of(const duckdb::Expression& condition) {
   const auto type = condition.GetExpressionType();
   const bool is_equality = type == duckdb::ExpressionType::COMPARE_EQUAL ||
                            type == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM;
@@ -171,7 +173,7 @@ struct FlattenedJoins {
   std::vector<Condition> conditions;
   // The score of the current join order; higher is better. Each join adds 2 if it has an equality
   // condition, 1 if it has only other conditions, and 0 if it is a cross product.
-  int rating = 0;
+  int score = 0;
 
   void add(Clause& clause) {
     if (!is_inner_join(*clause)) {
@@ -184,20 +186,23 @@ struct FlattenedJoins {
     int best = 0;
     for (size_t i = 0; join != nullptr && i < join->conditions.size(); ++i) {
       conditions.push_back(duckdb::JoinCondition::CreateExpression(join->conditions[i].Copy()));
-      best = std::max(best, rating_of(*conditions.back()));
+      best = std::max(best, score_of(*conditions.back()));
     }
-    rating += best;
+    score += best;
   }
 
   // Scores `next` as the input to join after those in `joined`. The score is 2 if an equality
   // connects `next` to those inputs, 1 if only another condition does, and 0 for a cross product.
-  [[nodiscard]] int rate(const std::vector<Clause*>& joined, Clause* next) const {
+  [[nodiscard]] int score_next(const std::vector<Clause*>& joined, Clause* next) const {
     int best = 0;
     for (const Condition& condition : conditions) {
-      const auto is_used = [&condition](Clause* input) { return uses(*condition, **input); };
-      const auto known = std::ranges::count_if(joined, is_used);
-      if (known > 0 && is_used(next) && std::ranges::count_if(inputs, is_used) == known + 1) {
-        best = std::max(best, rating_of(*condition));
+      const auto is_used = [&condition](Clause* input) {
+        return uses_columns_of(*condition, **input);
+      };
+      const auto joined_used = std::ranges::count_if(joined, is_used);
+      if (joined_used > 0 && is_used(next) &&
+          std::ranges::count_if(inputs, is_used) == joined_used + 1) {
+        best = std::max(best, score_of(*condition));
       }
     }
     return best;
@@ -210,12 +215,12 @@ struct FlattenedJoins {
     int sum = 0;
     for (std::vector<Clause*> rest(inputs.begin() + 1, inputs.end()); !rest.empty();) {
       const auto best =
-          std::ranges::max_element(rest, {}, [&](Clause* next) { return rate(order, next); });
-      sum += rate(order, *best);
+          std::ranges::max_element(rest, {}, [&](Clause* next) { return score_next(order, next); });
+      sum += score_next(order, *best);
       order.push_back(*best);
       rest.erase(best);
     }
-    return sum > rating ? order : std::vector<Clause*>();
+    return sum > score ? order : std::vector<Clause*>();
   }
 };
 
@@ -237,7 +242,7 @@ void order_joins(Clause& clause, bool is_positional) {
   const std::vector<Clause*> order = tree.better_order();
   if (is_positional || order.empty() ||
       std::ranges::any_of(tree.conditions,
-                          [](const Condition& one) { return one->IsVolatile(); })) {
+                          [](const Condition& candidate) { return candidate->IsVolatile(); })) {
     return;
   }
   Clause joined = std::move(*order.front());
@@ -246,7 +251,7 @@ void order_joins(Clause& clause, bool is_positional) {
         duckdb::make_uniq<duckdb::LogicalCrossProduct>(std::move(joined), std::move(*order[i]));
   }
   for (Condition& condition : tree.conditions) {
-    if (!move_into(joined, condition)) {
+    if (!push_into_join(joined, condition)) {
       auto filter = duckdb::make_uniq<duckdb::LogicalFilter>(std::move(condition));
       filter->children.push_back(std::move(joined));
       joined = std::move(filter);
@@ -257,26 +262,26 @@ void order_joins(Clause& clause, bool is_positional) {
 
 }  // namespace
 
-bool is_volatile(const duckdb::LogicalOperator& clause) {
+bool is_volatile(const duckdb::LogicalOperator& op) {
   bool found = false;
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-      clause, [&found](const Condition* expression) { found |= (*expression)->IsVolatile(); });
+      op, [&found](const Condition* expression) { found |= (*expression)->IsVolatile(); });
   return found;
 }
 
-void inline_ctes(duckdb::LogicalOperator& clause) {
-  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_MATERIALIZED_CTE &&
-      is_repeatable(*clause.children[0])) {
-    clause.Cast<duckdb::LogicalMaterializedCTE>().materialize =
+void inline_ctes(duckdb::LogicalOperator& op) {
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_MATERIALIZED_CTE &&
+      is_deterministic(*op.children[0])) {
+    op.Cast<duckdb::LogicalMaterializedCTE>().materialize =
         duckdb::CTEMaterialize::CTE_MATERIALIZE_NEVER;
   }
-  for (const Clause& child : clause.children) {
+  for (const Clause& child : op.children) {
     inline_ctes(*child);
   }
 }
 
 void move_conditions_into_joins(Clause& clause) {
-  move_conditions(clause);
+  push_down_conditions(clause);
   order_joins(clause, true);
   repair_joins(clause);
 }

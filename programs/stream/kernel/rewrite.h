@@ -10,12 +10,12 @@ namespace quorate::stream::kernel {
 
 // Marks every deterministic CTE for inlining. Call this before DuckDB's optimizer runs. Inlining
 // duplicates no work, because the stream planner computes identical subplans only once.
-void inline_ctes(duckdb::LogicalOperator& clause);
+void inline_ctes(duckdb::LogicalOperator& op);
 
 // Moves WHERE conditions into the inner joins below them, so that `FROM a, b WHERE a.k = b.k`
 // becomes an equi-join. `WHERE x IN (...)` becomes a semi join. Call it after the optimizer.
-void move_conditions_into_joins(duckdb::unique_ptr<duckdb::LogicalOperator>& clause);
+void move_conditions_into_joins(duckdb::unique_ptr<duckdb::LogicalOperator>& op);
 
-[[nodiscard]] bool is_volatile(const duckdb::LogicalOperator& clause);
+[[nodiscard]] bool is_volatile(const duckdb::LogicalOperator& op);
 
 }  // namespace quorate::stream::kernel

@@ -16,12 +16,12 @@
 namespace quorate::stream::kernel {
 namespace {
 
-duckdb::OrderModifiers any_order() {
+duckdb::OrderModifiers default_sort_order() {
   return {duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST};
 }
 
-std::string_view text_at(const duckdb::UnifiedVectorFormat& format, size_t index) {
-  const auto& text = duckdb::UnifiedVectorFormat::GetData<duckdb::string_t>(format)[index];
+std::string_view text_at(const duckdb::UnifiedVectorFormat& codec, size_t index) {
+  const auto& text = duckdb::UnifiedVectorFormat::GetData<duckdb::string_t>(codec)[index];
   return {text.GetData(), text.GetSize()};
 }
 
@@ -47,16 +47,17 @@ class ColumnEncoder {
       }
     } else if (size_ == 0 && type_ != duckdb::PhysicalType::VARCHAR) {
       keys_.emplace(duckdb::LogicalType::BLOB, rows);
-      duckdb::CreateSortKeyHelpers::CreateSortKeyWithValidity(column, *keys_, any_order(), rows);
+      duckdb::CreateSortKeyHelpers::CreateSortKeyWithValidity(column, *keys_, default_sort_order(),
+                                                              rows);
     }
     (keys_ ? *keys_ : values_).ToUnifiedFormat(format_);
   }
 
   void write(size_t row, Writer& writer) const {
     const size_t index = format_.sel->get_index(row);
-    const bool is_there = format_.validity.RowIsValid(index);
-    writer.boolean(is_there);
-    if (!is_there) {
+    const bool is_valid = format_.validity.RowIsValid(index);
+    writer.boolean(is_valid);
+    if (!is_valid) {
       return;
     }
     if (size_ > 0) {
@@ -113,7 +114,7 @@ class ColumnDecoder {
       duckdb::Store(duckdb::StringVector::AddStringOrBlob(column_, text),
                     values_ + row * sizeof(text));
     } else {
-      duckdb::CreateSortKeyHelpers::DecodeSortKey(text, column_, row, any_order());
+      duckdb::CreateSortKeyHelpers::DecodeSortKey(text, column_, row, default_sort_order());
     }
   }
 
@@ -125,21 +126,21 @@ class ColumnDecoder {
 };
 
 template <class Number, class Stored>
-std::vector<Number> values_in(const duckdb::Vector& column, size_t rows) {
-  duckdb::UnifiedVectorFormat format;
-  column.ToUnifiedFormat(format);
-  const auto* const values = duckdb::UnifiedVectorFormat::GetData<Stored>(format);
-  std::vector<Number> all(rows);
+std::vector<Number> column_values(const duckdb::Vector& column, size_t rows) {
+  duckdb::UnifiedVectorFormat codec;
+  column.ToUnifiedFormat(codec);
+  const auto* const values = duckdb::UnifiedVectorFormat::GetData<Stored>(codec);
+  std::vector<Number> result(rows);
   for (size_t row = 0; row < rows; ++row) {
-    const size_t index = format.sel->get_index(row);
-    all[row] = format.validity.RowIsValid(index) ? values[index] : Number();
+    const size_t index = codec.sel->get_index(row);
+    result[row] = codec.validity.RowIsValid(index) ? values[index] : Number();
   }
-  return all;
+  return result;
 }
 
 Status with_column(Batch& batch, const duckdb::Vector& column, const BatchVisitor& visit) {
   duckdb::DataChunk rows;
-  RETURN_IF_ERROR(guarded([&] {
+  RETURN_IF_ERROR(catch_as_status([&] {
     auto types = batch.chunk().GetTypes();
     types.push_back(column.GetType());
     rows.InitializeEmpty(types);
@@ -157,7 +158,7 @@ Status with_column(Batch& batch, const duckdb::Vector& column, const BatchVisito
 size_t RowCodec::columns() const { return body_->types.size(); }
 
 Status RowCodec::encode(const Batch& batch, const RowCallback& visit) const {
-  return guarded([&] {
+  return catch_as_status([&] {
     std::vector<std::unique_ptr<ColumnEncoder>> encoders;
     for (size_t column = 0; column < columns(); ++column) {
       encoders.push_back(std::make_unique<ColumnEncoder>(batch.chunk().data[column], batch.rows()));
@@ -179,7 +180,7 @@ Status RowCodec::decode(const std::vector<std::string_view>& rows,
   for (size_t first = 0; first < rows.size(); first += kBatchRowsMax) {
     const size_t count = std::min(kBatchRowsMax, rows.size() - first);
     duckdb::DataChunk chunk;
-    RETURN_IF_ERROR(guarded([&] {
+    RETURN_IF_ERROR(catch_as_status([&] {
       chunk.Initialize(duckdb::Allocator::DefaultAllocator(), body_->types);
       const std::vector<ColumnDecoder> decoders(chunk.data.begin(), chunk.data.end());
       for (size_t row = 0; row < count; ++row) {
@@ -212,13 +213,13 @@ std::optional<duckdb::Value> adjusted_sum(const duckdb::Value& before, const duc
   }
   const duckdb::LogicalType& type = before.type();
   if (type == duckdb::LogicalType::BIGINT) {
-    const auto count = [](const duckdb::Value& one) {
-      return one.IsNull() ? 0 : one.GetValue<int64_t>();
+    const auto count = [](const duckdb::Value& value) {
+      return value.IsNull() ? 0 : value.GetValue<int64_t>();
     };
     return duckdb::Value::BIGINT(count(before) + count(added) - count(removed));
   }
-  const auto unscaled = [](const duckdb::Value& one) {
-    return one.IsNull() ? duckdb::hugeint_t(0) : one.GetValueUnsafe<duckdb::hugeint_t>();
+  const auto unscaled = [](const duckdb::Value& value) {
+    return value.IsNull() ? duckdb::hugeint_t(0) : value.GetValueUnsafe<duckdb::hugeint_t>();
   };
   constexpr uint8_t kDigitsMax = 38;
   const duckdb::hugeint_t limit = Hugeint::POWERS_OF_TEN[kDigitsMax];
@@ -236,7 +237,7 @@ std::optional<duckdb::Value> adjusted_sum(const duckdb::Value& before, const duc
 
 }  // namespace
 
-Result<std::string> adjust_sums(const RowCodec& format, const std::vector<size_t>& sums,
+Result<std::string> adjust_sums(const RowCodec& codec, const std::vector<size_t>& sum_columns,
                                 const AggregateDelta& change) {
   std::string result;
   if (change.before.size() != 1 || change.added.size() > 1 || change.removed.size() > 1) {
@@ -253,7 +254,7 @@ Result<std::string> adjust_sums(const RowCodec& format, const std::vector<size_t
     for (size_t column = 0; column < batch.columns(); ++column) {
       const auto at = [&](size_t index) { return batch.chunk().GetValue(column, index); };
       std::optional<duckdb::Value> value;
-      if (std::ranges::count(sums, column) > 0) {
+      if (std::ranges::count(sum_columns, column) > 0) {
         value = adjusted_sum(at(0), change.added.empty() ? duckdb::Value() : at(1),
                              change.removed.empty() ? duckdb::Value() : at(2));
       } else if (duckdb::Value::NotDistinctFrom(at(0), at(1)) &&
@@ -266,16 +267,16 @@ Result<std::string> adjust_sums(const RowCodec& format, const std::vector<size_t
       row.data[column].Reference(*value, duckdb::count_t(1));
     }
     row.SetCardinalityUnsafe(1);
-    return format.encode(Batch(row), [&](size_t, std::string_view bytes) { result = bytes; });
+    return codec.encode(Batch(row), [&](size_t, std::string_view bytes) { result = bytes; });
   };
   RETURN_IF_ERROR(
-      format.decode({change.before[0], row_of(change.added), row_of(change.removed)}, adjust));
+      codec.decode({change.before[0], row_of(change.added), row_of(change.removed)}, adjust));
   return result;
 }
 
 Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,
                    const RowCallback& visit) {
-  return guarded([&] {
+  return catch_as_status([&] {
     duckdb::DataChunk values;
     for (const size_t column : columns) {
       values.data.push_back(duckdb::Vector::Ref(batch.chunk().data[column]));
@@ -283,31 +284,31 @@ Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,
     values.SetCardinalityUnsafe(batch.rows());
     duckdb::Vector keys(duckdb::LogicalType::BLOB, batch.rows());
     duckdb::CreateSortKeyHelpers::CreateSortKey(
-        values, duckdb::vector<duckdb::OrderModifiers>(columns.size(), any_order()), keys);
-    duckdb::UnifiedVectorFormat format;
-    keys.ToUnifiedFormat(format);
+        values, duckdb::vector<duckdb::OrderModifiers>(columns.size(), default_sort_order()), keys);
+    duckdb::UnifiedVectorFormat codec;
+    keys.ToUnifiedFormat(codec);
     for (size_t row = 0; row < batch.rows(); ++row) {
-      visit(row, text_at(format, format.sel->get_index(row)));
+      visit(row, text_at(codec, codec.sel->get_index(row)));
     }
   });
 }
 
-std::vector<uint64_t> hashes_of_first(const Batch& batch, size_t columns) {
+std::vector<uint64_t> hash_leading_columns(const Batch& batch, size_t columns) {
   duckdb::vector<duckdb::idx_t> numbers;
   while (numbers.size() < columns) {
     numbers.push_back(numbers.size());
   }
   duckdb::Vector result(duckdb::LogicalType::HASH, batch.rows());
   batch.chunk().Hash(numbers, result);
-  return values_in<uint64_t, duckdb::hash_t>(result, batch.rows());
+  return column_values<uint64_t, duckdb::hash_t>(result, batch.rows());
 }
 
-std::vector<uint64_t> numbers_in(const Batch& batch, size_t column) {
-  return values_in<uint64_t, uint64_t>(batch.chunk().data[column], batch.rows());
+std::vector<uint64_t> column_numbers(const Batch& batch, size_t column) {
+  return column_values<uint64_t, uint64_t>(batch.chunk().data[column], batch.rows());
 }
 
-std::vector<bool> flags_in(const Batch& batch, size_t column) {
-  return values_in<bool, bool>(batch.chunk().data[column], batch.rows());
+std::vector<bool> column_flags(const Batch& batch, size_t column) {
+  return column_values<bool, bool>(batch.chunk().data[column], batch.rows());
 }
 
 Status with_flag(Batch& batch, bool flag, const BatchVisitor& visit) {
@@ -315,7 +316,7 @@ Status with_flag(Batch& batch, bool flag, const BatchVisitor& visit) {
       batch, duckdb::Vector(duckdb::Value::BOOLEAN(flag), duckdb::count_t(batch.rows())), visit);
 }
 
-Status with_numbers(Batch& batch, int64_t first, const BatchVisitor& visit) {
+Status with_row_numbers(Batch& batch, int64_t first, const BatchVisitor& visit) {
   duckdb::Vector numbers(duckdb::LogicalType::BIGINT, batch.rows());
   for (size_t row = 0; row < batch.rows(); ++row) {
     duckdb::FlatVector::GetDataMutable<int64_t>(numbers)[row] = first + static_cast<int64_t>(row);

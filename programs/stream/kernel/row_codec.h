@@ -40,12 +40,12 @@ struct AggregateDelta {
   std::vector<std::string_view> added;
   std::vector<std::string_view> removed;
 };
-// Returns the group's new result row: before + added - removed. `sums` lists the columns with
-// counts or exact sums; all others are keys. Returns "" if the caller must recompute the group from
-// its rows. That happens in three cases: the inputs have different keys, a sum overflows, or a sum
-// may have become NULL (as it does when its last non-NULL value is removed).
-[[nodiscard]] Result<std::string> adjust_sums(const RowCodec& format,
-                                              const std::vector<size_t>& sums,
+// Returns the group's new result row: before + added - removed. `sum_columns` lists the columns
+// with counts or exact sums; all others are keys. Returns "" if the caller must recompute the group
+// from its rows. That happens in three cases: the inputs have different keys, a sum overflows, or a
+// sum may have become NULL (as it does when its last non-NULL value is removed).
+[[nodiscard]] Result<std::string> adjust_sums(const RowCodec& codec,
+                                              const std::vector<size_t>& sum_columns,
                                               const AggregateDelta& change);
 
 // Encodes the given columns of each row as a key. Values that GROUP BY considers equal get the same
@@ -53,14 +53,14 @@ struct AggregateDelta {
 [[nodiscard]] Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,
                                  const RowCallback& visit);
 // Returns for each row the combined hash of its first `columns` columns.
-[[nodiscard]] std::vector<uint64_t> hashes_of_first(const Batch& batch, size_t columns);
+[[nodiscard]] std::vector<uint64_t> hash_leading_columns(const Batch& batch, size_t columns);
 // The values of a column of UBIGINT or BOOLEAN. NULL is zero or false.
-[[nodiscard]] std::vector<uint64_t> numbers_in(const Batch& batch, size_t column);
-[[nodiscard]] std::vector<bool> flags_in(const Batch& batch, size_t column);
+[[nodiscard]] std::vector<uint64_t> column_numbers(const Batch& batch, size_t column);
+[[nodiscard]] std::vector<bool> column_flags(const Batch& batch, size_t column);
 
 // These append a column to the batch and pass the result to `visit`. with_flag() appends the
-// constant `flag`. with_numbers() appends consecutive BIGINTs that start at `first`.
+// constant `flag`. with_row_numbers() appends consecutive BIGINTs that start at `first`.
 [[nodiscard]] Status with_flag(Batch& batch, bool flag, const BatchVisitor& visit);
-[[nodiscard]] Status with_numbers(Batch& batch, int64_t first, const BatchVisitor& visit);
+[[nodiscard]] Status with_row_numbers(Batch& batch, int64_t first, const BatchVisitor& visit);
 
 }  // namespace quorate::stream::kernel

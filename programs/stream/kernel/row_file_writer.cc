@@ -11,18 +11,18 @@ namespace {
 
 // Replaces 128-bit integers by DECIMAL. Parquet has no 128-bit integer type, so DuckDB would round
 // such values to DOUBLE.
-duckdb::LogicalType with_decimals(const duckdb::LogicalType& whole) {
-  return duckdb::TypeVisitor::VisitReplace(whole, [](const duckdb::LogicalType& type) {
-    const bool is_huge =
+duckdb::LogicalType with_decimals(const duckdb::LogicalType& original) {
+  return duckdb::TypeVisitor::VisitReplace(original, [](const duckdb::LogicalType& type) {
+    const bool is_int128 =
         type == duckdb::LogicalType::HUGEINT || type == duckdb::LogicalType::UHUGEINT;
-    return is_huge ? duckdb::LogicalType::DECIMAL(38, 0) : type;
+    return is_int128 ? duckdb::LogicalType::DECIMAL(38, 0) : type;
   });
 }
 
 }  // namespace
 
 Status append_batch(Batch& batch, std::string& bytes) {
-  return guarded([&] {
+  return catch_as_status([&] {
     duckdb::MemoryStream stream;
     duckdb::BinarySerializer serializer(stream);
     serializer.Begin();
@@ -32,15 +32,15 @@ Status append_batch(Batch& batch, std::string& bytes) {
   });
 }
 
-Status each_batch(std::string_view bytes, const BatchVisitor& visit) {
-  for (Reader reader(bytes); reader.left() > 0;) {
-    std::string one(reader.bytes());
+Status for_each_batch(std::string_view bytes, const BatchVisitor& visit) {
+  for (Reader reader(bytes); reader.remaining() > 0;) {
+    std::string encoded(reader.bytes());
     if (!reader.ok()) {
       return Status(Code::kCorrupted, "the buffered rows are damaged");
     }
     duckdb::DataChunk chunk;
-    RETURN_IF_ERROR(guarded([&] {
-      duckdb::MemoryStream stream(duckdb::data_ptr_cast(one.data()), one.size());
+    RETURN_IF_ERROR(catch_as_status([&] {
+      duckdb::MemoryStream stream(duckdb::data_ptr_cast(encoded.data()), encoded.size());
       duckdb::BinaryDeserializer deserializer(stream);
       deserializer.Begin();
       chunk.Deserialize(deserializer);
@@ -52,20 +52,20 @@ Status each_batch(std::string_view bytes, const BatchVisitor& visit) {
   return Status::success();
 }
 
-Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& files, const BatchProducer& rows) {
+Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& spec, const BatchProducer& rows) {
   // A separate connection is used, because closing it drops the temporary table.
   duckdb::Connection connection(database);
   std::unique_ptr<duckdb::Appender> appender;
   RETURN_IF_ERROR(rows([&](Batch& batch) {
-    return guarded([&] {
+    return catch_as_status([&] {
       if (!appender) {
         std::string columns;
         const auto types = batch.chunk().GetTypes();
         for (size_t i = 0; i < types.size(); ++i) {
           const std::string name =
-              files.names.empty() ? "column" + std::to_string(i + 1) : files.names.at(i);
+              spec.names.empty() ? "column" + std::to_string(i + 1) : spec.names.at(i);
           columns += (i == 0 ? "" : ", ") + duckdb::SQLIdentifier::ToString(name) + " " +
-                     (files.select == "*" ? with_decimals(types[i]) : types[i]).ToString();
+                     (spec.select == "*" ? with_decimals(types[i]) : types[i]).ToString();
         }
         connection.Query("SET TimeZone = 'UTC'; CREATE TEMP TABLE written(" + columns + ")")
             ->ThrowIfError();
@@ -74,12 +74,12 @@ Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& files, const Batch
       appender->AppendDataChunk(batch.chunk());
     });
   }));
-  return guarded([&] {
+  return catch_as_status([&] {
     if (appender) {
       appender->Close();
       connection
-          .Query("COPY (SELECT " + files.select + " FROM written) TO " +
-                 duckdb::Value(files.path).ToSQLString() + " (" + files.options + ")")
+          .Query("COPY (SELECT " + spec.select + " FROM written) TO " +
+                 duckdb::Value(spec.path).ToSQLString() + " (" + spec.options + ")")
           ->ThrowIfError();
     }
   });

@@ -18,7 +18,7 @@ namespace quorate::stream::kernel {
 // Appends the batch to `bytes` in a lossless encoding.
 [[nodiscard]] Status append_batch(Batch& batch, std::string& bytes);
 // Visits the batches that append_batch() has put into these bytes.
-[[nodiscard]] Status each_batch(std::string_view bytes, const BatchVisitor& visit);
+[[nodiscard]] Status for_each_batch(std::string_view bytes, const BatchVisitor& visit);
 
 struct RowFileSpec {
   std::string path = {};                   // the file, or the directory for partitioned output
@@ -27,8 +27,8 @@ struct RowFileSpec {
   std::string options = "FORMAT parquet";  // options of DuckDB's COPY
 };
 
-// Writes the batches that `rows` produces to `files`. Implements Engine::write_files().
-[[nodiscard]] Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& files,
+// Writes the batches that `rows` produces to `spec`. Implements Engine::write_files().
+[[nodiscard]] Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& spec,
                                const BatchProducer& rows);
 
 }  // namespace quorate::stream::kernel

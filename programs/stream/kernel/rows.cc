@@ -46,29 +46,29 @@ duckdb::unique_ptr<ColumnDataCollection> rows_from(const ColumnDataCollection& r
 
 void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& writer) {
   writer.varint(removals.size());
-  for (const std::vector<uint64_t>& numbers : removals) {
-    writer.varint(numbers.size());
+  for (const std::vector<uint64_t>& positions : removals) {
+    writer.varint(positions.size());
     uint64_t before = 0;
-    for (const uint64_t number : numbers) {
+    for (const uint64_t number : positions) {
       writer.varint(number - before);
       before = number;
     }
   }
 }
 
-// Replays one RowBuffer::remove() call from an incremental snapshot. `numbers` lists the restored
-// rows that still exist. Reads the positions of the removed rows, and erases them from `numbers`.
-void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
-  uint64_t place = 0;
+// Replays one RowBuffer::remove() call from an incremental snapshot. `positions` lists the restored
+// rows that still exist. Reads the positions of the removed rows, and erases them from `positions`.
+void apply_removal(Reader& reader, std::vector<uint64_t>& positions) {
+  uint64_t position = 0;
   for (uint64_t left = reader.count(1); left > 0; --left) {
-    place += reader.varint();
-    if (place >= numbers.size()) {
+    position += reader.varint();
+    if (position >= positions.size()) {
       reader.fail();
       return;
     }
-    numbers[place] = kRemoved;
+    positions[position] = kRemoved;
   }
-  std::erase(numbers, kRemoved);
+  std::erase(positions, kRemoved);
 }
 
 }  // namespace
@@ -84,12 +84,12 @@ size_t RowBuffer::count() const { return rows_->Count(); }
 size_t RowBuffer::bytes() const { return rows_->SizeInBytes(); }
 
 Status RowBuffer::push(Batch& batch) {
-  return guarded([&] { rows_->Append(batch.chunk()); });
+  return catch_as_status([&] { rows_->Append(batch.chunk()); });
 }
 
-Status RowBuffer::each(const BatchVisitor& visit) const {
+Status RowBuffer::for_each(const BatchVisitor& visit) const {
   Status result;
-  const Status scan = guarded([&] {
+  const Status scan = catch_as_status([&] {
     duckdb::ColumnDataScanState state;
     rows_->InitializeScan(state);
     duckdb::DataChunk chunk;
@@ -107,8 +107,8 @@ Status RowBuffer::each(const BatchVisitor& visit) const {
 
 void RowBuffer::clear() {
   rows_->Reset();
-  is_new_ = true;
-  saved_ = 0;
+  needs_full_snapshot_ = true;
+  saved_rows_ = 0;
   removals_.clear();
 }
 
@@ -116,60 +116,60 @@ Status RowBuffer::remove(const Pick& pick, RowBuffer& removed) {
   auto rest = std::make_unique<ColumnDataCollection>(*context_, rows_->Types());
   // Snapshots are incremental, so the next one must record the removal of rows that were already
   // saved. These are the indexes of those rows.
-  std::vector<uint64_t> known;
+  std::vector<uint64_t> saved_positions;
   uint64_t first = 0;
-  RETURN_IF_ERROR(each([&](Batch& batch) {
+  RETURN_IF_ERROR(for_each([&](Batch& batch) {
     std::vector<uint32_t> rows = pick(batch);
-    std::vector<uint32_t> others;
+    std::vector<uint32_t> remaining;
     auto next = rows.begin();
     for (uint32_t row = 0; row < batch.rows(); ++row) {
       if (next == rows.end() || *next != row) {
-        others.push_back(row);
+        remaining.push_back(row);
         continue;
       }
       ++next;
-      if (first + row < saved_) {
-        known.push_back(first + row);
+      if (first + row < saved_rows_) {
+        saved_positions.push_back(first + row);
       }
     }
     first += batch.rows();
     Status status;
-    kernel::pick(batch, std::move(rows), [&](Batch& some) { status = removed.push(some); });
-    kernel::pick(batch, std::move(others), [&](Batch& some) { rest->Append(some.chunk()); });
+    kernel::pick(batch, std::move(rows), [&](Batch& subset) { status = removed.push(subset); });
+    kernel::pick(batch, std::move(remaining), [&](Batch& subset) { rest->Append(subset.chunk()); });
     return status;
   }));
   rows_ = std::move(rest);
-  saved_ -= known.size();
-  if (!known.empty()) {
-    removals_.push_back(std::move(known));
+  saved_rows_ -= saved_positions.size();
+  if (!saved_positions.empty()) {
+    removals_.push_back(std::move(saved_positions));
   }
   return Status::success();
 }
 
 // Copies the rows that the snapshot must contain, so that another thread can serialize them later.
 Result<SnapshotSerializer> RowBuffer::snapshot(SnapshotScope scope) {
-  const bool is_whole = scope == SnapshotScope::kAll || is_new_;
-  const uint64_t first = is_whole ? 0 : saved_;
+  const bool is_full = scope == SnapshotScope::kAll || needs_full_snapshot_;
+  const uint64_t first = is_full ? 0 : saved_rows_;
   std::shared_ptr<const ColumnDataCollection> rows;
   if (scope != SnapshotScope::kNothing && count() > first) {
-    RETURN_IF_ERROR(guarded([&] { rows.reset(rows_from(*rows_, first).release()); }));
+    RETURN_IF_ERROR(catch_as_status([&] { rows.reset(rows_from(*rows_, first).release()); }));
   }
   auto removals = std::exchange(removals_, {});
-  is_new_ = false;
-  saved_ = count();
+  needs_full_snapshot_ = false;
+  saved_rows_ = count();
   if (scope == SnapshotScope::kNothing) {
     return SnapshotSerializer([] { return Result<std::string>(std::string()); });
   }
-  if (is_whole) {
+  if (is_full) {
     removals.clear();
   }
   return SnapshotSerializer(
-      [is_whole, removals = std::move(removals), rows]() -> Result<std::string> {
+      [is_full, removals = std::move(removals), rows]() -> Result<std::string> {
         std::string bytes;
         Writer writer(bytes);
-        writer.boolean(is_whole);
+        writer.boolean(is_full);
         write_removals(removals, writer);
-        RETURN_IF_ERROR(guarded([&] {
+        RETURN_IF_ERROR(catch_as_status([&] {
           if (rows != nullptr) {
             write_rows({rows.get()}, bytes);
           }
@@ -178,41 +178,41 @@ Result<SnapshotSerializer> RowBuffer::snapshot(SnapshotScope scope) {
       });
 }
 
-Status RowBuffer::import(const SnapshotChain& pieces) {
-  return guarded([&] {
+Status RowBuffer::import(const SnapshotChain& chain) {
+  return catch_as_status([&] {
     std::vector<duckdb::unique_ptr<ColumnDataCollection>> parts;
-    std::vector<uint64_t> numbers;  // the surviving rows, numbered across all parts
+    std::vector<uint64_t> positions;  // the surviving rows, numbered across all parts
     uint64_t count = 0;
-    for (const std::string_view piece : pieces) {
+    for (const std::string_view piece : chain) {
       Reader reader(piece);
       if (reader.boolean()) {
         parts.clear();
-        numbers.clear();
+        positions.clear();
         count = 0;
       }
       for (uint64_t left = reader.count(1); left > 0; --left) {
-        apply_removal(reader, numbers);
+        apply_removal(reader, positions);
       }
       if (!reader.ok()) {
         throw duckdb::InvalidInputException("the state of a query is damaged");
       }
-      if (reader.left() > 0) {
+      if (reader.remaining() > 0) {
         parts.push_back(from_bytes(reader.rest(), rows_->Types()));
         for (uint64_t left = parts.back()->Count(); left > 0; --left) {
-          numbers.push_back(count++);
+          positions.push_back(count++);
         }
       }
     }
-    auto next = numbers.begin();
+    auto next = positions.begin();
     uint64_t first = 0;
     for (const auto& part : parts) {
       for (duckdb::DataChunk& chunk : part->Chunks()) {
         std::vector<uint32_t> rows;
-        for (; next != numbers.end() && *next < first + chunk.size(); ++next) {
+        for (; next != positions.end() && *next < first + chunk.size(); ++next) {
           rows.push_back(static_cast<uint32_t>(*next - first));
         }
         first += chunk.size();
-        pick(Batch(chunk), std::move(rows), [&](Batch& some) { rows_->Append(some.chunk()); });
+        pick(Batch(chunk), std::move(rows), [&](Batch& subset) { rows_->Append(subset.chunk()); });
       }
     }
   });

@@ -36,8 +36,8 @@ using BatchVisitor = std::function<Status(Batch&)>;
 using BatchProducer = std::function<Status(const BatchVisitor& visit)>;
 
 // Returns the error for a job that has exceeded its memory limit.
-[[nodiscard]] inline Status no_memory() {
-  return Status(Reason::kShortOfMemory).saying("the job needs more memory than its limit");
+[[nodiscard]] inline Status out_of_memory_error() {
+  return Status(Reason::kShortOfMemory).with_message("the job needs more memory than its limit");
 }
 
 // Selects what a snapshot contains: the full state, the changes since the previous snapshot, or
@@ -63,7 +63,7 @@ class RowBuffer {
   [[nodiscard]] size_t count() const;
   [[nodiscard]] size_t bytes() const;
   [[nodiscard]] Status push(Batch& batch);
-  [[nodiscard]] Status each(const BatchVisitor& visit) const;
+  [[nodiscard]] Status for_each(const BatchVisitor& visit) const;
   void clear();
   // remove() moves the rows that `pick` selects into `removed`. `pick` is called for each batch,
   // and must return the indexes of the selected rows in ascending order.
@@ -72,15 +72,15 @@ class RowBuffer {
 
   [[nodiscard]] Result<SnapshotSerializer> snapshot(SnapshotScope scope);
   // Adds the rows of these snapshots. The next snapshot includes them as changes.
-  [[nodiscard]] Status import(const SnapshotChain& pieces);
+  [[nodiscard]] Status import(const SnapshotChain& chain);
 
   [[nodiscard]] duckdb::ColumnDataCollection& collection() const { return *rows_; }
 
  private:
   duckdb::ClientContext* context_;
   std::unique_ptr<duckdb::ColumnDataCollection> rows_;
-  bool is_new_ = true;  // no snapshot since construction or clear()
-  uint64_t saved_ = 0;  // number of leading rows that earlier snapshots contain
+  bool needs_full_snapshot_ = true;  // no snapshot since construction or clear()
+  uint64_t saved_rows_ = 0;          // number of leading rows that earlier snapshots contain
   // Snapshots are incremental, so the next one must record which of the rows saved earlier have
   // been removed. Each call of remove() adds a list with their indexes, in ascending order.
   std::vector<std::vector<uint64_t>> removals_;
@@ -90,10 +90,11 @@ struct GroupBySpec;  // the keys and functions of a GROUP BY; see program_body.h
 class AggregateHashTable;
 
 // Formats the keys of a row for display. Returns "" if there is no GROUP BY.
-[[nodiscard]] std::string key_of(const GroupBySpec& aggregation, const Batch& batch, size_t row);
+[[nodiscard]] std::string format_key(const GroupBySpec& aggregation, const Batch& batch,
+                                     size_t row);
 
 // Returns an empty collection for the rows of GroupByState::finish().
-[[nodiscard]] RowBuffer results_of(const GroupBySpec& aggregation);
+[[nodiscard]] RowBuffer make_result_buffer(const GroupBySpec& aggregation);
 
 // Merges intermediate aggregate states, as produced by GroupByState::drain(), by group key. First
 // calls `results` with each group's keys and final values. Then calls `states` with the merged
@@ -115,16 +116,17 @@ class GroupByState {
   // fixed cost per partition would at least double the total time.
   static constexpr size_t kRowsToDivide = 16'384;
 
-  // `expected` estimates the number of groups. `is_shared` is true for a time slice that several
-  // sliding windows share; if such a slice is large, it is hash-partitioned in advance for merging.
-  explicit GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected = 0,
+  // `expected_groups` estimates the number of groups. `is_shared` is true for a time slice that
+  // several sliding windows share; if such a slice is large, it is hash-partitioned in advance for
+  // merging.
+  explicit GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected_groups = 0,
                         bool is_shared = false);
   ~GroupByState();
   GroupByState(GroupByState&&) noexcept;
   GroupByState& operator=(GroupByState&&) noexcept;
 
   // Returns the number of groups that have received rows since the last snapshot.
-  [[nodiscard]] size_t groups() const;
+  [[nodiscard]] size_t group_count() const;
   // Returns the number of entries that a merge would process. A group may be counted several times,
   // because each snapshot starts a new hash table.
   [[nodiscard]] size_t rows() const;
@@ -134,16 +136,16 @@ class GroupByState {
   // Merges a copy of the hash partitions [first, end) of `other` into this object.
   [[nodiscard]] Status merge(GroupByState& other, size_t first = 0, size_t end = kParts);
   // Splits the groups into their hash partitions in advance. Without this call, the first merge()
-  // of a range of partitions does the splitting. divide() may run on another thread if no other
+  // of a range of partitions does the splitting. partition() may run on another thread if no other
   // thread uses the object meanwhile.
-  [[nodiscard]] Status divide();
+  [[nodiscard]] Status partition();
   // A snapshot takes over the active hash table, so that another thread can serialize it, and new
   // rows go into an empty table. finish() must merge these tables again. Returns true if that would
-  // be slow; see gather().
-  [[nodiscard]] bool is_scattered() const { return moved_ >= kRowsPerStep; }
+  // be slow; see consolidate().
+  [[nodiscard]] bool needs_consolidation() const { return moved_rows_ >= kRowsPerStep; }
   // Each snapshot starts a new hash table. This merges the tables in advance, so that finish() is
   // fast. It may run on another thread if no other thread uses the object meanwhile.
-  [[nodiscard]] Status gather();
+  [[nodiscard]] Status consolidate();
   // Visits the final rows: the keys of each group, followed by its aggregate values.
   [[nodiscard]] Status finish(const BatchVisitor& visit);
 
@@ -157,13 +159,13 @@ class GroupByState {
 
   [[nodiscard]] SnapshotSerializer snapshot(SnapshotScope scope);
   // Adds the groups of these snapshots. The next snapshot includes them as changes.
-  [[nodiscard]] Status import(const SnapshotChain& pieces);
+  [[nodiscard]] Status import(const SnapshotChain& chain);
 
  private:
   struct HashTables {
     [[nodiscard]] size_t rows() const;
     [[nodiscard]] size_t bytes() const;
-    void divide() const;
+    void partition() const;
 
     std::unique_ptr<AggregateHashTable> main;
     std::vector<std::unique_ptr<AggregateHashTable>> distinct;  // one for each DISTINCT aggregate
@@ -172,16 +174,16 @@ class GroupByState {
   struct SavedGroups;
   [[nodiscard]] HashTables make_tables() const;
   // Merges all hash tables into the main table and returns it. REQUIRES: saved_->mutex is held.
-  AggregateHashTable& complete(const Select& select);
-  [[nodiscard]] static std::string to_bytes(const HashTables& tables, bool is_whole);
+  AggregateHashTable& merged_table(const Select& select);
+  [[nodiscard]] static std::string to_bytes(const HashTables& tables, bool is_full);
 
   std::shared_ptr<const GroupBySpec> aggregation_;
-  bool is_new_ = true;              // no snapshot has been taken yet
-  size_t moved_ = 0;                // total rows that snapshots have moved out of fresh_
-  mutable size_t saved_bytes_ = 0;  // last known size of saved_
+  bool needs_full_snapshot_ = true;  // no snapshot has been taken yet
+  size_t moved_rows_ = 0;            // total rows that snapshots have moved out of delta_
+  mutable size_t saved_bytes_ = 0;   // last known size of saved_
   std::shared_ptr<SavedGroups>
       saved_;         // state up to the last snapshot; shared with pending snapshots
-  HashTables fresh_;  // changes since the last snapshot
+  HashTables delta_;  // changes since the last snapshot
 };
 
 }  // namespace quorate::stream::kernel

@@ -44,7 +44,7 @@ using duckdb::LogicalType;
 using duckdb::timestamp_t;
 using duckdb::Vector;
 
-Time length_of(interval_t interval) {
+Time interval_micros(interval_t interval) {
   const Time length = duckdb::Interval::GetMicro(interval);
   if (interval.months != 0 || length <= 0) {
     throw duckdb::InvalidInputException(
@@ -62,11 +62,11 @@ Time floor_to(Time time, Time length) {
 // passes it with each row.
 class WindowSizeCache {
  public:
-  Time of(interval_t interval) {
+  Time get(interval_t interval) {
     const bool is_known = time_ != 0 && interval.micros == last_.micros &&
                           interval.days == last_.days && interval.months == last_.months;
     if (!is_known) {
-      time_ = length_of(interval);
+      time_ = interval_micros(interval);
       last_ = interval;
     }
     return time_;
@@ -90,7 +90,7 @@ std::optional<timestamp_t> common_begin(DataChunk& input) {
   if (format.validity.CanHaveNull() || !first.IsFinite()) {
     return std::nullopt;
   }
-  const Time length = length_of(input.GetValue(1, 0).GetValue<interval_t>());
+  const Time length = interval_micros(input.GetValue(1, 0).GetValue<interval_t>());
   const Time begin = floor_to(first.value, length);
   const Time end = begin + length;
   bool is_common = true;
@@ -116,7 +116,7 @@ void window_begin(DataChunk& input, ExpressionState&, Vector& result) {
   Time end = 0;
   duckdb::BinaryExecutor::Execute<timestamp_t, interval_t, timestamp_t>(
       input.data[0], input.data[1], result, [&](timestamp_t time, interval_t interval) {
-        const Time length = slide.of(interval);
+        const Time length = slide.get(interval);
         if (!time.IsFinite()) {
           return time;
         }
@@ -132,12 +132,12 @@ void window_end(DataChunk& input, ExpressionState&, Vector& result) {
   WindowSizeCache size;
   duckdb::BinaryExecutor::Execute<timestamp_t, interval_t, timestamp_t>(
       input.data[0], input.data[1], result, [&](timestamp_t begin, interval_t interval) {
-        const Time length = size.of(interval);
+        const Time length = size.get(interval);
         return begin.IsFinite() ? timestamp_t(begin.value + length) : begin;
       });
 }
 
-void is_time(DataChunk& input, ExpressionState&, Vector& result) {
+void is_finite_time(DataChunk& input, ExpressionState&, Vector& result) {
   duckdb::UnaryExecutor::Execute<timestamp_t, bool>(
       input.data[0], result, [](timestamp_t time) { return time.IsFinite(); });
 }
@@ -150,8 +150,8 @@ void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
     const duckdb::Value pane = input.GetValue(0, row);
     duckdb::vector<duckdb::Value> begins;
     if (!pane.IsNull()) {
-      const Time slide = length_of(input.GetValue(1, row).GetValue<interval_t>());
-      const Time size = length_of(input.GetValue(2, row).GetValue<interval_t>());
+      const Time slide = interval_micros(input.GetValue(1, row).GetValue<interval_t>());
+      const Time size = interval_micros(input.GetValue(2, row).GetValue<interval_t>());
       const Time last = pane.GetValue<timestamp_t>().value;
       for (Time begin = last - size + slide; begin <= last; begin += slide) {
         begins.push_back(duckdb::Value::TIMESTAMP(timestamp_t(begin)));
@@ -161,7 +161,7 @@ void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
   }
 }
 
-void not_in_a_stream(DataChunk&, ExpressionState&, Vector&) {
+void throw_stream_only(DataChunk&, ExpressionState&, Vector&) {
   throw duckdb::InvalidInputException(kNeedsStream);
 }
 
@@ -169,24 +169,24 @@ Time constant_length(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT) {
     throw duckdb::BinderException("the size of a window must be a constant");
   }
-  return length_of(expression.Cast<duckdb::BoundConstantExpression>()
-                       .GetValue()
-                       .DefaultCastAs(LogicalType::INTERVAL)
-                       .GetValue<interval_t>());
+  return interval_micros(expression.Cast<duckdb::BoundConstantExpression>()
+                             .GetValue()
+                             .DefaultCastAs(LogicalType::INTERVAL)
+                             .GetValue<interval_t>());
 }
 
-const duckdb::ColumnBinding* column_of(const duckdb::Expression& expression) {
+const duckdb::ColumnBinding* as_column(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_COLUMN_REF) {
     return nullptr;
   }
   return &expression.Cast<duckdb::BoundColumnRefExpression>().Binding();
 }
 
-bool begins_window(const duckdb::Expression& expression) {
+bool is_window_begin(const duckdb::Expression& expression) {
   bool found = false;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundFunctionExpression>(
       expression, [&found](const duckdb::BoundFunctionExpression& call) {
-        found |= call_of(call, kBegin) || call_of(call, kBegins);
+        found |= as_call(call, kBegin) || as_call(call, kBegins);
       });
   return found;
 }
@@ -211,7 +211,7 @@ void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
 
 }  // namespace
 
-const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& expression,
+const duckdb::BoundFunctionExpression* as_call(const duckdb::Expression& expression,
                                                const char* name) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
     return nullptr;
@@ -220,16 +220,16 @@ const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& express
   return call.Function().GetName() == name ? &call : nullptr;
 }
 
-void TimeColumnTracker::keep_only(const std::string& window,
-                                  const duckdb::vector<duckdb::ColumnBinding>& columns) {
+void TimeColumnTracker::keep_only_window(const std::string& window,
+                                         const duckdb::vector<duckdb::ColumnBinding>& columns) {
   for (const auto& column : columns) {
-    if (const auto time = of(column); time && time->names_window() && time->window != window) {
+    if (const auto time = find(column); time && time->is_window_bound() && time->window != window) {
       times_.erase(column);
     }
   }
 }
 
-std::optional<TimeColumn> TimeColumnTracker::of(const duckdb::ColumnBinding& column) const {
+std::optional<TimeColumn> TimeColumnTracker::find(const duckdb::ColumnBinding& column) const {
   const auto found = times_.find(column);
   if (found == times_.end()) {
     return std::nullopt;
@@ -237,12 +237,12 @@ std::optional<TimeColumn> TimeColumnTracker::of(const duckdb::ColumnBinding& col
   return found->second;
 }
 
-std::optional<TimeColumn> TimeColumnTracker::of(const duckdb::Expression& expression) const {
-  if (const auto* column = column_of(expression)) {
-    return of(*column);
+std::optional<TimeColumn> TimeColumnTracker::find(const duckdb::Expression& expression) const {
+  if (const auto* column = as_column(expression)) {
+    return find(*column);
   }
-  if (const auto* call = call_of(expression, kBegin)) {
-    const auto time = of_column(*call->GetChildren()[0]);
+  if (const auto* call = as_call(expression, kBegin)) {
+    const auto time = find_for_expression(*call->GetChildren()[0]);
     if (!time || time->kind == TimeColumn::Kind::kKey) {
       throw duckdb::BinderException(
           "a window must use the event time of its source, which is the column named in the "
@@ -254,7 +254,7 @@ std::optional<TimeColumn> TimeColumnTracker::of(const duckdb::Expression& expres
     // close before the inner window does, or those rows would be late.
     const bool is_in_time =
         time->kind == TimeColumn::Kind::kEvent ||
-        (time->names_window() && !time->names_session() &&
+        (time->is_window_bound() && !time->is_session_bound() &&
          (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
     if (!is_in_time) {
       // This window is computed over the results of another window, which could arrive after this
@@ -262,17 +262,17 @@ std::optional<TimeColumn> TimeColumnTracker::of(const duckdb::Expression& expres
       return std::nullopt;
     }
     return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
-                      column_of(*call->GetChildren()[0])->ToString()};
+                      as_column(*call->GetChildren()[0])->ToString()};
   }
-  if (const auto* call = call_of(expression, kEnd)) {
-    auto begin = of(*call->GetChildren()[0]);
+  if (const auto* call = as_call(expression, kEnd)) {
+    auto begin = find(*call->GetChildren()[0]);
     if (begin && begin->kind == TimeColumn::Kind::kBegin) {
       begin->kind = TimeColumn::Kind::kEnd;
       return begin;
     }
   }
-  if (const auto* call = call_of(expression, kBegins)) {
-    auto pane = of(*call->GetChildren()[0]);
+  if (const auto* call = as_call(expression, kBegins)) {
+    auto pane = find(*call->GetChildren()[0]);
     const Time size = constant_length(*call->GetChildren()[2]);
     if (pane && size % pane->slide != 0) {
       throw duckdb::BinderException("hop(): the size must be a multiple of the slide");
@@ -286,52 +286,53 @@ std::optional<TimeColumn> TimeColumnTracker::of(const duckdb::Expression& expres
   return std::nullopt;
 }
 
-std::optional<TimeColumn> TimeColumnTracker::of_column(const duckdb::Expression& expression) const {
-  const auto* column = column_of(expression);
+std::optional<TimeColumn> TimeColumnTracker::find_for_expression(
+    const duckdb::Expression& expression) const {
+  const auto* column = as_column(expression);
   if (!column) {
     return std::nullopt;
   }
-  return of(*column);
+  return find(*column);
 }
 
 bool TimeColumnTracker::is_event_time(const duckdb::ColumnBinding& column) const {
-  const auto time = of(column);
+  const auto time = find(column);
   return time && time->kind == TimeColumn::Kind::kEvent;
 }
 
 bool TimeColumnTracker::computes_with_pane(const duckdb::Expression& expression) const {
-  if (of(expression) && !call_of(expression, kBegin)) {
+  if (find(expression) && !as_call(expression, kBegin)) {
     return false;
   }
   bool found = false;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
       expression, [&](const duckdb::BoundColumnRefExpression& column) {
-        const auto time = of(column.Binding());
-        found = found || (time && time->names_pane());
+        const auto time = find(column.Binding());
+        found = found || (time && time->is_pane_bound());
       });
   return found;
 }
 
-bool TimeColumnTracker::names_window(const duckdb::Expression& expression) const {
-  const auto time = of_column(expression);
-  return time && time->names_window();
+bool TimeColumnTracker::is_window_bound(const duckdb::Expression& expression) const {
+  const auto time = find_for_expression(expression);
+  return time && time->is_window_bound();
 }
 
 // Returns true if rows with equal `keys` belong to windows that close at the same time. For session
 // windows, the end column guarantees that. The start column does so only together with the
 // session's key, because sessions of different keys may start together but end at different times.
-bool TimeColumnTracker::close_together(
+bool TimeColumnTracker::includes_window_bound(
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const {
   bool has_begin = false;
   bool has_key = false;
   for (const auto& key : keys) {
-    const auto time = of_column(*key);
-    if (!time || time->is_optional) {
+    const auto time = find_for_expression(*key);
+    if (!time || time->is_nullable) {
       continue;
     }
-    if (time->names_session() && time->kind == TimeColumn::Kind::kBegin) {
+    if (time->is_session_bound() && time->kind == TimeColumn::Kind::kBegin) {
       has_begin = true;
-    } else if (time->names_window()) {
+    } else if (time->is_window_bound()) {
       return true;
     }
     has_key = has_key || time->kind == TimeColumn::Kind::kKey;
@@ -341,29 +342,29 @@ bool TimeColumnTracker::close_together(
 
 bool TimeColumnTracker::joins_by_window(const duckdb::LogicalComparisonJoin& join) const {
   const auto compares_windows = [&](const duckdb::JoinCondition& condition) {
-    if (!condition.IsComparison() || !names_window(condition.GetLHS()) ||
-        !names_window(condition.GetRHS())) {
+    if (!condition.IsComparison() || !is_window_bound(condition.GetLHS()) ||
+        !is_window_bound(condition.GetRHS())) {
       return false;
     }
-    const TimeColumn left = *of(condition.GetLHS());
-    const TimeColumn right = *of(condition.GetRHS());
+    const TimeColumn left = *find(condition.GetLHS());
+    const TimeColumn right = *find(condition.GetRHS());
     const duckdb::ExpressionType type = condition.GetComparisonType();
     return left.kind == right.kind && (type == duckdb::ExpressionType::COMPARE_EQUAL ||
                                        (type == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM &&
-                                        !left.is_optional && !right.is_optional));
+                                        !left.is_nullable && !right.is_nullable));
   };
   return is_null_safe(join) &&
          std::any_of(join.conditions.begin(), join.conditions.end(), compares_windows);
 }
 
-// Tracks time columns (such as the event time or window_start) through `clause`. If expression i
+// Tracks time columns (such as the event time or window_start) through `op`. If expression i
 // only copies a time column, output column i is recorded as the same kind of time column.
-void TimeColumnTracker::hand_on(
-    duckdb::LogicalOperator& clause,
+void TimeColumnTracker::propagate(
+    duckdb::LogicalOperator& op,
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
-  const auto columns = clause.GetColumnBindings();
+  const auto columns = op.GetColumnBindings();
   for (size_t i = 0; i < expressions.size() && i < columns.size(); ++i) {
-    if (const auto time = of_column(*expressions[i])) {
+    if (const auto time = find_for_expression(*expressions[i])) {
       times_[columns[i]] = *time;
     }
   }
@@ -371,80 +372,80 @@ void TimeColumnTracker::hand_on(
 
 // Marks the time columns that an outer join can set to NULL. Such a column no longer identifies a
 // window, because it is NULL in every unmatched row, whichever window the row came from.
-void TimeColumnTracker::mark_optional(duckdb::LogicalComparisonJoin& join) {
+void TimeColumnTracker::mark_nullable(duckdb::LogicalComparisonJoin& join) {
   using duckdb::JoinType;
   const JoinType type = join.join_type;
-  const bool is_optional[] = {
+  const bool is_nullable[] = {
       type == JoinType::RIGHT || type == JoinType::OUTER,
       type == JoinType::LEFT || type == JoinType::OUTER || type == JoinType::SINGLE};
   for (size_t side = 0; side < 2; ++side) {
     for (const auto& column : join.children[side]->GetColumnBindings()) {
-      if (is_optional[side] && of(column)) {
-        times_[column].is_optional = true;
+      if (is_nullable[side] && find(column)) {
+        times_[column].is_nullable = true;
       }
     }
   }
 }
 
-bool TimeColumnTracker::are_apart(duckdb::LogicalOperator& clause, const IsInput& is_input) {
-  if (is_input(clause)) {
+bool TimeColumnTracker::is_computable_per_window(duckdb::LogicalOperator& op,
+                                                 const IsInput& is_input) {
+  if (is_input(op)) {
     return true;
   }
-  for (auto& child : clause.children) {
-    if (!are_apart(*child, is_input)) {
+  for (auto& child : op.children) {
+    if (!is_computable_per_window(*child, is_input)) {
       return false;
     }
   }
-  switch (clause.type) {
+  switch (op.type) {
     case duckdb::LogicalOperatorType::LOGICAL_FILTER:
     case duckdb::LogicalOperatorType::LOGICAL_UNNEST:
     case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
     case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
-      hand_on(clause, clause.expressions);
+      propagate(op, op.expressions);
       // If the projection assigns rows to new windows, one of those may span several input windows.
       // The query then cannot be computed separately for each input window.
-      return std::none_of(clause.expressions.begin(), clause.expressions.end(),
-                          [](const auto& one) { return begins_window(*one); });
+      return std::none_of(op.expressions.begin(), op.expressions.end(),
+                          [](const auto& candidate) { return is_window_begin(*candidate); });
     case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
-      const auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
+      const auto& aggregate = op.Cast<duckdb::LogicalAggregate>();
       duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> groups;
       for (size_t i = 0; i < aggregate.groups.size(); ++i) {
-        if (is_in_all_sets(aggregate, i)) {
+        if (is_in_all_grouping_sets(aggregate, i)) {
           groups.push_back(aggregate.groups[i]->Copy());
         } else {
           groups.push_back(duckdb::make_uniq<duckdb::BoundConstantExpression>(duckdb::Value()));
         }
       }
-      hand_on(clause, groups);
-      return close_together(groups);
+      propagate(op, groups);
+      return includes_window_bound(groups);
     }
     case duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN:
-      mark_optional(clause.Cast<duckdb::LogicalComparisonJoin>());
-      return joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>());
+      mark_nullable(op.Cast<duckdb::LogicalComparisonJoin>());
+      return joins_by_window(op.Cast<duckdb::LogicalComparisonJoin>());
     case duckdb::LogicalOperatorType::LOGICAL_DISTINCT:
-      return close_together(clause.Cast<duckdb::LogicalDistinct>().distinct_targets);
+      return includes_window_bound(op.Cast<duckdb::LogicalDistinct>().distinct_targets);
     case duckdb::LogicalOperatorType::LOGICAL_WINDOW:
-      return std::all_of(
-          clause.expressions.begin(), clause.expressions.end(), [&](const auto& expression) {
-            return close_together(
-                expression->template Cast<duckdb::BoundWindowExpression>().Partitions());
-          });
+      return std::all_of(op.expressions.begin(), op.expressions.end(), [&](const auto& expression) {
+        return includes_window_bound(
+            expression->template Cast<duckdb::BoundWindowExpression>().Partitions());
+      });
     default: return false;
   }
 }
 
-std::optional<ShiftedColumn> shift_of(const duckdb::Expression& expression) {
-  if (const auto* column = column_of(expression)) {
+std::optional<ShiftedColumn> as_shifted_column(const duckdb::Expression& expression) {
+  if (const auto* column = as_column(expression)) {
     return ShiftedColumn{*column};
   }
-  const auto* const sum = call_of(expression, "+");
-  const auto* const call = sum ? sum : call_of(expression, "-");
+  const auto* const sum = as_call(expression, "+");
+  const auto* const call = sum ? sum : as_call(expression, "-");
   if (call == nullptr || call->GetChildren().size() != 2 ||
       call->GetReturnType() != LogicalType::TIMESTAMP) {
     return std::nullopt;
   }
   const duckdb::Expression& length = *call->GetChildren()[1];
-  auto shift = shift_of(*call->GetChildren()[0]);
+  auto shift = as_shifted_column(*call->GetChildren()[0]);
   if (!shift || length.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
       length.GetReturnType() != LogicalType::INTERVAL) {
     return std::nullopt;
@@ -458,9 +459,9 @@ std::optional<ShiftedColumn> shift_of(const duckdb::Expression& expression) {
 }
 
 const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition) {
-  const auto* const call = call_of(condition, kIsTime);
+  const auto* const call = as_call(condition, kIsTime);
   if (call && call->GetChildren()[0]->GetReturnType() == LogicalType::TIMESTAMP) {
-    return column_of(*call->GetChildren()[0]);
+    return as_column(*call->GetChildren()[0]);
   }
   return nullptr;
 }
@@ -473,19 +474,19 @@ bool is_null_safe(const duckdb::LogicalComparisonJoin& join) {
          });
 }
 
-bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group) {
+bool is_in_all_grouping_sets(const duckdb::LogicalAggregate& aggregate, size_t group) {
   return std::all_of(
-      clause.grouping_sets.begin(), clause.grouping_sets.end(),
+      aggregate.grouping_sets.begin(), aggregate.grouping_sets.end(),
       [group](const auto& set) { return set.contains(duckdb::ProjectionIndex(group)); });
 }
 
-void refuse_sessions(const duckdb::LogicalOperator& clause) {
-  for (const auto& expression : clause.expressions) {
+void refuse_sessions(const duckdb::LogicalOperator& op) {
+  for (const auto& expression : op.expressions) {
     if (session_of(*expression)) {
       throw duckdb::BinderException(kNeedsStream);
     }
   }
-  for (const auto& child : clause.children) {
+  for (const auto& child : op.children) {
     refuse_sessions(*child);
   }
 }
@@ -493,7 +494,7 @@ void refuse_sessions(const duckdb::LogicalOperator& clause) {
 std::optional<SessionWindowCall> session_of(const duckdb::Expression& expression) {
   for (const auto& [name, kind] : {std::pair(kSessionBegin, TimeColumn::Kind::kBegin),
                                    std::pair(kSessionEnd, TimeColumn::Kind::kEnd)}) {
-    if (const auto* call = call_of(expression, name)) {
+    if (const auto* call = as_call(expression, name)) {
       const auto& arguments = call->GetChildren();
       return SessionWindowCall{*arguments[0], constant_length(*arguments[1]), *arguments[2], kind};
     }
@@ -510,17 +511,17 @@ void add_window_functions(duckdb::Connection& connection) {
   };
   add(kBegin, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
       window_begin);
-  add(kIsTime, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_time);
+  add(kIsTime, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_finite_time);
   // These overloads accept any other type and fail with kNeedsStream, which is a more helpful
   // message than DuckDB's "no such function".
-  add(kIsTime, {LogicalType::ANY}, LogicalType::BOOLEAN, not_in_a_stream);
-  add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, not_in_a_stream);
+  add(kIsTime, {LogicalType::ANY}, LogicalType::BOOLEAN, throw_stream_only);
+  add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, throw_stream_only);
   add(kEnd, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, window_end);
   add(kBegins, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::INTERVAL},
       LogicalType::LIST(LogicalType::TIMESTAMP), window_begins);
   for (const char* name : {kSessionBegin, kSessionEnd}) {
     add(name, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::ANY},
-        LogicalType::TIMESTAMP, not_in_a_stream);
+        LogicalType::TIMESTAMP, throw_stream_only);
   }
   for (const WindowMacro& macro : kWindowMacros) {
     create_macro(connection, macro, macro.name);
@@ -528,13 +529,13 @@ void add_window_functions(duckdb::Connection& connection) {
 }
 
 void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies) {
-  const auto in_subqueries = [&](duckdb::unique_ptr<duckdb::ParsedExpression>& expression) {
+  const auto visit_subqueries = [&](duckdb::unique_ptr<duckdb::ParsedExpression>& expression) {
     duckdb::ParsedExpressionIterator::VisitExpressionMutable<duckdb::SubqueryExpression>(
         *expression, [&](duckdb::SubqueryExpression& subquery) {
           copy_window_macros(connection, *subquery.SubqueryMutable()->node, copies);
         });
   };
-  const auto in_table = [&](duckdb::TableRef& table) {
+  const auto visit_table = [&](duckdb::TableRef& table) {
     if (table.type != duckdb::TableReferenceType::TABLE_FUNCTION) {
       return;
     }
@@ -548,7 +549,7 @@ void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view,
       }
     }
   };
-  duckdb::ParsedExpressionIterator::EnumerateQueryNodeChildren(view, in_subqueries, in_table);
+  duckdb::ParsedExpressionIterator::EnumerateQueryNodeChildren(view, visit_subqueries, visit_table);
 }
 
 }  // namespace quorate::stream::kernel

@@ -32,12 +32,12 @@ struct TimeColumn {
   // Identifies the window to which this column belongs, and is equal for its start and end columns.
   // A row has columns of several windows if a query applies a window to an already windowed result.
   std::string window = {};
-  bool is_optional = false;  // an outer join may have replaced it by NULL
+  bool is_nullable = false;  // an outer join may have replaced it by NULL
   bool is_sliding = false;   // windows overlap, so their starts are not multiples of the size
 
-  [[nodiscard]] bool names_window() const { return kind == Kind::kBegin || kind == Kind::kEnd; }
-  [[nodiscard]] bool names_pane() const { return names_window() && slide < size; }
-  [[nodiscard]] bool names_session() const { return names_window() && size == 0; }
+  [[nodiscard]] bool is_window_bound() const { return kind == Kind::kBegin || kind == Kind::kEnd; }
+  [[nodiscard]] bool is_pane_bound() const { return is_window_bound() && slide < size; }
+  [[nodiscard]] bool is_session_bound() const { return is_window_bound() && size == 0; }
 };
 
 class TimeColumnTracker {
@@ -45,13 +45,15 @@ class TimeColumnTracker {
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
   // A row may have the bounds of several windows, but only one window can decide when a result is
   // complete. Keeps `window` for that, and treats the other bounds in `columns` as ordinary values.
-  void keep_only(const std::string& window, const duckdb::vector<duckdb::ColumnBinding>& columns);
-  [[nodiscard]] std::optional<TimeColumn> of(const duckdb::ColumnBinding& column) const;
+  void keep_only_window(const std::string& window,
+                        const duckdb::vector<duckdb::ColumnBinding>& columns);
+  [[nodiscard]] std::optional<TimeColumn> find(const duckdb::ColumnBinding& column) const;
   // Classifies a column reference or a call of a window function. Throws if the window is not based
   // on a time column.
-  [[nodiscard]] std::optional<TimeColumn> of(const duckdb::Expression& expression) const;
+  [[nodiscard]] std::optional<TimeColumn> find(const duckdb::Expression& expression) const;
   // Like of(), but returns nullopt unless the expression is a plain column reference.
-  [[nodiscard]] std::optional<TimeColumn> of_column(const duckdb::Expression& expression) const;
+  [[nodiscard]] std::optional<TimeColumn> find_for_expression(
+      const duckdb::Expression& expression) const;
   [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;
   // Returns true if the expression computes with the start or end of a sliding window while that
   // column still holds the bound of a pane (see TimeColumn::slide). A plain copy does not count.
@@ -59,27 +61,27 @@ class TimeColumnTracker {
 
   // Returns true if `keys` include a window bound, so that all rows with equal keys belong to one
   // window and become complete at the same watermark.
-  [[nodiscard]] bool close_together(
+  [[nodiscard]] bool includes_window_bound(
       const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const;
   [[nodiscard]] bool joins_by_window(const duckdb::LogicalComparisonJoin& join) const;
 
-  // are_apart() returns true if running the subplan `clause` for each window separately gives the
-  // same result as running it over all rows. The check does not descend into operators for which
-  // `is_input` returns true.
+  // is_computable_per_window() returns true if running the subplan `op` for each window separately
+  // gives the same result as running it over all rows. The check does not descend into operators
+  // for which `is_input` returns true.
   using IsInput = std::function<bool(const duckdb::LogicalOperator&)>;
-  [[nodiscard]] bool are_apart(duckdb::LogicalOperator& clause, const IsInput& is_input);
+  [[nodiscard]] bool is_computable_per_window(duckdb::LogicalOperator& op, const IsInput& is_input);
 
  private:
-  [[nodiscard]] bool names_window(const duckdb::Expression& expression) const;
-  void hand_on(duckdb::LogicalOperator& clause,
-               const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions);
-  void mark_optional(duckdb::LogicalComparisonJoin& join);
+  [[nodiscard]] bool is_window_bound(const duckdb::Expression& expression) const;
+  void propagate(duckdb::LogicalOperator& op,
+                 const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions);
+  void mark_nullable(duckdb::LogicalComparisonJoin& join);
 
   duckdb::column_binding_map_t<TimeColumn> times_;
 };
 
 // Returns the expression if it is a call of the function with this name, or null.
-[[nodiscard]] const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& expression,
+[[nodiscard]] const duckdb::BoundFunctionExpression* as_call(const duckdb::Expression& expression,
                                                              const char* name);
 
 // A timestamp column plus a constant offset.
@@ -87,7 +89,7 @@ struct ShiftedColumn {
   duckdb::ColumnBinding column;
   Time length = 0;
 };
-[[nodiscard]] std::optional<ShiftedColumn> shift_of(const duckdb::Expression& expression);
+[[nodiscard]] std::optional<ShiftedColumn> as_shifted_column(const duckdb::Expression& expression);
 
 // tumble() and hop() add a filter that drops rows without a timestamp. If the expression is that
 // filter, returns the column that it checks. Otherwise returns null.
@@ -97,7 +99,7 @@ struct ShiftedColumn {
 // is so for `x IN (subquery)` used as a value: a NULL in any row of the subquery changes the value
 // from false to NULL.
 [[nodiscard]] bool is_null_safe(const duckdb::LogicalComparisonJoin& join);
-[[nodiscard]] bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group);
+[[nodiscard]] bool is_in_all_grouping_sets(const duckdb::LogicalAggregate& aggregate, size_t group);
 
 // The arguments of a call of the SQL function session().
 struct SessionWindowCall {
@@ -110,7 +112,7 @@ struct SessionWindowCall {
 
 // Throws if a call of session() remains in a plan that DuckDB will run. Only SessionOperator can
 // compute sessions.
-void refuse_sessions(const duckdb::LogicalOperator& clause);
+void refuse_sessions(const duckdb::LogicalOperator& op);
 
 // Registers the macros tumble(table, time, size), hop(table, time, slide, size) and session(table,
 // time, gap, key). Also registers the functions that they expand to, such as stream_window_begin().

@@ -31,32 +31,35 @@ namespace quorate::stream {
 
 class AggregateOperator final : public Operator {
  public:
-  // `largest` enables an optimization for queries that need only the top rows of each window. It
+  // `max_column` enables an optimization for queries that need only the top rows of each window. It
   // is the index of a result column. The operator may drop the rows in which that column is below
   // the window's maximum.
   AggregateOperator(std::shared_ptr<const kernel::GroupBySpec> aggregation,
-                    kernel::WindowSpec window, std::optional<size_t> largest)
-      : Operator(1), aggregation_(std::move(aggregation)), window_(window), largest_(largest) {}
+                    kernel::WindowSpec window, std::optional<size_t> max_column)
+      : Operator(1),
+        aggregation_(std::move(aggregation)),
+        window_(window),
+        max_column_(max_column) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time) override {
-    if (!window_.is_whole) {
+    if (!window_.is_per_watermark) {
       return Status::success();
     }
-    return on_time(now());
+    return on_watermark(now());
   }
-  [[nodiscard]] bool is_behind() const override { return closing_ || gathering_; }
-  [[nodiscard]] bool delays_barrier() const override { return gathering_ || is_dividing(); }
+  [[nodiscard]] bool has_pending_output() const override { return closing_ || merging_; }
+  [[nodiscard]] bool delays_checkpoint() const override { return merging_ || is_partitioning(); }
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::SnapshotChain& pieces) const override;
-  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Result<std::string> compact_snapshots(
+      const SavedState::Key& section, const kernel::SnapshotChain& chain) const override;
+  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
   [[nodiscard]] size_t bytes() const override;
   void clear() override {
     Operator::clear();
     closing_.reset();
-    gathering_.reset();
+    merging_.reset();
     panes_.clear();
   }
 
@@ -65,12 +68,12 @@ class AggregateOperator final : public Operator {
   // is the progress of such a window. Rows that arrive meanwhile are not part of it.
   struct ClosingWindow {
     Time begin = 0;
-    size_t part = 0;  // the next of the GroupByState::kParts hash partitions to merge
-    size_t step = kernel::GroupByState::kParts;
-    int64_t largest = std::numeric_limits<int64_t>::min();
+    size_t next_partition = 0;  // the next of the GroupByState::kParts hash partitions to merge
+    size_t partitions_per_step = kernel::GroupByState::kParts;
+    int64_t max_value = std::numeric_limits<int64_t>::min();
     kernel::RowBuffer results;
-    size_t groups = 0;                 // size of the newest pane when partitioning began
-    std::future<Status> divided = {};  // valid while the partitioning thread may use the panes
+    size_t groups = 0;                     // size of the newest pane when partitioning began
+    std::future<Status> partitioned = {};  // valid while the partitioning thread may use the panes
   };
 
   // A tumbling window that has closed but is not emitted yet, because a background thread is still
@@ -83,33 +86,33 @@ class AggregateOperator final : public Operator {
     std::future<Status> done;
   };
 
-  [[nodiscard]] Status on_time(Time time) override;
+  [[nodiscard]] Status on_watermark(Time time) override;
   [[nodiscard]] Status on_catch_up() override;
-  void begin_gathering(Time begin);
+  void begin_merging(Time begin);
   // Waits for the thread that merges the groups of a closed tumbling window, and emits the window.
-  [[nodiscard]] Status finish_gathered();
+  [[nodiscard]] Status finish_merging();
   [[nodiscard]] Status push_pane(Time begin, Batch& rows);
   void begin_closing(Time begin);
-  [[nodiscard]] bool is_dividing() const { return closing_ && closing_->divided.valid(); }
+  [[nodiscard]] bool is_partitioning() const { return closing_ && closing_->partitioned.valid(); }
   // Waits for the thread that hash-partitions the groups of the closing sliding window.
-  [[nodiscard]] Status finish_dividing();
-  [[nodiscard]] Status close_part();
+  [[nodiscard]] Status finish_partitioning();
+  [[nodiscard]] Status close_next_partitions();
   [[nodiscard]] Status close_now();
   [[nodiscard]] Status close_before_change(Time pane);
-  [[nodiscard]] Status give(ClosingWindow window);
+  [[nodiscard]] Status emit_window(ClosingWindow window);
   [[nodiscard]] Status finish(kernel::GroupByState& groups, Time begin);
   [[nodiscard]] kernel::GroupByState& pane(Time begin);
-  [[nodiscard]] Time open_from(Time begin) const;
-  [[nodiscard]] Time first_open() const;
+  [[nodiscard]] Time first_open_window_from(Time begin) const;
+  [[nodiscard]] Time first_open_window() const;
 
   const std::shared_ptr<const kernel::GroupBySpec> aggregation_;
   const kernel::WindowSpec window_;
-  const std::optional<size_t> largest_;
+  const std::optional<size_t> max_column_;
   std::map<Time, kernel::GroupByState> panes_;  // by start time
   std::optional<ClosingWindow> closing_;
-  std::unique_ptr<MergingWindow> gathering_;
-  Time closed_to_ = kernel::kBeginOfTime;  // windows that end at or before this time are closed
-  RowSampler sample_;
+  std::unique_ptr<MergingWindow> merging_;
+  Time closed_until_ = kernel::kBeginOfTime;  // windows that end at or before this time are closed
+  RowSampler sampler_;
 };
 
 }  // namespace quorate::stream

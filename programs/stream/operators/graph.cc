@@ -27,7 +27,7 @@ class PassThroughOperator final : public Operator {
  public:
   using Operator::Operator;
   [[nodiscard]] Status push(size_t, Batch& batch) override { return emit(batch); }
-  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+  [[nodiscard]] Status end_window(Time end) override { return emit_window_end(end); }
 };
 
 class MapOperator final : public Operator {
@@ -37,7 +37,7 @@ class MapOperator final : public Operator {
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     return map_->push(batch, [this](Batch& result) { return emit(result); });
   }
-  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+  [[nodiscard]] Status end_window(Time end) override { return emit_window_end(end); }
 
  private:
   const std::shared_ptr<kernel::FilterProject> map_;
@@ -48,29 +48,29 @@ class NullTimestampFilter final : public Operator {
  public:
   explicit NullTimestampFilter(const kernel::PlanNode& node) : Operator(1), node_(node) {}
   [[nodiscard]] Status push(size_t, Batch& batch) override {
-    const std::vector<Time> times = batch.times(node_.times[0]);
+    const std::vector<Time> times = batch.times(node_.time_columns[0]);
     if (std::ranges::count(times, kernel::kBeginOfTime) == 0) {
       return emit(batch);
     }
-    std::vector<bool> are_taken_back;
+    std::vector<bool> retractions;
     if (node_.is_updating) {
-      are_taken_back = kernel::flags_in(batch, batch.columns() - 1);
+      retractions = kernel::column_flags(batch, batch.columns() - 1);
     } else {
-      are_taken_back = std::vector<bool>(times.size());
+      retractions = std::vector<bool>(times.size());
     }
     std::vector<uint32_t> rows;
     for (uint32_t row = 0; row < times.size(); ++row) {
       if (times[row] != kernel::kBeginOfTime) {
         rows.push_back(row);
       } else {
-        timeless_rows_ = are_taken_back[row] ? timeless_rows_ - 1 : timeless_rows_ + 1;
+        null_time_rows_ = retractions[row] ? null_time_rows_ - 1 : null_time_rows_ + 1;
       }
     }
     Status status;
-    kernel::pick(batch, std::move(rows), [&](Batch& some) { status = emit(some); });
+    kernel::pick(batch, std::move(rows), [&](Batch& subset) { status = emit(subset); });
     return status;
   }
-  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+  [[nodiscard]] Status end_window(Time end) override { return emit_window_end(end); }
 
  private:
   const kernel::PlanNode& node_;
@@ -80,24 +80,24 @@ class NullTimestampFilter final : public Operator {
 class WindowExpandOperator final : public Operator {
  public:
   WindowExpandOperator(kernel::WindowSpec window, std::vector<size_t> times)
-      : Operator(1), window_(window), times_(std::move(times)) {}
+      : Operator(1), window_(window), time_columns_(std::move(times)) {}
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     for (Time shift = window_.slide - window_.size; shift <= 0; shift += window_.slide) {
-      RETURN_IF_ERROR(
-          kernel::shifted(batch, times_, shift, [this](Batch& rows) { return emit(rows); }));
+      RETURN_IF_ERROR(kernel::with_shifted_times(batch, time_columns_, shift,
+                                                 [this](Batch& rows) { return emit(rows); }));
     }
     return Status::success();
   }
-  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+  [[nodiscard]] Status end_window(Time end) override { return emit_window_end(end); }
 
  private:
   const kernel::WindowSpec window_;
-  const std::vector<size_t> times_;
+  const std::vector<size_t> time_columns_;
 };
 
 namespace {
 
-std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time grain) {
+std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time granularity) {
   switch (node.kind) {
     case kernel::PlanNode::Kind::kSource: return std::make_unique<PassThroughOperator>(1);
     case kernel::PlanNode::Kind::kUnion:
@@ -106,14 +106,15 @@ std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time grain
     case kernel::PlanNode::Kind::kTimed: return std::make_unique<NullTimestampFilter>(node);
     case kernel::PlanNode::Kind::kUnique: return std::make_unique<DeduplicateOperator>(node);
     case kernel::PlanNode::Kind::kExpand:
-      return std::make_unique<WindowExpandOperator>(node.windows.front(), node.times);
+      return std::make_unique<WindowExpandOperator>(node.windows.front(), node.time_columns);
     case kernel::PlanNode::Kind::kAggregate:
       return std::make_unique<AggregateOperator>(node.aggregation, node.windows.front(),
-                                                 node.largest);
+                                                 node.max_column);
     case kernel::PlanNode::Kind::kSession:
       return std::make_unique<SessionOperator>(node.query, node.windows.front(), node.is_ordered);
     case kernel::PlanNode::Kind::kJoin: return std::make_unique<JoinOperator>(node);
-    case kernel::PlanNode::Kind::kLookup: return std::make_unique<LookupOperator>(node, grain);
+    case kernel::PlanNode::Kind::kLookup:
+      return std::make_unique<LookupOperator>(node, granularity);
     case kernel::PlanNode::Kind::kQuery:
       return std::make_unique<WindowQueryOperator>(node.query, node.windows);
     case kernel::PlanNode::Kind::kLimit: return std::make_unique<LimitOperator>(node);
@@ -128,7 +129,7 @@ std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time grain
 }
 
 struct SavedOperator {
-  std::string time;
+  std::string watermarks;
   SavedState state;
 };
 
@@ -138,11 +139,11 @@ struct SavedOperator {
 Result<std::string> encode_operators(const std::vector<SavedOperator>& operators) {
   std::string bytes;
   Writer writer(bytes);
-  for (const SavedOperator& one : operators) {
-    writer.bytes(one.time);
-    writer.bytes(one.state.values);
-    writer.varint(one.state.sections.size());
-    for (const auto& [key, snapshot] : one.state.sections) {
+  for (const SavedOperator& op : operators) {
+    writer.bytes(op.watermarks);
+    writer.bytes(op.state.values);
+    writer.varint(op.state.sections.size());
+    for (const auto& [key, snapshot] : op.state.sections) {
       const auto piece = snapshot();
       RETURN_IF_ERROR(piece);
       if (piece->size() > bytes.capacity()) {
@@ -161,7 +162,7 @@ Result<std::string> encode_operators(const std::vector<SavedOperator>& operators
 // The saved state of one operator, collected from a full checkpoint and the incremental checkpoints
 // after it.
 struct RestoredOperator {
-  std::string_view time;  // the serialized watermarks from the newest state
+  std::string_view watermarks;  // the serialized watermarks from the newest state
   RestoredState state;
 };
 
@@ -174,16 +175,16 @@ Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_
   std::vector<RestoredOperator> found(operators);
   for (const std::string_view bytes : states) {
     Reader reader(bytes);
-    for (RestoredOperator& one : found) {
-      one.time = reader.bytes();
-      one.state.values = reader.bytes();
-      auto before = std::exchange(one.state.sections, {});
+    for (RestoredOperator& op : found) {
+      op.watermarks = reader.bytes();
+      op.state.values = reader.bytes();
+      auto before = std::exchange(op.state.sections, {});
       for (uint64_t left = reader.count(10); left > 0; --left) {
         const auto time = static_cast<Time>(reader.u64());
         const SavedState::Key key(time, reader.varint());
-        kernel::SnapshotChain& pieces = one.state.sections[key];
-        pieces = std::move(before[key]);
-        pieces.push_back(reader.bytes());
+        kernel::SnapshotChain& chain = op.state.sections[key];
+        chain = std::move(before[key]);
+        chain.push_back(reader.bytes());
       }
     }
     if (!reader.done()) {
@@ -194,24 +195,25 @@ Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_
 }
 }  // namespace
 
-OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time grain) {
+OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time granularity) {
   // LookupOperator buffers rows, and must flush them before a downstream window closes. It flushes
-  // at every multiple of `grain` in event time, so `grain` must divide all window slides.
+  // at every multiple of `granularity` in event time, so `granularity` must divide all window
+  // slides.
   for (const kernel::PlanNode& node : plan.nodes) {
     if (!node.windows.empty()) {
-      grain = std::gcd(grain, node.windows.front().slide);
+      granularity = std::gcd(granularity, node.windows.front().slide);
     }
   }
   for (const kernel::PlanNode& node : plan.nodes) {
     // The plan lists each node after its inputs, so their operators exist already.
-    operators_.push_back(make_operator(node, grain));
+    operators_.push_back(make_operator(node, granularity));
     for (size_t i = 0; i < node.inputs.size(); ++i) {
       operators_[node.inputs[i]]->connect(*operators_.back(), i);
     }
     if (node.kind == kernel::PlanNode::Kind::kSource) {
       sources_[node.table] = operators_.back().get();
     } else if (node.inputs.empty()) {
-      fixed_.push_back(operators_.back().get());
+      static_operators_.push_back(operators_.back().get());
     }
   }
   operators_.back()->connect(sink, 0);
@@ -231,48 +233,48 @@ Operator* OperatorGraph::source(const std::string& table) const {
   return found->second;
 }
 
-bool OperatorGraph::is_behind() const {
+bool OperatorGraph::has_pending_output() const {
   return std::any_of(operators_.begin(), operators_.end(),
-                     [](const auto& one) { return one->is_behind(); });
+                     [](const auto& op) { return op->has_pending_output(); });
 }
 
-bool OperatorGraph::delays_barrier() const {
+bool OperatorGraph::delays_checkpoint() const {
   return std::any_of(operators_.begin(), operators_.end(),
-                     [](const auto& one) { return one->delays_barrier(); });
+                     [](const auto& op) { return op->delays_checkpoint(); });
 }
 
 Status OperatorGraph::catch_up() const {
-  for (const auto& one : operators_) {
-    if (one->is_behind()) {
-      RETURN_IF_ERROR(one->catch_up());
+  for (const auto& op : operators_) {
+    if (op->has_pending_output()) {
+      RETURN_IF_ERROR(op->catch_up());
     }
   }
   return Status::success();
 }
 
 Status OperatorGraph::flush_deferred() const {
-  for (const auto& one : operators_) {
-    RETURN_IF_ERROR(one->measured([&one] { return one->flush_deferred(); }));
+  for (const auto& op : operators_) {
+    RETURN_IF_ERROR(op->measured([&op] { return op->flush_deferred(); }));
   }
   return Status::success();
 }
 
 Status OperatorGraph::update() const {
-  for (const auto& one : operators_) {
-    RETURN_IF_ERROR(one->measured([&one] { return one->update(); }));
+  for (const auto& op : operators_) {
+    RETURN_IF_ERROR(op->measured([&op] { return op->update(); }));
   }
   return Status::success();
 }
 
 bool OperatorGraph::is_full() const {
   return std::any_of(operators_.begin(), operators_.end(),
-                     [](const auto& one) { return one->is_full(); });
+                     [](const auto& op) { return op->is_full(); });
 }
 
 std::vector<size_t> OperatorGraph::bytes() const {
   std::vector<size_t> bytes;
-  for (const auto& one : operators_) {
-    bytes.push_back(one->bytes());
+  for (const auto& op : operators_) {
+    bytes.push_back(op->bytes());
   }
   return bytes;
 }
@@ -285,7 +287,7 @@ Status OperatorGraph::end_inputs() const {
 }
 
 Status OperatorGraph::begin() const {
-  for (Operator* const query : fixed_) {
+  for (Operator* const query : static_operators_) {
     RETURN_IF_ERROR(query->advance(0, kernel::kEndOfTime));
   }
   return Status::success();
@@ -293,38 +295,38 @@ Status OperatorGraph::begin() const {
 
 uint64_t OperatorGraph::late_rows() const {
   uint64_t rows = 0;
-  for (const auto& one : operators_) {
-    rows += one->late_rows();
+  for (const auto& op : operators_) {
+    rows += op->late_rows();
   }
   return rows;
 }
 
-uint64_t OperatorGraph::timeless_rows() const {
+uint64_t OperatorGraph::null_time_rows() const {
   uint64_t rows = 0;
-  for (const auto& one : operators_) {
-    rows += one->timeless_rows();
+  for (const auto& op : operators_) {
+    rows += op->null_time_rows();
   }
   return rows;
 }
 
-std::vector<OperatorStats> OperatorGraph::take_work() const {
-  std::vector<OperatorStats> work;
-  for (const auto& one : operators_) {
-    work.push_back(one->take_work());
+std::vector<OperatorStats> OperatorGraph::take_stats() const {
+  std::vector<OperatorStats> stats;
+  for (const auto& op : operators_) {
+    stats.push_back(op->take_stats());
   }
-  return work;
+  return stats;
 }
 
 // Captures the state of all operators without serializing it. The returned function serializes that
 // state later, while the graph keeps running.
 Result<kernel::SnapshotSerializer> OperatorGraph::snapshot(SnapshotScope scope) const {
   std::vector<SavedOperator> saved;
-  for (const auto& one : operators_) {
-    auto state = one->save(scope);
+  for (const auto& op : operators_) {
+    auto state = op->save(scope);
     RETURN_IF_ERROR(state);
     std::string time;
     Writer writer(time);
-    one->save_time(writer);
+    op->save_watermarks(writer);
     saved.push_back({std::move(time), std::move(*state)});
   }
   return kernel::SnapshotSerializer([saved = std::move(saved)] { return encode_operators(saved); });
@@ -338,8 +340,8 @@ Result<std::string> OperatorGraph::save(SnapshotScope scope) const {
 
 Result<std::string> OperatorGraph::save_and_clear() const {
   auto state = save(SnapshotScope::kAll);
-  for (const auto& one : operators_) {
-    one->clear();
+  for (const auto& op : operators_) {
+    op->clear();
   }
   return state;
 }
@@ -348,35 +350,36 @@ Status OperatorGraph::restore(const std::vector<std::string_view>& states) {
   const auto found = read_states(states, operators_.size());
   RETURN_IF_ERROR(found);
   for (size_t i = 0; i < found->size() && !states.empty(); ++i) {
-    const RestoredOperator& one = (*found)[i];
-    Reader time(one.time);
-    operators_[i]->restore_time(time);
-    if (!one.state.values.empty() || !one.state.sections.empty()) {
+    const RestoredOperator& op = (*found)[i];
+    Reader time(op.watermarks);
+    operators_[i]->restore_watermarks(time);
+    if (!op.state.values.empty() || !op.state.sections.empty()) {
       Operator& restored = *operators_[i];
-      RETURN_IF_ERROR(restored.measured([&] { return restored.restore(one.state); }));
+      RETURN_IF_ERROR(restored.measured([&] { return restored.restore(op.state); }));
     }
   }
   return Status::success();
 }
 
-Result<std::string> OperatorGraph::join_states(const std::vector<std::string_view>& states) const {
+Result<std::string> OperatorGraph::compact_states(
+    const std::vector<std::string_view>& states) const {
   const auto found = read_states(states, operators_.size());
   RETURN_IF_ERROR(found);
-  std::vector<SavedOperator> joined;
+  std::vector<SavedOperator> compacted;
   for (size_t i = 0; i < found->size(); ++i) {
-    const RestoredOperator& one = (*found)[i];
-    SavedOperator& result = joined.emplace_back();
-    result.time = one.time;
-    result.state.values = one.state.values;
-    for (const auto& [section, pieces] : one.state.sections) {
+    const RestoredOperator& op = (*found)[i];
+    SavedOperator& result = compacted.emplace_back();
+    result.watermarks = op.watermarks;
+    result.state.values = op.state.values;
+    for (const auto& [section, snapshots] : op.state.sections) {
       // The lambda captures pointers into `found`, which outlives the call of encode_operators()
       // below.
-      result.state.sections[section] = [this, i, key = &section, of_section = &pieces] {
-        return operators_[i]->join_pieces(*key, *of_section);
+      result.state.sections[section] = [this, i, key = &section, section_snapshots = &snapshots] {
+        return operators_[i]->compact_snapshots(*key, *section_snapshots);
       };
     }
   }
-  return encode_operators(joined);
+  return encode_operators(compacted);
 }
 
 }  // namespace quorate::stream

@@ -16,24 +16,25 @@ class OperatorGraph {
  public:
   // The result goes to `sink`. The plan and the sink must outlive the graph. If other queries read
   // the result as a materialized view, rows buffered here must reach them before their windows
-  // close. Pass as `grain` a time interval such that all those windows end at multiples of it.
-  OperatorGraph(const kernel::Plan& plan, Operator& sink, Time grain = 0);
+  // close. Pass as `granularity` a time interval such that all those windows end at multiples of
+  // it.
+  OperatorGraph(const kernel::Plan& plan, Operator& sink, Time granularity = 0);
 
   // Sends the result to `source`, an input operator of another graph, in addition to the sink.
   // `source` must stay alive while this graph runs.
-  void share_with(Operator& source) const { operators_.back()->connect(source, 0); }
+  void connect_output(Operator& source) const { operators_.back()->connect(source, 0); }
 
   // Returns the operator that receives the rows of a table, or null if the plan does not read it.
   [[nodiscard]] Operator* source(const std::string& table) const;
   [[nodiscard]] bool has_source() const { return !sources_.empty(); }
   [[nodiscard]] uint64_t late_rows() const;
-  [[nodiscard]] uint64_t timeless_rows() const;
+  [[nodiscard]] uint64_t null_time_rows() const;
   // Returns how many rows each operator has received and how much time it has spent since the last
   // call, indexed by plan node.
-  [[nodiscard]] std::vector<OperatorStats> take_work() const;
+  [[nodiscard]] std::vector<OperatorStats> take_stats() const;
   // Each of the next six functions calls the Operator method of the same name on all operators.
-  [[nodiscard]] bool is_behind() const;
-  [[nodiscard]] bool delays_barrier() const;
+  [[nodiscard]] bool has_pending_output() const;
+  [[nodiscard]] bool delays_checkpoint() const;
   [[nodiscard]] Status catch_up() const;
   [[nodiscard]] Status flush_deferred() const;
   [[nodiscard]] Status update() const;
@@ -58,11 +59,13 @@ class OperatorGraph {
   [[nodiscard]] Status restore(const std::vector<std::string_view>& states);
   // Compacts a full state and the incremental states after it into one full state. This function
   // may be called on another thread while the graph keeps running.
-  [[nodiscard]] Result<std::string> join_states(const std::vector<std::string_view>& states) const;
+  [[nodiscard]] Result<std::string> compact_states(
+      const std::vector<std::string_view>& states) const;
   // Exports operator state: passes to `visit` the rows that the operator of plan node `node` stores
   // for its input number `input`.
-  [[nodiscard]] Status show(size_t node, size_t input, const Operator::ShowRows& visit) const {
-    return operators_[node]->show(input, visit);
+  [[nodiscard]] Status export_rows(size_t node, size_t input,
+                                   const Operator::ShowRows& visit) const {
+    return operators_[node]->export_rows(input, visit);
   }
   // Returns the full state, and clears all operators.
   [[nodiscard]] Result<std::string> save_and_clear() const;
@@ -70,7 +73,7 @@ class OperatorGraph {
  private:
   std::vector<std::unique_ptr<Operator>> operators_;  // by node
   std::map<std::string, Operator*> sources_;
-  std::vector<Operator*> fixed_;
+  std::vector<Operator*> static_operators_;
   size_t last_ = 0;  // index of the last operator before the final projections
 };
 

@@ -20,21 +20,21 @@ constexpr size_t kWaitingRowsMax = 32'768;
 constexpr size_t kLookupRowsMax = 131'072;
 
 Status append(const kernel::RowBuffer& rows, kernel::RowBuffer& target) {
-  return rows.each([&](Batch& batch) { return target.push(batch); });
+  return rows.for_each([&](Batch& batch) { return target.push(batch); });
 }
 
 }  // namespace
 
 Status JoinOperator::push(size_t input, Batch& batch) {
-  arrived_ += batch.rows();
+  rows_since_run_ += batch.rows();
   if (!node_.is_interval) {
-    // Stored rows expire by event time, and NULL counts as the earliest possible time. forget()
-    // will therefore discard such rows early, so count them as lost.
-    if (!node_.left_waits && windows_[input].size > 0) {
-      timeless_rows_ += static_cast<uint64_t>(
+    // Stored rows expire by event time, and NULL counts as the earliest possible time.
+    // evict_expired() will therefore discard such rows early, so count them as lost.
+    if (!node_.buffers_left && windows_[input].size > 0) {
+      null_time_rows_ += static_cast<uint64_t>(
           std::ranges::count(batch.times(windows_[input].column), kernel::kBeginOfTime));
     }
-    return fresh_[input].push(batch);
+    return pending_[input].push(batch);
   }
   // An interval join drops rows behind the watermark, since their matches may be gone already.
   std::vector<uint32_t> rows;
@@ -48,13 +48,15 @@ Status JoinOperator::push(size_t input, Batch& batch) {
     late_rows_ += times.size() - rows.size();
   }
   Status status;
-  kernel::pick(batch, std::move(rows), [&](Batch& some) { status = fresh_[input].push(some); });
+  kernel::pick(batch, std::move(rows),
+               [&](Batch& subset) { status = pending_[input].push(subset); });
   return status;
 }
 
-Status JoinOperator::on_time(Time time) {
-  const bool is_full = arrived_ >= std::max(kWaitingRowsMax, kept_[0].count() + kept_[1].count());
-  const bool is_idle = fresh_[0].count() + fresh_[1].count() == 0;
+Status JoinOperator::on_watermark(Time time) {
+  const bool is_full =
+      rows_since_run_ >= std::max(kWaitingRowsMax, stored_[0].count() + stored_[1].count());
+  const bool is_idle = pending_[0].count() + pending_[1].count() == 0;
   if (time == kernel::kEndOfTime || is_full || is_idle || Clock::now() >= next_) {
     return join();
   }
@@ -63,19 +65,19 @@ Status JoinOperator::on_time(Time time) {
 
 Status JoinOperator::flush_deferred() {
   RETURN_IF_ERROR(join());
-  return tell_time(done_to());
+  return emit_watermark(output_watermark());
 }
 
 Status JoinOperator::join() {
   const auto begin = Clock::now();
-  arrived_ = 0;
-  joined_to_ = now();
-  if (node_.left_waits) {
-    RETURN_IF_ERROR(join_passed());
+  rows_since_run_ = 0;
+  joined_until_ = now();
+  if (node_.buffers_left) {
+    RETURN_IF_ERROR(join_behind_watermark());
   } else {
-    RETURN_IF_ERROR(join_fresh());
+    RETURN_IF_ERROR(join_pending());
   }
-  RETURN_IF_ERROR(forget());
+  RETURN_IF_ERROR(evict_expired());
   const auto end = Clock::now();
   next_ = end + kRestPerJoin * (end - begin);
   return Status::success();
@@ -88,28 +90,28 @@ Status JoinOperator::run(const kernel::RowBuffer& left, const kernel::RowBuffer&
   return query_->run({&left, &right}, [this](Batch& rows) { return emit(rows); });
 }
 
-Status JoinOperator::join_fresh() {
+Status JoinOperator::join_pending() {
   // Join new left rows with all right rows, then old left rows with new right rows. This yields
   // each pair exactly once.
-  RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
-  RETURN_IF_ERROR(run(fresh_[0], kept_[1]));
-  if (fresh_[1].count() > 0) {
-    RETURN_IF_ERROR(run(kept_[0], fresh_[1]));
+  RETURN_IF_ERROR(append(pending_[1], stored_[1]));
+  RETURN_IF_ERROR(run(pending_[0], stored_[1]));
+  if (pending_[1].count() > 0) {
+    RETURN_IF_ERROR(run(stored_[0], pending_[1]));
   }
-  RETURN_IF_ERROR(append(fresh_[0], kept_[0]));
-  for (kernel::RowBuffer& side : fresh_) {
+  RETURN_IF_ERROR(append(pending_[0], stored_[0]));
+  for (kernel::RowBuffer& side : pending_) {
     side.clear();
   }
   return Status::success();
 }
 
-Status JoinOperator::join_passed() {
-  RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
-  fresh_[1].clear();
+Status JoinOperator::join_behind_watermark() {
+  RETURN_IF_ERROR(append(pending_[1], stored_[1]));
+  pending_[1].clear();
   std::vector<kernel::RowBuffer> ready = query_->make_inputs();
-  RETURN_IF_ERROR(take_before(before(now(), node_.delay), 0, fresh_[0], ready[0]));
-  if (!node_.versions || ready[0].count() == 0) {
-    return run(ready[0], kept_[1]);
+  RETURN_IF_ERROR(move_rows_before(minus_delay(now(), node_.delay), 0, pending_[0], ready[0]));
+  if (!node_.versions_query || ready[0].count() == 0) {
+    return run(ready[0], stored_[1]);
   }
   const auto right = versions();
   RETURN_IF_ERROR(right);
@@ -117,18 +119,19 @@ Status JoinOperator::join_passed() {
 }
 
 Result<kernel::RowBuffer> JoinOperator::versions() const {
-  kernel::RowBuffer changes = std::move(node_.versions->make_inputs().front());
-  RETURN_IF_ERROR(kept_[1].each([&](Batch& batch) {
-    return kernel::with_numbers(batch, static_cast<int64_t>(changes.count()),
-                                [&](Batch& rows) { return changes.push(rows); });
+  kernel::RowBuffer changes = std::move(node_.versions_query->make_inputs().front());
+  RETURN_IF_ERROR(stored_[1].for_each([&](Batch& batch) {
+    return kernel::with_row_numbers(batch, static_cast<int64_t>(changes.count()),
+                                    [&](Batch& rows) { return changes.push(rows); });
   }));
   kernel::RowBuffer result = std::move(query_->make_inputs().back());
-  RETURN_IF_ERROR(node_.versions->run({&changes}, [&](Batch& rows) { return result.push(rows); }));
+  RETURN_IF_ERROR(
+      node_.versions_query->run({&changes}, [&](Batch& rows) { return result.push(rows); }));
   return result;
 }
 
-Status JoinOperator::take_before(Time time, size_t side, kernel::RowBuffer& rows,
-                                 kernel::RowBuffer& before) const {
+Status JoinOperator::move_rows_before(Time time, size_t side, kernel::RowBuffer& rows,
+                                      kernel::RowBuffer& before) const {
   return rows.remove(
       [&](const Batch& batch) {
         std::vector<uint32_t> old;
@@ -145,29 +148,29 @@ Status JoinOperator::take_before(Time time, size_t side, kernel::RowBuffer& rows
 
 // Discards the rows that have exceeded their retention. This scans all rows, so it only runs after
 // the watermark has advanced by a quarter of the retention.
-Status JoinOperator::forget() {
-  for (size_t side = 0; side < kept_.size(); ++side) {
-    const Time keep = windows_[side].size;
-    if (keep == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime ||
-        (forgotten_to_[side] != kernel::kBeginOfTime &&
-         now() - keep < forgotten_to_[side] + keep / 4)) {
+Status JoinOperator::evict_expired() {
+  for (size_t side = 0; side < stored_.size(); ++side) {
+    const Time retention = windows_[side].size;
+    if (retention == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime ||
+        (evicted_until_[side] != kernel::kBeginOfTime &&
+         now() - retention < evicted_until_[side] + retention / 4)) {
       continue;
     }
     std::vector<kernel::RowBuffer> old = query_->make_inputs();
-    forgotten_to_[side] = now() - keep;
-    if (side == 1 && node_.versions) {
+    evicted_until_[side] = now() - retention;
+    if (side == 1 && node_.versions_query) {
       // In a temporal join, a version of a right row stays valid until the next version. So keep
       // each key's newest expired version. Store it before the unexpired versions, to preserve time
       // order.
       auto recent = versions();
       RETURN_IF_ERROR(recent);
-      RETURN_IF_ERROR(take_before(forgotten_to_[side], side, *recent, old[side]));
-      kept_[side].clear();
+      RETURN_IF_ERROR(move_rows_before(evicted_until_[side], side, *recent, old[side]));
+      stored_[side].clear();
       RETURN_IF_ERROR(keep_newest(old[side]));
-      return append(*recent, kept_[side]);
+      return append(*recent, stored_[side]);
     }
-    RETURN_IF_ERROR(take_before(forgotten_to_[side], side, kept_[side], old[side]));
-    if (side == 1 && node_.newest) {
+    RETURN_IF_ERROR(move_rows_before(evicted_until_[side], side, stored_[side], old[side]));
+    if (side == 1 && node_.newest_rows_query) {
       RETURN_IF_ERROR(keep_newest(old[side]));
     }
   }
@@ -178,11 +181,12 @@ Status JoinOperator::keep_newest(const kernel::RowBuffer& old) {
   if (old.count() == 0) {
     return Status::success();
   }
-  std::vector<kernel::RowBuffer> keyed = node_.newest->make_inputs();
-  RETURN_IF_ERROR(old.each([&](Batch& batch) {
+  std::vector<kernel::RowBuffer> keyed = node_.newest_rows_query->make_inputs();
+  RETURN_IF_ERROR(old.for_each([&](Batch& batch) {
     return node_.map->push(batch, [&](Batch& rows) { return keyed.front().push(rows); });
   }));
-  return node_.newest->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
+  return node_.newest_rows_query->run({&keyed.front()},
+                                      [this](Batch& rows) { return stored_[1].push(rows); });
 }
 
 // Saves two checkpoint sections for each side of the join: {0, side} has the rows stored for future
@@ -190,30 +194,30 @@ Status JoinOperator::keep_newest(const kernel::RowBuffer& old) {
 Result<SavedState> JoinOperator::save(SnapshotScope scope) {
   SavedState state;
   Writer writer(state.values);
-  for (const Time time : forgotten_to_) {
+  for (const Time time : evicted_until_) {
     writer.u64(static_cast<uint64_t>(time));
   }
-  for (size_t side = 0; side < kept_.size(); ++side) {
-    auto kept = kept_[side].snapshot(scope);
-    RETURN_IF_ERROR(kept);
-    auto fresh = fresh_[side].snapshot(scope);
-    RETURN_IF_ERROR(fresh);
-    state.sections[{0, side}] = std::move(*kept);
-    state.sections[{1, side}] = std::move(*fresh);
+  for (size_t side = 0; side < stored_.size(); ++side) {
+    auto stored = stored_[side].snapshot(scope);
+    RETURN_IF_ERROR(stored);
+    auto pending = pending_[side].snapshot(scope);
+    RETURN_IF_ERROR(pending);
+    state.sections[{0, side}] = std::move(*stored);
+    state.sections[{1, side}] = std::move(*pending);
   }
   return state;
 }
 
 Status JoinOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
-  for (Time& time : forgotten_to_) {
+  for (Time& time : evicted_until_) {
     time = std::max(time, static_cast<Time>(reader.u64()));
   }
-  for (const auto& [key, pieces] : state.sections) {
-    if (key.second >= kept_.size()) {
+  for (const auto& [key, snapshots] : state.sections) {
+    if (key.second >= stored_.size()) {
       return Status(Code::kCorrupted, "the state of a join is damaged");
     }
-    RETURN_IF_ERROR((key.first == 0 ? kept_ : fresh_)[key.second].import(pieces));
+    RETURN_IF_ERROR((key.first == 0 ? stored_ : pending_)[key.second].import(snapshots));
   }
   return Status::success();
 }
@@ -222,7 +226,7 @@ Status LookupOperator::push(size_t, Batch& batch) {
   const auto keep = [this](Batch& rows) { return rows_.front().push(rows); };
   const auto first = static_cast<int64_t>(rows_.front().count());
   if (is_ordered_) {
-    RETURN_IF_ERROR(kernel::with_numbers(batch, first, keep));
+    RETURN_IF_ERROR(kernel::with_row_numbers(batch, first, keep));
   } else {
     RETURN_IF_ERROR(keep(batch));
   }
@@ -234,25 +238,26 @@ Status LookupOperator::push(size_t, Batch& batch) {
   return run();
 }
 
-Status LookupOperator::on_time(Time time) {
+Status LookupOperator::on_watermark(Time time) {
   const bool may_wait = rows_.front().count() > 0 && time != kernel::kEndOfTime &&
-                        (grain_ == 0 || grain_of(time, grain_) == grain_of(done_to_, grain_));
+                        (granularity_ == 0 || floor_div(time, granularity_) ==
+                                                  floor_div(output_watermark_, granularity_));
   if (may_wait) {
     return Status::success();
   }
-  done_to_ = time;
+  output_watermark_ = time;
   return run();
 }
 
 Status LookupOperator::flush_deferred() {
   RETURN_IF_ERROR(run());
-  done_to_ = now();
-  return tell_time(done_to_);
+  output_watermark_ = now();
+  return emit_watermark(output_watermark_);
 }
 
 Status LookupOperator::end_window(Time end) {
   RETURN_IF_ERROR(run());
-  return tell_window_end(end);
+  return emit_window_end(end);
 }
 
 Result<SavedState> LookupOperator::save(SnapshotScope) {

@@ -17,16 +17,17 @@ namespace quorate::stream {
 // buffered for a while and joined together.
 class JoinOperator final : public Operator {
  public:
-  // `node.windows` gives the event time column and the retention of each side. If `node.left_waits`
-  // is set, a left row is joined only once the watermark has passed it. All matching right rows
-  // have arrived by then, so each left row is joined just once. `node` must outlive the operator.
+  // `node.windows` gives the event time column and the retention of each side. If
+  // `node.buffers_left` is set, a left row is joined only once the watermark has passed it. All
+  // matching right rows have arrived by then, so each left row is joined just once. `node` must
+  // outlive the operator.
   explicit JoinOperator(const kernel::PlanNode& node)
       : Operator(2),
         node_(node),
         query_(node.query),
         windows_(node.windows),
-        kept_(query_->make_inputs()),
-        fresh_(query_->make_inputs()) {}
+        stored_(query_->make_inputs()),
+        pending_(query_->make_inputs()) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status flush_deferred() override;
@@ -38,46 +39,48 @@ class JoinOperator final : public Operator {
     }
     return flush_deferred();
   }
-  [[nodiscard]] size_t bytes() const override { return bytes_of(kept_) + bytes_of(fresh_); }
+  [[nodiscard]] size_t bytes() const override { return bytes_of(stored_) + bytes_of(pending_); }
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(
-      const SavedState::Key& section, const kernel::SnapshotChain& pieces) const override {
-    return join_rows(*query_, section.second, pieces);
+  [[nodiscard]] Result<std::string> compact_snapshots(
+      const SavedState::Key& section, const kernel::SnapshotChain& chain) const override {
+    return compact_row_snapshots(*query_, section.second, chain);
   }
-  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override {
-    return kept_[input].each(visit);
+  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override {
+    return stored_[input].for_each(visit);
   }
   void clear() override {
     Operator::clear();
-    kept_ = query_->make_inputs();
-    fresh_ = query_->make_inputs();
+    stored_ = query_->make_inputs();
+    pending_ = query_->make_inputs();
   }
 
  private:
   using Clock = std::chrono::steady_clock;
 
-  [[nodiscard]] Status on_time(Time time) override;
+  [[nodiscard]] Status on_watermark(Time time) override;
   // Holds back the output watermark while rows are buffered here. If the watermark ran ahead, a
   // downstream join could discard stored rows that the buffered rows still have to match.
-  [[nodiscard]] Time done_to() const override { return before(joined_to_, node_.delay); }
-  [[nodiscard]] static Time before(Time time, Time length) {
+  [[nodiscard]] Time output_watermark() const override {
+    return minus_delay(joined_until_, node_.delay);
+  }
+  [[nodiscard]] static Time minus_delay(Time time, Time length) {
     if (time == kernel::kBeginOfTime || time == kernel::kEndOfTime) {
       return time;
     }
     return time - length;
   }
   [[nodiscard]] Status join();
-  [[nodiscard]] Status join_fresh();
-  [[nodiscard]] Status join_passed();
+  [[nodiscard]] Status join_pending();
+  [[nodiscard]] Status join_behind_watermark();
   [[nodiscard]] Status run(const kernel::RowBuffer& left, const kernel::RowBuffer& right);
   // Moves the rows of this side that are older than `time` from `rows` to `before`.
-  [[nodiscard]] Status take_before(Time time, size_t side, kernel::RowBuffer& rows,
-                                   kernel::RowBuffer& before) const;
+  [[nodiscard]] Status move_rows_before(Time time, size_t side, kernel::RowBuffer& rows,
+                                        kernel::RowBuffer& before) const;
   // A temporal join matches each left row with the version of the right row that was valid at the
   // time. Returns these versions, computed from the stored changes of the right table.
   [[nodiscard]] Result<kernel::RowBuffer> versions() const;
-  [[nodiscard]] Status forget();
+  [[nodiscard]] Status evict_expired();
   // For an ASOF join: `old` holds the expired rows of the right input. The newest row of each key
   // goes back into the state, because future left rows can still match that row.
   [[nodiscard]] Status keep_newest(const kernel::RowBuffer& old);
@@ -86,12 +89,12 @@ class JoinOperator final : public Operator {
   const std::shared_ptr<kernel::WindowQuery> query_;
   const std::vector<kernel::WindowSpec> windows_;
   std::vector<kernel::RowBuffer>
-      kept_;  // for each side, the stored rows that future rows may match
-  std::vector<kernel::RowBuffer> fresh_;  // by side: rows that have not been joined yet
-  std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
-  Time joined_to_ = kernel::kBeginOfTime;
+      stored_;  // for each side, the stored rows that future rows may match
+  std::vector<kernel::RowBuffer> pending_;  // by side: rows that have not been joined yet
+  std::vector<Time> evicted_until_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
+  Time joined_until_ = kernel::kBeginOfTime;
   Clock::time_point next_;
-  size_t arrived_ = 0;  // rows since the last run
+  size_t rows_since_run_ = 0;  // rows since the last run
 };
 
 // LookupOperator runs a clause that processes each row independently: a join with ordinary tables,
@@ -100,12 +103,12 @@ class JoinOperator final : public Operator {
 class LookupOperator final : public Operator {
  public:
   // Buffering must not make a row late for a downstream window. All windows of the query end at
-  // multiples of `grain`, so the buffer is flushed before the watermark passes each multiple.
-  LookupOperator(const kernel::PlanNode& node, Time grain)
+  // multiples of `granularity`, so the buffer is flushed before the watermark passes each multiple.
+  LookupOperator(const kernel::PlanNode& node, Time granularity)
       : Operator(1),
         is_ordered_(node.is_ordered),
-        query_(is_ordered_ ? node.in_order : node.query),
-        grain_(grain),
+        query_(is_ordered_ ? node.ordered_query : node.query),
+        granularity_(granularity),
         rows_(query_->make_inputs()) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status flush_deferred() override;
@@ -114,15 +117,15 @@ class LookupOperator final : public Operator {
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
 
  private:
-  [[nodiscard]] Status on_time(Time time) override;
-  [[nodiscard]] Time done_to() const override { return done_to_; }
+  [[nodiscard]] Status on_watermark(Time time) override;
+  [[nodiscard]] Time output_watermark() const override { return output_watermark_; }
   [[nodiscard]] Status run();
 
   const bool is_ordered_;
   const std::shared_ptr<kernel::WindowQuery> query_;
-  const Time grain_;
+  const Time granularity_;
   std::vector<kernel::RowBuffer> rows_;
-  Time done_to_ = kernel::kBeginOfTime;
+  Time output_watermark_ = kernel::kBeginOfTime;
   std::chrono::steady_clock::time_point next_;
 };
 

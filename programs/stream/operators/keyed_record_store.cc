@@ -20,7 +20,7 @@ void KeyedRecordStore::append(uint64_t hash, std::string_view records, kernel::T
   if (records.empty() && index_.find(hash) == HashIndex::kNone) {
     return;
   }
-  note(EditKind::kAppend, hash, records, time);
+  log_edit(EditKind::kAppend, hash, records, time);
   KeyRecords& partition = find_or_add(hash);
   partition.records += records;
   partition.time = time;
@@ -33,7 +33,7 @@ void KeyedRecordStore::replace(uint64_t hash, std::string_view records, kernel::
     // snapshot then need not contain the records.
     return append(hash, {}, time);
   }
-  note(EditKind::kReplace, hash, records, time);
+  log_edit(EditKind::kReplace, hash, records, time);
   set(hash, records, time);
 }
 
@@ -51,7 +51,7 @@ void KeyedRecordStore::set(uint64_t hash, std::string_view records, kernel::Time
   if (records.empty()) {
     // Remove the partition by moving the last one into its place.
     const size_t position = index_.find(hash);
-    index_.move(list_.back().first, position);
+    index_.set_position(list_.back().first, position);
     index_.erase(hash);
     std::swap(list_[position], list_.back());
     list_.pop_back();
@@ -65,22 +65,22 @@ void KeyedRecordStore::set(uint64_t hash, std::string_view records, kernel::Time
 }
 
 bool KeyedRecordStore::remove(uint64_t hash, std::string_view records, kernel::Time time) {
-  const std::string_view all = find(hash);
-  const auto garbage = garbage_.extract(hash);
-  if ((records.empty() && !garbage) || all.empty()) {
+  const std::string_view all_records = find(hash);
+  const auto tombstones = tombstones_.extract(hash);
+  if ((records.empty() && !tombstones) || all_records.empty()) {
     return records.empty();
   }
-  note(EditKind::kRemove, hash, records, time);
+  log_edit(EditKind::kRemove, hash, records, time);
   std::unordered_map<std::string_view, size_t> counts;
   const auto count_record = [&counts](std::string_view record) { ++counts[record]; };
-  each_record(records, count_record);
-  if (garbage) {
-    each_record(garbage.mapped().records, count_record);
+  for_each_record(records, count_record);
+  if (tombstones) {
+    for_each_record(tombstones.mapped().records, count_record);
   }
   std::string rest;
-  rest.reserve(all.size());
-  Reader reader(all);
-  while (reader.left() > 0 && !counts.empty()) {
+  rest.reserve(all_records.size());
+  Reader reader(all_records);
+  while (reader.remaining() > 0 && !counts.empty()) {
     const std::string_view record = reader.bytes();
     if (const auto count = counts.find(record); count == counts.end()) {
       Writer(rest).bytes(record);
@@ -96,33 +96,33 @@ bool KeyedRecordStore::remove_lazily(uint64_t hash, std::string_view records, ke
   if (records.empty()) {
     return true;
   }
-  note(EditKind::kRemove, hash, records, time);
-  Tombstones& garbage = garbage_[hash];
-  garbage.records += records;
-  HashIndex& counts = garbage.counts;
+  log_edit(EditKind::kRemove, hash, records, time);
+  Tombstones& tombstones = tombstones_[hash];
+  tombstones.records += records;
+  HashIndex& counts = tombstones.counts;
   const std::hash<std::string_view> hash_of;
-  const std::string_view all = find(hash);
-  each_record(all.substr(garbage.counted_bytes), [&](std::string_view record) {
+  const std::string_view all_records = find(hash);
+  for_each_record(all_records.substr(tombstones.counted_bytes), [&](std::string_view record) {
     const uint64_t key = hash_of(record);
-    counts.move(key, counts.insert(key, 0) + 1);
+    counts.set_position(key, counts.insert(key, 0) + 1);
   });
-  garbage.counted_bytes = all.size();
+  tombstones.counted_bytes = all_records.size();
   bool has_all = true;
-  each_record(records, [&](std::string_view record) {
+  for_each_record(records, [&](std::string_view record) {
     const uint64_t key = hash_of(record);
     const size_t count = counts.insert(key, 0);
     has_all &= count > 0;
-    counts.move(key, count > 0 ? count - 1 : 0);
+    counts.set_position(key, count > 0 ? count - 1 : 0);
   });
   return has_all;
 }
 
-size_t KeyedRecordStore::garbage_bytes(uint64_t hash) const {
-  const auto garbage = garbage_.find(hash);
-  if (garbage == garbage_.end()) {
+size_t KeyedRecordStore::tombstone_bytes(uint64_t hash) const {
+  const auto tombstones = tombstones_.find(hash);
+  if (tombstones == tombstones_.end()) {
     return 0;
   }
-  return garbage->second.records.size();
+  return tombstones->second.records.size();
 }
 
 KeyedRecordStore::List KeyedRecordStore::drain() { return std::exchange(*this, {}).list_; }
@@ -166,11 +166,11 @@ void KeyedRecordStore::prefetch(const std::vector<uint64_t>& hashes) const {
 
 size_t KeyedRecordStore::bytes() const {
   size_t bytes = record_bytes_;
-  for (const auto& [hash, garbage] : garbage_) {
-    bytes += garbage.records.size() + garbage.counts.bytes();
+  for (const auto& [hash, tombstones] : tombstones_) {
+    bytes += tombstones.records.size() + tombstones.counts.bytes();
   }
   return bytes + list_.size() * (sizeof(List::value_type) + kBytesPerAllocation) + index_.bytes() +
-         edits_.size();
+         edit_log_.size();
 }
 
 void KeyedRecordStore::write(EditKind edit, uint64_t hash, std::string_view records,
@@ -182,28 +182,30 @@ void KeyedRecordStore::write(EditKind edit, uint64_t hash, std::string_view reco
   writer.bytes(records);
 }
 
-void KeyedRecordStore::note(EditKind edit, uint64_t hash, std::string_view records,
-                            kernel::Time time) {
-  if (!is_new_) {
-    write(edit, hash, records, time, edits_);
+void KeyedRecordStore::log_edit(EditKind edit, uint64_t hash, std::string_view records,
+                                kernel::Time time) {
+  if (!needs_full_snapshot_) {
+    write(edit, hash, records, time, edit_log_);
   }
 }
 
 kernel::SnapshotSerializer KeyedRecordStore::snapshot(kernel::SnapshotScope scope) {
-  const bool is_whole = std::exchange(is_new_, false) || scope == kernel::SnapshotScope::kAll;
-  auto bytes = std::make_shared<std::string>(std::exchange(edits_, {}));
-  if (is_whole && scope != kernel::SnapshotScope::kNothing) {
+  const bool is_full =
+      std::exchange(needs_full_snapshot_, false) || scope == kernel::SnapshotScope::kAll;
+  auto bytes = std::make_shared<std::string>(std::exchange(edit_log_, {}));
+  if (is_full && scope != kernel::SnapshotScope::kNothing) {
     bytes->clear();
     bytes->reserve(record_bytes_ + list_.size() * kBytesPerEdit);
     for (const auto& [hash, partition] : list_) {
       write(EditKind::kAppend, hash, partition.records, partition.time, *bytes);
     }
-    for (const auto& [hash, garbage] : garbage_) {
-      write(EditKind::kRemove, hash, garbage.records, list_[index_.find(hash)].second.time, *bytes);
+    for (const auto& [hash, tombstones] : tombstones_) {
+      write(EditKind::kRemove, hash, tombstones.records, list_[index_.find(hash)].second.time,
+            *bytes);
     }
   }
-  return [is_whole, bytes]() -> Result<std::string> {
-    bytes->insert(bytes->begin(), is_whole ? '\1' : '\0');
+  return [is_full, bytes]() -> Result<std::string> {
+    bytes->insert(bytes->begin(), is_full ? '\1' : '\0');
     return std::move(*bytes);
   };
 }
@@ -211,17 +213,17 @@ kernel::SnapshotSerializer KeyedRecordStore::snapshot(kernel::SnapshotScope scop
 // Restores partitions from snapshots. Each snapshot is a list of edits, which are replayed in
 // order. Only removals are deferred and applied together, to avoid scanning a partition once per
 // removal.
-Status KeyedRecordStore::import(const kernel::SnapshotChain& pieces) {
+Status KeyedRecordStore::import(const kernel::SnapshotChain& chain) {
   KeyedRecordStore found;
   std::unordered_map<uint64_t, std::string> removed;
-  bool is_right = true;
-  for (const std::string_view piece : pieces) {
+  bool is_valid = true;
+  for (const std::string_view piece : chain) {
     Reader reader(piece);
     if (reader.boolean()) {
       found = {};
       removed.clear();
     }
-    while (reader.left() > 0) {
+    while (reader.remaining() > 0) {
       const auto edit = static_cast<EditKind>(reader.u8());
       const uint64_t hash = reader.u64();
       const auto time = static_cast<kernel::Time>(reader.u64());
@@ -234,17 +236,17 @@ Status KeyedRecordStore::import(const kernel::SnapshotChain& pieces) {
       }
       found.append(hash, edit == EditKind::kAppend ? records : std::string_view(), time);
     }
-    is_right &= reader.ok();
+    is_valid &= reader.ok();
   }
   for (const auto& [hash, records] : removed) {
     const size_t position = found.index_.find(hash);
-    is_right &= position != HashIndex::kNone &&
+    is_valid &= position != HashIndex::kNone &&
                 found.remove(hash, records, found.list_[position].second.time);
   }
-  if (!is_right) {
+  if (!is_valid) {
     return Status(Code::kCorrupted, "the state of a query is damaged");
   }
-  if (is_new_ && empty()) {
+  if (needs_full_snapshot_ && empty()) {
     *this = std::move(found);
     return Status::success();
   }

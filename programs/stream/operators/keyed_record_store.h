@@ -47,7 +47,7 @@ class HashIndex {
   }
 
   // REQUIRES: the hash is present.
-  void move(uint64_t hash, size_t position) { slots_[slot_of(hash)].position = position; }
+  void set_position(uint64_t hash, size_t position) { slots_[slot_of(hash)].position = position; }
 
   // Removes a hash by backward-shift deletion: the following entries move back into the gap, unless
   // that would put one before the slot that its hash selects.
@@ -89,15 +89,15 @@ class HashIndex {
 };
 
 template <class Visit>
-void each_record(std::string_view records, const Visit& visit) {
-  for (Reader reader(records); reader.left() > 0;) {
+void for_each_record(std::string_view records, const Visit& visit) {
+  for (Reader reader(records); reader.remaining() > 0;) {
     visit(reader.bytes());
   }
 }
 
 // Adds views of the records to the list.
 inline void list_records(std::string_view records, std::vector<std::string_view>& list) {
-  each_record(records, [&list](std::string_view record) { list.push_back(record); });
+  for_each_record(records, [&list](std::string_view record) { list.push_back(record); });
 }
 
 class KeyedRecordStore {
@@ -111,7 +111,7 @@ class KeyedRecordStore {
 
   void append(uint64_t hash, std::string_view records, kernel::Time time);
   // Replaces the records of a partition. If `records` is empty, the partition is removed. REQUIRES:
-  // no removal by remove_lazily() is pending (garbage_bytes(hash) is 0).
+  // no removal by remove_lazily() is pending (tombstone_bytes(hash) is 0).
   void replace(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes `records` from the partition. If a record is stored several times, only its first copy
   // is removed. Returns false if any record is not found.
@@ -127,15 +127,15 @@ class KeyedRecordStore {
   [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
 
   [[nodiscard]] kernel::SnapshotSerializer snapshot(kernel::SnapshotScope scope);
-  // Replays the snapshots in `pieces`, and adds the resulting records to the current ones.
-  [[nodiscard]] Status import(const kernel::SnapshotChain& pieces);
+  // Replays the snapshots in `chain`, and adds the resulting records to the current ones.
+  [[nodiscard]] Status import(const kernel::SnapshotChain& chain);
 
   // Returns the records of a partition, or "" if there is none. The view is valid until the next
   // edit.
   [[nodiscard]] std::string_view find(uint64_t hash) const;
   // remove_lazily() only marks records as removed, so find() still returns them. Returns the size
   // of such records in the partition.
-  [[nodiscard]] size_t garbage_bytes(uint64_t hash) const;
+  [[nodiscard]] size_t tombstone_bytes(uint64_t hash) const;
   // Prefetches these partitions, so that their cache misses overlap.
   void prefetch(const std::vector<uint64_t>& hashes) const;
   [[nodiscard]] const List& all() const { return list_; }
@@ -154,16 +154,16 @@ class KeyedRecordStore {
 
   static void write(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time,
                     std::string& out);
-  void note(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time);
+  void log_edit(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time);
   KeyRecords& find_or_add(uint64_t hash);
   void set(uint64_t hash, std::string_view records, kernel::Time time);
 
   List list_;
   HashIndex index_;
-  std::unordered_map<uint64_t, Tombstones> garbage_;
+  std::unordered_map<uint64_t, Tombstones> tombstones_;
   size_t record_bytes_ = 0;
-  bool is_new_ = true;  // the next snapshot is a full one, so edits are not logged
-  std::string edits_;   // the log of changes since the last snapshot
+  bool needs_full_snapshot_ = true;  // the next snapshot is a full one, so edits are not logged
+  std::string edit_log_;             // the log of changes since the last snapshot
 };
 
 }  // namespace quorate::stream

@@ -33,7 +33,7 @@ class RowDelta {
   void add(std::string_view row, int64_t count);
   // Returns the retracted or the inserted rows, in the order in which they were first added. The
   // views are valid until the next add().
-  [[nodiscard]] std::vector<std::string_view> rows(bool are_taken_back) const;
+  [[nodiscard]] std::vector<std::string_view> rows(bool are_retractions) const;
 
  private:
   struct Entry {
@@ -66,8 +66,8 @@ class MiniBatchOperator : public Operator {
   [[nodiscard]] bool is_full() const override;
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::SnapshotChain& pieces) const override;
+  [[nodiscard]] Result<std::string> compact_snapshots(
+      const SavedState::Key& section, const kernel::SnapshotChain& chain) const override;
   [[nodiscard]] size_t bytes() const override;
   void clear() override;
 
@@ -80,44 +80,50 @@ class MiniBatchOperator : public Operator {
   using Rows = std::vector<std::string_view>;
 
   // `node` is the operator's node in the query plan, and must outlive the operator.
-  MiniBatchOperator(const kernel::PlanNode& node, size_t kept)
-      : Operator(node.inputs.size()), node_(node), waiting_(node.inputs.size()), kept_(kept) {}
+  MiniBatchOperator(const kernel::PlanNode& node, size_t store_index)
+      : Operator(node.inputs.size()),
+        node_(node),
+        pending_(node.inputs.size()),
+        stored_(store_index) {}
 
-  [[nodiscard]] virtual Status round() = 0;
+  [[nodiscard]] virtual Status process_round() = 0;
 
-  // Buffers an encoded row under the hash of its key, until the next round (micro-batch). `head` is
-  // stored in front of the row, for example "+" for an insertion and "-" for a retraction.
-  void wait(size_t input, uint64_t hash, std::string_view head, std::string_view row);
+  // Buffers an encoded row under the hash of its key, until the next round (micro-batch). `prefix`
+  // is stored in front of the row, for example "+" for an insertion and "-" for a retraction.
+  void buffer_row(size_t input, uint64_t hash, std::string_view prefix, std::string_view row);
   // Splits buffered rows into insertions and retractions by their first byte ("+" or "-").
-  [[nodiscard]] static KeyDelta changes_in(std::string_view records);
-  [[nodiscard]] Status apply(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& kept,
+  [[nodiscard]] static KeyDelta split_changes(std::string_view records);
+  [[nodiscard]] Status apply(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& store,
                              bool is_lazy = false);
-  // Returns the key hashes in kept_[kept] that have not changed for `ttl` of event time. Finding
+  // Returns the key hashes in stored_[kept] that have not changed for `ttl` of event time. Finding
   // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
-  [[nodiscard]] std::vector<uint64_t> expired(size_t kept, Time ttl);
+  [[nodiscard]] std::vector<uint64_t> expired_keys(size_t store_index, Time ttl);
   // Runs this operator's query. inputs[i] holds the rows of input i.
   [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit);
-  [[nodiscard]] Status give(const kernel::RowCodec& format, const Rows& rows, bool are_taken_back);
-  [[nodiscard]] Status give(const RowDelta& difference);
+  [[nodiscard]] Status emit_rows(const kernel::RowCodec& codec, const Rows& rows,
+                                 bool are_retractions);
+  [[nodiscard]] Status emit_rows(const RowDelta& difference);
 
   const kernel::PlanNode& node_;
-  std::vector<KeyedRecordStore> waiting_;  // for each input, the rows buffered for the next round
-  std::vector<KeyedRecordStore> kept_;
-  size_t arrived_ = 0;  // rows since the last round
+  std::vector<KeyedRecordStore> pending_;  // for each input, the rows buffered for the next round
+  std::vector<KeyedRecordStore> stored_;
+  size_t rows_since_round_ = 0;  // rows since the last round
   // The number of rows, stored and new, that the last round passed to the query.
-  size_t reread_ = 0;
-  bool is_first_ = true;                 // no round has run in this process yet
-  Time done_to_ = kernel::kBeginOfTime;  // watermark at the last round
+  size_t rows_last_round_ = 0;
+  bool is_first_round_ = true;                    // no round has run in this process yet
+  Time output_watermark_ = kernel::kBeginOfTime;  // watermark at the last round
 
  private:
   using Clock = std::chrono::steady_clock;
 
-  [[nodiscard]] Status on_time(Time time) override;
-  [[nodiscard]] Time done_to() const override { return node_.is_updating ? now() : done_to_; }
+  [[nodiscard]] Status on_watermark(Time time) override;
+  [[nodiscard]] Time output_watermark() const override {
+    return node_.is_updating ? now() : output_watermark_;
+  }
   [[nodiscard]] Status run_round();
 
   Clock::time_point next_;
-  // For each table of stored rows in kept_, the event time of the last scan for expired keys.
+  // For each table of stored rows in stored_, the event time of the last scan for expired keys.
   std::unordered_map<size_t, Time> last_sweep_;
   std::string record_;
 };

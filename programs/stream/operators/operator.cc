@@ -12,7 +12,7 @@ constexpr size_t kTextBytesMax = 200;
 
 }  // namespace
 
-std::string shortened(std::string text) {
+std::string truncated(std::string text) {
   if (text.size() > kTextBytesMax) {
     size_t end = kTextBytesMax;
     while ((static_cast<unsigned char>(text[end]) & 0xC0) == 0x80) {
@@ -24,9 +24,9 @@ std::string shortened(std::string text) {
 }
 
 void HotKeyCounter::add(const std::string& key, uint64_t rows) {
-  all_ += rows;
-  if (const auto known = rows_.find(key); known != rows_.end()) {
-    known->second += rows;
+  total_ += rows;
+  if (const auto found = rows_.find(key); found != rows_.end()) {
+    found->second += rows;
   } else if (rows_.size() < kKeysMax) {
     rows_.emplace(key, rows);
   }
@@ -40,79 +40,79 @@ void HotKeyCounter::add(const HotKeyCounter& other) {
   }
   // Rows are counted per key for at most kKeysMax keys. The rows of any further keys appear only in
   // `other`'s total, so add them to this total.
-  all_ += other.all_ - counted;
+  total_ += other.total_ - counted;
 }
 
 HotKeyCounter::HotKey HotKeyCounter::hottest() const {
-  if (all_ < kRowsLeast) {
+  if (total_ < kRowsLeast) {
     return {};
   }
   const auto hottest = std::max_element(
       rows_.begin(), rows_.end(),
       [](const auto& left, const auto& right) { return left.second < right.second; });
-  return {hottest->first, hottest->second * 100 / all_};
+  return {hottest->first, hottest->second * 100 / total_};
 }
 
 Status Operator::advance(size_t input, Time time) {
-  times_[input] = std::max(times_[input], time);
-  const Time slowest = *std::min_element(times_.begin(), times_.end());
-  if (slowest <= now_) {
+  input_watermarks_[input] = std::max(input_watermarks_[input], time);
+  const Time min_watermark = *std::min_element(input_watermarks_.begin(), input_watermarks_.end());
+  if (min_watermark <= now_) {
     return Status::success();
   }
-  now_ = slowest;
+  now_ = min_watermark;
   return measured([this] {
-    RETURN_IF_ERROR(on_time(now_));
-    return tell_time(done_to());
+    RETURN_IF_ERROR(on_watermark(now_));
+    return emit_watermark(output_watermark());
   });
 }
 
 Status Operator::catch_up() {
   return measured([this] {
     RETURN_IF_ERROR(on_catch_up());
-    return tell_time(now_);
+    return emit_watermark(now_);
   });
 }
 
-Status Operator::tell_time(Time time) {
+Status Operator::emit_watermark(Time time) {
   const auto begin = std::chrono::steady_clock::now();
   for (const auto& [next, input] : next_) {
-    if (!is_behind()) {
+    if (!has_pending_output()) {
       RETURN_IF_ERROR(next->advance(input, time));
     }
   }
-  work_.time -= std::chrono::steady_clock::now() - begin;
+  stats_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
 }
 
-Status Operator::tell_window_end(Time end) {
+Status Operator::emit_window_end(Time end) {
   const auto begin = std::chrono::steady_clock::now();
   for (const auto& [next, input] : next_) {
-    RETURN_IF_ERROR(next->measured([&, one = next] { return one->end_window(end); }));
+    RETURN_IF_ERROR(next->measured([&, op = next] { return op->end_window(end); }));
   }
-  work_.time -= std::chrono::steady_clock::now() - begin;
+  stats_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
 }
 
-void Operator::save_time(Writer& writer) const {
-  for (const Time time : times_) {
+void Operator::save_watermarks(Writer& writer) const {
+  for (const Time time : input_watermarks_) {
     writer.u64(static_cast<uint64_t>(time));
   }
   writer.u64(static_cast<uint64_t>(now_));
   writer.varint(late_rows_);
-  writer.varint(timeless_rows_);
+  writer.varint(null_time_rows_);
 }
 
-void Operator::restore_time(Reader& reader) {
-  for (Time& time : times_) {
+void Operator::restore_watermarks(Reader& reader) {
+  for (Time& time : input_watermarks_) {
     time = std::max(time, static_cast<Time>(reader.u64()));
   }
   now_ = std::max(now_, static_cast<Time>(reader.u64()));
   late_rows_ += reader.varint();
-  timeless_rows_ += reader.varint();
+  null_time_rows_ += reader.varint();
 }
 
 Status Operator::receive(size_t input, Batch& batch) {
-  work_.rows += batch.rows();
+  stats_.rows += batch.rows();
   return measured([&] { return push(input, batch); });
 }
 
@@ -123,13 +123,13 @@ Status Operator::emit(Batch& batch) {
   }
   // This operator's busy time is being measured around this call (see measured()). Subtract the
   // time that the downstream operators took.
-  work_.time -= std::chrono::steady_clock::now() - begin;
+  stats_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
 }
 
-Status duplicate_key(std::string_view key) {
+Status duplicate_key_error(std::string_view key) {
   return Status(Code::kInvalidArgument,
-                "two rows of the result have the key '" + shortened(std::string(key)) +
+                "two rows of the result have the key '" + truncated(std::string(key)) +
                     "'. Give the table a PRIMARY KEY that is unique for each row");
 }
 
@@ -141,13 +141,13 @@ size_t bytes_of(const std::vector<kernel::RowBuffer>& inputs) {
   return bytes;
 }
 
-Result<std::string> join_rows(const kernel::WindowQuery& query, size_t input,
-                              const kernel::SnapshotChain& pieces) {
+Result<std::string> compact_row_snapshots(const kernel::WindowQuery& query, size_t input,
+                                          const kernel::SnapshotChain& chain) {
   std::vector<kernel::RowBuffer> rows = query.make_inputs();
   if (input >= rows.size()) {
     return Status(Code::kCorrupted, "the state of a query is damaged");
   }
-  RETURN_IF_ERROR(rows[input].import(pieces));
+  RETURN_IF_ERROR(rows[input].import(chain));
   const auto snapshot = rows[input].snapshot(SnapshotScope::kAll);
   RETURN_IF_ERROR(snapshot);
   return (*snapshot)();

@@ -29,7 +29,7 @@ class HotKeyCounter {
  public:
   struct HotKey {
     std::string key = {};  // empty: too few rows were seen
-    uint64_t share = 0;    // percent of the rows
+    uint64_t percent = 0;  // percent of the rows
   };
 
   void add(const std::string& key, uint64_t rows = 1);
@@ -41,26 +41,26 @@ class HotKeyCounter {
   static constexpr size_t kKeysMax = 1'000;
   static constexpr uint64_t kRowsLeast = 50;
   std::map<std::string, uint64_t> rows_;
-  uint64_t all_ = 0;
+  uint64_t total_ = 0;
 };
 
 // Truncates a long text at a UTF-8 character boundary.
-[[nodiscard]] std::string shortened(std::string text);
+[[nodiscard]] std::string truncated(std::string text);
 
 // Samples one row in 256 on average. The gaps between samples are random, because a fixed gap would
 // be biased if keys repeat periodically.
 class RowSampler {
  public:
   template <class Visit>
-  void choose(size_t rows, const Visit& visit) {
-    for (; next_ < rows; next_ += distance()) {
+  void sample(size_t rows, const Visit& visit) {
+    for (; next_ < rows; next_ += next_gap()) {
       visit(next_);
     }
     next_ -= rows;
   }
 
  private:
-  [[nodiscard]] size_t distance() {
+  [[nodiscard]] size_t next_gap() {
     random_ = random_ * 6'364'136'223'846'793'005 + 1'442'695'040'888'963'407;
     return 1 + (random_ >> 32) % 511;
   }
@@ -73,8 +73,8 @@ using kernel::SnapshotScope;
 using kernel::Time;
 
 // Returns time / grain, rounded down. Plain division would round up for times before 1970.
-[[nodiscard]] inline Time grain_of(Time time, Time grain) {
-  return time / grain - (time % grain < 0 ? 1 : 0);
+[[nodiscard]] inline Time floor_div(Time time, Time granularity) {
+  return time / granularity - (time % granularity < 0 ? 1 : 0);
 }
 
 // SavedState: the state of an operator for a checkpoint. `values` holds a few scalars and is always
@@ -103,7 +103,7 @@ struct OperatorStats {
 
 class Operator {
  public:
-  explicit Operator(size_t inputs) : times_(inputs, kernel::kBeginOfTime) {}
+  explicit Operator(size_t inputs) : input_watermarks_(inputs, kernel::kBeginOfTime) {}
   virtual ~Operator() = default;
   Operator(const Operator&) = delete;
   Operator& operator=(const Operator&) = delete;
@@ -125,10 +125,10 @@ class Operator {
 
   // Returns true while the operator still has rows to emit for the current watermark, as when it
   // closes a large window in steps. The watermark is passed downstream only after those rows.
-  [[nodiscard]] virtual bool is_behind() const { return false; }
+  [[nodiscard]] virtual bool has_pending_output() const { return false; }
   // True if save() would have to wait for another thread now.
-  [[nodiscard]] virtual bool delays_barrier() const { return false; }
-  // Does about a millisecond of the work that is outstanding while is_behind() is true.
+  [[nodiscard]] virtual bool delays_checkpoint() const { return false; }
+  // Does about a millisecond of the work that is outstanding while has_pending_output() is true.
   [[nodiscard]] Status catch_up();
 
   // Processes rows that were buffered for efficiency. Called when the source has no rows available.
@@ -140,7 +140,9 @@ class Operator {
   // Returns true if so many rows are buffered that update() should be called now.
   [[nodiscard]] virtual bool is_full() const { return false; }
   // Returns true if the operator will emit no more rows, whatever its input.
-  [[nodiscard]] virtual bool is_done() const { return now_ == kernel::kEndOfTime && !is_behind(); }
+  [[nodiscard]] virtual bool is_done() const {
+    return now_ == kernel::kEndOfTime && !has_pending_output();
+  }
   // Estimates the memory usage of the state.
   [[nodiscard]] virtual size_t bytes() const { return 0; }
 
@@ -152,70 +154,73 @@ class Operator {
   // Each section of the state (see SavedState) is saved as a full snapshot followed by incremental
   // ones. This compacts them into one full snapshot. It may run on another thread, concurrently
   // with other calls. Only operators whose state has sections need to override it.
-  [[nodiscard]] virtual Result<std::string> join_pieces(const SavedState::Key&,
-                                                        const kernel::SnapshotChain&) const {
+  [[nodiscard]] virtual Result<std::string> compact_snapshots(const SavedState::Key&,
+                                                              const kernel::SnapshotChain&) const {
     return Status(Code::kCorrupted, "the checkpoint has state for a stateless operator");
   }
-  // show() exports the state that the operator holds for one input, by passing it to the callback
-  // as readable rows. For GROUP BY, each row has the current aggregate values of one group.
+  // export_rows() exports the state that the operator holds for one input, by passing it to the
+  // callback as readable rows. For GROUP BY, each row has the current aggregate values of one
+  // group.
   using ShowRows = std::function<Status(Batch&)>;
-  [[nodiscard]] virtual Status show(size_t, const ShowRows&) { return Status::success(); }
+  [[nodiscard]] virtual Status export_rows(size_t, const ShowRows&) { return Status::success(); }
   // Drops the state, but keeps the watermarks. In a parallel job, a reader thread calls this after
   // it has saved its partial state for the main job to merge.
-  virtual void clear() { late_rows_ = timeless_rows_ = 0; }
+  virtual void clear() { late_rows_ = null_time_rows_ = 0; }
 
   // These two functions save and restore the watermarks and the counters of dropped rows. A
   // restored operator needs the watermarks to recognize late rows.
-  void save_time(Writer& writer) const;
-  void restore_time(Reader& reader);
+  void save_watermarks(Writer& writer) const;
+  void restore_watermarks(Reader& reader);
 
-  // Runs `call` and adds its duration to this operator's load metrics (see take_work()).
+  // Runs `call` and adds its duration to this operator's load metrics (see take_stats()).
   template <class Call>
   [[nodiscard]] Status measured(const Call& call) {
     const auto begin = std::chrono::steady_clock::now();
     Status status = call();
-    work_.time += std::chrono::steady_clock::now() - begin;
+    stats_.time += std::chrono::steady_clock::now() - begin;
     return status;
   }
   // Returns the load metrics collected since the last call, and resets them.
-  [[nodiscard]] OperatorStats take_work() { return std::exchange(work_, {}); }
+  [[nodiscard]] OperatorStats take_stats() { return std::exchange(stats_, {}); }
 
   // The number of rows that arrived after their window had closed.
   [[nodiscard]] uint64_t late_rows() const { return late_rows_; }
   // The number of rows that belong to no window, because their event time is NULL.
-  [[nodiscard]] uint64_t timeless_rows() const { return timeless_rows_; }
+  [[nodiscard]] uint64_t null_time_rows() const { return null_time_rows_; }
 
  protected:
-  void note_key(std::string key) { work_.keys.add(shortened(std::move(key))); }
+  void record_key(std::string key) { stats_.keys.add(truncated(std::move(key))); }
   // Called when the lowest input watermark has advanced to `time`, before it is passed downstream.
-  [[nodiscard]] virtual Status on_time(Time) { return Status::success(); }
+  [[nodiscard]] virtual Status on_watermark(Time) { return Status::success(); }
   [[nodiscard]] virtual Status on_catch_up() { return Status::success(); }
   // Returns the output watermark: all results before it have been emitted. Operators that defer
   // work override this.
-  [[nodiscard]] virtual Time done_to() const { return now_; }
-  // Passes a watermark downstream, unless rows must still be emitted before it (is_behind()).
-  [[nodiscard]] Status tell_time(Time time);
-  [[nodiscard]] Status tell_window_end(Time end);
+  [[nodiscard]] virtual Time output_watermark() const { return now_; }
+  // Passes a watermark downstream, unless rows must still be emitted before it
+  // (has_pending_output()).
+  [[nodiscard]] Status emit_watermark(Time time);
+  [[nodiscard]] Status emit_window_end(Time end);
   [[nodiscard]] Status emit(Batch& batch);
   [[nodiscard]] Time now() const { return now_; }
 
   uint64_t late_rows_ = 0;
-  uint64_t timeless_rows_ = 0;
+  uint64_t null_time_rows_ = 0;
 
  private:
-  std::vector<Time> times_;  // watermark of each input
+  std::vector<Time> input_watermarks_;  // watermark of each input
   Time now_ = kernel::kBeginOfTime;
-  OperatorStats work_;
+  OperatorStats stats_;
   std::vector<std::pair<Operator*, size_t>> next_;
 };
 
 // Returns the error for two result rows that have the same sink key.
-[[nodiscard]] Status duplicate_key(std::string_view key);
+[[nodiscard]] Status duplicate_key_error(std::string_view key);
 
 [[nodiscard]] size_t bytes_of(const std::vector<kernel::RowBuffer>& inputs);
 
-// Implements Operator::join_pieces() for operators that store the input rows of a query.
-[[nodiscard]] Result<std::string> join_rows(const kernel::WindowQuery& query, size_t input,
-                                            const kernel::SnapshotChain& pieces);
+// Implements Operator::compact_snapshots() for operators that store the input rows of a query.
+[[nodiscard]] Result<std::string> compact_row_snapshots(const kernel::WindowQuery& query,
+                                                        size_t input,
+                                                        const kernel::SnapshotChain& chain);
 
 }  // namespace quorate::stream

@@ -17,10 +17,10 @@ Status WindowQueryOperator::push(size_t input, Batch& batch) {
     return rows_of(0)[input].push(batch);
   }
   Status result;
-  batch.split(window.column, [&](Time time, Batch& rows) {
+  batch.split_by_time(window.column, [&](Time time, Batch& rows) {
     const Time begin = time - window.offset;
     if (time == kernel::kBeginOfTime) {
-      timeless_rows_ += rows.rows();
+      null_time_rows_ += rows.rows();
     } else if (now() != kernel::kBeginOfTime && begin <= now() - window.size) {
       late_rows_ += rows.rows();
     } else if (result.ok()) {
@@ -30,9 +30,9 @@ Status WindowQueryOperator::push(size_t input, Batch& batch) {
   return result;
 }
 
-Status WindowQueryOperator::on_time(Time time) {
+Status WindowQueryOperator::on_watermark(Time time) {
   const kernel::WindowSpec& window = windows_.front();
-  if (!window.is_timed() && !window.is_whole && time == kernel::kEndOfTime) {
+  if (!window.is_timed() && !window.is_per_watermark && time == kernel::kEndOfTime) {
     // Without time windows, all rows are buffered as window 0, and the query runs at the end of the
     // input. Create that buffer even if no row has arrived: count(*) must still return 0.
     (void)rows_of(0);
@@ -41,7 +41,7 @@ Status WindowQueryOperator::on_time(Time time) {
     if (window.is_timed()) {
       return begin <= time - window.size;
     }
-    return window.is_whole || time == kernel::kEndOfTime;
+    return window.is_per_watermark || time == kernel::kEndOfTime;
   };
   while (!open_.empty() && is_complete(open_.begin()->first)) {
     std::vector<const kernel::RowBuffer*> inputs;
@@ -49,7 +49,7 @@ Status WindowQueryOperator::on_time(Time time) {
       inputs.push_back(&rows);
     }
     RETURN_IF_ERROR(query_->run(inputs, [this](Batch& rows) { return emit(rows); }));
-    RETURN_IF_ERROR(tell_window_end(window.is_timed() ? open_.begin()->first + window.size
+    RETURN_IF_ERROR(emit_window_end(window.is_timed() ? open_.begin()->first + window.size
                                                       : kernel::kEndOfTime));
     open_.erase(open_.begin());
   }
@@ -77,12 +77,12 @@ Result<SavedState> WindowQueryOperator::save(SnapshotScope scope) {
 }
 
 Status WindowQueryOperator::restore(const RestoredState& state) {
-  for (const auto& [key, pieces] : state.sections) {
+  for (const auto& [key, snapshots] : state.sections) {
     const auto& [begin, input] = key;
     if (input >= windows_.size()) {
       return Status(Code::kCorrupted, "the state of a query is damaged");
     }
-    RETURN_IF_ERROR(rows_of(begin)[input].import(pieces));
+    RETURN_IF_ERROR(rows_of(begin)[input].import(snapshots));
   }
   return Status::success();
 }

@@ -21,20 +21,20 @@ class WindowQueryOperator final : public Operator {
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time) override {
-    if (!windows_.front().is_whole) {
+    if (!windows_.front().is_per_watermark) {
       return Status::success();
     }
-    return on_time(now());
+    return on_watermark(now());
   }
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(
-      const SavedState::Key& section, const kernel::SnapshotChain& pieces) const override {
-    return join_rows(*query_, section.second, pieces);
+  [[nodiscard]] Result<std::string> compact_snapshots(
+      const SavedState::Key& section, const kernel::SnapshotChain& chain) const override {
+    return compact_row_snapshots(*query_, section.second, chain);
   }
-  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override {
+  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override {
     for (const auto& [begin, inputs] : open_) {
-      RETURN_IF_ERROR(inputs[input].each(visit));
+      RETURN_IF_ERROR(inputs[input].for_each(visit));
     }
     return Status::success();
   }
@@ -45,7 +45,7 @@ class WindowQueryOperator final : public Operator {
   }
 
  private:
-  [[nodiscard]] Status on_time(Time time) override;
+  [[nodiscard]] Status on_watermark(Time time) override;
   [[nodiscard]] std::vector<kernel::RowBuffer>& rows_of(Time begin);
 
   const std::shared_ptr<kernel::WindowQuery> query_;

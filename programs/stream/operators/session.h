@@ -34,18 +34,18 @@ class SessionOperator final : public Operator {
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(
-      const SavedState::Key& section, const kernel::SnapshotChain& pieces) const override {
-    return join_rows(*query_, section.second, pieces);
+  [[nodiscard]] Result<std::string> compact_snapshots(
+      const SavedState::Key& section, const kernel::SnapshotChain& chain) const override {
+    return compact_row_snapshots(*query_, section.second, chain);
   }
-  [[nodiscard]] Status show(size_t, const ShowRows& visit) override {
-    return rows_.front().each(visit);
+  [[nodiscard]] Status export_rows(size_t, const ShowRows& visit) override {
+    return rows_.front().for_each(visit);
   }
   [[nodiscard]] size_t bytes() const override { return bytes_of(rows_); }
   void clear() override {
     Operator::clear();
     rows_.front().clear();
-    spans_.clear();
+    earliest_sessions_.clear();
   }
 
  private:
@@ -54,21 +54,23 @@ class SessionOperator final : public Operator {
     Time end = 0;  // time of the last row plus the gap
   };
 
-  [[nodiscard]] Status on_time(Time time) override;
-  void note(uint64_t key, Time time);
+  [[nodiscard]] Status on_watermark(Time time) override;
+  void track_session(uint64_t key, Time time);
   // Finds the keys whose earliest session has ended by `time`, and moves all their rows into
-  // `over`.
-  [[nodiscard]] Status take_over(Time time, kernel::RowBuffer& over);
-  [[nodiscard]] Status sort_out(Batch& sessions, Time time, std::map<Time, std::string>& by_end);
+  // `closed`.
+  [[nodiscard]] Status take_closed(Time time, kernel::RowBuffer& closed);
+  [[nodiscard]] Status route_sessions(Batch& sessions, Time time,
+                                      std::map<Time, std::string>& by_end);
 
   const std::shared_ptr<kernel::WindowQuery> query_;
   const kernel::WindowSpec window_;
   // If true, sessions are emitted in the order of their end times, with a call of end_window()
   // downstream after each end time.
   const bool is_ordered_;
-  std::vector<kernel::RowBuffer> rows_;            // one element: the rows of open sessions
-  std::unordered_map<uint64_t, TimeRange> spans_;  // the earliest open session of each key, by hash
-  Time closed_to_ = kernel::kBeginOfTime;          // sessions that end before this time are closed
+  std::vector<kernel::RowBuffer> rows_;  // one element: the rows of open sessions
+  std::unordered_map<uint64_t, TimeRange>
+      earliest_sessions_;                     // the earliest open session of each key, by hash
+  Time closed_until_ = kernel::kBeginOfTime;  // sessions that end before this time are closed
 };
 
 }  // namespace quorate::stream

@@ -8,34 +8,35 @@ namespace quorate::stream {
 
 Status DeduplicateOperator::push(size_t, Batch& batch) {
   if (node_.is_ordered) {
-    return kernel::append_batch(batch, fresh_);
+    return kernel::append_batch(batch, unassigned_);
   }
-  return give(batch);
+  return emit_unique(batch);
 }
 
 Status DeduplicateOperator::end_window(Time end) {
   keys_ = std::unordered_set<std::string>();
-  if (!fresh_.empty()) {
-    waiting_[end] += std::exchange(fresh_, {});
+  if (!unassigned_.empty()) {
+    by_window_end_[end] += std::exchange(unassigned_, {});
   }
   return Status::success();
 }
 
-Status DeduplicateOperator::on_time(Time time) {
-  for (; !waiting_.empty() && waiting_.begin()->first <= time; waiting_.erase(waiting_.begin())) {
-    RETURN_IF_ERROR(
-        kernel::each_batch(waiting_.begin()->second, [this](Batch& rows) { return give(rows); }));
+Status DeduplicateOperator::on_watermark(Time time) {
+  for (; !by_window_end_.empty() && by_window_end_.begin()->first <= time;
+       by_window_end_.erase(by_window_end_.begin())) {
+    RETURN_IF_ERROR(kernel::for_each_batch(by_window_end_.begin()->second,
+                                           [this](Batch& rows) { return emit_unique(rows); }));
     keys_ = std::unordered_set<std::string>();
   }
   return Status::success();
 }
 
-Status DeduplicateOperator::give(Batch& batch) {
+Status DeduplicateOperator::emit_unique(Batch& batch) {
   RETURN_IF_ERROR(node_.sink_key->push(batch, [this](Batch& keys) {
     Status status;
-    keys.each_text(0, [&](std::string_view key) {
+    keys.for_each_text(0, [&](std::string_view key) {
       if (status.ok() && !keys_.emplace(key).second) {
-        status = duplicate_key(key);
+        status = duplicate_key_error(key);
       }
     });
     return status;
@@ -46,7 +47,7 @@ Status DeduplicateOperator::give(Batch& batch) {
 Result<SavedState> DeduplicateOperator::save(SnapshotScope) {
   SavedState state;
   Writer writer(state.values);
-  for (const auto& [end, batches] : waiting_) {
+  for (const auto& [end, batches] : by_window_end_) {
     writer.u64(static_cast<uint64_t>(end));
     writer.bytes(batches);
   }
@@ -55,9 +56,9 @@ Result<SavedState> DeduplicateOperator::save(SnapshotScope) {
 
 Status DeduplicateOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
-  while (reader.ok() && reader.left() > 0) {
+  while (reader.ok() && reader.remaining() > 0) {
     const auto end = static_cast<Time>(reader.u64());
-    waiting_[end] += reader.bytes();
+    by_window_end_[end] += reader.bytes();
   }
   if (!reader.ok()) {
     return Status(Code::kCorrupted, "the state of a query is damaged");
@@ -67,7 +68,7 @@ Status DeduplicateOperator::restore(const RestoredState& state) {
 
 size_t DeduplicateOperator::bytes() const {
   size_t bytes = 0;
-  for (const auto& [end, batches] : waiting_) {
+  for (const auto& [end, batches] : by_window_end_) {
     bytes += batches.size();
   }
   return bytes;

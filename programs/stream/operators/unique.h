@@ -27,16 +27,16 @@ class DeduplicateOperator final : public Operator {
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
   [[nodiscard]] size_t bytes() const override;
-  void clear() override { waiting_.clear(); }
+  void clear() override { by_window_end_.clear(); }
 
  private:
-  [[nodiscard]] Status on_time(Time time) override;
-  [[nodiscard]] Status give(Batch& batch);
+  [[nodiscard]] Status on_watermark(Time time) override;
+  [[nodiscard]] Status emit_unique(Batch& batch);
 
   const kernel::PlanNode& node_;
-  std::unordered_set<std::string> keys_;  // keys emitted for the current window end
-  std::string fresh_;                     // batches whose window end is not known yet
-  std::map<Time, std::string> waiting_;   // batches by window end
+  std::unordered_set<std::string> keys_;       // keys emitted for the current window end
+  std::string unassigned_;                     // batches whose window end is not known yet
+  std::map<Time, std::string> by_window_end_;  // batches by window end
 };
 
 }  // namespace quorate::stream

@@ -17,17 +17,17 @@ namespace quorate::stream {
 class RunningTotalsOperator final : public MiniBatchOperator {
  public:
   explicit RunningTotalsOperator(const kernel::PlanNode& node)
-      : MiniBatchOperator(node, 2), fresh_(node.aggregation) {}
+      : MiniBatchOperator(node, 2), delta_(node.aggregation) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] bool is_full() const override;
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
   [[nodiscard]] Status restore(const RestoredState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::SnapshotChain& pieces) const override;
-  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Result<std::string> compact_snapshots(
+      const SavedState::Key& section, const kernel::SnapshotChain& chain) const override;
+  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
   [[nodiscard]] size_t bytes() const override {
-    return MiniBatchOperator::bytes() + fresh_.bytes();
+    return MiniBatchOperator::bytes() + delta_.bytes();
   }
   void clear() override;
 
@@ -40,16 +40,16 @@ class RunningTotalsOperator final : public MiniBatchOperator {
     std::string after;
   };
 
-  [[nodiscard]] Status round() override;
-  [[nodiscard]] std::vector<uint32_t> new_values(size_t function, const Batch& values,
-                                                 Status& status);
+  [[nodiscard]] Status process_round() override;
+  [[nodiscard]] std::vector<uint32_t> new_distinct_rows(size_t function, const Batch& values,
+                                                        Status& status);
   [[nodiscard]] Status add(Batch& states);
   [[nodiscard]] Status expire();
 
-  kernel::GroupByState fresh_;  // aggregates the rows that have arrived since the last round
+  kernel::GroupByState delta_;  // aggregates the rows that have arrived since the last round
   std::vector<GroupBucket> groups_ =
       std::vector<GroupBucket>(kernel::kBatchRowsMax);  // scratch space of add()
-  RowSampler sample_;
+  RowSampler sampler_;
 };
 
 // KeyRecomputeOperator runs its query over all rows of the changed keys, and emits the difference
@@ -60,21 +60,21 @@ class KeyRecomputeOperator final : public MiniBatchOperator {
  public:
   explicit KeyRecomputeOperator(const kernel::PlanNode& node)
       : MiniBatchOperator(node, node.keeps_result_only ? 1 : node.inputs.size() + 1) {}
-  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
 
  private:
-  [[nodiscard]] Status round() override;
+  [[nodiscard]] Status process_round() override;
   // Runs the query again for the keys with these `hashes`, and emits the changes to the result. The
-  // query reads the stored rows of those keys and the extra rows in `further`.
-  [[nodiscard]] Status compute(const std::vector<uint64_t>& hashes, const Rows& further);
-  [[nodiscard]] bool should_adjust(uint64_t hash, const KeyDelta& changes) const;
+  // query reads the stored rows of those keys and the extra rows in `extra_rows`.
+  [[nodiscard]] Status recompute(const std::vector<uint64_t>& hashes, const Rows& extra_rows);
+  [[nodiscard]] bool should_adjust_sums(uint64_t hash, const KeyDelta& changes) const;
   // Updates the sums of large GROUP BY groups incrementally, from only the added and removed rows.
   // If a group needs a full recomputation, its hash is appended to `stale`.
-  [[nodiscard]] Status adjust(const std::map<uint64_t, KeyDelta>& groups,
-                              std::vector<uint64_t>& stale);
+  [[nodiscard]] Status adjust_groups(const std::map<uint64_t, KeyDelta>& groups,
+                                     std::vector<uint64_t>& stale);
   // Runs the query, and calls `visit` with each encoded row of its result and the hash of its key.
   using EachResult = std::function<void(uint64_t hash, std::string_view row)>;
-  [[nodiscard]] Status each_result(const std::vector<Rows>& inputs, const EachResult& visit);
+  [[nodiscard]] Status for_each_result(const std::vector<Rows>& inputs, const EachResult& visit);
 };
 
 // UpdatingJoinOperator computes the join twice for each changed key, over its old rows and over its
@@ -84,7 +84,7 @@ class KeyRecomputeOperator final : public MiniBatchOperator {
 class UpdatingJoinOperator final : public MiniBatchOperator {
  public:
   explicit UpdatingJoinOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 2) {}
-  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
 
  private:
   struct KeyChanges {
@@ -95,7 +95,7 @@ class UpdatingJoinOperator final : public MiniBatchOperator {
   };
   using Keys = std::unordered_map<uint64_t, KeyChanges>;
 
-  [[nodiscard]] Status round() override;
+  [[nodiscard]] Status process_round() override;
   [[nodiscard]] Status add_join(const Keys& keys, bool is_after, RowDelta& difference);
 };
 
@@ -105,10 +105,10 @@ class UpsertOperator final : public MiniBatchOperator {
  public:
   explicit UpsertOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
-  [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
+  [[nodiscard]] Status export_rows(size_t input, const ShowRows& visit) override;
 
  private:
-  [[nodiscard]] Status round() override;
+  [[nodiscard]] Status process_round() override;
 };
 
 // ChangelogOperator turns the output of a query that can retract rows into changes for the sink. If
@@ -120,10 +120,10 @@ class ChangelogOperator final : public MiniBatchOperator {
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
 
  private:
-  [[nodiscard]] Status round() override;
+  [[nodiscard]] Status process_round() override;
   // Calls `visit` with the index of each row, the hash of its key, and the key encoded as a record.
   using EachKey = std::function<Status(size_t row, uint64_t hash, const std::string& record)>;
-  [[nodiscard]] Status each_key(const Rows& rows, const EachKey& visit) const;
+  [[nodiscard]] Status for_each_key(const Rows& rows, const EachKey& visit) const;
 };
 
 }  // namespace quorate::stream

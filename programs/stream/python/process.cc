@@ -39,16 +39,16 @@ std::string option_of(const kernel::PythonFunction& function, const std::string&
 std::vector<char*> child_environment() {
   constexpr std::string_view kPassed[] = {"PATH=", "HOME=",   "LANG=",  "LC_",
                                           "TZ=",   "TMPDIR=", "PYTHON", "LD_LIBRARY_PATH="};
-  std::vector<char*> passed;
-  for (char** each = environ; *each != nullptr; ++each) {
-    if (std::ranges::any_of(kPassed, [variable = std::string_view(*each)](std::string_view name) {
+  std::vector<char*> variables;
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    if (std::ranges::any_of(kPassed, [variable = std::string_view(*entry)](std::string_view name) {
           return variable.starts_with(name);
         })) {
-      passed.push_back(*each);
+      variables.push_back(*entry);
     }
   }
-  passed.push_back(nullptr);
-  return passed;
+  variables.push_back(nullptr);
+  return variables;
 }
 
 std::string label_of(const kernel::PythonFunction& function) {
@@ -58,11 +58,11 @@ std::string label_of(const kernel::PythonFunction& function) {
 
 }  // namespace
 
-std::string description_of(const kernel::PythonFunction& function) {
-  return "{\"name\":" + json_text(function.name) + ",\"signature\":" + function.signature +
-         ",\"label\":" + json_text(label_of(function)) +
-         ",\"source\":" + json_text(function.source) +
-         ",\"script\":" + json_text(as_text(function.script)) +
+std::string definition_json(const kernel::PythonFunction& function) {
+  return "{\"name\":" + json_string(function.name) + ",\"signature\":" + function.signature +
+         ",\"label\":" + json_string(label_of(function)) +
+         ",\"source\":" + json_string(function.source) +
+         ",\"script\":" + json_string(escape_if_binary(function.script)) +
          ",\"line\":" + std::to_string(function.line) +
          ",\"skips\":" + (option_of(function, "on_error") == "skip" ? "true" : "false") +
          ",\"is_step\":" + (function.options.contains("step") ? "true" : "false") +
@@ -72,11 +72,11 @@ std::string description_of(const kernel::PythonFunction& function) {
 Status PythonProcess::check(const kernel::PythonFunction& function) {
   for (const auto& [name, value] : function.options) {
     uint32_t seconds = 0;
-    const bool is_right = (name == "on_error" && (value == "fail" || value == "skip")) ||
+    const bool is_valid = (name == "on_error" && (value == "fail" || value == "skip")) ||
                           (name == "batch" && (value == "true" || value == "false")) ||
                           (name == "step" && is_utf8(value)) ||
-                          (name == "timeout" && read_whole(value, seconds) && seconds > 0);
-    if (!is_right) {
+                          (name == "timeout" && parse_whole_number(value, seconds) && seconds > 0);
+    if (!is_valid) {
       return Status(
           Code::kInvalidArgument,
           "invalid option " + name + " = '" + value +
@@ -93,7 +93,7 @@ Status PythonProcess::check(const kernel::PythonFunction& function) {
 PythonProcess::PythonProcess(std::string program, kernel::PythonFunction function)
     : program_(std::move(program)), function_(std::move(function)) {
   uint32_t seconds = 0;
-  if (read_whole(option_of(function_, "timeout"), seconds)) {
+  if (parse_whole_number(option_of(function_, "timeout"), seconds)) {
     timeout_ = std::chrono::seconds(seconds);
   } else {
     timeout_ = kFunctionTimeout;
@@ -101,17 +101,18 @@ PythonProcess::PythonProcess(std::string program, kernel::PythonFunction functio
 }
 
 Status PythonProcess::start() {
-  const std::lock_guard guard(mutex_);
+  const std::lock_guard lock(mutex_);
   if (child_ != 0) {
     return Status::success();
   }
   if (program_.empty()) {
-    return failure(Code::kPermissionDenied,
-                   "cannot run, because Python is not allowed here. To allow it, start the worker "
-                   "with: quorate stream worker --python python3");
+    return make_error(
+        Code::kPermissionDenied,
+        "cannot run, because Python is not allowed here. To allow it, start the worker "
+        "with: quorate stream worker --python python3");
   }
   RETURN_IF_ERROR(spawn());
-  const auto ready = exchange(description_of(function_), std::max(timeout_, kFunctionTimeout));
+  const auto ready = exchange(definition_json(function_), std::max(timeout_, kFunctionTimeout));
   if (!ready.ok()) {
     stop();
   }
@@ -119,7 +120,7 @@ Status PythonProcess::start() {
 }
 
 Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
-  const std::lock_guard guard(mutex_);
+  const std::lock_guard lock(mutex_);
   RETURN_IF_ERROR(start());
   return exchange(arguments, timeout_);
 }
@@ -127,7 +128,8 @@ Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
 Status PythonProcess::spawn() {
   int sockets[2];  // [0] is ours, [1] the child's
   if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
-    return failure(Code::kResourceExhausted, std::string("cannot start: ") + std::strerror(errno));
+    return make_error(Code::kResourceExhausted,
+                      std::string("cannot start: ") + std::strerror(errno));
   }
   posix_spawn_file_actions_t actions;
   ::posix_spawn_file_actions_init(&actions);
@@ -150,7 +152,7 @@ Status PythonProcess::spawn() {
   if (error != 0) {
     child_ = 0;
     ::close(sockets[0]);
-    return failure(Code::kUnavailable, "cannot start " + program_ + ": " + std::strerror(error));
+    return make_error(Code::kUnavailable, "cannot start " + program_ + ": " + std::strerror(error));
   }
   socket_ = sockets[0];
   return Status::success();
@@ -167,16 +169,16 @@ Result<PythonProcess::Answer> PythonProcess::exchange(std::string_view request,
   const uint64_t size = Reader(bytes).u64();
   if (size > kResponseBytesMax) {
     stop();
-    return failure(Code::kTooLarge, "has returned more than 1 GiB for one batch");
+    return make_error(Code::kTooLarge, "has returned more than 1 GiB for one batch");
   }
   bytes.resize(size);
   RETURN_IF_ERROR(transfer(bytes.data(), bytes.size(), POLLIN, deadline));
   Reader reader(bytes);
   if (reader.u8() != 0) {
-    return failure(Code::kInvalidArgument, "has failed:\n" + as_text(reader.rest()));
+    return make_error(Code::kInvalidArgument, "has failed:\n" + escape_if_binary(reader.rest()));
   }
   Answer answer{.failures = reader.u32()};
-  answer.traceback = as_text(reader.raw(reader.u32()));
+  answer.traceback = escape_if_binary(reader.raw(reader.u32()));
   answer.result = reader.rest();
   return answer;
 }
@@ -185,22 +187,23 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
   while (size > 0) {
     if (Clock::now() >= deadline) {
       stop();
-      return failure(Code::kUnavailable,
-                     "has not returned in time, so its process was killed. If a batch of 2,048 "
-                     "rows needs more than " +
-                         std::to_string(timeout_.count()) + " s, add WITH (timeout = SECONDS)");
+      return make_error(Code::kUnavailable,
+                        "has not returned in time, so its process was killed. If a batch of 2,048 "
+                        "rows needs more than " +
+                            std::to_string(timeout_.count()) + " s, add WITH (timeout = SECONDS)");
     }
-    pollfd wanted{socket_, event, 0};
-    (void)::poll(&wanted, 1, 100);
+    pollfd poll_fd{socket_, event, 0};
+    (void)::poll(&poll_fd, 1, 100);
     const ssize_t done = event == POLLIN
                              ? ::recv(socket_, bytes, size, MSG_DONTWAIT)
                              : ::send(socket_, bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
-      const int state = stop();
-      return failure(Code::kUnavailable,
-                     WIFSIGNALED(state) ? "has crashed: its process died of signal " +
-                                              std::to_string(WTERMSIG(state))
-                                        : "exited with code " + std::to_string(WEXITSTATUS(state)));
+      const int wait_status = stop();
+      return make_error(
+          Code::kUnavailable,
+          WIFSIGNALED(wait_status)
+              ? "has crashed: its process died of signal " + std::to_string(WTERMSIG(wait_status))
+              : "exited with code " + std::to_string(WEXITSTATUS(wait_status)));
     }
     bytes += std::max<ssize_t>(done, 0);
     size -= static_cast<size_t>(std::max<ssize_t>(done, 0));
@@ -209,19 +212,19 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
 }
 
 int PythonProcess::stop() {
-  int state = 0;
+  int wait_status = 0;
   if (child_ != 0) {
     ::kill(-child_, SIGKILL);
     ::kill(child_, SIGKILL);  // in case the child has left its process group
-    while (::waitpid(child_, &state, 0) < 0 && errno == EINTR) {
+    while (::waitpid(child_, &wait_status, 0) < 0 && errno == EINTR) {
     }
     ::close(socket_);
     child_ = 0;
   }
-  return state;
+  return wait_status;
 }
 
-Status PythonProcess::failure(Code code, const std::string& text) const {
+Status PythonProcess::make_error(Code code, const std::string& text) const {
   return Status(code, label_of(function_) + " " + text);
 }
 

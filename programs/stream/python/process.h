@@ -24,7 +24,7 @@ namespace quorate::stream {
 extern const char* const kFunctionProgram;  // quorate_function.py
 
 // Returns the JSON from which that program loads the function.
-[[nodiscard]] std::string description_of(const kernel::PythonFunction& function);
+[[nodiscard]] std::string definition_json(const kernel::PythonFunction& function);
 
 class PythonProcess {
  public:
@@ -59,7 +59,7 @@ class PythonProcess {
   [[nodiscard]] Status transfer(char* bytes, size_t size, short event, Clock::time_point deadline);
   // Kills the child, and returns its wait status.
   int stop();
-  [[nodiscard]] Status failure(Code code, const std::string& text) const;
+  [[nodiscard]] Status make_error(Code code, const std::string& text) const;
 
   const std::string program_;
   const kernel::PythonFunction function_;

@@ -9,14 +9,14 @@
 namespace quorate::stream {
 namespace {
 
-std::string environment(const char* name) {
+std::string getenv_or_empty(const char* name) {
   const char* const value = std::getenv(name);
   return value == nullptr ? "" : value;
 }
 
 }  // namespace
 
-std::string to_bytes(const Assignment& assignment) { return verb::encoded(assignment); }
+std::string to_bytes(const Assignment& assignment) { return verb::encode_record(assignment); }
 
 Result<Assignment> read_assignment(std::string_view bytes) {
   Assignment assignment;
@@ -44,9 +44,9 @@ Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& work
 Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::string& keyspace) {
   ClientOptions options{.nodes = {},
                         .keyspace = keyspace,
-                        .token = environment("QUORATE_TOKEN"),
-                        .user = environment("QUORATE_USER"),
-                        .password = environment("QUORATE_PASSWORD"),
+                        .token = getenv_or_empty("QUORATE_TOKEN"),
+                        .user = getenv_or_empty("QUORATE_USER"),
+                        .password = getenv_or_empty("QUORATE_PASSWORD"),
                         .tls = !worker.tls_authority.empty(),
                         .tls_authority = worker.tls_authority,
                         .tls_certificate = worker.tls_certificate,
@@ -63,7 +63,7 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
 // response lists the worker's jobs.
 Status check_assignment(Client& client, const Assignment& assignment) {
   const auto response =
-      ask(client, verbs::Heartbeat{assignment.worker.name, assignment.worker.pool}).wait();
+      send_request(client, verbs::Heartbeat{assignment.worker.name, assignment.worker.pool}).wait();
   if (!response.ok() && response.status().code() != Code::kNotFound) {
     return response.status();
   }
@@ -80,7 +80,7 @@ Fence fence_of(const Assignment& assignment) {
           .token = assignment.token};
 }
 
-Status under_fence(const Status& status) {
+Status map_fence_error(const Status& status) {
   const bool is_fenced =
       status.code() == Code::kPreconditionFailed && status.reason() != Reason::kWrongType;
   if (is_fenced) {
@@ -97,7 +97,7 @@ Status end_assignment(Client& client, const Assignment& assignment, verbs::Attem
                                  .token = Token(assignment.token),
                                  .outcome = outcome,
                                  .error = error.substr(0, limits::kStreamErrorBytesMax)};
-  return ask(client, end).wait();
+  return send_request(client, end).wait();
 }
 
 }  // namespace quorate::stream

@@ -17,7 +17,7 @@ namespace quorate::stream {
 namespace verbs = service::stream;
 
 template <class V>
-[[nodiscard]] wire::PendingCall<V> ask(Client& client, const V& verb, Duration wait = {}) {
+[[nodiscard]] wire::PendingCall<V> send_request(Client& client, const V& verb, Duration wait = {}) {
   return wire::PendingCall<V>(client, "stream", verb, wait);
 }
 
@@ -98,7 +98,7 @@ struct Assignment {
 [[nodiscard]] Fence fence_of(const Assignment& assignment);
 // Converts the error for a request with an outdated fencing token to kLeaseLost. Any other status
 // is returned unchanged.
-[[nodiscard]] Status under_fence(const Status& status);
+[[nodiscard]] Status map_fence_error(const Status& status);
 
 // Tells the cluster how the attempt ended.
 [[nodiscard]] Status end_assignment(Client& client, const Assignment& assignment,

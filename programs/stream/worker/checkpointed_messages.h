@@ -20,19 +20,20 @@ class CheckpointedMessages {
   using Clock = std::chrono::steady_clock;
 
   // Must be called before each attempt to receive messages.
-  void note_reading(Clock::time_point now) {
-    read_for_ += std::min<Clock::duration>(now - read_at_, kReadMax);
-    read_at_ = now;
+  void record_read(Clock::time_point now) {
+    reading_time_ += std::min<Clock::duration>(now - last_read_at_, kReadMax);
+    last_read_at_ = now;
   }
   // Does nothing if the message is already known.
   void add(const std::string& message, const std::string& receipt) {
-    messages_.try_emplace(message, CheckpointedReceipt{receipt, read_for_});
+    messages_.try_emplace(message, CheckpointedReceipt{receipt, reading_time_});
   }
   void remove(const std::string& message) { messages_.erase(message); }
   // Drops the messages that can no longer be redelivered.
-  void forget_old() {
-    std::erase_if(messages_,
-                  [this](const auto& one) { return read_for_ - one.second.since > kRememberFor; });
+  void evict_expired() {
+    std::erase_if(messages_, [this](const auto& entry) {
+      return reading_time_ - entry.second.added_at > kRememberFor;
+    });
   }
 
   [[nodiscard]] bool contains(const std::string& message) const {
@@ -40,26 +41,26 @@ class CheckpointedMessages {
   }
   [[nodiscard]] size_t size() const { return messages_.size(); }
   template <class Visitor>
-  void each_receipt(const Visitor& visit) const {
-    for (const auto& [message, settled] : messages_) {
-      visit(settled.receipt);
+  void for_each_receipt(const Visitor& visit) const {
+    for (const auto& [message, checkpointed] : messages_) {
+      visit(checkpointed.receipt);
     }
   }
 
  private:
   static constexpr auto kRememberFor = std::chrono::minutes(2);
-  // The most that one call of note_reading() adds to the time spent reading. A longer gap between
+  // The most that one call of record_read() adds to the time spent reading. A longer gap between
   // calls means that the job was busy elsewhere, and could not have seen a redelivery.
   static constexpr auto kReadMax = std::chrono::seconds(1);
 
   struct CheckpointedReceipt {
     std::string receipt;
-    Clock::duration since;  // value of read_for_ when it was added
+    Clock::duration added_at;  // value of reading_time_ when it was added
   };
 
   std::map<std::string, CheckpointedReceipt> messages_;
-  Clock::duration read_for_ = {};
-  Clock::time_point read_at_;
+  Clock::duration reading_time_ = {};
+  Clock::time_point last_read_at_;
 };
 
 }  // namespace quorate::stream

@@ -15,7 +15,7 @@ class CheckpointedMessagesTest : public testing::Test {
   void read_for(seconds time) {
     for (const auto end = now_ + time; now_ < end;) {
       now_ += seconds(1);
-      messages_.note_reading(now_);
+      messages_.record_read(now_);
     }
   }
 
@@ -27,10 +27,10 @@ TEST_F(CheckpointedMessagesTest, a_message_is_remembered_while_it_may_still_be_r
   read_for(seconds(1));
   messages_.add("1-17", "1-17-2");
   read_for(seconds(119));
-  messages_.forget_old();
+  messages_.evict_expired();
   EXPECT_TRUE(messages_.contains("1-17"));
   read_for(seconds(2));
-  messages_.forget_old();
+  messages_.evict_expired();
   EXPECT_EQ(messages_.size(), 0u);
 }
 
@@ -42,7 +42,7 @@ TEST_F(CheckpointedMessagesTest,
   messages_.add("1-17", "1-17-2");
   for (int wait = 0; wait < 3; ++wait) {
     now_ += minutes(5);
-    messages_.forget_old();
+    messages_.evict_expired();
     EXPECT_TRUE(messages_.contains("1-17")) << wait;
     read_for(seconds(1));
   }

@@ -17,25 +17,25 @@ namespace quorate::stream {
 CheckpointFileStore::CheckpointFileStore(const std::string& root)
     : bucket_(root.starts_with(s3::kScheme) ? std::make_unique<s3::S3Bucket>() : nullptr) {}
 
-Status CheckpointFileStore::write(const std::string& place, std::string_view bytes) {
+Status CheckpointFileStore::write(const std::string& path, std::string_view bytes) {
   if (bucket_ != nullptr) {
-    return bucket_->put(place, framed_checkpoint(bytes));
+    return bucket_->put(path, framed_checkpoint(bytes));
   }
   std::error_code ignored;  // the write below reports any error
-  std::filesystem::create_directories(std::filesystem::path(place).parent_path(), ignored);
-  return write_checkpoint_file(place, bytes);
+  std::filesystem::create_directories(std::filesystem::path(path).parent_path(), ignored);
+  return write_checkpoint_file(path, bytes);
 }
 
-Result<std::string> CheckpointFileStore::read(const std::string& place) {
+Result<std::string> CheckpointFileStore::read(const std::string& path) {
   if (bucket_ == nullptr) {
-    return read_checkpoint_file(place);
+    return read_checkpoint_file(path);
   }
-  const auto bytes = bucket_->get(place);
+  const auto bytes = bucket_->get(path);
   if (bytes.status().code() == Code::kNotFound) {
-    return Status(Code::kUnavailable, place + ": " + bytes.status().message());
+    return Status(Code::kUnavailable, path + ": " + bytes.status().message());
   }
   RETURN_IF_ERROR(bytes);
-  return unframed_checkpoint(*bytes, place);
+  return unframed_checkpoint(*bytes, path);
 }
 
 std::vector<std::string> CheckpointFileStore::list(const std::string& folder) {
@@ -54,12 +54,12 @@ std::vector<std::string> CheckpointFileStore::list(const std::string& folder) {
   return names;
 }
 
-void CheckpointFileStore::remove(const std::string& place) {
+void CheckpointFileStore::remove(const std::string& path) {
   if (bucket_ != nullptr) {
-    (void)bucket_->remove(place);
+    (void)bucket_->remove(path);
   } else {
     std::error_code ignored;
-    std::filesystem::remove(place, ignored);
+    std::filesystem::remove(path, ignored);
   }
 }
 
@@ -72,20 +72,20 @@ constexpr size_t kHeldBytesMax = 256 << 10;
 constexpr uint64_t kUnpackedBytesMax = 64 << 20;
 
 // Reporting a checkpoint to the cluster is retried for this long, which covers several leader
-// elections. After that, complete() returns the last error.
+// elections. After that, commit() returns the last error.
 constexpr auto kCheckpointTimeout = std::chrono::seconds(60);
 constexpr auto kPause = std::chrono::milliseconds(50);
 
-std::string folder_of(std::string_view place) {
-  return std::string(place.substr(0, place.rfind('/')));
+std::string folder_of(std::string_view path) {
+  return std::string(path.substr(0, path.rfind('/')));
 }
-std::string name_in(std::string_view place) {
-  return std::string(place.substr(place.rfind('/') + 1));
+std::string file_name_of(std::string_view path) {
+  return std::string(path.substr(path.rfind('/') + 1));
 }
 
-// Compresses a checkpoint that is too large for a Raft log entry. Returns "" on failure. unpacked()
-// recognizes a compressed checkpoint by the magic number of zstd.
-std::string packed(const std::string& state) {
+// Compresses a checkpoint that is too large for a Raft log entry. Returns "" on failure.
+// decompress() recognizes a compressed checkpoint by the magic number of zstd.
+std::string compress(const std::string& state) {
   std::string bytes(ZSTD_compressBound(state.size()), '\0');
   const size_t size =
       ZSTD_compress(bytes.data(), bytes.size(), state.data(), state.size(), ZSTD_CLEVEL_DEFAULT);
@@ -93,7 +93,7 @@ std::string packed(const std::string& state) {
   return bytes;
 }
 
-Result<std::string> unpacked(const std::string& state) {
+Result<std::string> decompress(const std::string& state) {
   constexpr std::string_view kZstdMark = "\x28\xb5\x2f\xfd";
   if (!state.starts_with(kZstdMark)) {
     return state;
@@ -110,10 +110,10 @@ Result<std::string> unpacked(const std::string& state) {
 // Builds the request that reports a completed checkpoint to the cluster. The caller must still set
 // either `state` (the checkpoint's bytes) or `place` (the path of its file). Both arguments must
 // outlive the request, which holds views into them.
-verbs::CommitCheckpoint completion_of(const StoredCheckpoint& checkpoint,
-                                      const Assignment& assignment) {
+verbs::CommitCheckpoint make_commit_request(const StoredCheckpoint& checkpoint,
+                                            const Assignment& assignment) {
   const LoadMetrics& load = checkpoint.load;
-  verbs::CommitCheckpoint complete = {
+  verbs::CommitCheckpoint request = {
       .worker = assignment.worker.name,
       .pool = assignment.worker.pool,
       .job = assignment.job,
@@ -123,32 +123,34 @@ verbs::CommitCheckpoint completion_of(const StoredCheckpoint& checkpoint,
       .rows = checkpoint.rows,
       .event_time = static_cast<uint64_t>(std::max<int64_t>(checkpoint.event_time, 0)),
       .load = {.lag = load.lag,
-               .busy = load.busy,
-               .blocked = load.blocked,
+               .busy = load.busy_percent,
+               .blocked = load.blocked_percent,
                .checkpoint_time = Duration::millis(load.checkpoint_time.count()),
-               .slowest = std::string_view(checkpoint.slowest).substr(0, limits::kNameBytesMax),
-               .late = checkpoint.losses.late + checkpoint.losses.timeless,
-               .skipped = checkpoint.losses.skipped},
+               .slowest =
+                   std::string_view(checkpoint.slowest_table).substr(0, limits::kNameBytesMax),
+               .late = checkpoint.dropped_rows.late + checkpoint.dropped_rows.null_time,
+               .skipped = checkpoint.dropped_rows.skipped},
       .changes = checkpoint.name.first != 0};
-  for (const auto& [table, rows] : checkpoint.sources) {
-    complete.load.sources.push_back({table, rows});
-    if (complete.load.name_bytes() > limits::kStreamLoadBytesMax) {
-      complete.load.sources.pop_back();  // only the metrics lack this table
+  for (const auto& [table, rows] : checkpoint.rows_by_source) {
+    request.load.sources.push_back({table, rows});
+    if (request.load.name_bytes() > limits::kStreamLoadBytesMax) {
+      request.load.sources.pop_back();  // only the metrics lack this table
     }
   }
   for (const StepLoad& step : load.steps) {
-    complete.steps.push_back({step.name,
-                              {step.inputs.begin(), step.inputs.end()},
-                              step.rows_per_second,
-                              step.busy,
-                              step.hot_key,
-                              step.hot_key.empty() ? 0 : step.hot_share});
+    request.steps.push_back({step.name,
+                             {step.inputs.begin(), step.inputs.end()},
+                             step.rows_per_second,
+                             step.busy_percent,
+                             step.hot_key,
+                             step.hot_key.empty() ? 0 : step.hot_key_percent});
   }
-  for (const PartitionLoad& each : load.partitions) {
-    complete.partitions.push_back(
-        {each.name, static_cast<uint64_t>(std::max<int64_t>(each.event_time, 0)), each.lag});
+  for (const PartitionLoad& partition : load.partitions) {
+    request.partitions.push_back({partition.name,
+                                  static_cast<uint64_t>(std::max<int64_t>(partition.event_time, 0)),
+                                  partition.lag});
   }
-  return complete;
+  return request;
 }
 
 class ClusterCheckpoints final : public CheckpointStorage {
@@ -160,11 +162,11 @@ class ClusterCheckpoints final : public CheckpointStorage {
         has_files_(!assignment.worker.checkpoints.empty()) {}
 
   uint64_t attempt() const override { return assignment_.token; }
-  size_t held_bytes_max() const override {
+  size_t buffered_bytes_max() const override {
     if (assignment_.worker.checkpoints.empty()) {
       return kHeldBytesMax;
     }
-    return CheckpointStorage::held_bytes_max();
+    return CheckpointStorage::buffered_bytes_max();
   }
 
   Result<std::optional<StoredCheckpoint>> newest() override {
@@ -178,35 +180,36 @@ class ClusterCheckpoints final : public CheckpointStorage {
     return std::optional(std::move(*checkpoint));
   }
 
-  Status complete(const StoredCheckpoint& checkpoint) override {
-    verbs::CommitCheckpoint verb = completion_of(checkpoint, assignment_);
-    const std::string place = directory() + "/" + checkpoint.name.text();
+  Status commit(const StoredCheckpoint& checkpoint) override {
+    verbs::CommitCheckpoint verb = make_commit_request(checkpoint, assignment_);
+    const std::string path = directory() + "/" + checkpoint.name.text();
     // A small checkpoint is stored in the Raft log, unless it depends on checkpoint files. Others
     // go into a file. Without --checkpoints there is no place for files, so try to compress it to
     // fit.
-    const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_part;
+    const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_incremental;
     const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
-    std::string small;
+    std::string compressed;
     if (!has_files && !fits && assignment_.worker.checkpoints.empty()) {
-      small = packed(checkpoint.bytes);
+      compressed = compress(checkpoint.bytes);
     }
-    if (!has_files && (fits || (!small.empty() && small.size() <= limits::kStreamStateBytesMax))) {
-      verb.state = fits ? checkpoint.bytes : small;
+    if (!has_files &&
+        (fits || (!compressed.empty() && compressed.size() <= limits::kStreamStateBytesMax))) {
+      verb.state = fits ? checkpoint.bytes : compressed;
     } else {
       RETURN_IF_ERROR(write(checkpoint.name, checkpoint.bytes));
       has_files_ = true;
-      verb.place = place;
+      verb.place = path;
     }
     // The request is idempotent, so it can be retried.
     const auto end = std::chrono::steady_clock::now() + kCheckpointTimeout;
     while (true) {
-      const auto reply = ask(client_, verb).wait();
+      const auto reply = send_request(client_, verb).wait();
       if (reply.ok()) {
-        remove_others(reply->keep);
+        remove_obsolete(reply->keep);
         has_files_ = !reply->keep.empty();
         return Status::success();
       }
-      if (row_of(reply.status().code()).retry == RetrySafety::kNo ||
+      if (info_of(reply.status().code()).retry == RetrySafety::kNo ||
           std::chrono::steady_clock::now() > end) {
         return reply.status();
       }
@@ -240,17 +243,17 @@ class ClusterCheckpoints final : public CheckpointStorage {
 
   // Deletes all files except those that the checkpoints in `keep` need. `keep` lists the
   // checkpoints from which the job can still be resumed.
-  void remove_others(const std::vector<std::string_view>& keep) {
+  void remove_obsolete(const std::vector<std::string_view>& keep) {
     if (!has_files_) {
       return;
     }
     std::vector<std::string> kept;
-    for (const std::string_view place : keep) {
-      if (folder_of(place) == directory()) {
-        kept.push_back(name_in(place));
+    for (const std::string_view path : keep) {
+      if (folder_of(path) == directory()) {
+        kept.push_back(file_name_of(path));
       }
     }
-    for (const std::string& name : needless_files(store_.list(directory()), kept, attempt())) {
+    for (const std::string& name : obsolete_files(store_.list(directory()), kept, attempt())) {
       store_.remove(directory() + "/" + name);
     }
   }
@@ -263,24 +266,24 @@ class ClusterCheckpoints final : public CheckpointStorage {
 
 }  // namespace
 
-Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& place,
+Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& path,
                                          const std::string& state) {
   StoredCheckpoint checkpoint{.name = {.number = number}};
-  if (place.empty()) {
-    auto bytes = unpacked(state);
+  if (path.empty()) {
+    auto bytes = decompress(state);
     RETURN_IF_ERROR(bytes);
     checkpoint.bytes = std::move(*bytes);
     return checkpoint;
   }
-  const auto name = CheckpointName::parse(name_in(place));
+  const auto name = CheckpointName::parse(file_name_of(path));
   if (!name) {
-    return Status(Code::kInvalidArgument, place + " is not the name of a checkpoint file");
+    return Status(Code::kInvalidArgument, path + " is not the name of a checkpoint file");
   }
   checkpoint.name = *name;
-  checkpoint.read = [folder = folder_of(place)](const std::string& file) {
+  checkpoint.read = [folder = folder_of(path)](const std::string& file) {
     auto bytes = CheckpointFileStore(folder).read(folder + "/" + file);
     if (!bytes.ok()) {
-      bytes = bytes.status().saying(
+      bytes = bytes.status().with_message(
           bytes.status().message() +
           ". The newest checkpoint needs this file. All workers must share the location given by "
           "--checkpoints. If the file is lost, cancel the job, and submit "
@@ -288,7 +291,7 @@ Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& pla
     }
     return bytes;
   };
-  auto bytes = checkpoint.read(name_in(place));
+  auto bytes = checkpoint.read(file_name_of(path));
   RETURN_IF_ERROR(bytes);
   checkpoint.bytes = std::move(*bytes);
   return checkpoint;

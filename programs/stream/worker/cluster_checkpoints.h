@@ -23,19 +23,19 @@ class CheckpointFileStore {
   explicit CheckpointFileStore(const std::string& root);
 
   // Writes the file atomically and durably.
-  [[nodiscard]] Status write(const std::string& place, std::string_view bytes);
-  [[nodiscard]] Result<std::string> read(const std::string& place);
+  [[nodiscard]] Status write(const std::string& path, std::string_view bytes);
+  [[nodiscard]] Result<std::string> read(const std::string& path);
   // list() and remove() are best effort: they ignore errors.
   [[nodiscard]] std::vector<std::string> list(const std::string& folder);
-  void remove(const std::string& place);
+  void remove(const std::string& path);
 
  private:
   std::unique_ptr<s3::S3Bucket> bucket_;  // null for a directory
 };
 
 // Loads a checkpoint that the cluster has recorded. A small checkpoint is passed directly in
-// `state`. A large checkpoint is read from the file at the path `place`.
-[[nodiscard]] Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& place,
+// `state`. A large checkpoint is read from the file at the path `path`.
+[[nodiscard]] Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& path,
                                                        const std::string& state);
 
 // `client` and `assignment` must outlive the returned object.

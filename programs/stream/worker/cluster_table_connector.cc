@@ -35,7 +35,9 @@ constexpr auto kKeyedTimeout = std::chrono::seconds(5);
 
 // Returns true if a write was rejected because the keyspace or queue has reached its quota, or
 // because a node is short of memory.
-bool is_full(Code code) { return code == Code::kResourceExhausted || code == Code::kQuotaExceeded; }
+bool is_capacity_error(Code code) {
+  return code == Code::kResourceExhausted || code == Code::kQuotaExceeded;
+}
 
 template <class T>
 Status status_of(const Result<T>& result) {
@@ -68,12 +70,12 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
     Status status;
     for (size_t i = 0; i < calls.size(); ++i) {
       const Status result = status_of(calls[i].wait());
-      if (is_full(result.code())) {
+      if (is_capacity_error(result.code())) {
         refusal = result;
         refused.push_back(std::move(items[i]));
       } else {
         if (status.ok()) {
-          status = under_fence(result);
+          status = map_fence_error(result);
         }
       }
     }
@@ -90,7 +92,7 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
 }
 
 // Splits a sink's buffered output, which is already formatted as text, into its rows.
-std::vector<std::string> rows_in(std::string_view text, bool is_csv) {
+std::vector<std::string> split_rows(std::string_view text, bool is_csv) {
   std::vector<std::string> rows;
   for (size_t begin = 0; begin < text.size();) {
     const size_t end = is_csv ? end_of_csv_row(text, begin) : text.find('\n', begin);
@@ -114,36 +116,36 @@ uint64_t count_rows(std::string_view text, bool is_csv) {
 class RedisKeySink final : public Sink {
  public:
   enum class Type : uint8_t { kString, kHash, kSortedSet };
-  // `encode` converts a row to a list of strings: the key, the member (for a sorted set), and the
+  // `encoder` converts a row to a list of strings: the key, the member (for a sorted set), and the
   // values. Members and values start with a marker byte, which distinguishes the empty string from
   // NULL. A row whose values are all NULL is a deletion. For a hash, each value is preceded by its
   // field name, because a row saved in a checkpoint may be written after the job has resumed with
   // different columns.
   struct RowEncoding {
     Type type = Type::kString;
-    kernel::FilterProjectChain encode = {};
+    kernel::FilterProjectChain encoder = {};
     Duration ttl = {};
     std::string prefix = {};  // the job has claimed only the keys with this prefix
   };
 
-  RedisKeySink(Client& client, const Fence& fence, std::string table, RowEncoding layout)
-      : client_(client), fence_(fence), table_(std::move(table)), layout_(std::move(layout)) {}
+  RedisKeySink(Client& client, const Fence& fence, std::string table, RowEncoding encoding)
+      : client_(client), fence_(fence), table_(std::move(table)), encoding_(std::move(encoding)) {}
 
   Status push(size_t, Batch& batch) override {
-    return layout_.encode.push(batch, [this](Batch& rows) { return add(rows); });
+    return encoding_.encoder.push(batch, [this](Batch& rows) { return add(rows); });
   }
 
   Status flush() override {
-    if (is_held_ || rows_.empty()) {
+    if (is_buffering_ || rows_.empty()) {
       return Status::success();
     }
     const auto sealed = seal();
     RETURN_IF_ERROR(sealed);
-    return put_out(*sealed);
+    return commit(*sealed);
   }
 
-  void hold() override { is_held_ = true; }
-  size_t held_bytes() const override { return bytes_; }
+  void buffer_until_checkpoint() override { is_buffering_ = true; }
+  size_t buffered_bytes() const override { return bytes_; }
 
   Result<std::string> seal() override {
     std::string sealed;
@@ -157,17 +159,17 @@ class RedisKeySink final : public Sink {
     return sealed;
   }
 
-  Status absorb(std::string_view sealed) override {
-    for (Reader reader(sealed); reader.left() > 0;) {
+  Status append_sealed(std::string_view sealed) override {
+    for (Reader reader(sealed); reader.remaining() > 0;) {
       const std::string_view name = reader.bytes();
-      keep_row(std::string(name), std::string(reader.bytes()));
+      buffer_row(std::string(name), std::string(reader.bytes()));
     }
     return Status::success();
   }
 
-  Status put_out(std::string_view sealed) override {
+  Status commit(std::string_view sealed) override {
     std::vector<Row> rows;
-    for (Reader reader(sealed); reader.left() > 0;) {
+    for (Reader reader(sealed); reader.remaining() > 0;) {
       const std::string_view name = reader.bytes();
       rows.emplace_back(name, reader.bytes());
       if (rows.size() == kWritesAtOnce) {
@@ -184,11 +186,11 @@ class RedisKeySink final : public Sink {
 
   Status add(Batch& texts) {
     std::vector<std::pair<std::string, std::string>> rows(texts.rows());
-    const size_t names = layout_.type == Type::kSortedSet ? 2 : 1;
+    const size_t names = encoding_.type == Type::kSortedSet ? 2 : 1;
     bool has_names = true;
     for (size_t column = 0; column < texts.columns(); ++column) {
       auto row = rows.begin();
-      texts.each_text(column, [&](std::string_view text) {
+      texts.for_each_text(column, [&](std::string_view text) {
         has_names = has_names && (column >= names || !text.empty());
         Writer(column < names ? row->first : row->second).bytes(text);
         ++row;
@@ -200,17 +202,17 @@ class RedisKeySink final : public Sink {
                                                 ". Exclude such rows with WHERE");
     }
     for (auto& [name, values] : rows) {
-      if (!Reader(name).bytes().starts_with(layout_.prefix)) {
+      if (!Reader(name).bytes().starts_with(encoding_.prefix)) {
         return Status(Code::kInvalidArgument, "each key must begin with " +
-                                                  literal(layout_.prefix) +
+                                                  sql_literal(encoding_.prefix) +
                                                   ", the prefix in the option 'key'");
       }
-      keep_row(std::move(name), std::move(values));
+      buffer_row(std::move(name), std::move(values));
     }
     return Status::success();
   }
 
-  void keep_row(std::string name, std::string values) {
+  void buffer_row(std::string name, std::string values) {
     bytes_ += name.size() + values.size();
     rows_.insert_or_assign(std::move(name), std::move(values));
   }
@@ -223,14 +225,14 @@ class RedisKeySink final : public Sink {
     if (value.empty()) {
       return client_.remove(key, fence());
     }
-    return client_.set(key, value.substr(1), {.ttl = layout_.ttl, .fence = fence()});
+    return client_.set(key, value.substr(1), {.ttl = encoding_.ttl, .fence = fence()});
   }
 
   // Replaces the whole hash atomically, so that no reader sees a mix of old and new fields.
   Pending<TxnResult> write_hash(const Row& row) const {
     const std::string key(Reader(row.first).bytes());
     Txn::Command set = {"HSET", key};
-    for (Reader values(row.second); values.left() > 0;) {
+    for (Reader values(row.second); values.remaining() > 0;) {
       const std::string field(values.bytes());
       if (const std::string_view value = values.bytes(); !value.empty()) {
         set.insert(set.end(), {field, std::string(value.substr(1))});
@@ -241,8 +243,8 @@ class RedisKeySink final : public Sink {
     if (set.size() > 2) {
       txn.then.push_back(std::move(set));
     }
-    if (layout_.ttl != Duration()) {
-      txn.then.push_back({"PEXPIRE", key, std::to_string(layout_.ttl.millis())});
+    if (encoding_.ttl != Duration()) {
+      txn.then.push_back({"PEXPIRE", key, std::to_string(encoding_.ttl.millis())});
     }
     return client_.txn(txn, fence());
   }
@@ -262,22 +264,22 @@ class RedisKeySink final : public Sink {
   // kKeyedTimeout, is restarted, and writes the rows again. A local job (fence() is null) would not
   // be restarted, so it retries forever.
   Status write(std::vector<Row> rows) {
-    const auto send_by = [&](auto function) {
+    const auto send_with = [&](auto function) {
       return send_items(
           std::move(rows), [&](const Row& row) { return (this->*function)(row); },
           fence() == nullptr ? Clock::duration::max() : Clock::duration(kKeyedTimeout));
     };
     Status status;
-    if (layout_.type == Type::kString) {
-      status = send_by(&RedisKeySink::write_string);
-    } else if (layout_.type == Type::kHash) {
-      status = send_by(&RedisKeySink::write_hash);
+    if (encoding_.type == Type::kString) {
+      status = send_with(&RedisKeySink::write_string);
+    } else if (encoding_.type == Type::kHash) {
+      status = send_with(&RedisKeySink::write_hash);
     } else {
-      status = send_by(&RedisKeySink::write_member);
+      status = send_with(&RedisKeySink::write_member);
     }
     if (status.code() == Code::kQuotaExceeded) {
-      return status.saying("the keyspace of table " + table_ + " is full: " + status.message() +
-                           ". The job continues when there is room");
+      return status.with_message("the keyspace of table " + table_ + " is full: " +
+                                 status.message() + ". The job continues when there is room");
     }
     return status;
   }
@@ -285,10 +287,10 @@ class RedisKeySink final : public Sink {
   Client& client_;
   const Fence fence_;
   const std::string table_;
-  const RowEncoding layout_;
+  const RowEncoding encoding_;
   std::map<std::string, std::string> rows_;  // the rows buffered since the last checkpoint
   size_t bytes_ = 0;
-  bool is_held_ = false;
+  bool is_buffering_ = false;
 };
 
 // Returns SQL that casts the score to DOUBLE, as a sorted set stores it. The SQL fails for NaN, and
@@ -302,30 +304,33 @@ std::string exact_score(const std::string& score) {
 }
 
 // Returns the SELECT list that converts a row to the strings that RedisKeySink writes (see
-// RowEncoding::encode). Also sets `layout.type` to the Redis type that the table's connector
+// RowEncoding::encoder). Also sets `encoding.type` to the Redis type that the table's connector
 // writes.
-std::string texts_of(const kernel::ConnectorTable& table,
-                     const std::vector<kernel::ColumnSpec>& columns,
-                     RedisKeySink::RowEncoding& layout) {
-  const auto marked = [](const std::string& value) { return ", '=' || (" + value + ")::VARCHAR"; };
+std::string encoding_select_list(const kernel::ConnectorTable& table,
+                                 const std::vector<kernel::ColumnSpec>& columns,
+                                 RedisKeySink::RowEncoding& encoding) {
+  const auto tag_not_null = [](const std::string& value) {
+    return ", '=' || (" + value + ")::VARCHAR";
+  };
   const auto unless_deleted = [&](const std::string& value) {
-    return marked(columns.back().marks_deletion
-                      ? "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END"
-                      : value);
+    return tag_not_null(columns.back().is_retraction_flag
+                            ? "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value +
+                                  " END"
+                            : value);
   };
   const std::string connector = option(table, "connector");
   if (connector == "sorted_set") {
-    layout.type = RedisKeySink::Type::kSortedSet;
-    const SortedSetExpressions set = sorted_set_of(table);
-    return set.key + marked(set.member) + unless_deleted(exact_score(set.score));
+    encoding.type = RedisKeySink::Type::kSortedSet;
+    const SortedSetExpressions set = sorted_set_expressions(table);
+    return set.key + tag_not_null(set.member) + unless_deleted(exact_score(set.score));
   }
   std::string list = "(" + key_expression(table) + ")::VARCHAR";
   if (connector == "keys") {
-    return list + marked(value_expression(table, columns));
+    return list + tag_not_null(value_expression(table, columns));
   }
-  layout.type = RedisKeySink::Type::kHash;
+  encoding.type = RedisKeySink::Type::kHash;
   for (const kernel::ColumnSpec& column : table.columns) {
-    list += ", " + literal(column.name) + unless_deleted(field_text(column));
+    list += ", " + sql_literal(column.name) + unless_deleted(field_text(column));
   }
   return list;
 }
@@ -347,28 +352,29 @@ Status check_no_eviction(Client& client, const kernel::ConnectorTable& table) {
   return Status::success();
 }
 
-Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kernel::Engine& engine,
-                                        const kernel::ConnectorTable& table,
-                                        const std::vector<kernel::ColumnSpec>& columns) {
+Result<std::unique_ptr<Sink>> open_key_sink(Client& client, const Fence& fence,
+                                            kernel::Engine& engine,
+                                            const kernel::ConnectorTable& table,
+                                            const std::vector<kernel::ColumnSpec>& columns) {
   uint32_t seconds = 0;
   const std::string ttl = option(table, "ttl");
-  if (!ttl.empty() && (!read_whole(ttl, seconds) || seconds == 0)) {
+  if (!ttl.empty() && (!parse_whole_number(ttl, seconds) || seconds == 0)) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + ": the option ttl must be a number of seconds");
   }
-  RedisKeySink::RowEncoding layout{.ttl = Duration::seconds(seconds)};
-  auto encode =
-      engine.compile(columns, "SELECT " + texts_of(table, columns, layout) + " FROM edge");
-  RETURN_IF_ERROR(encode);
-  layout.encode = std::move(*encode);
-  if (columns.back().marks_deletion) {
-    layout.prefix = key_range_of(table).prefix;
-    if (layout.type == RedisKeySink::Type::kSortedSet) {
+  RedisKeySink::RowEncoding encoding{.ttl = Duration::seconds(seconds)};
+  auto encoder = engine.compile(
+      columns, "SELECT " + encoding_select_list(table, columns, encoding) + " FROM edge");
+  RETURN_IF_ERROR(encoder);
+  encoding.encoder = std::move(*encoder);
+  if (columns.back().is_retraction_flag) {
+    encoding.prefix = key_range_of(table).prefix;
+    if (encoding.type == RedisKeySink::Type::kSortedSet) {
       RETURN_IF_ERROR(check_no_eviction(client, table));
     }
   }
   return std::unique_ptr<Sink>(
-      std::make_unique<RedisKeySink>(client, fence, table.name, std::move(layout)));
+      std::make_unique<RedisKeySink>(client, fence, table.name, std::move(encoding)));
 }
 
 constexpr uint64_t kPlacesPerWriter = 1 << 24;
@@ -382,16 +388,16 @@ constexpr kernel::Time kQueueRetention = kernel::Time{6} * 86'400 * 1'000'000;
 // Output rows get consecutive sequence numbers ("places"), by which the destination drops resent
 // rows. Returns a random first number for this process, so that its rows are not mistaken for
 // duplicates of another process's rows.
-uint64_t begin_of_places() {
+uint64_t random_first_sequence() {
   std::random_device random;
   return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
 }
 
-// Returns the index after the last row of the batch that starts at rows[begin]. `place` is the
+// Returns the index after the last row of the batch that starts at rows[begin]. `sequence` is the
 // sequence number of that first row. A batch stays within one block of kPlacesAtOnce sequence
 // numbers, because the next block may go to another partition of the queue (see QueueWriter).
-size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
-  const uint64_t max = kPlacesAtOnce - place % kPlacesAtOnce;
+size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t sequence) {
+  const uint64_t max = kPlacesAtOnce - sequence % kPlacesAtOnce;
   size_t end = begin;
   for (size_t bytes = 0; end < rows.size() && end - begin < max && bytes < kBatchBytes; ++end) {
     bytes += rows[end].size();
@@ -417,7 +423,7 @@ class QueueWriter {
 
   // Sends rows without deduplication. After a failure, some may be delivered twice.
   Status send(std::string_view text) const {
-    std::vector<std::string> rows = rows_in(text, is_csv_);
+    std::vector<std::string> rows = split_rows(text, is_csv_);
     for (size_t begin = 0; begin < rows.size(); begin += kWritesAtOnce) {
       std::vector<std::vector<std::string>> commands;
       for (size_t row = begin; row < std::min(rows.size(), begin + kWritesAtOnce); ++row) {
@@ -431,11 +437,11 @@ class QueueWriter {
     return Status::success();
   }
 
-  Status put(uint64_t place, std::string_view text) const {
-    const std::vector<std::string> rows = rows_in(text, is_csv_);
+  Status put(uint64_t sequence, std::string_view text) const {
+    const std::vector<std::string> rows = split_rows(text, is_csv_);
     for (size_t begin = 0; begin < rows.size();) {
-      const size_t end = end_of_batch(rows, begin, place + begin);
-      RETURN_IF_ERROR(append(rows, begin, end, place + begin));
+      const size_t end = end_of_batch(rows, begin, sequence + begin);
+      RETURN_IF_ERROR(append(rows, begin, end, sequence + begin));
       begin = end;
     }
     return Status::success();
@@ -444,29 +450,29 @@ class QueueWriter {
  private:
   static constexpr uint64_t kWriterSlots = 64;
 
-  static std::string writer_of(uint64_t place) {
-    return "stream/" + std::to_string(place / kPlacesPerWriter) + "/" +
-           std::to_string(place / kPlacesAtOnce % kWriterSlots);
+  static std::string writer_id_of(uint64_t sequence) {
+    return "stream/" + std::to_string(sequence / kPlacesPerWriter) + "/" +
+           std::to_string(sequence / kPlacesAtOnce % kWriterSlots);
   }
 
   // Appends the rows [begin, end). If the queue has no room for all of them, they are sent one by
   // one.
   Status append(const std::vector<std::string>& rows, size_t begin, size_t end,
-                uint64_t place) const {
+                uint64_t sequence) const {
     const auto from = rows.begin() + static_cast<std::ptrdiff_t>(begin);
-    std::vector<std::string> words = {"QUEUE.APPEND", queue_, writer_of(place),
-                                      std::to_string(place % kPlacesPerWriter + 1)};
+    std::vector<std::string> words = {"QUEUE.APPEND", queue_, writer_id_of(sequence),
+                                      std::to_string(sequence % kPlacesPerWriter + 1)};
     words.insert(words.end(), from, rows.begin() + static_cast<std::ptrdiff_t>(end));
     Status status = client_.write(words).wait().status();
-    while (is_full(status.code()) && end - begin == 1) {
+    while (is_capacity_error(status.code()) && end - begin == 1) {
       std::this_thread::sleep_for(kPauseWhileFull);
       status = client_.write(words).wait().status();
     }
-    if (!is_full(status.code())) {
+    if (!is_capacity_error(status.code())) {
       return status;
     }
     for (size_t row = begin; row < end; ++row) {
-      RETURN_IF_ERROR(append(rows, row, row + 1, place + row - begin));
+      RETURN_IF_ERROR(append(rows, row, row + 1, sequence + row - begin));
     }
     return Status::success();
   }
@@ -476,18 +482,19 @@ class QueueWriter {
   const bool is_csv_;
 };
 
-Result<std::unique_ptr<Sink>> open_queue(Client& client, kernel::Engine& engine,
-                                         const kernel::ConnectorTable& table,
-                                         const std::vector<kernel::ColumnSpec>& columns) {
+Result<std::unique_ptr<Sink>> open_queue_sink(Client& client, kernel::Engine& engine,
+                                              const kernel::ConnectorTable& table,
+                                              const std::vector<kernel::ColumnSpec>& columns) {
   const bool is_csv = option(table, "format") == "csv";
   const QueueWriter writer(client, name_in_cluster(table), is_csv);
   return make_line_sink(
       engine, columns, is_csv, false,
       {.write = [writer](std::string_view text) { return writer.send(text); },
-       .put = [writer](uint64_t place, std::string_view text) { return writer.put(place, text); },
-       .begin = begin_of_places(),
+       .put = [writer](uint64_t sequence,
+                       std::string_view text) { return writer.put(sequence, text); },
+       .begin = random_first_sequence(),
        .count = [is_csv](std::string_view text) { return count_rows(text, is_csv); },
-       .retention = kQueueRetention});
+       .dedup_retention = kQueueRetention});
 }
 
 // The next two Lua scripts deduplicate appends to a Redis stream. Rows are numbered, and a "writer"
@@ -545,29 +552,30 @@ return ARGV[3] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[3])
 // missing counter always means that it was deleted or evicted, never that nothing was written yet.
 class RedisStreamWriter {
  public:
-  RedisStreamWriter(Client& client, const kernel::ConnectorTable& table, std::string counters)
+  RedisStreamWriter(Client& client, const kernel::ConnectorTable& table, std::string counters_key)
       : client_(client),
         key_(name_in_cluster(table)),
-        counters_(std::move(counters)),
+        counters_key_(std::move(counters_key)),
         length_max_(option(table, "maxlen")) {}
 
-  // Creates the deduplication counters that put() will need for the rows in `text`. `place` is the
-  // sequence number of the first row. REQUIRES: this process has written all of its earlier rows.
-  Status reserve(uint64_t place, std::string_view text) const {
+  // Creates the deduplication counters that put() will need for the rows in `text`. `sequence` is
+  // the sequence number of the first row. REQUIRES: this process has written all of its earlier
+  // rows.
+  Status reserve(uint64_t sequence, std::string_view text) const {
     for (uint64_t left = count_rows(text, false); left > 0;) {
-      RETURN_IF_ERROR(send(call_of(kReserveScript, place)));
-      const uint64_t rows = std::min(left, kPlacesPerWriter - place % kPlacesPerWriter);
-      place += rows;
+      RETURN_IF_ERROR(send(script_command(kReserveScript, sequence)));
+      const uint64_t rows = std::min(left, kPlacesPerWriter - sequence % kPlacesPerWriter);
+      sequence += rows;
       left -= rows;
     }
     return Status::success();
   }
 
-  Status put(uint64_t place, std::string_view text) const {
-    const std::vector<std::string> rows = rows_in(text, false);
+  Status put(uint64_t sequence, std::string_view text) const {
+    const std::vector<std::string> rows = split_rows(text, false);
     for (size_t row = 0; row < rows.size();) {
-      const uint64_t first = place + row;
-      std::vector<std::string> words = call_of(kAppendScript, first);
+      const uint64_t first = sequence + row;
+      std::vector<std::string> words = script_command(kAppendScript, first);
       words.push_back(length_max_);
       for (const size_t end = end_of_batch(rows, row, first); row < end; ++row) {
         words.push_back(rows[row]);
@@ -576,49 +584,51 @@ class RedisStreamWriter {
       if (status.message().find("the counter is lost") == std::string::npos) {
         RETURN_IF_ERROR(status);
       } else {
-        return lost_counter(first);
+        return lost_counter_error(first);
       }
     }
     return Status::success();
   }
 
  private:
-  [[nodiscard]] std::vector<std::string> call_of(const char* script, uint64_t place) const {
+  [[nodiscard]] std::vector<std::string> script_command(const char* script,
+                                                        uint64_t sequence) const {
     return {"EVAL",
             script,
             "2",
             key_,
-            counters_,
-            std::to_string(place / kPlacesPerWriter),
-            std::to_string(place % kPlacesPerWriter)};
+            counters_key_,
+            std::to_string(sequence / kPlacesPerWriter),
+            std::to_string(sequence % kPlacesPerWriter)};
   }
 
   Status send(const std::vector<std::string>& words) const {
     return send_items(
-        std::vector{&words}, [this](const auto* all) { return client_.write(*all, 3); },
+        std::vector{&words}, [this](const auto* command) { return client_.write(*command, 3); },
         Clock::duration::max());
   }
 
-  [[nodiscard]] Status lost_counter(uint64_t place) const {
-    const std::string set = "HSET " + counters_ + " " + std::to_string(place / kPlacesPerWriter);
+  [[nodiscard]] Status lost_counter_error(uint64_t sequence) const {
+    const std::string set =
+        "HSET " + counters_key_ + " " + std::to_string(sequence / kPlacesPerWriter);
     return Status(Code::kPreconditionFailed,
                   "the job cannot tell whether the stream " + key_ +
                       " has the rows of its last checkpoint, because the deduplication counter "
                       "was deleted or evicted. Before you resume the job, run `" +
-                      set + " " + std::to_string(place % kPlacesPerWriter) +
+                      set + " " + std::to_string(sequence % kPlacesPerWriter) +
                       "` to write these rows, or `" + set + " " + std::to_string(kPlacesPerWriter) +
                       "` to skip them");
   }
 
   Client& client_;
   const std::string key_;
-  const std::string counters_;
+  const std::string counters_key_;
   const std::string length_max_;  // empty: no limit
 };
 
 // Returns the key of the hash with the stream's deduplication counters. It must be in the same hash
 // slot as the stream, so it gets the same hash tag.
-Result<std::string> counters_of(const std::string& stream) {
+Result<std::string> counters_key_of(const std::string& stream) {
   const size_t open = stream.find('{');
   const size_t close = stream.find('}', open);
   if (close != std::string::npos && close > open + 1) {
@@ -631,22 +641,23 @@ Result<std::string> counters_of(const std::string& stream) {
   return "{" + stream + "}:written";
 }
 
-Result<std::unique_ptr<Sink>> open_redis_stream(Client& client, kernel::Engine& engine,
-                                                const kernel::ConnectorTable& table,
-                                                const std::vector<kernel::ColumnSpec>& columns) {
-  const auto counters = counters_of(name_in_cluster(table));
-  RETURN_IF_ERROR(counters);
-  const RedisStreamWriter writer(client, table, *counters);
-  const uint64_t begin = begin_of_places();
+Result<std::unique_ptr<Sink>> open_redis_stream_sink(
+    Client& client, kernel::Engine& engine, const kernel::ConnectorTable& table,
+    const std::vector<kernel::ColumnSpec>& columns) {
+  const auto counters_key = counters_key_of(name_in_cluster(table));
+  RETURN_IF_ERROR(counters_key);
+  const RedisStreamWriter writer(client, table, *counters_key);
+  const uint64_t begin = random_first_sequence();
   return make_field_sink(
       engine, columns,
       {.write =
            [writer, next = begin](std::string_view text) mutable {
-             const uint64_t place = std::exchange(next, next + count_rows(text, false));
-             RETURN_IF_ERROR(writer.reserve(place, text));
-             return writer.put(place, text);
+             const uint64_t sequence = std::exchange(next, next + count_rows(text, false));
+             RETURN_IF_ERROR(writer.reserve(sequence, text));
+             return writer.put(sequence, text);
            },
-       .put = [writer](uint64_t place, std::string_view text) { return writer.put(place, text); },
+       .put = [writer](uint64_t sequence,
+                       std::string_view text) { return writer.put(sequence, text); },
        .reserve = [writer](uint64_t at, std::string_view text) { return writer.reserve(at, text); },
        .begin = begin,
        .count = [](std::string_view text) { return count_rows(text, false); }});
@@ -656,7 +667,7 @@ Result<std::unique_ptr<Sink>> open_redis_stream(Client& client, kernel::Engine& 
 
 ClusterTableConnector::ClusterTableConnector(Client& client, const Assignment& assignment)
     : client_(client),
-      cluster_(assignment.worker),
+      options_(assignment.worker),
       assignment_(&assignment),
       fence_(fence_of(assignment)) {}
 
@@ -665,34 +676,34 @@ std::optional<JobAttempt> ClusterTableConnector::attempt() {
     return std::nullopt;
   }
   return JobAttempt{.name = fence_.lock + " " + std::to_string(fence_.token),
-                    .check = [this] { return check_assignment(client_, *assignment_); }};
+                    .check_lease = [this] { return check_assignment(client_, *assignment_); }};
 }
 
-Status ClusterTableConnector::check_marks(const std::vector<kernel::Statement>& statements,
-                                          std::string_view saved) {
-  RETURN_IF_ERROR(marks_.open(statements, saved));
-  return marks_.publish();
+Status ClusterTableConnector::check_table_versions(const std::vector<kernel::Statement>& statements,
+                                                   std::string_view saved) {
+  RETURN_IF_ERROR(version_guard_.open(statements, saved));
+  return version_guard_.publish();
 }
 
-std::string ClusterTableConnector::save_marks(const std::vector<std::string>& tables) {
+std::string ClusterTableConnector::save_table_versions(const std::vector<std::string>& tables) {
   for (const std::string& table : tables) {
-    marks_.advance(table);
+    version_guard_.advance(table);
   }
-  return marks_.save();
+  return version_guard_.save();
 }
 
 Result<std::unique_ptr<Sink>> ClusterTableConnector::open_sink(
     kernel::Engine& engine, const kernel::ConnectorTable& table,
     const std::vector<kernel::ColumnSpec>& columns) {
   if (option(table, "connector") == "queue") {
-    return open_queue(client_, engine, table, columns);
+    return open_queue_sink(client_, engine, table, columns);
   }
   const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);
-  if (has_named_rows(table)) {
-    return open_keys(**client, fence_, engine, table, columns);
+  if (has_keyed_rows(table)) {
+    return open_key_sink(**client, fence_, engine, table, columns);
   }
-  return open_redis_stream(**client, engine, table, columns);
+  return open_redis_stream_sink(**client, engine, table, columns);
 }
 
 // Returns the client for a keyspace, and connects on first use. Each keyspace needs its own
@@ -702,18 +713,18 @@ Result<Client*> ClusterTableConnector::client_of(const std::string& keyspace) {
   if (keyspace.empty()) {
     return &client_;
   }
-  const std::lock_guard guard(mutex_);
-  if (!keyspaces_.contains(keyspace)) {
-    auto client = connect(cluster_, keyspace);
+  const std::lock_guard lock(mutex_);
+  if (!keyspace_clients_.contains(keyspace)) {
+    auto client = connect(options_, keyspace);
     RETURN_IF_ERROR(client);
     // Check the keyspace now. A wrong name would otherwise fail only when the first rows are
     // written.
     if (const Status status = (*client)->command({"PING"}).wait().status(); !status.ok()) {
-      return status.saying("keyspace " + keyspace + ": " + status.message());
+      return status.with_message("keyspace " + keyspace + ": " + status.message());
     }
-    keyspaces_[keyspace] = std::move(*client);
+    keyspace_clients_[keyspace] = std::move(*client);
   }
-  return keyspaces_[keyspace].get();
+  return keyspace_clients_[keyspace].get();
 }
 
 Result<kernel::ExternalFunctions::Values> ClusterTableConnector::look_up(
@@ -722,22 +733,23 @@ Result<kernel::ExternalFunctions::Values> ClusterTableConnector::look_up(
   RETURN_IF_ERROR(client);
   std::vector<Pending<std::vector<std::optional<Entry>>>> calls;
   for (size_t begin = 0; begin < keys.size(); begin += kLookupsAtOnce) {
-    const auto some = std::span(keys).subspan(begin, std::min(kLookupsAtOnce, keys.size() - begin));
-    calls.push_back((*client)->get_many({some.begin(), some.end()}));
+    const auto batch_keys =
+        std::span(keys).subspan(begin, std::min(kLookupsAtOnce, keys.size() - begin));
+    calls.push_back((*client)->get_many({batch_keys.begin(), batch_keys.end()}));
   }
   kernel::ExternalFunctions::Values values;
   for (auto& call : calls) {
     const auto entries = call.wait();
     if (!entries.ok()) {
-      return entries.status().saying("get_key(): " + entries.status().message());
+      return entries.status().with_message("get_key(): " + entries.status().message());
     }
     for (const std::optional<Entry>& entry : *entries) {
       if (entry && entry->is_collection()) {
         return Status(Code::kInvalidArgument,
-                      "get_key(): the key " + as_text(keys[values.size()]) + " holds a " +
+                      "get_key(): the key " + escape_if_binary(keys[values.size()]) + " holds a " +
                           entry->type + ", and only strings can be read. Store it as JSON");
       }
-      values.push_back(entry ? std::optional(as_text(entry->value)) : std::nullopt);
+      values.push_back(entry ? std::optional(escape_if_binary(entry->value)) : std::nullopt);
     }
   }
   return values;
@@ -746,10 +758,11 @@ Result<kernel::ExternalFunctions::Values> ClusterTableConnector::look_up(
 Result<std::unique_ptr<Source>> ClusterTableConnector::open_source(
     kernel::Engine& engine, const kernel::ConnectorTable& table) {
   if (option(table, "connector") == "queue") {
-    const auto claim =
+    const auto reader_lock =
         std::make_shared<QueueReaderLock>(client_, name_in_cluster(table), assignment_);
-    return open_queue_source(client_, engine, table, assignment_,
-                             [claim](bool is_urgent) { return claim->keep(is_urgent); });
+    return open_queue_source(client_, engine, table, assignment_, [reader_lock](bool is_urgent) {
+      return reader_lock->acquire_or_renew(is_urgent);
+    });
   }
   const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);

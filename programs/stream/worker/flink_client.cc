@@ -51,10 +51,10 @@ json::array list_at(const json::value& root, const std::string& pointer) {
 }
 
 // Returns the root cause in a Java stack trace, or the report of a Python function that has failed.
-std::string cause_in(std::string text) {
-  for (const std::string_view mark : {"Caused by: ", "quorate_program.Failed: "}) {
-    if (const size_t found = text.rfind(mark); found != std::string::npos) {
-      text.erase(0, found + mark.size());
+std::string root_cause(std::string text) {
+  for (const std::string_view marker : {"Caused by: ", "quorate_program.Failed: "}) {
+    if (const size_t found = text.rfind(marker); found != std::string::npos) {
+      text.erase(0, found + marker.size());
     }
   }
   // The stack trace of an HTTP error is still escaped as JSON.
@@ -72,7 +72,7 @@ client::Options endpoint_of(const std::string& url) {
 }
 
 // Returns the URL of the job manager according to the settings of a session.
-std::string manager_in(const json::value& session, const std::string& gateway) {
+std::string job_manager_url_of(const json::value& session, const std::string& gateway) {
   std::string host = text_at(session, "/properties/rest.address",
                              text_at(session, "/properties/jobmanager.rpc.address", "localhost"));
   if (host == "localhost" || host == "127.0.0.1" || host == "0.0.0.0") {
@@ -92,7 +92,7 @@ Result<json::value> call_api(client::HttpClient& http, const std::string& method
                                    .headers = {{"Content-Type", "application/json"}},
                                    .idempotent = method == "GET"});
   if (!response.ok()) {
-    return Status(Code::kUnavailable, "Flink: " + cause_in(response.status().message()));
+    return Status(Code::kUnavailable, "Flink: " + root_cause(response.status().message()));
   }
   boost::system::error_code error;
   json::value value = json::parse(response->body, error);
@@ -136,7 +136,7 @@ Result<RunnerOptions> RunnerOptions::parse(std::string_view text) {
     if (option.starts_with("flink=") && is_http_url(value) && options.gateway.empty()) {
       options.gateway = value;
     } else if (option.starts_with("web=") && is_http_url(value)) {
-      options.web = value.substr(0, value.find_last_not_of('/') + 1);
+      options.job_manager_url = value.substr(0, value.find_last_not_of('/') + 1);
     } else if (option == "state=rocksdb") {
       options.state = value;
     } else {
@@ -162,8 +162,10 @@ Result<std::unique_ptr<FlinkClient>> FlinkClient::connect(const RunnerOptions& r
   const auto settings = call_api(flink->gateway_, "GET", *session);
   (void)call_api(flink->gateway_, "DELETE", *session);
   RETURN_IF_ERROR(settings);
-  flink->manager_url_ = runner.web.empty() ? manager_in(*settings, runner.gateway) : runner.web;
-  flink->manager_ = std::make_unique<client::HttpClient>(endpoint_of(flink->manager_url_));
+  flink->job_manager_url_ = runner.job_manager_url.empty()
+                                ? job_manager_url_of(*settings, runner.gateway)
+                                : runner.job_manager_url;
+  flink->job_manager_ = std::make_unique<client::HttpClient>(endpoint_of(flink->job_manager_url_));
   flink->savepoint_directory_ =
       text_at(*settings, "/properties/execution.checkpointing.savepoint-dir",
               text_at(*settings, "/properties/execution.checkpointing.dir"));
@@ -198,10 +200,10 @@ Result<std::string> FlinkClient::submit(const std::vector<std::string>& statemen
 }
 
 Result<json::value> FlinkClient::run(const std::string& session, const std::string& statement) {
-  const auto begun =
+  const auto submitted =
       call_api(gateway_, "POST", session + "/statements", {{"statement", statement}});
-  RETURN_IF_ERROR(begun);
-  const std::string operation = session + "/operations/" + text_at(*begun, "/operationHandle");
+  RETURN_IF_ERROR(submitted);
+  const std::string operation = session + "/operations/" + text_at(*submitted, "/operationHandle");
   while (true) {
     const auto status = call_api(gateway_, "GET", operation + "/status");
     RETURN_IF_ERROR(status);
@@ -223,11 +225,11 @@ Status FlinkClient::stop(const std::string& id) {
     return cancel(id);
   }
   // Requests with the same trigger id share one savepoint.
-  auto result = call_api(*manager_, "POST", "/jobs/" + id + "/stop",
+  auto result = call_api(*job_manager_, "POST", "/jobs/" + id + "/stop",
                          {{"targetDirectory", savepoint_directory_}, {"triggerId", id}});
   while (result.ok() && text_at(*result, "/status/id") != "COMPLETED") {
     std::this_thread::sleep_for(kOperationPollInterval);
-    result = call_api(*manager_, "GET", "/jobs/" + id + "/savepoints/" + id);
+    result = call_api(*job_manager_, "GET", "/jobs/" + id + "/savepoints/" + id);
   }
   if (!result.ok() || text_at(*result, "/operation/location").empty()) {
     return cancel(id);
@@ -236,18 +238,18 @@ Status FlinkClient::stop(const std::string& id) {
 }
 
 Status FlinkClient::cancel(const std::string& id) {
-  return call_api(*manager_, "PATCH", "/jobs/" + id + "?mode=cancel").status();
+  return call_api(*job_manager_, "PATCH", "/jobs/" + id + "?mode=cancel").status();
 }
 
 Status FlinkClient::wait_for_fresh_responses() {
-  const auto config = call_api(*manager_, "GET", "/config");
+  const auto config = call_api(*job_manager_, "GET", "/config");
   RETURN_IF_ERROR(config);
   std::this_thread::sleep_for(std::chrono::milliseconds(count_at(*config, "/refresh-interval")));
   return Status::success();
 }
 
 Result<std::vector<FlinkJobStatus>> FlinkClient::jobs() {
-  const auto overview = call_api(*manager_, "GET", "/jobs/overview");
+  const auto overview = call_api(*job_manager_, "GET", "/jobs/overview");
   RETURN_IF_ERROR(overview);
   std::vector<FlinkJobStatus> jobs;
   for (const json::value& job : list_at(*overview, "/jobs")) {
@@ -257,13 +259,15 @@ Result<std::vector<FlinkJobStatus>> FlinkClient::jobs() {
 }
 
 Result<FlinkCheckpoint> FlinkClient::last_checkpoint(const std::string& id) {
-  const auto all = call_api(*manager_, "GET", "/jobs/" + id + "/checkpoints");
-  RETURN_IF_ERROR(all);
+  const auto checkpoints = call_api(*job_manager_, "GET", "/jobs/" + id + "/checkpoints");
+  RETURN_IF_ERROR(checkpoints);
   // Any other savepoint commits no output, so the last checkpoint is still valid after it.
   const bool is_final =
-      text_at(*all, "/latest/savepoint/checkpoint_type") == "SYNC_SAVEPOINT" &&
-      count_at(*all, "/latest/savepoint/id") > count_at(*all, "/latest/completed/id");
-  const json::value last = value_at(*all, is_final ? "/latest/savepoint" : "/latest/completed");
+      text_at(*checkpoints, "/latest/savepoint/checkpoint_type") == "SYNC_SAVEPOINT" &&
+      count_at(*checkpoints, "/latest/savepoint/id") >
+          count_at(*checkpoints, "/latest/completed/id");
+  const json::value last =
+      value_at(*checkpoints, is_final ? "/latest/savepoint" : "/latest/completed");
   return FlinkCheckpoint{.number = count_at(last, "/id"),
                          .path = text_at(last, "/external_path"),
                          .bytes = count_at(last, "/state_size"),
@@ -272,13 +276,13 @@ Result<FlinkCheckpoint> FlinkClient::last_checkpoint(const std::string& id) {
 }
 
 Result<std::string> FlinkClient::last_error(const std::string& id) {
-  const auto errors = call_api(*manager_, "GET", "/jobs/" + id + "/exceptions?maxExceptions=1");
+  const auto errors = call_api(*job_manager_, "GET", "/jobs/" + id + "/exceptions?maxExceptions=1");
   RETURN_IF_ERROR(errors);
-  return cause_in(text_at(*errors, "/exceptionHistory/entries/0/stacktrace"));
+  return root_cause(text_at(*errors, "/exceptionHistory/entries/0/stacktrace"));
 }
 
 Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
-  const auto job = call_api(*manager_, "GET", "/jobs/" + id);
+  const auto job = call_api(*job_manager_, "GET", "/jobs/" + id);
   RETURN_IF_ERROR(job);
   FlinkMetrics totals;
   for (const json::value& vertex : list_at(*job, "/vertices")) {
@@ -289,17 +293,19 @@ Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
 
 Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics) {
   const std::string path = vertex + "/subtasks/metrics";
-  const auto available = call_api(*manager_, "GET", path);
+  const auto available = call_api(*job_manager_, "GET", path);
   RETURN_IF_ERROR(available);
   for (const json::value& metric : list_at(*available, "")) {
     const std::string name = text_at(metric, "/id");
     if (uint64_t* const total = total_for(name, metrics)) {
-      const auto value = call_api(*manager_, "GET", path + "?agg=sum&get=" + percent_encode(name));
+      const auto value =
+          call_api(*job_manager_, "GET", path + "?agg=sum&get=" + percent_encode(name));
       RETURN_IF_ERROR(value);
       *total += count_at(*value, "/0/sum");
     }
     if (counts_late_rows(name)) {
-      const auto lowest = call_api(*manager_, "GET", path + "?agg=min&get=currentInputWatermark");
+      const auto lowest =
+          call_api(*job_manager_, "GET", path + "?agg=min&get=currentInputWatermark");
       RETURN_IF_ERROR(lowest);
       metrics.lacks_watermark = metrics.lacks_watermark || count_at(*lowest, "/0/min") == 0;
     }
@@ -307,8 +313,8 @@ Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics
   return Status::success();
 }
 
-std::string FlinkClient::page_of(const FlinkJobStatus& job) const {
-  return manager_url_ + "/#/job/" + (job.has_ended() ? "completed/" : "running/") + job.id +
+std::string FlinkClient::web_ui_url(const FlinkJobStatus& job) const {
+  return job_manager_url_ + "/#/job/" + (job.has_ended() ? "completed/" : "running/") + job.id +
          "/overview";
 }
 

@@ -19,8 +19,9 @@ namespace quorate::stream::flink {
 // The value of `--runner`: flink=URL[,state=rocksdb][,web=URL].
 struct RunnerOptions {
   std::string gateway;
-  std::string web;    // the URL of the job manager; empty: as in the gateway's configuration
-  std::string state;  // the state backend; empty: Flink's default
+  std::string
+      job_manager_url;  // the URL of the job manager; empty: as in the gateway's configuration
+  std::string state;    // the state backend; empty: Flink's default
 
   [[nodiscard]] static Result<RunnerOptions> parse(std::string_view text);
 };
@@ -76,7 +77,7 @@ class FlinkClient {
   // Returns the root cause of the job's last failure, or "".
   [[nodiscard]] Result<std::string> last_error(const std::string& id);
   [[nodiscard]] Result<FlinkMetrics> metrics(const std::string& id);
-  [[nodiscard]] std::string page_of(const FlinkJobStatus& job) const;
+  [[nodiscard]] std::string web_ui_url(const FlinkJobStatus& job) const;
 
  private:
   explicit FlinkClient(const std::string& gateway);
@@ -87,8 +88,8 @@ class FlinkClient {
   [[nodiscard]] Status add_metrics(const std::string& vertex, FlinkMetrics& metrics);
 
   client::HttpClient gateway_;
-  std::unique_ptr<client::HttpClient> manager_;
-  std::string manager_url_;
+  std::unique_ptr<client::HttpClient> job_manager_;
+  std::string job_manager_url_;
   std::string savepoint_directory_;
 };
 

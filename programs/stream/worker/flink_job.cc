@@ -67,7 +67,7 @@ struct FlinkRun {
 };
 
 bool is_transient(const Status& status) {
-  return !status.ok() && row_of(status.code()).retry != RetrySafety::kNo;
+  return !status.ok() && info_of(status.code()).retry != RetrySafety::kNo;
 }
 
 // Returns a job id for Flink, which has 32 hexadecimal digits.
@@ -105,10 +105,10 @@ class FlinkAttempt {
   [[nodiscard]] Result<std::string> submit_once(const std::vector<std::string>& statements,
                                                 flink::FlinkClient::Settings settings);
   [[nodiscard]] Status stop_run();
-  [[nodiscard]] Status follow_run();
+  [[nodiscard]] Status monitor_run();
   [[nodiscard]] Status poll();
   [[nodiscard]] Status read_progress();
-  [[nodiscard]] Status record_forgotten_run();
+  [[nodiscard]] Status record_lost_run();
   [[nodiscard]] Status record();
   [[nodiscard]] Status leave();
 
@@ -133,7 +133,7 @@ Status FlinkAttempt::run() {
   }
   Status status = ensure_current_run();
   if (status.ok()) {
-    status = follow_run();
+    status = monitor_run();
   }
   if (is_unwanted || status.code() == Code::kLeaseLost) {
     return leave();
@@ -201,11 +201,13 @@ Status FlinkAttempt::adopt_unrecorded_run() {
 }
 
 Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
-  TableVersionGuard marks([this](const std::string&) { return Result<Client*>(&client_); },
+  TableVersionGuard guard([this](const std::string&) { return Result<Client*>(&client_); },
                           &assignment_);
-  const auto job = flink::translate(
-      {{assignment_.job, assignment_.script}}, assignment_.worker.pool + "/" + assignment_.job,
-      [&](const std::vector<kernel::Statement>& all) { return marks.open(all, run_.marks); });
+  const auto job = flink::translate({{assignment_.job, assignment_.script}},
+                                    assignment_.worker.pool + "/" + assignment_.job,
+                                    [&](const std::vector<kernel::Statement>& statements) {
+                                      return guard.open(statements, run_.marks);
+                                    });
   RETURN_IF_ERROR(job);
   if (!run_.path.empty() && job->fingerprint != run_.fingerprint) {
     return Status(Code::kPreconditionFailed,
@@ -213,7 +215,7 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
                   "Python functions may change. Undo the change, or start the job over");
   }
   if (id.empty()) {
-    RETURN_IF_ERROR(marks.publish());
+    RETURN_IF_ERROR(guard.publish());
     const auto submitted = submit(key, *job);
     RETURN_IF_ERROR(submitted);
     id = *submitted;
@@ -222,23 +224,23 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
   // writes to it. The version is the submission time, which a restart does not change. This step
   // comes last, so that the sinks do not count as written if Flink rejects the script.
   for (const std::string& sink : job->sinks) {
-    marks.advance(sink, key.submitted_at_ms);
+    guard.advance(sink, key.submitted_at_ms);
   }
   run_ = {.key = key,
           .id = id,
           .path = run_.path,
           .fingerprint = job->fingerprint,
-          .marks = marks.save()};
+          .marks = guard.save()};
   job_status_ = {id, "", "CREATED"};
   checkpoint_ = {};
   metrics_ = {};
   error_.clear();
-  const Status marked = marks.publish();
-  if (marked.code() == Code::kPreconditionFailed) {  // another job has started at the same time
+  const Status published = guard.publish();
+  if (published.code() == Code::kPreconditionFailed) {  // another job has started at the same time
     RETURN_IF_ERROR(flink_->cancel(id));
   }
-  RETURN_IF_ERROR(marked);
-  run_.marks = marks.save();
+  RETURN_IF_ERROR(published);
+  run_.marks = guard.save();
   return record();
 }
 
@@ -254,7 +256,8 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
                   "Flink has not kept the job's state. Set execution.checkpointing.dir in Flink, "
                   "and start the job over");
   }
-  const auto details = ask(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
+  const auto details =
+      send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
   RETURN_IF_ERROR(details);
   const std::string delay = "restart-strategy.exponential-delay.";
   flink::FlinkClient::Settings settings = {
@@ -265,7 +268,7 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
       {"execution.checkpointing.interval",
        to_string(std::max(assignment_.interval_ms, kIntervalMillisMin)) + " ms"},
       {"execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION"},
-      {"execution.checkpointing.num-retained", "1"},  // see record_forgotten_run()
+      {"execution.checkpointing.num-retained", "1"},  // see record_lost_run()
       // By default, Flink restarts a failing job forever.
       {"restart-strategy.type", details->failures_max == 0 ? "none" : "exponential-delay"},
       {delay + "attempts-before-reset-backoff", to_string(details->failures_max)},
@@ -318,7 +321,7 @@ Status FlinkAttempt::stop_run() {
 
 // Polls the run until it has ended or this process is told to stop. An outage of Flink's APIs is
 // not an error, because the cluster would then give up on a job that may still be running.
-Status FlinkAttempt::follow_run() {
+Status FlinkAttempt::monitor_run() {
   for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
     const Status polled = poll();
     if (is_transient(polled)) {
@@ -347,7 +350,7 @@ Status FlinkAttempt::poll() {
   RETURN_IF_ERROR(jobs);
   const auto job = std::ranges::find(*jobs, run_.id, &FlinkJobStatus::id);
   if (job == jobs->end()) {
-    return record_forgotten_run();
+    return record_lost_run();
   }
   // A worker that has lost the job may still have submitted a run.
   for (const FlinkJobStatus& other : *jobs) {
@@ -400,7 +403,7 @@ Status FlinkAttempt::read_progress() {
 
 // The recorded checkpoint may not be the run's last one. Resuming from it is still safe: Flink has
 // then deleted it, and refuses to start. That does not hold for the state from which a run began.
-Status FlinkAttempt::record_forgotten_run() {
+Status FlinkAttempt::record_lost_run() {
   if (!run_.has_checkpoint) {
     return Status(Code::kNotFound, "Flink does not know the job " + run_.id +
                                        " any more, and none of its checkpoints was recorded. "
@@ -412,8 +415,8 @@ Status FlinkAttempt::record_forgotten_run() {
 }
 
 Status FlinkAttempt::record() {
-  const std::string state = verb::encoded(run_);
-  const std::string url = flink_->page_of(job_status_);
+  const std::string state = verb::encode_record(run_);
+  const std::string url = flink_->web_ui_url(job_status_);
   std::string error;
   if (!error_.empty()) {
     error = "the last error in Flink: " + error_;
@@ -422,7 +425,7 @@ Status FlinkAttempt::record() {
         "event time has not started in Flink: it waits for a row from every partition, and for a "
         "partition in every subtask. Lower --parallel, or give the source the option 'idle'";
   }
-  const auto took = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
+  const auto elapsed = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
   const verbs::CommitCheckpoint commit = {
       .worker = assignment_.worker.name,
       .pool = assignment_.worker.pool,
@@ -433,17 +436,17 @@ Status FlinkAttempt::record() {
       .bytes = checkpoint_.bytes,
       .rows = metrics_.rows,
       .load = {.lag = metrics_.lag,
-               .checkpoint_time = took,
+               .checkpoint_time = elapsed,
                .late = metrics_.late,
                .skipped = metrics_.skipped},
       .url = std::string_view(url).substr(0, limits::kStreamPlaceBytesMax),
       .rate = metrics_.rows_per_second,
       .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax)};
   // The outcome must be known before the number is used for another record.
-  Status status = ask(client_, commit).wait().status();
+  Status status = send_request(client_, commit).wait().status();
   while (is_transient(status)) {
     std::this_thread::sleep_for(kStatusPollInterval);
-    status = ask(client_, commit).wait().status();
+    status = send_request(client_, commit).wait().status();
   }
   RETURN_IF_ERROR(status);
   ++number_;
@@ -453,15 +456,16 @@ Status FlinkAttempt::record() {
 // Stops the run if the user has cancelled, removed or resubmitted the job. If the job was rescaled
 // or has moved to another worker, the next attempt takes the run over.
 Status FlinkAttempt::leave() {
-  const auto job = ask(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
+  const auto job =
+      send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
   if (!job.ok() && job.status().code() != Code::kNotFound) {
     return job.status();
   }
-  const bool is_followed =
+  const bool is_monitored =
       job.ok() && is_active(job->job_status.state) &&
       static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment_.submitted_at_ms;
   const auto deadline = std::chrono::steady_clock::now() + kFlinkStopTimeout;
-  while (!is_followed && is_transient(stop_run()) && std::chrono::steady_clock::now() < deadline) {
+  while (!is_monitored && is_transient(stop_run()) && std::chrono::steady_clock::now() < deadline) {
     std::this_thread::sleep_for(kStatusPollInterval);
   }
   return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");
@@ -469,7 +473,7 @@ Status FlinkAttempt::leave() {
 
 }  // namespace
 
-Status follow_in_flink(Client& client, const Assignment& assignment) {
+Status supervise_flink_job(Client& client, const Assignment& assignment) {
   const auto runner = flink::RunnerOptions::parse(assignment.runner);
   RETURN_IF_ERROR(runner);
   std::signal(SIGTERM, [](int) { is_unwanted = true; });

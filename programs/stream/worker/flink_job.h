@@ -11,6 +11,6 @@
 namespace quorate::stream {
 
 // Starts a run, or takes over that of an earlier attempt. Returns when the run has ended.
-[[nodiscard]] Status follow_in_flink(Client& client, const Assignment& assignment);
+[[nodiscard]] Status supervise_flink_job(Client& client, const Assignment& assignment);
 
 }  // namespace quorate::stream

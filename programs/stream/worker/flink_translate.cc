@@ -27,13 +27,13 @@ using Properties = std::map<std::string, std::string>;
 constexpr kernel::Time kDefaultAhead = kernel::Time{86'400} * 1'000'000;
 
 Status unsupported(const std::string& feature) {
-  return Status(Code::kInvalidArgument, kernel::flink_lacks(feature));
+  return Status(Code::kInvalidArgument, kernel::flink_unsupported_message(feature));
 }
 
 // Returns the value of sasl.jaas.config for Kafka's Java client. Flink's connector shades that
 // client, so the name of the login module has Flink's prefix.
-Result<std::string> login_of(Properties& given) {
-  const std::string mechanism = given["sasl.mechanism"];
+Result<std::string> jaas_config(Properties& properties) {
+  const std::string mechanism = properties["sasl.mechanism"];
   if (mechanism != "PLAIN" && !mechanism.starts_with("SCRAM-")) {
     return unsupported("the SASL mechanism " + (mechanism.empty() ? "GSSAPI" : mechanism));
   }
@@ -42,7 +42,7 @@ Result<std::string> login_of(Properties& given) {
   login += " required";
   for (const std::string name : {"username", "password"}) {
     login += " " + name + "=\"";
-    for (const char byte : given["sasl." + name]) {
+    for (const char byte : properties["sasl." + name]) {
       if (byte == '"' || byte == '\\') {
         login += std::string{'\\', byte};
       } else {
@@ -70,7 +70,7 @@ Result<Properties> client_settings(const kernel::ConnectorTable& table, bool rea
                                     {"ssl.key.password", "ssl.key.password"}};
   const auto settings = kafka::user_settings(table);
   RETURN_IF_ERROR(settings);
-  Properties given;
+  Properties properties;
   Properties result;
   for (auto [name, value] : *settings) {
     const std::string pem = name.substr(0, name.rfind('.')) + ".pem";
@@ -88,20 +88,20 @@ Result<Properties> client_settings(const kernel::ConnectorTable& table, bool rea
     if (!kNames.contains(name)) {
       return unsupported("the Kafka setting " + name);
     }
-    given[name] = result[kNames.at(name)] = value;
+    properties[name] = result[kNames.at(name)] = value;
   }
   result.erase("");
   for (const auto& [text, type] : {std::pair("ssl.ca.pem", "ssl.truststore.type"),
                                    std::pair("ssl.key.pem", "ssl.keystore.type")}) {
-    if (given.contains(text)) {
+    if (properties.contains(text)) {
       result[type] = "PEM";
     }
   }
   // When a script is only being validated (`reads_files` is false), the SASL settings may be
   // missing, because they may be set only on the workers. The login is skipped in that case.
-  if ((reads_files || given.contains("sasl.mechanism")) &&
-      lower_case(given["security.protocol"]).starts_with("sasl")) {
-    const auto login = login_of(given);
+  if ((reads_files || properties.contains("sasl.mechanism")) &&
+      lower_case(properties["security.protocol"]).starts_with("sasl")) {
+    const auto login = jaas_config(properties);
     RETURN_IF_ERROR(login);
     result["sasl.jaas.config"] = *login;
   }
@@ -116,25 +116,25 @@ Status check_table(const kernel::ConnectorTable& table) {
       {"connector", {"kafka", "file"}},
       {"format", {"json", "debezium"}},
       {"timestamps", {"zoned", "ms", "s"}}};
-  const std::string of_table = " of table " + table.name;
+  const std::string table_suffix = " of table " + table.name;
   for (const auto& [name, values] : kValues) {
     if (table.options.contains(name) && !values.contains(option(table, name))) {
-      return unsupported(name + " = '" + option(table, name) + "'" + of_table);
+      return unsupported(name + " = '" + option(table, name) + "'" + table_suffix);
     }
   }
   for (const auto& [name, value] : table.options) {
     if (!kCarried.contains(name)) {
-      return unsupported("the option " + name + of_table);
+      return unsupported("the option " + name + table_suffix);
     }
   }
-  if (!table.computed.empty() || !table.arrival.empty()) {
-    return unsupported("a computed column" + of_table);
+  if (!table.computed.empty() || !table.arrival_column.empty()) {
+    return unsupported("a computed column" + table_suffix);
   }
   return Status::success();
 }
 
 // Returns the options that a table has both as a source and as a sink.
-Result<Properties> connector_of(const kernel::ConnectorTable& table, const std::string& job) {
+Result<Properties> connector_options(const kernel::ConnectorTable& table, const std::string& job) {
   if (!is_in_kafka(table)) {
     return Properties{{"connector", "filesystem"}, {"path", option(table, "path")}};
   }
@@ -177,12 +177,12 @@ std::string primary_key(const std::vector<std::string>& key) {
 // REQUIRES: the table's option `timestamps` names a numeric format.
 std::string micros_in_field(const kernel::ConnectorTable& table, const std::string& field) {
   return "CAST(ROUND(CAST(" + field + " AS DOUBLE) * " +
-         (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
+         (timestamp_format(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
 }
 
 // Returns SQL that converts a timestamp field to a TIMESTAMP in UTC.
 std::string time_in_field(const kernel::ConnectorTable& table, const std::string& field) {
-  if (timestamps_of(table) == "zoned") {
+  if (timestamp_format(table) == "zoned") {
     const std::string zone = R"((?<=:\d\d|[.]\d{1,9})[-+]\d\d(?::?[0-5]\d)?$)";
     // The offset -05:30 becomes the number -530.
     const std::string offset = "IFNULL(CAST(RPAD(REPLACE(REGEXP_EXTRACT_ALL(" + field + ", '" +
@@ -197,7 +197,7 @@ std::string time_in_field(const kernel::ConnectorTable& table, const std::string
   }
   const std::string micros = micros_in_field(table, field);
   return "CAST(DATE_FORMAT(" +
-         kernel::flink_time_of("CAST(FLOOR(" + micros + " * 0.001) AS BIGINT)") +
+         kernel::flink_timestamp("CAST(FLOOR(" + micros + " * 0.001) AS BIGINT)") +
          ", 'uuuu-MM-dd HH:mm:ss.SSS') || LPAD(CAST(MOD(MOD(" + micros +
          ", 1000) + 1000, 1000) AS STRING), 3, '0') AS TIMESTAMP(6))";
 }
@@ -274,9 +274,9 @@ std::string add_tombstones(const kernel::ConnectorTable& table, const std::strin
 // with the last row of each key. The events are parsed in SQL, because Flink's built-in Debezium
 // format reads a field in another case as NULL, rounds decimals, and keeps the old row if an update
 // changes the key.
-std::vector<std::string> changing_source(const kernel::ConnectorTable& table,
-                                         const std::vector<kernel::ColumnSpec>& columns,
-                                         const Properties& options) {
+std::vector<std::string> changelog_source(const kernel::ConnectorTable& table,
+                                          const std::vector<kernel::ColumnSpec>& columns,
+                                          const Properties& options) {
   UsedMessageFields fields;
   const std::string op = fields.add({{"op"}, true}, "ENUM");
   std::string values = is_in_kafka(table) ? ", `$partition`, `$offset`" : "";
@@ -328,9 +328,9 @@ std::vector<std::string> changing_source(const kernel::ConnectorTable& table,
 //
 // An event time before 1970 fails the job. Without this check, Flink operators that start with a
 // watermark of 0 would silently drop the row.
-Result<std::string> watermark_of(const kernel::ConnectorTable& table,
-                                 const kernel::FlinkQuery& all) {
-  if (!table.delay || *table.delay % kernel::kFlinkTimeUnit != 0) {
+Result<std::string> watermark_definition(const kernel::ConnectorTable& table,
+                                         const kernel::FlinkQuery& combined) {
+  if (!table.watermark_delay || *table.watermark_delay % kernel::kFlinkTimeUnit != 0) {
     return unsupported("the watermark of table " + table.name +
                        ", which must be a column minus a constant number of milliseconds");
   }
@@ -339,7 +339,7 @@ Result<std::string> watermark_of(const kernel::ConnectorTable& table,
   // evaluates the whole event time expression again wherever the event time is used.
   const std::string field = json_field({{table.event_time}}, "TIMESTAMP");
   std::string value;
-  if (timestamps_of(table) == "zoned") {
+  if (timestamp_format(table) == "zoned") {
     value = time_in_field(table, field);
   } else {
     value =
@@ -347,7 +347,7 @@ Result<std::string> watermark_of(const kernel::ConnectorTable& table,
   }
   // A blank line is dropped later, and so is a row without a time if it reaches a window. Both need
   // a valid rowtime that does not advance the watermark.
-  const std::string has_time = all.needs_event_time ? kHasMessage : field + " IS NOT NULL";
+  const std::string has_time = combined.needs_event_time ? kHasMessage : field + " IS NOT NULL";
   return ", " + time + " AS CASE WHEN " + has_time + " THEN CAST(" + value +
          " AS TIMESTAMP(3)) ELSE TIMESTAMP '1970-01-01 00:00:00.001' END, WATERMARK FOR " + time +
          " AS CASE WHEN (" + time + " > TIMESTAMP '1970-01-01 00:00:00') IS NOT TRUE THEN " +
@@ -355,9 +355,12 @@ Result<std::string> watermark_of(const kernel::ConnectorTable& table,
              "an event time must be after the start of 1970, and before the year 10000",
              kMessageColumn, "TIMESTAMP(3)") +
          " WHEN " + time + " <= LOCALTIMESTAMP + " +
-         flink_interval(*table.delay + (table.ahead > 0 ? table.ahead : kDefaultAhead)) + " THEN " +
-         time + " - " +
-         flink_interval(*table.delay + (all.has_session ? 2 : 1) * kernel::kFlinkTimeUnit) + " END";
+         flink_interval(*table.watermark_delay +
+                        (table.ahead_max > 0 ? table.ahead_max : kDefaultAhead)) +
+         " THEN " + time + " - " +
+         flink_interval(*table.watermark_delay +
+                        (combined.has_session ? 2 : 1) * kernel::kFlinkTimeUnit) +
+         " END";
 }
 
 // Returns the columns of a source that the translated queries need. The result has at least one
@@ -384,8 +387,8 @@ Result<std::vector<kernel::ColumnSpec>> needed_columns(const kernel::ConnectorTa
 
 // Returns Flink's connector options for reading the table. For Kafka, they include the offsets at
 // which reading starts and stops.
-Result<Properties> reader_of(const kernel::ConnectorTable& table, const std::string& job) {
-  auto options = connector_of(table, job);
+Result<Properties> source_options(const kernel::ConnectorTable& table, const std::string& job) {
+  auto options = connector_options(table, job);
   if (options.ok() && is_in_kafka(table)) {
     options->insert(
         {{"scan.startup.mode",
@@ -397,29 +400,31 @@ Result<Properties> reader_of(const kernel::ConnectorTable& table, const std::str
   return options;
 }
 
-Result<std::vector<std::string>> source_of(const kernel::ConnectorTable& table,
-                                           const std::string& job, const std::string& queries,
-                                           const kernel::FlinkQuery& all) {
-  auto options = reader_of(table, job);
+Result<std::vector<std::string>> source_statements(const kernel::ConnectorTable& table,
+                                                   const std::string& job,
+                                                   const std::string& queries,
+                                                   const kernel::FlinkQuery& combined) {
+  auto options = source_options(table, job);
   RETURN_IF_ERROR(options);
   (*options)["format"] = "raw";
   const auto columns = needed_columns(table, queries);
   RETURN_IF_ERROR(columns);
-  const bool has_time = !table.event_time.empty() && !table.is_changing;
-  const auto watermark = has_time ? watermark_of(table, all) : Result<std::string>(std::string());
+  const bool has_time = !table.event_time.empty() && !table.is_changelog;
+  const auto watermark =
+      has_time ? watermark_definition(table, combined) : Result<std::string>(std::string());
   RETURN_IF_ERROR(watermark);
   // There is no default: Flink's timeout also expires for a partition with unread messages, whose
   // rows are then dropped as late.
   if (const std::string idle = option(table, "idle"); has_time && !idle.empty()) {
     (*options)["scan.watermark.idle-timeout"] = idle == "0" ? "1 ms" : idle + " s";
   }
-  const bool has_python_view = all.functions.contains("same_array");
-  if (table.is_changing && has_python_view) {
+  const bool has_python_view = combined.functions.contains("same_array");
+  if (table.is_changelog && has_python_view) {
     return unsupported(
         "a Debezium source in a job that shares a Python step among several readers");
   }
-  if (table.is_changing) {
-    return changing_source(table, *columns, *options);
+  if (table.is_changelog) {
+    return changelog_source(table, *columns, *options);
   }
   UsedMessageFields fields;
   std::string values;
@@ -438,7 +443,8 @@ Result<std::vector<std::string>> source_of(const kernel::ConnectorTable& table,
 
 // Adds the options that make Flink write Kafka message keys in the same format as Quorate's own
 // sink. Returns the names of the key columns.
-Result<std::vector<std::string>> add_key(const kernel::ConnectorTable& table, Properties& options) {
+Result<std::vector<std::string>> add_key_options(const kernel::ConnectorTable& table,
+                                                 Properties& options) {
   const std::string expression = option(table, "key");
   const std::vector<std::string> key = expression.empty() ? table.key : std::vector{expression};
   for (const std::string& name : key) {
@@ -478,9 +484,9 @@ struct FlinkSink {
 
 Result<FlinkSink> sink_of(const kernel::ConnectorTable& table, bool is_updating,
                           const std::string& job) {
-  auto options = connector_of(table, job);
+  auto options = connector_options(table, job);
   RETURN_IF_ERROR(options);
-  const auto key = add_key(table, *options);
+  const auto key = add_key_options(table, *options);
   RETURN_IF_ERROR(key);
   std::string columns;
   for (const kernel::ColumnSpec& column : table.columns) {
@@ -523,7 +529,7 @@ Result<FlinkSink> sink_of(const kernel::ConnectorTable& table, bool is_updating,
                    is_updating && key->empty()};
 }
 
-std::string insert_of(const kernel::Statement& query, size_t columns, bool is_changelog) {
+std::string insert_statement(const kernel::Statement& query, size_t columns, bool is_changelog) {
   const std::string insert = "INSERT INTO " + flink_name(query.target + "$sink") + " ";
   const kernel::FlinkQuery& flink = query.plan.flink;
   if (!is_changelog) {
@@ -540,9 +546,9 @@ std::string insert_of(const kernel::Statement& query, size_t columns, bool is_ch
 }
 
 // Returns the definition of a materialized view, which other queries read like a source.
-std::string view_of(const kernel::ConnectorTable& view, const kernel::FlinkQuery& query) {
+std::string view_statement(const kernel::ConnectorTable& view, const kernel::FlinkQuery& query) {
   std::string columns;
-  for (size_t i = 0; i + (view.is_changing ? 1 : 0) < view.columns.size(); ++i) {
+  for (size_t i = 0; i + (view.is_changelog ? 1 : 0) < view.columns.size(); ++i) {
     columns += ", " + value_name(view.columns[i]);
   }
   if (query.event_time) {
@@ -574,7 +580,7 @@ class FlinkTranslation {
     if (inserts_.empty()) {
       return Status(Code::kInvalidArgument, "the script has no INSERT INTO, so there is no job");
     }
-    if (functions_.empty() && !all_.functions.empty()) {
+    if (functions_.empty() && !combined_.functions.empty()) {
       return unsupported("unnest() of a computed list in a materialized view without a connector");
     }
     add_functions();
@@ -584,7 +590,7 @@ class FlinkTranslation {
     }
     std::vector<std::string>& statements = result_.statements;
     for (const std::string& name : sources_) {
-      const auto source = source_of(*tables_.at(name), job_, queries, all_);
+      const auto source = source_statements(*tables_.at(name), job_, queries, combined_);
       RETURN_IF_ERROR(source);
       statements.insert(statements.end(), source->begin(), source->end());
     }
@@ -609,18 +615,18 @@ class FlinkTranslation {
         sources_.insert(node.table);
       }
     }
-    all_.has_session |= flink.has_session;
-    all_.needs_event_time |= flink.needs_event_time;
-    all_.has_permanent_state |= flink.has_permanent_state;
-    all_.functions.insert(flink.functions.begin(), flink.functions.end());
-    all_.window_delay = std::max(all_.window_delay, views_delay_ + flink.window_delay);
+    combined_.has_session |= flink.has_session;
+    combined_.needs_event_time |= flink.needs_event_time;
+    combined_.has_permanent_state |= flink.has_permanent_state;
+    combined_.functions.insert(flink.functions.begin(), flink.functions.end());
+    combined_.window_delay = std::max(combined_.window_delay, views_delay_ + flink.window_delay);
     if (!query.plan.is_view) {
       return add_insert(query);
     }
     if (!flink.functions.empty()) {
-      all_.functions.insert("same_array");
+      combined_.functions.insert("same_array");
     }
-    views_.push_back(view_of(*tables_.at(query.target), flink));
+    views_.push_back(view_statement(*tables_.at(query.target), flink));
     views_delay_ += flink.window_delay;
     return Status::success();
   }
@@ -643,7 +649,7 @@ class FlinkTranslation {
           "two queries that write to the same topic with exactly-once delivery. Combine them with "
           "UNION ALL");
     }
-    inserts_ += insert_of(query, table.columns.size(), sink->is_changelog) + ";\n";
+    inserts_ += insert_statement(query, table.columns.size(), sink->is_changelog) + ";\n";
     // The ids of operators depend on how Flink chains them. For a file sink, that changes with the
     // parallelism, so a rescaled job would not find its state.
     if (!is_in_kafka(table)) {
@@ -659,14 +665,14 @@ class FlinkTranslation {
     if (!result_.has_python) {
       return;
     }
-    for (const std::string& name : all_.functions) {
+    for (const std::string& name : combined_.functions) {
       result_.statements.push_back("CREATE TEMPORARY SYSTEM FUNCTION " + flink_name(name) + " AS " +
                                    flink_string("quorate.flink." + name) + " LANGUAGE PYTHON");
     }
     std::string parameters = "quorate.program:" + base64_encode(kFunctionProgram);
     for (const kernel::PythonFunction* const function : functions_) {
       parameters +=
-          ",quorate.function." + function->name + ":" + base64_encode(description_of(*function));
+          ",quorate.function." + function->name + ":" + base64_encode(definition_json(*function));
     }
     result_.settings["pipeline.global-job-parameters"] = parameters;
   }
@@ -683,13 +689,13 @@ class FlinkTranslation {
     if (ttls.contains(0)) {
       return unsupported("the option state_ttl on only some sources. Set it on all or none");
     }
-    if (all_.has_permanent_state) {
+    if (combined_.has_permanent_state) {
       return unsupported(
           "the option state_ttl in a job with a step that must not expire, such as a total without "
           "a key, or an inner join without the option keep");
     }
     result_.settings["table.exec.state.ttl"] =
-        std::to_string((*ttls.rbegin() + all_.window_delay + 999) / 1'000) + " ms";
+        std::to_string((*ttls.rbegin() + combined_.window_delay + 999) / 1'000) + " ms";
     return Status::success();
   }
 
@@ -699,7 +705,7 @@ class FlinkTranslation {
   std::vector<const kernel::PythonFunction*> functions_;
   std::vector<std::string> views_;
   kernel::Time views_delay_ = 0;  // the time by which all views together can delay a row
-  kernel::FlinkQuery all_;        // the properties of all queries together
+  kernel::FlinkQuery combined_;   // the properties of all queries together
   std::string inserts_;
   TranslatedJob result_;
 };
@@ -710,25 +716,25 @@ Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts, const std
                                 const InspectJobCallback& inspect) {
   auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
-  kernel::Engine& checker = **engine;
-  checker.only_check();
-  checker.translate_for_flink();
-  const auto made = Job::make(scripts, Job::OutputMode::kRefused, nullptr, std::move(*engine));
-  RETURN_IF_ERROR(made);
-  if (checker.has_stopped_checking()) {
+  kernel::Engine& validator = **engine;
+  validator.enable_validation_mode();
+  validator.translate_for_flink();
+  const auto created = Job::make(scripts, Job::OutputMode::kRefused, nullptr, std::move(*engine));
+  RETURN_IF_ERROR(created);
+  if (validator.has_stopped_checking()) {
     return unsupported("statements that use a worker's local files or DuckDB extensions");
   }
   FlinkTranslation translation(job);
-  for (const kernel::Statement& statement : (*made)->statements()) {
+  for (const kernel::Statement& statement : (*created)->statements()) {
     const Status status = translation.add(statement);
-    if (statement.place.empty()) {
+    if (statement.location.empty()) {
       RETURN_IF_ERROR(status);
     } else {
-      RETURN_IF_ERROR(kernel::error_at(statement.place, status));
+      RETURN_IF_ERROR(kernel::error_at(statement.location, status));
     }
   }
   if (inspect) {
-    RETURN_IF_ERROR(inspect((*made)->statements()));
+    RETURN_IF_ERROR(inspect((*created)->statements()));
   }
   return translation.finish();
 }

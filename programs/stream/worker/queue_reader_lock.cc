@@ -26,7 +26,7 @@ constexpr auto kRenewInterval = std::chrono::seconds(1);
 constexpr auto kAcquirePause = std::chrono::milliseconds(200);
 
 // Returns the value of a field in a reply that lists names and values, or a null reply.
-Reply field_in(const Reply& fields, std::string_view name) {
+Reply find_field(const Reply& fields, std::string_view name) {
   for (size_t i = 0; i + 1 < fields.items.size(); i += 2) {
     if (fields.items[i].text == name) {
       return fields.items[i + 1];
@@ -35,7 +35,7 @@ Reply field_in(const Reply& fields, std::string_view name) {
   return {};
 }
 
-std::string name_of_reader(const Assignment* assignment) {
+std::string owner_name(const Assignment* assignment) {
   std::random_device random;
   if (assignment != nullptr) {
     return fence_of(*assignment).lock;
@@ -49,10 +49,10 @@ QueueReaderLock::QueueReaderLock(Client& client, std::string queue, const Assign
     : client_(client),
       queue_(std::move(queue)),
       lock_("stream/queue/" + queue_),
-      owner_(name_of_reader(assignment) + "#" + std::to_string(crc32c(queue_))),
+      owner_(owner_name(assignment) + "#" + std::to_string(crc32c(queue_))),
       lease_(assignment != nullptr ? kJobClaimLease : kRunClaimLease) {}
 
-Status QueueReaderLock::keep(bool is_urgent) {
+Status QueueReaderLock::acquire_or_renew(bool is_urgent) {
   if (!is_urgent && std::chrono::steady_clock::now() < renew_at_) {
     return Status::success();
   }
@@ -103,11 +103,11 @@ Status QueueReaderLock::acquire() {
 Result<std::string> QueueReaderLock::read_holder() {
   const auto lock = client_.read({"LOCK.INFO", lock_}).wait();
   RETURN_IF_ERROR(lock);
-  const Reply holders = field_in(*lock, "holders");
+  const Reply holders = find_field(*lock, "holders");
   if (holders.items.empty()) {
     return std::string();
   }
-  return field_in(holders.items[0], "owner").text;
+  return find_field(holders.items[0], "owner").text;
 }
 
 // Returns true if `reader` names a cluster job that is no longer active. Such a name has the form
@@ -119,7 +119,7 @@ bool QueueReaderLock::has_ended(const std::string& reader) {
        slash = reader.find('/', slash + 1)) {
     const std::string pool = reader.substr(kJobOwner.size(), slash - kJobOwner.size());
     const std::string name = reader.substr(slash + 1);
-    const auto job = ask(client_, verbs::Info{name, pool}).wait();
+    const auto job = send_request(client_, verbs::Info{name, pool}).wait();
     if (job.ok() ? is_active(job->job_status.state) : job.status().code() != Code::kNotFound) {
       return false;
     }
@@ -135,14 +135,14 @@ bool QueueReaderLock::has_ended(const std::string& reader) {
 // reading.
 Status QueueReaderLock::allow_all_deliveries() {
   const auto queue = client_.read({"QUEUE.INFO", queue_}).wait();
-  if (!queue.ok() || field_in(*queue, "deliveries_max").integer == 0) {
+  if (!queue.ok() || find_field(*queue, "deliveries_max").integer == 0) {
     return Status::success();
   }
   const Status status = client_.write({"QUEUE.SET", queue_, "DELIVERIES", "0"}).wait().status();
   if (status.code() != Code::kPermissionDenied) {
     return Status::success();
   }
-  return status.saying(
+  return status.with_message(
       "each restart redelivers messages, which would turn them into dead letters, "
       "and the job lacks the permission to remove the queue's delivery limit. "
       "Run: quorate queue set " +

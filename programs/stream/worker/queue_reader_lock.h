@@ -24,7 +24,7 @@ class QueueReaderLock {
 
   // Acquires or renews the lock that makes this job the queue's only reader, at most once a second
   // unless `is_urgent`. Fails permanently if another job reads the queue.
-  [[nodiscard]] Status keep(bool is_urgent);
+  [[nodiscard]] Status acquire_or_renew(bool is_urgent);
 
  private:
   [[nodiscard]] Status acquire();

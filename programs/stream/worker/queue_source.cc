@@ -46,7 +46,7 @@ constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
 // of 256 KiB.
 constexpr size_t kHeldMessagesMax = 50'000;
 
-MessageMetadata parts_of(const QueueMessage& source, size_t partition) {
+MessageMetadata metadata_of(const QueueMessage& source, size_t partition) {
   MessageMetadata message{.time = source.produced_at_ms * 1'000,
                           .partition = static_cast<int64_t>(partition),
                           .offset = static_cast<int64_t>(source.id)};
@@ -62,21 +62,21 @@ MessageMetadata parts_of(const QueueMessage& source, size_t partition) {
 class QueueSource final : public Source {
  public:
   QueueSource(Client& client, kernel::Engine& engine, kernel::ConnectorTable table,
-              const Assignment* assignment, RenewLockCallback keep_claim)
+              const Assignment* assignment, RenewLockCallback renew_lock)
       : client_(client),
         engine_(engine),
         table_(std::move(table)),
         queue_(client, name_in_cluster(table_)),
-        keep_claim_(std::move(keep_claim)),
+        renew_lock_(std::move(renew_lock)),
         assignment_(assignment),
         fence_(assignment == nullptr ? Fence() : fence_of(*assignment)),
-        expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
+        expects_redeliveries_(assignment != nullptr && assignment->attempt > 1) {}
 
   // Finds out whether the queue is partitioned, and whether another consumer, such as an earlier
   // submission of this job, has unacknowledged messages. Those will be redelivered, and the
-  // watermark must wait for them. `ours` is the number of unacknowledged messages that this source
-  // has received. The first call must precede all other methods.
-  Status check_other_readers(size_t ours) {
+  // watermark must wait for them. `own_count` is the number of unacknowledged messages that this
+  // source has received. The first call must precede all other methods.
+  Status check_other_readers(size_t own_count) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
          tries < kTriesWhileCreated && partitions.status().code() == Code::kPreconditionFailed;
@@ -88,15 +88,15 @@ class QueueSource final : public Source {
       return Status::success();  // the queue does not exist yet
     }
     RETURN_IF_ERROR(partitions);
-    is_divided_ = partitions->size() > 1;
-    if (is_divided_ && partitions->size() != times_.size()) {
-      times_.assign(partitions->size(), kernel::kBeginOfTime);
+    is_partitioned_ = partitions->size() > 1;
+    if (is_partitioned_ && partitions->size() != watermarks_.size()) {
+      watermarks_.assign(partitions->size(), kernel::kBeginOfTime);
     }
-    uint64_t taken = 0;
+    uint64_t in_flight = 0;
     for (const QueuePartition& partition : *partitions) {
-      taken += partition.in_flight;
+      in_flight += partition.in_flight;
     }
-    expects_returns_ = expects_returns_ || taken > ours;
+    expects_redeliveries_ = expects_redeliveries_ || in_flight > own_count;
     return Status::success();
   }
 
@@ -107,14 +107,14 @@ class QueueSource final : public Source {
       decoder_ = std::move(*decoder);
     }
     RETURN_IF_ERROR(check_job());
-    RETURN_IF_ERROR(keep_claim_(false));
-    RETURN_IF_ERROR(extend());
-    pass_empty_partitions();
+    RETURN_IF_ERROR(renew_lock_(false));
+    RETURN_IF_ERROR(extend_leases());
+    advance_empty_partitions();
     const Duration wait = is_ready() ? Duration() : kReceiveWait;
     is_ready_ = false;
-    read_at_ = Clock::now();
+    last_read_at_ = Clock::now();
     // Backpressure: receive nothing more until a completed checkpoint lets us acknowledge messages.
-    if (held_.size() >= kHeldMessagesMax) {
+    if (unacknowledged_.size() >= kHeldMessagesMax) {
       std::this_thread::sleep_for(std::chrono::milliseconds(1));
       return true;
     }
@@ -125,26 +125,26 @@ class QueueSource final : public Source {
       std::vector<std::string_view> bodies;
       std::vector<MessageMetadata> messages;
     };
-    std::map<size_t, NewMessages> fresh;  // by partition
-    Messages known;
+    std::map<size_t, NewMessages> new_messages;  // by partition
+    Messages duplicates;
     for (const QueueMessage& message : *messages) {
-      const std::string id = message_of(message.receipt);
+      const std::string id = message_id_of(message.receipt);
       // A redelivered message produces no row. If a complete checkpoint already covers it, it is
       // acknowledged again. If it is still waiting for a checkpoint, only its receipt is updated.
-      if (settled_.contains(id)) {
-        known.push_back({.receipt = message.receipt});
-      } else if (held_.insert_or_assign(id, message.receipt).second) {
-        const size_t partition = message.id % times_.size();
-        fresh[partition].bodies.emplace_back(message.body);
-        fresh[partition].messages.push_back(parts_of(message, partition));
+      if (checkpointed_.contains(id)) {
+        duplicates.push_back({.receipt = message.receipt});
+      } else if (unacknowledged_.insert_or_assign(id, message.receipt).second) {
+        const size_t partition = message.id % watermarks_.size();
+        new_messages[partition].bodies.emplace_back(message.body);
+        new_messages[partition].messages.push_back(metadata_of(message, partition));
       }
     }
-    RETURN_IF_ERROR(acknowledge(known));
-    for (const auto& some : fresh) {
+    RETURN_IF_ERROR(acknowledge(duplicates));
+    for (const auto& entry : new_messages) {
       RETURN_IF_ERROR(decoder_->push(
-          some.second.bodies, queue_.name(), 0,
-          [&](kernel::Batch& rows) { return note(some.first, rows, visit); },
-          some.second.messages));
+          entry.second.bodies, queue_.name(), 0,
+          [&](kernel::Batch& rows) { return track_watermarks(entry.first, rows, visit); },
+          entry.second.messages));
     }
     if (!has_checkpoints_) {
       RETURN_IF_ERROR(acknowledge(*messages));
@@ -152,13 +152,15 @@ class QueueSource final : public Source {
     return true;
   }
 
-  bool is_ready() const override { return is_ready_ || Clock::now() - read_at_ > kRetryInterval; }
+  bool is_ready() const override {
+    return is_ready_ || Clock::now() - last_read_at_ > kRetryInterval;
+  }
   // Holds the watermark back until the unacknowledged messages of an earlier process have been
   // redelivered. They are older than the messages read meanwhile, and would otherwise be late.
   // After that, the watermark follows the slowest partition.
   kernel::Time limit() const override {
-    if (all_are_back_ && Clock::now() >= *all_are_back_) {
-      return *std::min_element(times_.begin(), times_.end());
+    if (redelivery_deadline_ && Clock::now() >= *redelivery_deadline_) {
+      return *std::min_element(watermarks_.begin(), watermarks_.end());
     }
     return kernel::kBeginOfTime;
   }
@@ -169,7 +171,7 @@ class QueueSource final : public Source {
     return decoder_->take_skipped();
   }
   uint64_t skipped() const override {
-    return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
+    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   // A queue has no offsets, so the position is a list of receipts. It covers all messages that the
@@ -179,32 +181,34 @@ class QueueSource final : public Source {
     std::string bytes;
     Writer writer(bytes);
     writer.varint(skipped());
-    writer.varint(held_.size() + settled_.size());
-    for (const auto& [id, receipt] : held_) {
+    writer.varint(unacknowledged_.size() + checkpointed_.size());
+    for (const auto& [id, receipt] : unacknowledged_) {
       writer.bytes(receipt);
     }
-    settled_.each_receipt([&writer](const std::string& receipt) { writer.bytes(receipt); });
+    checkpointed_.for_each_receipt(
+        [&writer](const std::string& receipt) { writer.bytes(receipt); });
     return bytes;
   }
 
   Status resume(std::string_view position) override {
-    expects_returns_ = true;
-    skipped_before_ += Reader(position).varint();
-    return each_receipt(position, [this](std::string_view receipt) {
-      held_.insert_or_assign(message_of(receipt), std::string(receipt));
+    expects_redeliveries_ = true;
+    restored_skipped_ += Reader(position).varint();
+    return for_each_receipt(position, [this](std::string_view receipt) {
+      unacknowledged_.insert_or_assign(message_id_of(receipt), std::string(receipt));
     });
   }
 
   Status release(std::string_view position) override {
     Messages done;
-    RETURN_IF_ERROR(each_receipt(position, [&](std::string_view receipt) {
-      if (const auto held = held_.find(message_of(receipt)); held != held_.end()) {
-        // Use the receipt from held_, which is newer than the checkpoint's if the message was
-        // redelivered.
-        done.push_back({.receipt = held->second});
+    RETURN_IF_ERROR(for_each_receipt(position, [&](std::string_view receipt) {
+      if (const auto found = unacknowledged_.find(message_id_of(receipt));
+          found != unacknowledged_.end()) {
+        // Use the receipt from unacknowledged_, which is newer than the checkpoint's if the message
+        // was redelivered.
+        done.push_back({.receipt = found->second});
       }
     }));
-    settled_.forget_old();
+    checkpointed_.evict_expired();
     return acknowledge(done);
   }
 
@@ -212,11 +216,11 @@ class QueueSource final : public Source {
   using Messages = Queue::Messages;
 
   [[nodiscard]] const Fence* fence() const {
-    return is_divided_ || fence_.token == 0 ? nullptr : &fence_;
+    return is_partitioned_ || fence_.token == 0 ? nullptr : &fence_;
   }
 
   Result<Messages> receive(Duration wait) {
-    settled_.note_reading(read_at_);
+    checkpointed_.record_read(last_read_at_);
     auto messages = queue_
                         .receive({.limit = kernel::kBatchRowsMax,
                                   .lease = kMessageLease,
@@ -228,15 +232,16 @@ class QueueSource final : public Source {
       // Reads carry the job's fencing token, but a partitioned queue rejects tokens. If the queue
       // has been partitioned since the last check, return no messages; the next read omits the
       // token.
-      return is_divided_ ? Messages() : messages;
+      return is_partitioned_ ? Messages() : messages;
     }
-    RETURN_IF_ERROR(under_fence(messages));
-    if (!all_are_back_) {
+    RETURN_IF_ERROR(map_fence_error(messages));
+    if (!redelivery_deadline_) {
       // This was the first read. After a restart, the job's previous process may have kept reading
       // until this read's fencing token locked it out. So check again whether that process holds
       // messages that will be redelivered.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
-      all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
+      redelivery_deadline_ =
+          Clock::now() + (expects_redeliveries_ ? kAllAreBack : Clock::duration());
     } else if (!has_read_ && !messages->empty()) {
       // These are the first messages. The queue may not have existed at the last check, so check
       // again whether it is partitioned.
@@ -246,18 +251,18 @@ class QueueSource final : public Source {
     // limit on deliveries per message, since restarts cause redeliveries. The queue may not have
     // existed at the last renewal, so renew again when the first messages arrive.
     if (!has_read_ && !messages->empty()) {
-      RETURN_IF_ERROR(keep_claim_(true));
+      RETURN_IF_ERROR(renew_lock_(true));
     }
     has_read_ = has_read_ || !messages->empty();
     return messages;
   }
 
   Status check_job() {
-    if (!is_divided_ || assignment_ == nullptr || Clock::now() < ask_at_) {
+    if (!is_partitioned_ || assignment_ == nullptr || Clock::now() < next_job_check_at_) {
       return Status::success();
     }
     RETURN_IF_ERROR(check_assignment(client_, *assignment_));
-    ask_at_ = Clock::now() + kAskInterval;
+    next_job_check_at_ = Clock::now() + kAskInterval;
     return Status::success();
   }
 
@@ -266,39 +271,41 @@ class QueueSource final : public Source {
   // now has delivered everything that was sent before the previous query. Its watermark therefore
   // advances to the highest watermark that any partition had then. A partition without a leader
   // does not respond, and keeps its watermark.
-  void pass_empty_partitions() {
+  void advance_empty_partitions() {
     if (partitions_query_ && partitions_query_->ready()) {
       const auto partitions = partitions_query_->wait();
       partitions_query_.reset();
-      for (size_t i = 0; partitions.ok() && i < std::min(partitions->size(), times_.size()); ++i) {
+      for (size_t i = 0; partitions.ok() && i < std::min(partitions->size(), watermarks_.size());
+           ++i) {
         if ((*partitions)[i].waiting == 0) {
-          times_[i] = std::max(times_[i], latest_at_query_);
+          watermarks_[i] = std::max(watermarks_[i], latest_at_query_);
         }
       }
-      latest_at_query_ = *std::max_element(times_.begin(), times_.end());
+      latest_at_query_ = *std::max_element(watermarks_.begin(), watermarks_.end());
       next_query_at_ = Clock::now() + kEmptyInterval;
     }
-    if (is_divided_ && !partitions_query_ && !table_.event_time.empty() &&
+    if (is_partitioned_ && !partitions_query_ && !table_.event_time.empty() &&
         Clock::now() >= next_query_at_) {
       partitions_query_.emplace(queue_.partitions());
     }
   }
 
-  Status note(size_t partition, kernel::Batch& rows, const kernel::BatchVisitor& visit) {
+  Status track_watermarks(size_t partition, kernel::Batch& rows,
+                          const kernel::BatchVisitor& visit) {
     for (const kernel::Time watermark : rows.times(table_.columns.size())) {
-      times_[partition] = std::max(times_[partition], watermark);
+      watermarks_[partition] = std::max(watermarks_[partition], watermark);
     }
     return visit(rows);
   }
 
   // Returns an ID of the message that stays the same when it is redelivered. A receipt names the
   // queue, the message and the delivery, so the last part is dropped.
-  static std::string message_of(std::string_view receipt) {
+  static std::string message_id_of(std::string_view receipt) {
     return std::string(receipt.substr(0, receipt.rfind('-')));
   }
 
   template <class Visitor>
-  static Status each_receipt(std::string_view position, const Visitor& visit) {
+  static Status for_each_receipt(std::string_view position, const Visitor& visit) {
     Reader reader(position);
     (void)reader.varint();
     for (size_t left = reader.count(1); left > 0; --left) {
@@ -313,24 +320,24 @@ class QueueSource final : public Source {
   // Acknowledges messages. This fails for a stale receipt: an earlier process of the job has either
   // acknowledged the message already, or received it again, with a new receipt, just before dying.
   // In the second case the message will be redelivered. So messages whose acknowledgement may have
-  // failed are kept in settled_, and read() produces no second row for them.
+  // failed are kept in checkpointed_, and read() produces no second row for them.
   Status acknowledge(const Messages& messages) {
     for (size_t begin = 0; begin < messages.size(); begin += kernel::kBatchRowsMax) {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
-      const Messages some(first, first + static_cast<ptrdiff_t>(std::min(kernel::kBatchRowsMax,
-                                                                         messages.size() - begin)));
-      const Result<uint64_t> done = queue_.ack(some, fence()).wait();
+      const Messages chunk(first, first + static_cast<ptrdiff_t>(std::min(
+                                              kernel::kBatchRowsMax, messages.size() - begin)));
+      const Result<uint64_t> done = queue_.ack(chunk, fence()).wait();
       if (!done.ok() && done.status().code() != Code::kLeaseLost) {
-        return under_fence(done);
+        return map_fence_error(done);
       }
-      const bool is_done = done.ok() && *done == some.size();
-      for (const QueueMessage& message : some) {
-        const std::string id = message_of(message.receipt);
-        held_.erase(id);
+      const bool is_done = done.ok() && *done == chunk.size();
+      for (const QueueMessage& message : chunk) {
+        const std::string id = message_id_of(message.receipt);
+        unacknowledged_.erase(id);
         if (is_done) {
-          settled_.remove(id);
+          checkpointed_.remove(id);
         } else {
-          settled_.add(id, message.receipt);
+          checkpointed_.add(id, message.receipt);
         }
       }
     }
@@ -339,19 +346,19 @@ class QueueSource final : public Source {
 
   // Extends the leases of the messages that wait for a checkpoint, so that they are not
   // redelivered.
-  Status extend() {
+  Status extend_leases() {
     const auto now = Clock::now();
-    if (held_.empty() || now < extend_at_) {
+    if (unacknowledged_.empty() || now < extend_at_) {
       return Status::success();
     }
     extend_at_ = now + kExtendInterval;
     Messages messages;
-    for (auto held = held_.begin(); held != held_.end();) {
-      messages.push_back({.receipt = held->second});
-      if (++held == held_.end() || messages.size() == kernel::kBatchRowsMax) {
+    for (auto found = unacknowledged_.begin(); found != unacknowledged_.end();) {
+      messages.push_back({.receipt = found->second});
+      if (++found == unacknowledged_.end() || messages.size() == kernel::kBatchRowsMax) {
         const Status status = queue_.extend(messages, kMessageLease, fence()).wait().status();
         if (!status.ok() && status.code() != Code::kLeaseLost) {
-          return under_fence(status);
+          return map_fence_error(status);
         }
         messages.clear();
       }
@@ -363,21 +370,21 @@ class QueueSource final : public Source {
   kernel::Engine& engine_;
   const kernel::ConnectorTable table_;
   Queue queue_;
-  const RenewLockCallback keep_claim_;
+  const RenewLockCallback renew_lock_;
   const Assignment* const assignment_;
   const Fence fence_;
-  bool is_divided_ = false;   // the queue has several partitions
-  Clock::time_point ask_at_;  // when check_job() next asks the cluster
-  bool expects_returns_;      // another process may hold messages that will be redelivered
+  bool is_partitioned_ = false;          // the queue has several partitions
+  Clock::time_point next_job_check_at_;  // when check_job() next asks the cluster
+  bool expects_redeliveries_;  // another process may hold messages that will be redelivered
   std::unique_ptr<RowDecoder> decoder_;
   // A message is only acknowledged once a completed checkpoint covers it. Maps the id of each
   // processed message that still waits for that to the receipt of its latest delivery.
-  std::map<std::string, std::string> held_;
-  CheckpointedMessages settled_;
+  std::map<std::string, std::string> unacknowledged_;
+  CheckpointedMessages checkpointed_;
   Clock::time_point extend_at_;
   // The latest watermark of each partition. A message's partition is its id modulo the number of
   // partitions.
-  std::vector<kernel::Time> times_ = {kernel::kBeginOfTime};
+  std::vector<kernel::Time> watermarks_ = {kernel::kBeginOfTime};
   // The pending request for the number of messages in each partition.
   std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;
   Clock::time_point next_query_at_;
@@ -386,13 +393,13 @@ class QueueSource final : public Source {
 
   // After a restart, the queue redelivers the messages that the job's earlier processes did not
   // acknowledge. All are back by this time. Unset before the first receive().
-  std::optional<Clock::time_point> all_are_back_;
+  std::optional<Clock::time_point> redelivery_deadline_;
   bool is_ready_ = true;  // the last read() found messages
-  Clock::time_point read_at_;
+  Clock::time_point last_read_at_;
   // True if the job takes checkpoints. The first call of position() sets this flag. While it is
   // false, messages are acknowledged as soon as they are read.
   mutable bool has_checkpoints_ = false;
-  uint64_t skipped_before_ = 0;  // lines skipped before the restart
+  uint64_t restored_skipped_ = 0;  // lines skipped before the restart
 };
 
 }  // namespace
@@ -400,9 +407,9 @@ class QueueSource final : public Source {
 Result<std::unique_ptr<Source>> open_queue_source(Client& client, kernel::Engine& engine,
                                                   const kernel::ConnectorTable& table,
                                                   const Assignment* assignment,
-                                                  RenewLockCallback keep_claim) {
+                                                  RenewLockCallback renew_lock) {
   auto source =
-      std::make_unique<QueueSource>(client, engine, table, assignment, std::move(keep_claim));
+      std::make_unique<QueueSource>(client, engine, table, assignment, std::move(renew_lock));
   RETURN_IF_ERROR(source->check_other_readers(0));
   return std::unique_ptr<Source>(std::move(source));
 }

@@ -25,13 +25,13 @@ namespace quorate::stream {
 
 // open_queue_source() creates the source. `client` and `assignment` must outlive it. `assignment`
 // is null for a local job (`quorate stream run`). A lock ensures that only one job reads the queue.
-// The source calls `keep_claim` to renew that lock before it receives messages (see
+// The source calls `renew_lock` to renew that lock before it receives messages (see
 // QueueReaderLock).
 using RenewLockCallback = std::function<Status(bool is_urgent)>;
 [[nodiscard]] Result<std::unique_ptr<Source>> open_queue_source(Client& client,
                                                                 kernel::Engine& engine,
                                                                 const kernel::ConnectorTable& table,
                                                                 const Assignment* assignment,
-                                                                RenewLockCallback keep_claim);
+                                                                RenewLockCallback renew_lock);
 
 }  // namespace quorate::stream

@@ -34,11 +34,11 @@ return {info['entries-added'], info['length'], info['last-generated-id'],
 )lua";
 
 struct StreamPage {
-  uint64_t added = 0;   // entries that were ever added to the stream
-  uint64_t length = 0;  // entries that it has now
+  uint64_t entries_added = 0;  // entries that were ever added to the stream
+  uint64_t length = 0;         // entries that it has now
   std::string last_id;
-  std::vector<Reply> entries;  // each is an id and a list of fields and values
-  uint64_t created = 0;        // the revision that created the key; 0 if it is missing
+  std::vector<Reply> entries;    // each is an id and a list of fields and values
+  uint64_t create_revision = 0;  // the revision that created the key; 0 if it is missing
 };
 
 // Converts a field of a Redis stream entry to JSON, for a column of the SQL type `type`. The text
@@ -51,14 +51,14 @@ std::string json_of_field(const std::string& text, const std::string& type) {
   if (is_json) {
     return text;
   }
-  return json_text(text);
+  return json_string(text);
 }
 
 class RedisStreamSource final : public Source {
  public:
   RedisStreamSource(Client& client, kernel::Engine& engine, kernel::ConnectorTable table)
       : client_(client), engine_(engine), table_(std::move(table)), key_(name_in_cluster(table_)) {
-    for (const kernel::ColumnSpec& column : read_table(table_).columns) {
+    for (const kernel::ColumnSpec& column : without_computed(table_).columns) {
       names_.push_back(column.name);
       types_.push_back(column.type);
     }
@@ -70,11 +70,11 @@ class RedisStreamSource final : public Source {
     RETURN_IF_ERROR(page);
     const bool is_at_end = option(table_, "start") == "latest";
     last_id_ = is_at_end ? page->last_id : "0-0";
-    created_ = page->created;
-    passed_ = is_at_end ? page->added : page->added - page->length;
+    create_revision_ = page->create_revision;
+    entries_read_ = is_at_end ? page->entries_added : page->entries_added - page->length;
     starts_at_oldest_ = !is_at_end;
     if (option(table_, "stop") == "latest") {
-      stop_ = page->added;
+      stop_count_ = page->entries_added;
       stop_id_ = page->last_id;
     }
     return Status::success();
@@ -86,13 +86,13 @@ class RedisStreamSource final : public Source {
       RETURN_IF_ERROR(decoder);
       decoder_ = std::move(*decoder);
     }
-    if (passed_ >= stop_) {
+    if (entries_read_ >= stop_count_) {
       return false;
     }
     std::this_thread::sleep_until(ready_at_);
     const auto page = fetch_next();
     RETURN_IF_ERROR(page);
-    lag_ = page->added - passed_ - page->entries.size();
+    lag_ = page->entries_added - entries_read_ - page->entries.size();
     ready_at_ = std::chrono::steady_clock::now() + kStreamPollInterval * (lag_ == 0 ? 1 : 0);
     if (!page->entries.empty()) {
       RETURN_IF_ERROR(decode(page->entries, visit));
@@ -110,30 +110,31 @@ class RedisStreamSource final : public Source {
   }
   std::vector<SkippedLine> take_skipped() override { return std::exchange(skipped_entries_, {}); }
   uint64_t skipped() const override {
-    return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
+    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);
     writer.bytes(last_id_);
-    writer.varint(passed_);
-    writer.varint(stop_);
+    writer.varint(entries_read_);
+    writer.varint(stop_count_);
     writer.bytes(stop_id_);
     writer.varint(skipped());
-    writer.varint(created_);
+    writer.varint(create_revision_);
     return bytes;
   }
 
   Status resume(std::string_view position) override {
     Reader reader(position);
     last_id_ = reader.bytes();
-    passed_ = reader.varint();
-    stop_ = reader.varint();
+    entries_read_ = reader.varint();
+    stop_count_ = reader.varint();
     stop_id_ = reader.bytes();
     starts_at_oldest_ = false;
-    skipped_before_ = reader.varint();
-    created_ = reader.left() > 0 ? reader.varint() : 0;  // early builds did not save it
+    restored_skipped_ = reader.varint();
+    create_revision_ =
+        reader.remaining() > 0 ? reader.varint() : 0;  // early builds did not save it
     if (!reader.done()) {
       return Status(Code::kCorrupted, "the saved position in a stream is damaged");
     }
@@ -147,7 +148,7 @@ class RedisStreamSource final : public Source {
             .read({"EVAL_RO", kReadScript, "1", key_, last_id_, stop_id_, std::to_string(count)}, 3)
             .wait();
     if (!reply.ok()) {
-      return reply.status().saying("the stream " + key_ + ": " + reply.status().message());
+      return reply.status().with_message("the stream " + key_ + ": " + reply.status().message());
     }
     std::vector<Reply>& parts = reply->items;
     if (parts.size() != 5) {
@@ -170,12 +171,13 @@ class RedisStreamSource final : public Source {
     // A new job starts at the oldest entry that exists now. Entries that were trimmed since open()
     // do not count as lost.
     if (std::exchange(starts_at_oldest_, false)) {
-      passed_ = page->added - page->length;
+      entries_read_ = page->entries_added - page->length;
     }
     const uint64_t found = page->entries.size();
-    if ((created_ != 0 && page->created != created_) || page->added < passed_ + found ||
-        page->length < page->added - passed_ ||
-        (found < count_ && passed_ + found < std::min(page->added, stop_))) {
+    if ((create_revision_ != 0 && page->create_revision != create_revision_) ||
+        page->entries_added < entries_read_ + found ||
+        page->length < page->entries_added - entries_read_ ||
+        (found < count_ && entries_read_ + found < std::min(page->entries_added, stop_count_))) {
       return Status(
           Code::kNotFound,
           "entries of the stream " + key_ + " after " + last_id_ +
@@ -185,7 +187,7 @@ class RedisStreamSource final : public Source {
               "topic with a key, use a new topic. With `quorate stream run`, use new sinks and a "
               "new checkpoint directory");
     }
-    created_ = page->created;
+    create_revision_ = page->create_revision;
     return page;
   }
 
@@ -194,12 +196,12 @@ class RedisStreamSource final : public Source {
     std::vector<MessageMetadata> messages;
     for (const Reply& entry : entries) {
       const std::string_view id = entry.items.at(0).text;
-      objects.push_back(object_of(entry.items.at(1).items));
+      objects.push_back(entry_to_json(entry.items.at(1).items));
       MessageMetadata& message = messages.emplace_back();
       message.key = id;
-      message.offset = static_cast<int64_t>(passed_++);
-      if (int64_t millis = 0;
-          read_whole(id.substr(0, id.find('-')), millis) && millis < kernel::kEndOfTime / 1'000) {
+      message.offset = static_cast<int64_t>(entries_read_++);
+      if (int64_t millis = 0; parse_whole_number(id.substr(0, id.find('-')), millis) &&
+                              millis < kernel::kEndOfTime / 1'000) {
         message.time = millis * 1'000;
       }
     }
@@ -207,24 +209,24 @@ class RedisStreamSource final : public Source {
     const std::vector<std::string_view> lines(objects.begin(), objects.end());
     const Status status = decoder_->push(lines, key_, 0, visit, messages);
     for (SkippedLine& skipped : decoder_->take_skipped()) {
-      skipped.place = with_id(skipped.place, as_text(key_), messages);
+      skipped.location = with_entry_id(skipped.location, escape_if_binary(key_), messages);
       skipped_entries_.push_back(std::move(skipped));
     }
     if (!status.ok()) {
-      return status.saying(with_id(status.message(), key_, messages));
+      return status.with_message(with_entry_id(status.message(), key_, messages));
     }
     return status;
   }
 
   // Errors from parsing a row name its stream entry as KEY:OFFSET, but Redis can look up an entry
   // only by its ID. If `text` begins with such a reference, this replaces the offset with the ID.
-  static std::string with_id(std::string text, const std::string& key,
-                             const std::vector<MessageMetadata>& messages) {
+  static std::string with_entry_id(std::string text, const std::string& key,
+                                   const std::vector<MessageMetadata>& messages) {
     const size_t begin = key.size() + 1;
     const size_t size = text.find(':', begin) - begin;
     uint64_t offset = 0;
     if (!text.starts_with(key + ":") ||
-        !read_whole(std::string_view(text).substr(begin, size), offset)) {
+        !parse_whole_number(std::string_view(text).substr(begin, size), offset)) {
       return text;
     }
     offset -= static_cast<uint64_t>(messages.front().offset);
@@ -236,7 +238,7 @@ class RedisStreamSource final : public Source {
 
   // Converts a stream entry to a JSON object. Fields that match no column of the table are skipped,
   // so binary data in such a field causes no error.
-  [[nodiscard]] std::string object_of(const std::vector<Reply>& fields) const {
+  [[nodiscard]] std::string entry_to_json(const std::vector<Reply>& fields) const {
     std::string object = "{";
     for (size_t i = 0; i + 1 < fields.size(); i += 2) {
       if (const size_t column = find_name(fields[i].text, names_).number;
@@ -245,7 +247,7 @@ class RedisStreamSource final : public Source {
           object += ",";
         }
         object +=
-            json_text(fields[i].text) + ":" + json_of_field(fields[i + 1].text, types_[column]);
+            json_string(fields[i].text) + ":" + json_of_field(fields[i + 1].text, types_[column]);
       }
     }
     return object + "}";
@@ -260,14 +262,14 @@ class RedisStreamSource final : public Source {
   std::unique_ptr<RowDecoder> decoder_;
   std::vector<SkippedLine> skipped_entries_;
   std::string last_id_ = "0-0";
-  uint64_t created_ = 0;                    // identifies the stream; 0 until it exists
-  uint64_t passed_ = 0;                     // number of entries ever added, up to last_id_
-  uint64_t stop_ = UINT64_MAX;              // the value of passed_ at which the source ends
-  std::string stop_id_ = "+";               // the id of the last entry before stop_
+  uint64_t create_revision_ = 0;            // identifies the stream; 0 until it exists
+  uint64_t entries_read_ = 0;               // number of entries ever added, up to last_id_
+  uint64_t stop_count_ = UINT64_MAX;        // the value of entries_read_ at which the source ends
+  std::string stop_id_ = "+";               // the id of the last entry before stop_count_
   bool starts_at_oldest_ = false;           // the first read() begins with the oldest entry
   uint64_t count_ = kernel::kBatchRowsMax;  // entries per request; lowered if they are too large
   uint64_t lag_ = 0;
-  uint64_t skipped_before_ = 0;  // entries skipped before the restart
+  uint64_t restored_skipped_ = 0;  // entries skipped before the restart
   std::chrono::steady_clock::time_point ready_at_;
 };
 

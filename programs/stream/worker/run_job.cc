@@ -27,25 +27,25 @@ namespace quorate::stream {
 namespace {
 
 // Reads exactly `size` bytes from the worker. Returns false if the worker has died.
-bool read_all(char* bytes, size_t size) {
+bool read_exactly(char* bytes, size_t size) {
   while (size > 0) {
-    const ssize_t got = ::read(STDIN_FILENO, bytes, size);
-    if (got == 0 || (got < 0 && errno != EINTR)) {
+    const ssize_t bytes_read = ::read(STDIN_FILENO, bytes, size);
+    if (bytes_read == 0 || (bytes_read < 0 && errno != EINTR)) {
       return false;
     }
-    bytes += std::max<ssize_t>(got, 0);
-    size -= static_cast<size_t>(std::max<ssize_t>(got, 0));
+    bytes += std::max<ssize_t>(bytes_read, 0);
+    size -= static_cast<size_t>(std::max<ssize_t>(bytes_read, 0));
   }
   return true;
 }
 
 std::optional<std::string> read_from_worker() {
   uint64_t size = 0;
-  if (!read_all(reinterpret_cast<char*>(&size), sizeof(size))) {
+  if (!read_exactly(reinterpret_cast<char*>(&size), sizeof(size))) {
     return std::nullopt;
   }
   std::string bytes(size, '\0');
-  if (!read_all(bytes.data(), size)) {
+  if (!read_exactly(bytes.data(), size)) {
     return std::nullopt;
   }
   return bytes;
@@ -54,19 +54,19 @@ std::optional<std::string> read_from_worker() {
 // Waits on its own thread for the worker process to die, and then exits this process. The job
 // cannot continue without the worker, which renews its lease. Before exiting, this function
 // notifies the cluster, so that the job restarts without waiting for the lease to expire.
-void end_with_worker(const WorkerOptions& worker) {
-  char none = 0;
-  (void)read_all(&none, 1);
+void exit_when_worker_dies(const WorkerOptions& worker) {
+  char byte = 0;
+  (void)read_exactly(&byte, 1);
   ::alarm(1);  // terminates the process even if the cluster does not respond
   if (const auto client = connect(worker); client.ok()) {
-    (void)ask(**client, verbs::Leave{worker.name, worker.pool}).wait();
+    (void)send_request(**client, verbs::Leave{worker.name, worker.pool}).wait();
   }
   ::_exit(1);
 }
 
 Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel::Engine> engine) {
   if (!assignment.runner.empty()) {
-    return follow_in_flink(client, assignment);
+    return supervise_flink_job(client, assignment);
   }
   ClusterTableConnector tables(client, assignment);
   // Operator state may use half of the job's memory limit. The rest is for memory that the engine
@@ -76,9 +76,9 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   const auto job = Job::make({{assignment.job, assignment.script}}, Job::OutputMode::kRefused,
                              &tables, std::move(engine), resources);
   RETURN_IF_ERROR(job);
-  (*job)->divide(assignment.parallel);
-  (*job)->keep(cluster_checkpoints(client, assignment),
-               std::chrono::milliseconds(assignment.interval_ms));
+  (*job)->set_reader_count(assignment.parallel);
+  (*job)->enable_checkpoints(cluster_checkpoints(client, assignment),
+                             std::chrono::milliseconds(assignment.interval_ms));
   return (*job)->run();
 }
 
@@ -89,7 +89,7 @@ verbs::AttemptOutcome outcome_of(const Status& status) {
   if (status.code() == Code::kQuotaExceeded) {
     return verbs::AttemptOutcome::kFull;
   }
-  if (row_of(status.code()).retry == RetrySafety::kNo) {
+  if (info_of(status.code()).retry == RetrySafety::kNo) {
     return verbs::AttemptOutcome::kFatal;
   }
   return verbs::AttemptOutcome::kBroken;
@@ -114,7 +114,7 @@ int run_assigned_job() {
     return 1;
   }
   ::prctl(PR_SET_DUMPABLE, assignment->worker.python.empty() ? 1 : 0);
-  std::thread(end_with_worker, assignment->worker).detach();
+  std::thread(exit_when_worker_dies, assignment->worker).detach();
   const auto client = connect(assignment->worker);
   if (!client.ok()) {
     std::cerr << client.status().message() << "\n";
@@ -132,19 +132,19 @@ int run_assigned_job() {
   return 1;
 }
 
-Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
-  const auto client = connect(cluster);
+Status export_job(const WorkerOptions& worker, const ExportOptions& options) {
+  const auto client = connect(worker);
   RETURN_IF_ERROR(client);
-  verbs::GetState wanted = {options.job, cluster.pool};
-  if (!options.savepoint.empty() && !read_whole(options.savepoint, wanted.savepoint)) {
+  verbs::GetState request = {options.job, worker.pool};
+  if (!options.savepoint.empty() && !parse_whole_number(options.savepoint, request.savepoint)) {
     return Status(Code::kInvalidArgument, "--savepoint must be a whole number");
   }
-  const auto status = ask(**client, verbs::Info{options.job, cluster.pool}).wait();
+  const auto status = send_request(**client, verbs::Info{options.job, worker.pool}).wait();
   if (status.status().code() == Code::kNotFound) {
     return Status(Code::kNotFound, "there is no job " + options.job);
   }
   RETURN_IF_ERROR(status);
-  const auto state = ask(**client, wanted).wait();
+  const auto state = send_request(**client, request).wait();
   if (state.status().code() == Code::kNotFound) {
     return Status(Code::kNotFound, options.job + " has no such checkpoint");
   }
@@ -152,7 +152,7 @@ Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
   const auto checkpoint =
       read_checkpoint(state->number, std::string(state->place), std::string(state->state));
   RETURN_IF_ERROR(checkpoint);
-  RETURN_IF_ERROR(check_local(options.directory));
+  RETURN_IF_ERROR(check_local_path(options.directory));
   std::error_code error;
   std::filesystem::create_directories(options.directory, error);
   const std::string script(status->script);
@@ -161,7 +161,7 @@ Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
     return Status(Code::kUnavailable,
                   "cannot write " + path + ": " + (error ? error.message() : std::strerror(errno)));
   }
-  ClusterTableConnector tables(**client, cluster);
+  ClusterTableConnector tables(**client, worker);
   const auto job = Job::make({{options.job, script}}, Job::OutputMode::kNowhere, &tables);
   RETURN_IF_ERROR(job);
   return (*job)->export_state(*checkpoint, options.directory);

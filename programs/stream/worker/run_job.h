@@ -22,6 +22,6 @@ struct ExportOptions {
 };
 
 // Writes the job's script, and a Parquet file for each stateful operator.
-[[nodiscard]] Status export_job(const WorkerOptions& cluster, const ExportOptions& options);
+[[nodiscard]] Status export_job(const WorkerOptions& worker, const ExportOptions& options);
 
 }  // namespace quorate::stream

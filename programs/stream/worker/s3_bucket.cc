@@ -40,7 +40,7 @@ std::string hmac(std::string_view key, std::string_view text) {
 
 }  // namespace
 
-std::string encoded(std::string_view text, bool keep_slash) {
+std::string uri_encode(std::string_view text, bool keep_slash) {
   std::string result;
   for (const char c : text) {
     const auto byte = static_cast<unsigned char>(c);
@@ -94,15 +94,15 @@ namespace {
 
 constexpr Duration kTimeout = Duration::seconds(60);
 
-std::string environment(const char* name, const std::string& otherwise) {
+std::string getenv_or(const char* name, const std::string& fallback) {
   const char* const value = std::getenv(name);
-  return value == nullptr || *value == '\0' ? otherwise : value;
+  return value == nullptr || *value == '\0' ? fallback : value;
 }
 
-std::string region() { return environment("AWS_REGION", "us-east-1"); }
+std::string region() { return getenv_or("AWS_REGION", "us-east-1"); }
 
 std::string endpoint() {
-  return environment("AWS_ENDPOINT_URL", "https://s3." + region() + ".amazonaws.com");
+  return getenv_or("AWS_ENDPOINT_URL", "https://s3." + region() + ".amazonaws.com");
 }
 
 // Returns the host:port of a URL.
@@ -119,20 +119,20 @@ std::string host_of(const std::string& url) {
 
 // Returns the percent-encoded "/bucket/folder/name" of a URL.
 std::string path_of(const std::string& url) {
-  return encoded("/" + url.substr(kScheme.size()), true);
+  return uri_encode("/" + url.substr(kScheme.size()), true);
 }
 
-std::string text_of_xml(std::string_view text) {
+std::string xml_unescape(std::string_view text) {
   constexpr std::pair<std::string_view, char> kEntities[] = {
       {"&amp;", '&'}, {"&lt;", '<'}, {"&gt;", '>'}, {"&quot;", '"'}, {"&apos;", '\''}};
   std::string result;
   while (!text.empty()) {
     size_t size = 1;
     char c = text.front();
-    for (const auto& [entity, meaning] : kEntities) {
+    for (const auto& [entity, replacement] : kEntities) {
       if (text.starts_with(entity)) {
         size = entity.size();
-        c = meaning;
+        c = replacement;
       }
     }
     result += c;
@@ -142,13 +142,13 @@ std::string text_of_xml(std::string_view text) {
 }
 
 // Returns the text of each XML element with this name.
-std::vector<std::string> texts_in(std::string_view xml, const std::string& name) {
+std::vector<std::string> xml_element_texts(std::string_view xml, const std::string& name) {
   const std::string begin = "<" + name + ">";
   std::vector<std::string> texts;
   for (size_t at = xml.find(begin); at != std::string_view::npos; at = xml.find(begin, at)) {
     at += begin.size();
     const size_t end = std::min(xml.find("</" + name + ">", at), xml.size());
-    texts.push_back(text_of_xml(xml.substr(at, end - at)));
+    texts.push_back(xml_unescape(xml.substr(at, end - at)));
   }
   return texts;
 }
@@ -156,41 +156,42 @@ std::vector<std::string> texts_in(std::string_view xml, const std::string& name)
 }  // namespace
 
 S3Bucket::S3Bucket()
-    : credentials_{environment("AWS_ACCESS_KEY_ID", ""), environment("AWS_SECRET_ACCESS_KEY", ""),
+    : credentials_{getenv_or("AWS_ACCESS_KEY_ID", ""), getenv_or("AWS_SECRET_ACCESS_KEY", ""),
                    region()},
       host_(host_of(endpoint())),
       http_({.nodes = {host_},
              .timeout = kTimeout,
-             .try_timeout = kTimeout,
+             .attempt_timeout = kTimeout,
              .tls = !endpoint().starts_with("http://")}) {}
 
-client::HttpRequest S3Bucket::call(const std::string& method, const std::string& path,
-                                   const std::string& query, std::string body) const {
-  client::HttpRequest call{
+client::HttpRequest S3Bucket::make_request(const std::string& method, const std::string& path,
+                                           const std::string& query, std::string body) const {
+  client::HttpRequest request{
       .method = method, .target = query.empty() ? path : path + "?" + query, .idempotent = true};
   for (const auto& [name, value] :
        signed_headers({method, host_, path, query, body}, credentials_, std::time(nullptr))) {
-    call.headers.emplace_back(name, value);
+    request.headers.emplace_back(name, value);
   }
-  call.body = std::move(body);
-  return call;
+  request.body = std::move(body);
+  return request;
 }
 
 Status S3Bucket::put(const std::string& url, std::string bytes) {
-  return http_.call(call("PUT", path_of(url), "", std::move(bytes))).status();
+  return http_.call(make_request("PUT", path_of(url), "", std::move(bytes))).status();
 }
 
 Result<std::string> S3Bucket::get(const std::string& url) {
   std::string bytes;
-  RETURN_IF_ERROR(http_.stream(call("GET", path_of(url), "", ""), kTimeout, [&](std::string piece) {
-    bytes += piece;
-    return true;
-  }));
+  RETURN_IF_ERROR(
+      http_.stream(make_request("GET", path_of(url), "", ""), kTimeout, [&](std::string piece) {
+        bytes += piece;
+        return true;
+      }));
   return bytes;
 }
 
 Status S3Bucket::remove(const std::string& url) {
-  return http_.call(call("DELETE", path_of(url), "", "")).status();
+  return http_.call(make_request("DELETE", path_of(url), "", "")).status();
 }
 
 Result<std::vector<std::string>> S3Bucket::list(const std::string& url) {
@@ -201,17 +202,18 @@ Result<std::vector<std::string>> S3Bucket::list(const std::string& url) {
   std::vector<std::string> urls;
   std::string next;  // S3 lists a thousand objects at a time
   do {
-    std::string from;
+    std::string continuation;
     if (!next.empty()) {
-      from = "continuation-token=" + encoded(next, false) + "&";
+      continuation = "continuation-token=" + uri_encode(next, false) + "&";
     }
-    const auto answer = http_.call(call("GET", "/" + encoded(bucket, false),
-                                        from + "list-type=2&prefix=" + encoded(prefix, false), ""));
-    RETURN_IF_ERROR(answer);
-    for (const std::string& key : texts_in(answer->body, "Key")) {
+    const auto response = http_.call(
+        make_request("GET", "/" + uri_encode(bucket, false),
+                     continuation + "list-type=2&prefix=" + uri_encode(prefix, false), ""));
+    RETURN_IF_ERROR(response);
+    for (const std::string& key : xml_element_texts(response->body, "Key")) {
       urls.push_back(std::string(kScheme) + bucket + "/" + key);
     }
-    const auto tokens = texts_in(answer->body, "NextContinuationToken");
+    const auto tokens = xml_element_texts(response->body, "NextContinuationToken");
     next = tokens.empty() ? "" : tokens.front();
   } while (!next.empty());
   return urls;

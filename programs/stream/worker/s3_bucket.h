@@ -39,7 +39,7 @@ struct S3Request {
                                                                 std::time_t now);
 // Percent-encodes all bytes except letters, digits and "-_.~". With `keep_slash`, "/" is not
 // encoded either.
-[[nodiscard]] std::string encoded(std::string_view text, bool keep_slash);
+[[nodiscard]] std::string uri_encode(std::string_view text, bool keep_slash);
 
 inline constexpr std::string_view kScheme = "s3://";
 
@@ -55,8 +55,8 @@ class S3Bucket {
   [[nodiscard]] Result<std::vector<std::string>> list(const std::string& url);
 
  private:
-  [[nodiscard]] client::HttpRequest call(const std::string& method, const std::string& path,
-                                         const std::string& query, std::string body) const;
+  [[nodiscard]] client::HttpRequest make_request(const std::string& method, const std::string& path,
+                                                 const std::string& query, std::string body) const;
 
   S3Credentials credentials_;
   std::string host_;

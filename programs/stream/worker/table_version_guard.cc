@@ -43,20 +43,20 @@ return 1
 // Returns a new version number (mark) for a table. Setting the top two bits makes every random mark
 // 20 digits long. Replacing a mark then needs no extra space, and works even if the keyspace is
 // full.
-std::string random_mark() {
+std::string random_version() {
   std::random_device random;
   return std::to_string(uint64_t{random()} << 32 | random() | uint64_t{3} << 62);
 }
 
 // These return the first and the second word of a string such as "MARK OWNER", which is how a
 // table's version and owning job are stored.
-std::string before_space(const std::string& text) { return text.substr(0, text.find(' ')); }
-std::string after_space(const std::string& text) { return text.substr(text.find(' ') + 1); }
+std::string first_word(const std::string& text) { return text.substr(0, text.find(' ')); }
+std::string second_word(const std::string& text) { return text.substr(text.find(' ') + 1); }
 
 // Returns a string that identifies where a table's data is stored, such as "kafka/TOPIC". For
 // strings, hashes and sorted sets, it is "keys/KEY/TABLE" or "keys/PREFIX*/TABLE".
 std::string destination_of(const kernel::ConnectorTable& table) {
-  if (has_named_rows(table)) {
+  if (has_keyed_rows(table)) {
     const KeyRange keys = key_range_of(table);
     return "keys/" + percent_encode(keys.prefix) + (keys.is_one_key ? "/" : "*/") +
            percent_encode(table.name);
@@ -71,17 +71,17 @@ std::string destination_of(const kernel::ConnectorTable& table) {
   return prefix + percent_encode(option(table, "path"));
 }
 
-// Returns true if the Redis keys of `wide` include all those of `narrow`. Both are results of
+// Returns true if the Redis keys of `outer` include all those of `inner`. Both are results of
 // destination_of(), such as "keys/PREFIX*/TABLE".
-bool includes_keys(const std::string& wide, const std::string& narrow) {
-  return wide.starts_with("keys/") &&
-         narrow.starts_with(wide.substr(0, std::min(wide.find('*'), wide.rfind('/') + 1)));
+bool includes_keys(const std::string& outer, const std::string& inner) {
+  return outer.starts_with("keys/") &&
+         inner.starts_with(outer.substr(0, std::min(outer.find('*'), outer.rfind('/') + 1)));
 }
 
 // Returns the table's name and a checksum of its destination, key and columns. A query that emits
 // updates writes only the rows that change, and relies on its earlier rows still being in the
 // table. It can therefore resume from a checkpoint only if the returned string is unchanged.
-std::string subject_of_updates(const kernel::ConnectorTable& table) {
+std::string update_identity(const kernel::ConnectorTable& table) {
   std::string layout = destination_of(table) + "\n" + key_expression(table);
   for (const char* name : {"connector", "keyspace", "score", "value"}) {
     layout += "\n" + option(table, name);
@@ -127,19 +127,20 @@ std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
 
 // A user can override a failed check by editing the hash that stores the tables' versions and
 // owners. Returns the HSET command for that, for use in an error message.
-std::string set_command(const std::string& keyspace, const std::string& field,
-                        const std::string& value) {
+std::string override_command(const std::string& keyspace, const std::string& field,
+                             const std::string& value) {
   return std::string("`HSET ") + kMarksKey + " " + field + " " + value + "`" +
          (keyspace.empty() ? "" : " in the keyspace " + keyspace);
 }
 
-Status mark_error(const std::string& table, const Status& status) {
+Status version_error(const std::string& table, const Status& status) {
   if (status.code() == Code::kResourceExhausted || status.code() == Code::kQuotaExceeded) {
     return Status(Code::kQuotaExceeded, "the keys of table " + table +
                                             " have no room: " + status.message() +
                                             ". The job continues when there is room");
   }
-  return status.saying("table " + table + " needs the key " + kMarksKey + ": " + status.message());
+  return status.with_message("table " + table + " needs the key " + kMarksKey + ": " +
+                             status.message());
 }
 
 }  // namespace
@@ -158,15 +159,16 @@ KeyRange key_range_of(const kernel::ConnectorTable& table) {
     return {};
   }
   // If the key expression begins with a string literal, all keys of the table have that prefix.
-  // `form` is the expression without spaces, and with its first literal reduced to one quote:
+  // `normalized` is the expression without spaces, and with its first literal reduced to one quote:
   // "'user:' || id" gives "'||id".
-  std::string form = lower_case(key.substr(0, open) + key.substr(close));
-  std::erase_if(form, [](char letter) { return letter == ' ' || letter == '\n'; });
-  const bool is_prefix = form == "'" || form.starts_with("'||") || form.starts_with("concat(',");
+  std::string normalized = lower_case(key.substr(0, open) + key.substr(close));
+  std::erase_if(normalized, [](char letter) { return letter == ' ' || letter == '\n'; });
+  const bool is_prefix =
+      normalized == "'" || normalized.starts_with("'||") || normalized.starts_with("concat(',");
   if (!is_prefix) {
     return KeyRange{};
   }
-  return KeyRange{key.substr(open + 1, close - open - 1), form == "'"};
+  return KeyRange{key.substr(open + 1, close - open - 1), normalized == "'"};
 }
 
 TableVersionGuard::TableVersionGuard(ClientOf client_of, const Assignment* assignment)
@@ -175,7 +177,7 @@ TableVersionGuard::TableVersionGuard(ClientOf client_of, const Assignment* assig
       job_(assignment == nullptr ? std::string()
                                  : percent_encode(assignment->worker.pool) + "/" +
                                        percent_encode(assignment->job) + "/"),
-      owner_(assignment == nullptr ? random_mark()
+      owner_(assignment == nullptr ? random_version()
                                    : job_ + std::to_string(assignment->submitted_at_ms)) {}
 
 Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
@@ -194,8 +196,8 @@ Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
     for (const kernel::PlanNode& node : statement.plan.nodes) {
       if (!job_.empty() && tables.contains(node.table) &&
           option(*tables.at(node.table), "connector") == "queue") {
-        const std::string subject = "read/" + destination_of(*tables.at(node.table));
-        add(*tables.at(node.table), "job/" + job_ + subject, subject).is_source = true;
+        const std::string identity = "read/" + destination_of(*tables.at(node.table));
+        add(*tables.at(node.table), "job/" + job_ + identity, identity).is_source = true;
       }
     }
   }
@@ -211,59 +213,62 @@ Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
 // Flink does not truncate files, so a job that runs on Flink treats every file as appended to.
 void TableVersionGuard::add_sink(const kernel::ConnectorTable& table, bool is_updating) {
   const std::string destination = destination_of(table);
-  const std::string subject = is_updating ? subject_of_updates(table) : destination;
+  const std::string identity = is_updating ? update_identity(table) : destination;
   const bool is_in_flink = assignment_ != nullptr && !assignment_->runner.empty();
   bool appends = false;
   if (is_in_kafka(table)) {
     appends = option(table, "delivery") != "at_least_once";
   } else if (is_in_cluster(table)) {
-    appends = !has_named_rows(table);
+    appends = !has_keyed_rows(table);
   } else {
-    appends = table.rotate > 0 || is_in_flink;
+    appends = table.rotation_period > 0 || is_in_flink;
   }
-  if (is_updating && has_named_rows(table)) {
-    add(table, destination, subject).keys = key_range_of(table);
+  if (is_updating && has_keyed_rows(table)) {
+    add(table, destination, identity).keys = key_range_of(table);
   } else if (is_updating && is_in_kafka(table) && !key_expression(table).empty()) {
-    add(table, destination, subject);
+    add(table, destination, identity);
   } else if (appends && !job_.empty()) {
-    add(table, "job/" + job_ + destination, subject);
+    add(table, "job/" + job_ + destination, identity);
   }
 }
 
 TableVersionGuard::VersionMark& TableVersionGuard::add(const kernel::ConnectorTable& table,
                                                        const std::string& field,
-                                                       const std::string& subject) {
+                                                       const std::string& identity) {
   const VersionMark added{.keyspace = option(table, "keyspace"),
                           .field = field,
-                          .subject = subject,
+                          .table_identity = identity,
                           .before = kFirstMark,
                           .after = kFirstMark};
-  VersionMark& mark = marks_.try_emplace(std::pair(added.keyspace, field), added).first->second;
-  mark.tables.insert(table.name);
-  return mark;
+  VersionMark& version =
+      versions_.try_emplace(std::pair(added.keyspace, field), added).first->second;
+  version.tables.insert(table.name);
+  return version;
 }
 
 // Loads the tables' version marks from a checkpoint. With --from, the checkpoint comes from another
 // job, and only one of the two jobs may continue from it. This job therefore updates the other
 // job's marks along with its own. The other job then finds a mismatch if it tries to resume.
 Status TableVersionGuard::restore(std::string_view saved) {
-  const auto declared = marks_;
+  const auto declared = versions_;
   Reader reader(saved);
-  while (reader.ok() && reader.left() > 0) {
-    VersionMark mark{.is_restored = true};
-    for (std::string* text :
-         {&mark.keyspace, &mark.field, &mark.subject, &mark.before, &mark.after}) {
+  while (reader.ok() && reader.remaining() > 0) {
+    VersionMark version{.is_restored = true};
+    for (std::string* text : {&version.keyspace, &version.field, &version.table_identity,
+                              &version.before, &version.after}) {
       *text = reader.bytes();
     }
-    for (const auto& [name, own] : declared) {
-      if (own.subject == mark.subject && own.keyspace == mark.keyspace) {
-        mark.tables = own.tables;
-        mark.keys = own.keys;
-        marks_[std::pair(mark.keyspace, mark.field)] = mark;
-      } else if (own.subject != mark.subject &&
-                 before_space(own.subject) == before_space(mark.subject)) {
+    for (const auto& [name, declared_version] : declared) {
+      if (declared_version.table_identity == version.table_identity &&
+          declared_version.keyspace == version.keyspace) {
+        version.tables = declared_version.tables;
+        version.keys = declared_version.keys;
+        versions_[std::pair(version.keyspace, version.field)] = version;
+      } else if (declared_version.table_identity != version.table_identity &&
+                 first_word(declared_version.table_identity) ==
+                     first_word(version.table_identity)) {
         return Status(Code::kPreconditionFailed,
-                      "the table " + *own.tables.begin() +
+                      "the table " + *declared_version.tables.begin() +
                           " has changed its destination, key or values since the checkpoint, so "
                           "its earlier rows would be missing or stale. Undo the change, or empty "
                           "the sinks and submit the script under a new name, without --from");
@@ -277,12 +282,12 @@ Status TableVersionGuard::restore(std::string_view saved) {
 }
 
 void TableVersionGuard::advance(const std::string& table, uint64_t value) {
-  for (auto& [name, mark] : marks_) {
-    if (mark.tables.contains(table)) {
+  for (auto& [name, version] : versions_) {
+    if (version.tables.contains(table)) {
       if (value != 0) {
-        mark.after = std::to_string(value);
+        version.after = std::to_string(value);
       } else {
-        mark.after = random_mark();
+        version.after = random_version();
       }
     }
   }
@@ -290,9 +295,9 @@ void TableVersionGuard::advance(const std::string& table, uint64_t value) {
 
 std::string TableVersionGuard::save() const {
   std::string bytes;
-  for (const auto& [name, mark] : marks_) {
-    for (const std::string* text :
-         {&mark.keyspace, &mark.field, &mark.subject, &mark.before, &mark.after}) {
+  for (const auto& [name, version] : versions_) {
+    for (const std::string* text : {&version.keyspace, &version.field, &version.table_identity,
+                                    &version.before, &version.after}) {
       Writer(bytes).bytes(*text);
     }
   }
@@ -301,9 +306,10 @@ std::string TableVersionGuard::save() const {
 
 Status TableVersionGuard::publish() {
   Changes changes;
-  for (const auto& [name, mark] : marks_) {
-    if (mark.before != mark.after) {
-      changes[mark.keyspace][mark.field] = {mark.before + " " + owner_, mark.after + " " + owner_};
+  for (const auto& [name, version] : versions_) {
+    if (version.before != version.after) {
+      changes[version.keyspace][version.field] = {version.before + " " + owner_,
+                                                  version.after + " " + owner_};
     }
   }
   const Result<bool> is_written = has_claimed_ ? write(changes) : Result<bool>(false);
@@ -311,8 +317,8 @@ Status TableVersionGuard::publish() {
   if (!*is_written) {
     RETURN_IF_ERROR(claim());
   }
-  for (auto& [name, mark] : marks_) {
-    mark.before = mark.after;
+  for (auto& [name, version] : versions_) {
+    version.before = version.after;
   }
   has_claimed_ = true;
   return Status::success();
@@ -343,32 +349,32 @@ Status TableVersionGuard::claim() {
 Result<TableVersionGuard::Changes> TableVersionGuard::plan_claim() {
   Changes changes;
   std::string refusals;
-  for (auto& [name, mark] : marks_) {
-    const auto fields = read_fields(mark);
+  for (auto& [name, version] : versions_) {
+    const auto fields = read_fields(version);
     RETURN_IF_ERROR(fields);
     // A job that starts without a checkpoint has no state that a source queue could contradict. So
     // the job adopts the queue's current version mark instead of checking it.
-    if (const std::string current = before_space(fields->at(mark.field));
-        mark.is_source && !has_claimed_ && !current.empty() && current != kAcceptedMark) {
-      mark.before = mark.after = current;
+    if (const std::string current = first_word(fields->at(version.field));
+        version.is_source && !has_claimed_ && !current.empty() && current != kAcceptedMark) {
+      version.before = version.after = current;
     }
     for (const auto& [field, value] : *fields) {
-      RETURN_IF_ERROR(check_owner(mark, field, value));
+      RETURN_IF_ERROR(check_owner(version, field, value));
       // We are about to overwrite keys of any table that overlaps with ours. Delete the version
       // marks of such tables, so that the jobs that wrote them cannot resume.
-      std::string wanted;
-      if (field == mark.field) {
-        wanted = mark.after + " " + owner_;
+      std::string expected;
+      if (field == version.field) {
+        expected = version.after + " " + owner_;
       }
-      if (value != wanted) {
-        changes[mark.keyspace][field] = {value, wanted};
+      if (value != expected) {
+        changes[version.keyspace][field] = {value, expected};
       }
     }
-    const auto mismatch = find_mismatch(mark, *fields);
+    const auto mismatch = find_mismatch(version, *fields);
     RETURN_IF_ERROR(mismatch);
     if (!mismatch->empty()) {
-      refusals += "\n  table " + *mark.tables.begin() + ": " + *mismatch + ": " +
-                  set_command(mark.keyspace, mark.field, kAcceptedMark);
+      refusals += "\n  table " + *version.tables.begin() + ": " + *mismatch + ": " +
+                  override_command(version.keyspace, version.field, kAcceptedMark);
     }
   }
   if (refusals.empty()) {
@@ -394,7 +400,8 @@ Result<bool> TableVersionGuard::write(const Changes& changes) {
     RETURN_IF_ERROR(client);
     const auto reply = (*client)->write(words, 3).wait();
     if (!reply.ok()) {
-      return mark_error(*marks_.lower_bound({keyspace, ""})->second.tables.begin(), reply.status());
+      return version_error(*versions_.lower_bound({keyspace, ""})->second.tables.begin(),
+                           reply.status());
     }
     if (reply->integer == 0) {
       return false;
@@ -403,19 +410,20 @@ Result<bool> TableVersionGuard::write(const Changes& changes) {
   return true;
 }
 
-Result<TableVersionGuard::Fields> TableVersionGuard::read_fields(const VersionMark& mark) const {
-  const auto client = client_of_(mark.keyspace);
+Result<TableVersionGuard::Fields> TableVersionGuard::read_fields(const VersionMark& version) const {
+  const auto client = client_of_(version.keyspace);
   RETURN_IF_ERROR(client);
-  const auto all = (*client)->read({"HGETALL", kMarksKey}).wait();
-  if (!all.ok()) {
-    return mark_error(*mark.tables.begin(), all.status());
+  const auto all_fields = (*client)->read({"HGETALL", kMarksKey}).wait();
+  if (!all_fields.ok()) {
+    return version_error(*version.tables.begin(), all_fields.status());
   }
-  Fields fields = {{mark.field, ""}};
-  for (size_t i = 0; i + 1 < all->items.size(); i += 2) {
-    const std::string& field = all->items[i].text;
-    const bool overlaps = includes_keys(field, mark.field) || includes_keys(mark.field, field);
-    if (field == mark.field || (overlaps && !marks_.contains({mark.keyspace, field}))) {
-      fields[field] = all->items[i + 1].text;
+  Fields fields = {{version.field, ""}};
+  for (size_t i = 0; i + 1 < all_fields->items.size(); i += 2) {
+    const std::string& field = all_fields->items[i].text;
+    const bool overlaps =
+        includes_keys(field, version.field) || includes_keys(version.field, field);
+    if (field == version.field || (overlaps && !versions_.contains({version.keyspace, field}))) {
+      fields[field] = all_fields->items[i + 1].text;
     }
   }
   return fields;
@@ -423,9 +431,9 @@ Result<TableVersionGuard::Fields> TableVersionGuard::read_fields(const VersionMa
 
 // Fails if the table belongs to another job of the cluster, and that job is still active or could
 // still write to it. `value` is the table's stored version and owner: "MARK OWNER".
-Status TableVersionGuard::check_owner(const VersionMark& mark, const std::string& field,
+Status TableVersionGuard::check_owner(const VersionMark& version, const std::string& field,
                                       const std::string& value) const {
-  const std::string owner = after_space(value);
+  const std::string owner = second_word(value);
   const size_t first = owner.find('/');
   const size_t last = owner.rfind('/');
   if (first == last || owner.substr(0, last + 1) == job_) {
@@ -435,20 +443,20 @@ Status TableVersionGuard::check_owner(const VersionMark& mark, const std::string
   const std::string name = percent_decode(owner.substr(first + 1, last - first - 1)).value_or("");
   const auto client = client_of_("");
   RETURN_IF_ERROR(client);
-  const auto job = ask(**client, verbs::Info{name, pool}).wait();
+  const auto job = send_request(**client, verbs::Info{name, pool}).wait();
   const std::string use =
-      "table " + *mark.tables.begin() + " is in use by the job " + name + " of the pool " + pool;
+      "table " + *version.tables.begin() + " is in use by the job " + name + " of the pool " + pool;
   if (!job.ok() && job.status().code() != Code::kNotFound) {
-    return job.status().saying(use + ", whose status is unknown: " + job.status().message());
+    return job.status().with_message(use + ", whose status is unknown: " + job.status().message());
   }
   const bool has_ended = !job.ok() || !is_active(job->job_status.state);
   if (has_ended ||
       std::to_string(job->job_status.submitted_at.millis()) != owner.substr(last + 1)) {
-    if (!mark.keys) {
+    if (!version.keys) {
       return Status::success();
     }
     if (has_ended && assignment_ != nullptr && assignment_->worker.pool == pool) {
-      return fence_off(mark, pool, name);
+      return fence_off(version, pool, name);
     }
     // A fencing token can block the earlier job's writes only if it is an ended job of our pool. So
     // ask the user to make sure that its workers are gone, and then to clear the table's owner.
@@ -457,7 +465,8 @@ Status TableVersionGuard::check_owner(const VersionMark& mark, const std::string
         "a suspended worker of the earlier job " + name + " of the pool " + pool +
             " could still overwrite keys.\nMake sure that no such worker exists, run this "
             "command, and start or resume this job.\n  table " +
-            *mark.tables.begin() + ": " + set_command(mark.keyspace, field, before_space(value)));
+            *version.tables.begin() + ": " +
+            override_command(version.keyspace, field, first_word(value)));
   }
   return Status(
       Code::kPreconditionFailed,
@@ -465,9 +474,9 @@ Status TableVersionGuard::check_owner(const VersionMark& mark, const std::string
           ". To replace that job, cancel it, and submit this script under a new name with "
           "--from " +
           name +
-          (mark.keys ? ". To run both, give their keys different constant prefixes, and "
-                       "start without --from"
-                     : ""));
+          (version.keys ? ". To run both, give their keys different constant prefixes, and "
+                          "start without --from"
+                        : ""));
 }
 
 // Prevents a suspended worker of the ended job `job` from waking up and writing stale rows. This
@@ -475,9 +484,9 @@ Status TableVersionGuard::check_owner(const VersionMark& mark, const std::string
 // fencing token. The partition then rejects the suspended worker's older token. The ended job can
 // still be resumed, because it would get a token that is newer than ours.
 // REQUIRES: the job is in our pool, because tokens are ordered only within a pool.
-Status TableVersionGuard::fence_off(const VersionMark& mark, const std::string& pool,
+Status TableVersionGuard::fence_off(const VersionMark& version, const std::string& pool,
                                     const std::string& job) const {
-  const auto client = client_of_(mark.keyspace);
+  const auto client = client_of_(version.keyspace);
   RETURN_IF_ERROR(client);
   const Fence fence = fence_of({.worker = {.pool = pool}, .job = job, .token = assignment_->token});
   const auto partitions = (*client)->command({"KV.SLOTS"}).wait();
@@ -487,27 +496,27 @@ Status TableVersionGuard::fence_off(const VersionMark& mark, const std::string& 
     const std::string key = unused_key_in(slots.at(0).integer, slots.at(1).integer);
     status = (*client)->remove(key, &fence).wait().status();
   }
-  if (under_fence(status).code() == Code::kLeaseLost) {
+  if (map_fence_error(status).code() == Code::kLeaseLost) {
     return Status(Code::kUnavailable, "the job " + job + " was resumed while this job started");
   }
   return status;
 }
 
-Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& mark,
+Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& version,
                                                      const Fields& fields) const {
-  const std::string current = before_space(fields.at(mark.field));
-  if (current == mark.before || current == mark.after || current == kAcceptedMark) {
+  const std::string current = first_word(fields.at(version.field));
+  if (current == version.before || current == version.after || current == kAcceptedMark) {
     return std::string();
   }
-  const bool is_new = !mark.is_restored && !has_claimed_;
-  if (!is_new || !mark.keys) {
+  const bool is_new = !version.is_restored && !has_claimed_;
+  if (!is_new || !version.keys) {
     if (!current.empty()) {
       return std::string("another run has changed it");
     }
     // The table's version mark is stored in a Redis hash, so it can be deleted or evicted. That is
     // harmless for a new job, and for a running job, whose state is known to be current. But if a
     // running job updates Redis keys in this table, those keys may have vanished with the mark.
-    const bool may_be_missing = is_new || (has_claimed_ && !mark.keys);
+    const bool may_be_missing = is_new || (has_claimed_ && !version.keys);
     if (may_be_missing) {
       return std::string();
     }
@@ -516,20 +525,21 @@ Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& mark,
   }
   for (const auto& [field, value] : fields) {
     if (value.find(' ') != std::string::npos && value.find('/') == std::string::npos &&
-        before_space(value) != kFirstMark) {
+        first_word(value) != kFirstMark) {
       return std::string("`quorate stream run` has written this table, and may still be running");
     }
   }
-  const auto client = client_of_(mark.keyspace);
+  const auto client = client_of_(version.keyspace);
   RETURN_IF_ERROR(client);
-  const auto key = find_key_in(**client, *mark.keys);
+  const auto key = find_key_in(**client, *version.keys);
   if (!key.ok() || key->empty()) {
     return key;
   }
-  return "the key " + as_text(*key) + " already exists" +
-         (mark.keys->prefix.empty() ? " (the whole keyspace must be empty, unless the option 'key' "
-                                      "begins with a constant prefix)"
-                                    : "");
+  return "the key " + escape_if_binary(*key) + " already exists" +
+         (version.keys->prefix.empty()
+              ? " (the whole keyspace must be empty, unless the option 'key' "
+                "begins with a constant prefix)"
+              : "");
 }
 
 }  // namespace quorate::stream

@@ -36,7 +36,7 @@ struct KeyRange {
 };
 // Derives the key prefix from the string literal at the start of the table's key expression, as in
 // 'user:' || id. Without such a literal, the range covers all keys. REQUIRES:
-// has_named_rows(table).
+// has_keyed_rows(table).
 [[nodiscard]] KeyRange key_range_of(const kernel::ConnectorTable& table);
 
 class TableVersionGuard {
@@ -67,7 +67,7 @@ class TableVersionGuard {
     std::string field = {};
     // Identifies the table independently of the job's name. On a restore, it is used to find the
     // table's saved version (its mark) in the checkpoint.
-    std::string subject = {};
+    std::string table_identity = {};
     std::string before = {};
     std::string after = {};
     std::optional<KeyRange> keys = {};  // set for strings, hashes and sorted sets
@@ -81,7 +81,7 @@ class TableVersionGuard {
 
   void add_sink(const kernel::ConnectorTable& table, bool is_updating);
   VersionMark& add(const kernel::ConnectorTable& table, const std::string& field,
-                   const std::string& subject);
+                   const std::string& identity);
   [[nodiscard]] Status restore(std::string_view saved);
   [[nodiscard]] Status claim();
   [[nodiscard]] Result<Changes> plan_claim();
@@ -91,21 +91,21 @@ class TableVersionGuard {
 
   // Reads the hash field that stores the table's version (its mark) and owner. Also reads the
   // fields of other jobs' tables whose key ranges overlap with this table's.
-  [[nodiscard]] Result<Fields> read_fields(const VersionMark& mark) const;
-  [[nodiscard]] Status check_owner(const VersionMark& mark, const std::string& field,
+  [[nodiscard]] Result<Fields> read_fields(const VersionMark& version) const;
+  [[nodiscard]] Status check_owner(const VersionMark& version, const std::string& field,
                                    const std::string& value) const;
-  [[nodiscard]] Status fence_off(const VersionMark& mark, const std::string& pool,
+  [[nodiscard]] Status fence_off(const VersionMark& version, const std::string& pool,
                                  const std::string& job) const;
   // Checks that the table's contents are the version that the job's restored state expects. Returns
   // a description of the mismatch, or "".
-  [[nodiscard]] Result<std::string> find_mismatch(const VersionMark& mark,
+  [[nodiscard]] Result<std::string> find_mismatch(const VersionMark& version,
                                                   const Fields& fields) const;
 
   const ClientOf client_of_;
   const Assignment* const assignment_;
   const std::string job_;    // POOL/JOB/; empty for a job that runs locally
   const std::string owner_;  // job_ plus the submission time; random for a local job
-  std::map<std::pair<std::string, std::string>, VersionMark> marks_;  // by keyspace and field
+  std::map<std::pair<std::string, std::string>, VersionMark> versions_;  // by keyspace and field
   bool has_claimed_ = false;
 };
 

@@ -28,7 +28,7 @@
 
 namespace quorate::stream {
 
-std::optional<uint64_t> read_memory_size(std::string_view text) {
+std::optional<uint64_t> parse_memory_size(std::string_view text) {
   const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
   const std::string unit = lower_case(text.substr(digits));
   int shift = 0;
@@ -38,18 +38,18 @@ std::optional<uint64_t> read_memory_size(std::string_view text) {
     shift = 30;
   }
   uint32_t number = 0;
-  if (shift == 0 || !read_whole(text.substr(0, digits), number) || number == 0) {
+  if (shift == 0 || !parse_whole_number(text.substr(0, digits), number) || number == 0) {
     return std::nullopt;
   }
   return uint64_t{number} << shift;
 }
 
-uint64_t memory_of(int process) {
-  const std::filesystem::path folder = "/proc/" + std::to_string(process);
-  uint64_t all = 0;
+uint64_t memory_of(int pid) {
+  const std::filesystem::path folder = "/proc/" + std::to_string(pid);
+  uint64_t total = 0;
   uint64_t resident = 0;
   uint64_t shared = 0;
-  if (!(std::ifstream(folder / "statm") >> all >> resident >> shared)) {
+  if (!(std::ifstream(folder / "statm") >> total >> resident >> shared)) {
     return 0;  // the process has exited
   }
   uint64_t bytes =
@@ -73,33 +73,33 @@ CheckpointCleaner::CheckpointCleaner(Client& client, const WorkerOptions& worker
 
 void CheckpointCleaner::clean(const Jobs& started) {
   for (const auto& [job, submissions] : started) {
-    known_[job].insert(submissions.begin(), submissions.end());
+    known_jobs_[job].insert(submissions.begin(), submissions.end());
   }
   // On a file system, list() returns one folder per job. On S3, it returns the paths of all files.
   // In both cases, the first path component is the job's name.
   for (const std::string& name : store_.list(folder_)) {
     if (const auto job = percent_decode(name.substr(0, name.find('/')))) {
-      known_.try_emplace(*job);
+      known_jobs_.try_emplace(*job);
     }
   }
-  for (auto& [job, submissions] : known_) {
+  for (auto& [job, submissions] : known_jobs_) {
     clean(job, submissions);
   }
-  std::erase_if(known_, [](const auto& job) { return job.second.empty(); });
+  std::erase_if(known_jobs_, [](const auto& job) { return job.second.empty(); });
 }
 
 void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& submissions) {
   // Deletes the files of the job's earlier submissions, except those of the newest checkpoint and
   // of savepoints. Fetch the checkpoint before the list of savepoints. A savepoint that is too new
   // for the list then refers to this checkpoint or a later one, so its files are not deleted.
-  const auto newest = place_of(job, 0);
-  const auto status = ask(client_, verbs::Info{job, worker_.pool}).wait();
+  const auto newest = checkpoint_path(job, 0);
+  const auto status = send_request(client_, verbs::Info{job, worker_.pool}).wait();
   if (!newest.ok() || (!status.ok() && status.status().code() != Code::kNotFound)) {
     return;
   }
   // Postpone the cleanup if the newest checkpoint has changed between these requests. The job may
   // have been resubmitted from a later checkpoint, whose files must not be deleted.
-  const auto still_newest = place_of(job, 0);
+  const auto still_newest = checkpoint_path(job, 0);
   if (!still_newest.ok() || *still_newest != *newest) {
     return;
   }
@@ -108,11 +108,11 @@ void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& sub
   if (status.ok()) {
     current = std::to_string(status->job_status.submitted_at.millis());
     for (const uint64_t savepoint : status->savepoints) {
-      const auto place = place_of(job, savepoint);
-      if (!place.ok()) {
+      const auto path = checkpoint_path(job, savepoint);
+      if (!path.ok()) {
         return;
       }
-      needed.insert(*place);
+      needed.insert(*path);
     }
   }
   const std::string folder = folder_ + "/" + percent_encode(job);
@@ -133,20 +133,20 @@ void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& sub
 bool CheckpointCleaner::clean_folder(const std::string& folder,
                                      const std::set<std::string>& needed) {
   std::vector<std::string> kept;
-  for (const std::string& place : needed) {
-    if (place.starts_with(folder + "/")) {
-      kept.push_back(place.substr(folder.size() + 1));
+  for (const std::string& path : needed) {
+    if (path.starts_with(folder + "/")) {
+      kept.push_back(path.substr(folder.size() + 1));
     }
   }
-  for (const std::string& file : needless_files(store_.list(folder), kept, UINT64_MAX)) {
+  for (const std::string& file : obsolete_files(store_.list(folder), kept, UINT64_MAX)) {
     store_.remove(folder + "/" + file);
   }
   store_.remove(folder);
   return kept.empty();
 }
 
-Result<std::string> CheckpointCleaner::place_of(const std::string& job, uint64_t savepoint) {
-  const auto state = ask(client_, verbs::GetState{job, worker_.pool, savepoint}).wait();
+Result<std::string> CheckpointCleaner::checkpoint_path(const std::string& job, uint64_t savepoint) {
+  const auto state = send_request(client_, verbs::GetState{job, worker_.pool, savepoint}).wait();
   if (state.status().code() == Code::kNotFound) {
     return std::string();
   }
@@ -170,9 +170,9 @@ constexpr auto kTick = std::chrono::milliseconds(5);
 
 std::atomic<bool> is_stopping = false;
 
-void say(const std::string& text) { std::cerr << "quorate stream worker: " << text << "\n"; }
+void log_line(const std::string& text) { std::cerr << "quorate stream worker: " << text << "\n"; }
 
-std::string too_large(uint64_t limit) {
+std::string memory_limit_message(uint64_t limit) {
   return "it was killed, because it needed more than " + std::to_string(limit >> 20) +
          " MiB of memory, including checkpoints and Python functions. Keep less state, or "
          "raise the limit: quorate stream worker --memory SIZE";
@@ -201,9 +201,9 @@ Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
   }
   auto client = connect(options);
   RETURN_IF_ERROR(client);
-  auto waiting = connect(options);
-  RETURN_IF_ERROR(waiting);
-  return std::unique_ptr<Worker>(new Worker(options, std::move(*client), std::move(*waiting)));
+  auto lease_client = connect(options);
+  RETURN_IF_ERROR(lease_client);
+  return std::unique_ptr<Worker>(new Worker(options, std::move(*client), std::move(*lease_client)));
 }
 
 Worker::~Worker() { kill_all(); }
@@ -211,46 +211,47 @@ Worker::~Worker() { kill_all(); }
 Status Worker::run() {
   std::signal(SIGTERM, [](int) { is_stopping = true; });
   std::signal(SIGINT, [](int) { is_stopping = true; });
-  say(options_.name + " takes jobs of the pool " + options_.pool);
+  log_line(options_.name + " takes jobs of the pool " + options_.pool);
   while (!is_stopping) {
-    weigh();
+    enforce_memory_limits();
     reap();
     send_heartbeat();
-    prepare();
+    spawn_spare();
     request_jobs();
     clean();
     std::this_thread::sleep_for(kTick);
   }
   kill_all();
-  return ask(*client_, verbs::Leave{options_.name, options_.pool}).wait();
+  return send_request(*client_, verbs::Leave{options_.name, options_.pool}).wait();
 }
 
 void Worker::request_jobs() {
-  if (taking_.has_value() && taking_->ready()) {
-    const auto taken = taking_->wait();
-    taking_.reset();
-    if (!taken.ok()) {
-      say("cannot take jobs: " + taken.status().message());
-      take_again_ = Clock::now() + kTakeWait;
+  if (pending_lease_.has_value() && pending_lease_->ready()) {
+    const auto leased = pending_lease_->wait();
+    pending_lease_.reset();
+    if (!leased.ok()) {
+      log_line("cannot take jobs: " + leased.status().message());
+      next_lease_at_ = Clock::now() + kTakeWait;
       return;
     }
-    for (const verbs::Assignment& job : taken->jobs) {
+    for (const verbs::Assignment& job : leased->jobs) {
       const Assignment assignment = assignment_of(job, options_);
       if (const Status status = start(assignment); !status.ok()) {
-        say(assignment.job + " could not be started: " + status.message());
+        log_line(assignment.job + " could not be started: " + status.message());
         (void)end_assignment(*client_, assignment, verbs::AttemptOutcome::kBroken,
                              status.message());
       }
     }
   }
-  if (!taking_.has_value() && Clock::now() >= take_again_) {
+  if (!pending_lease_.has_value() && Clock::now() >= next_lease_at_) {
     // STREAM.TAKE also renews the worker's lease. A worker without a free slot therefore keeps
     // sending it, but does not wait for a job.
     const bool is_full = jobs_.size() >= options_.slots;
     const verbs::LeaseJobs verb = {options_.name, options_.pool, options_.slots,
                                    Duration::millis(kLease.count())};
-    taking_ = ask(*waiting_, verb, Duration::millis(is_full ? 0 : kTakeWait.count()));
-    take_again_ = Clock::now() + (is_full ? kHeartbeatInterval : Clock::duration());
+    pending_lease_ =
+        send_request(*lease_client_, verb, Duration::millis(is_full ? 0 : kTakeWait.count()));
+    next_lease_at_ = Clock::now() + (is_full ? kHeartbeatInterval : Clock::duration());
   }
 }
 
@@ -265,29 +266,29 @@ Result<Worker::Process> Worker::spawn() {
   std::string program = "/proc/self/exe";
   std::string command = "run-assigned-job";
   char* const words[] = {command.data(), nullptr};  // main() dispatches on this argv[0]
-  Process process{.socket = sockets[0]};
-  const int error = ::posix_spawn(&process.id, program.c_str(), &actions, nullptr, words, environ);
+  Process pid{.socket = sockets[0]};
+  const int error = ::posix_spawn(&pid.id, program.c_str(), &actions, nullptr, words, environ);
   ::posix_spawn_file_actions_destroy(&actions);
   ::close(sockets[1]);
   if (error != 0) {
-    ::close(process.socket);
+    ::close(pid.socket);
     return Status(Code::kResourceExhausted, std::strerror(error));
   }
-  return process;
+  return pid;
 }
 
-void Worker::prepare() {
-  if (next_.id == 0 && jobs_.size() < options_.slots && Clock::now() >= prepare_again_) {
-    const auto process = spawn();
-    next_ = process.ok() ? *process : Process();
-    prepare_again_ = Clock::now() + kTakeWait;
+void Worker::spawn_spare() {
+  if (next_.id == 0 && jobs_.size() < options_.slots && Clock::now() >= next_spare_at_) {
+    const auto pid = spawn();
+    next_ = pid.ok() ? *pid : Process();
+    next_spare_at_ = Clock::now() + kTakeWait;
   }
 }
 
 Status Worker::start(Assignment assignment) {
-  const Result<Process> process = next_.id != 0 ? std::exchange(next_, {}) : spawn();
-  RETURN_IF_ERROR(process);
-  say("runs " + assignment.job + " with token " + std::to_string(assignment.token));
+  const Result<Process> pid = next_.id != 0 ? std::exchange(next_, {}) : spawn();
+  RETURN_IF_ERROR(pid);
+  log_line("runs " + assignment.job + " with token " + std::to_string(assignment.token));
   // Give the job's process all known nodes, since those on the worker's command line may be gone.
   assignment.worker.nodes.clear();
   for (const std::string& node : client_->nodes()) {
@@ -299,11 +300,11 @@ Status Worker::start(Assignment assignment) {
   const std::string bytes = to_bytes(assignment);
   const uint64_t size = bytes.size();
   const uint64_t token = assignment.token;
-  started_[assignment.job].insert(std::to_string(assignment.submitted_at_ms));
-  jobs_.emplace(token, RunningJob{std::move(assignment), *process, Clock::now()});
+  started_jobs_[assignment.job].insert(std::to_string(assignment.submitted_at_ms));
+  jobs_.emplace(token, RunningJob{std::move(assignment), *pid, Clock::now()});
   // If this fails, the process has died, which reap() notices.
-  if (send_all(process->socket, {reinterpret_cast<const char*>(&size), sizeof(size)}).ok()) {
-    (void)send_all(process->socket, bytes);
+  if (send_all(pid->socket, {reinterpret_cast<const char*>(&size), sizeof(size)}).ok()) {
+    (void)send_all(pid->socket, bytes);
   }
   return Status::success();
 }
@@ -319,29 +320,30 @@ void Worker::reap() {
       ++job;
       continue;
     }
-    if (!job->second.is_unwanted && (!WIFEXITED(state) || WEXITSTATUS(state) != 0)) {
-      std::string why = "its process ended with an error";
-      if (job->second.is_too_large) {
-        why = too_large(options_.memory_bytes);
+    if (!job->second.is_revoked && (!WIFEXITED(state) || WEXITSTATUS(state) != 0)) {
+      std::string reason = "its process ended with an error";
+      if (job->second.is_over_memory_limit) {
+        reason = memory_limit_message(options_.memory_bytes);
       } else if (WIFSIGNALED(state)) {
-        why = "its process died of signal " + std::to_string(WTERMSIG(state));
+        reason = "its process died of signal " + std::to_string(WTERMSIG(state));
       }
-      say(job->second.assignment.job + ": " + why);
-      (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kBroken, why);
+      log_line(job->second.assignment.job + ": " + reason);
+      (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kBroken,
+                           reason);
     }
     ::close(job->second.process.socket);
     job = jobs_.erase(job);
   }
 }
 
-void Worker::weigh() {
-  if (Clock::now() < weigh_again_) {
+void Worker::enforce_memory_limits() {
+  if (Clock::now() < next_memory_check_at_) {
     return;
   }
-  weigh_again_ = Clock::now() + kWeighInterval;
+  next_memory_check_at_ = Clock::now() + kWeighInterval;
   for (auto& [token, job] : jobs_) {
     if (memory_of(job.process.id) > options_.memory_bytes) {
-      job.is_too_large = true;
+      job.is_over_memory_limit = true;
       ::kill(job.process.id, SIGKILL);
     }
   }
@@ -361,7 +363,7 @@ void Worker::send_heartbeat() {
   const auto now = Clock::now();
   if (!pending_heartbeat_.has_value() && now >= heartbeat_at_ + kHeartbeatInterval) {
     heartbeat_at_ = now;
-    pending_heartbeat_ = ask(*client_, verbs::Heartbeat{options_.name, options_.pool});
+    pending_heartbeat_ = send_request(*client_, verbs::Heartbeat{options_.name, options_.pool});
   }
 }
 
@@ -370,23 +372,23 @@ void Worker::send_heartbeat() {
 // list may be out of date. So a job is handed back only after a delay, and is killed only if it
 // started before the heartbeat was sent.
 void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
-  std::set<uint64_t> wanted;
+  std::set<uint64_t> assigned_tokens;
   for (const verbs::HeartbeatResult::Job& job : response.jobs) {
     const uint64_t token = job.token.value();
-    wanted.insert(token);
-    const auto since = missing_.try_emplace(token, Clock::now()).first->second;
+    assigned_tokens.insert(token);
+    const auto since = missing_since_.try_emplace(token, Clock::now()).first->second;
     if (!jobs_.contains(token) && Clock::now() - since > 3 * kTakeWait) {
       const Assignment lost{.worker = options_, .job = std::string(job.name), .token = token};
       (void)end_assignment(*client_, lost, verbs::AttemptOutcome::kReturned, "");
     }
   }
-  std::erase_if(missing_, [&](const auto& one) {
-    return !wanted.contains(one.first) || jobs_.contains(one.first);
+  std::erase_if(missing_since_, [&](const auto& entry) {
+    return !assigned_tokens.contains(entry.first) || jobs_.contains(entry.first);
   });
   for (auto& [token, job] : jobs_) {
-    if (!wanted.contains(token) && job.since < heartbeat_at_ && !job.is_unwanted) {
-      job.is_unwanted = true;
-      say(job.assignment.job + " has ended or was cancelled, or another worker has it");
+    if (!assigned_tokens.contains(token) && job.started_at < heartbeat_at_ && !job.is_revoked) {
+      job.is_revoked = true;
+      log_line(job.assignment.job + " has ended or was cancelled, or another worker has it");
       // A job that runs on Flink would keep running if we killed the local process that monitors
       // it. Send that process SIGTERM, so that it can stop the Flink job before it exits.
       ::kill(job.process.id, job.assignment.runner.empty() ? SIGKILL : SIGTERM);
@@ -398,19 +400,19 @@ void Worker::clean() {
   const auto now = Clock::now();
   const bool is_busy =
       cleaning_.valid() && cleaning_.wait_for(Clock::duration()) != std::future_status::ready;
-  if (!options_.checkpoints.empty() && !is_busy && now >= clean_again_) {
-    clean_again_ = now + kCleanInterval;
-    cleaning_ = std::async(std::launch::async, [this, started = std::exchange(started_, {})] {
-      leftovers_.clean(started);
+  if (!options_.checkpoints.empty() && !is_busy && now >= next_cleanup_at_) {
+    next_cleanup_at_ = now + kCleanInterval;
+    cleaning_ = std::async(std::launch::async, [this, started = std::exchange(started_jobs_, {})] {
+      cleaner_.clean(started);
     });
   }
 }
 
 void Worker::kill_all() {
-  const auto end = [](const Process& process) {
-    ::kill(process.id, SIGKILL);
-    ::waitpid(process.id, nullptr, 0);
-    ::close(process.socket);
+  const auto end = [](const Process& pid) {
+    ::kill(pid.id, SIGKILL);
+    ::waitpid(pid.id, nullptr, 0);
+    ::close(pid.socket);
   };
   for (const auto& [token, job] : jobs_) {
     end(job.process);

@@ -28,10 +28,10 @@
 namespace quorate::stream {
 
 // Parses a size such as 512MB or 2GiB. The units are powers of 1024, with or without the i.
-[[nodiscard]] std::optional<uint64_t> read_memory_size(std::string_view text);
+[[nodiscard]] std::optional<uint64_t> parse_memory_size(std::string_view text);
 
 // Returns the resident memory of a process and its descendants, excluding mapped files.
-[[nodiscard]] uint64_t memory_of(int process);
+[[nodiscard]] uint64_t memory_of(int pid);
 
 // Deletes the checkpoint files of jobs that were removed or resubmitted. PLACE is the
 // value of --checkpoints.
@@ -62,13 +62,13 @@ class CheckpointCleaner {
   bool clean_folder(const std::string& folder, const std::set<std::string>& needed);
   // Returns the path of the file for the job's savepoint with this number, or for its newest
   // checkpoint if `savepoint` is 0. Returns "" if there is no such file.
-  [[nodiscard]] Result<std::string> place_of(const std::string& job, uint64_t savepoint);
+  [[nodiscard]] Result<std::string> checkpoint_path(const std::string& job, uint64_t savepoint);
 
   Client& client_;
   const WorkerOptions& worker_;
   const std::string folder_;  // the pool's folder in the store
   CheckpointFileStore store_;
-  Jobs known_;  // jobs that were seen in the cluster and may have files
+  Jobs known_jobs_;  // jobs that were seen in the cluster and may have files
 };
 
 class Worker {
@@ -88,24 +88,24 @@ class Worker {
   struct RunningJob {
     Assignment assignment;
     Process process;
-    Clock::time_point since;
-    bool is_unwanted = false;   // killed because the cluster no longer lists it
-    bool is_too_large = false;  // killed for exceeding its memory limit
+    Clock::time_point started_at;
+    bool is_revoked = false;            // killed because the cluster no longer lists it
+    bool is_over_memory_limit = false;  // killed for exceeding its memory limit
   };
 
   Worker(const WorkerOptions& options, std::unique_ptr<Client> client,
-         std::unique_ptr<Client> waiting)
+         std::unique_ptr<Client> lease_client)
       : options_(options),
         client_(std::move(client)),
-        waiting_(std::move(waiting)),
-        leftovers_(*client_, options_) {}
+        lease_client_(std::move(lease_client)),
+        cleaner_(*client_, options_) {}
 
   [[nodiscard]] static Result<Process> spawn();
   void request_jobs();
   void send_heartbeat();
   void on_heartbeat_result(const verbs::HeartbeatResult& response);
   // If a slot is free, starts the next job's process in advance, since the engine loads slowly.
-  void prepare();
+  void spawn_spare();
   [[nodiscard]] Status start(Assignment assignment);
   // Periodically deletes the checkpoints of removed jobs.
   void clean();
@@ -113,30 +113,30 @@ class Worker {
   // error, reports the job's failure to the cluster.
   void reap();
   // Periodically kills the jobs that exceed their memory limit.
-  void weigh();
+  void enforce_memory_limits();
   void kill_all();
 
   const WorkerOptions options_;
   const std::unique_ptr<Client> client_;
   // The blocking STREAM.TAKE has its own connection, so that it does not delay heartbeats.
-  const std::unique_ptr<Client> waiting_;
-  std::optional<wire::PendingCall<verbs::LeaseJobs>> taking_;
+  const std::unique_ptr<Client> lease_client_;
+  std::optional<wire::PendingCall<verbs::LeaseJobs>> pending_lease_;
   std::optional<wire::PendingCall<verbs::Heartbeat>> pending_heartbeat_;
   Clock::time_point heartbeat_at_;       // when the last heartbeat was sent
-  Clock::time_point take_again_;         // earliest time of the next STREAM.TAKE
+  Clock::time_point next_lease_at_;      // earliest time of the next STREAM.TAKE
   Process next_;                         // a process started in advance for the next job
-  Clock::time_point prepare_again_;      // earliest time to start another spare
+  Clock::time_point next_spare_at_;      // earliest time to start another spare
   std::map<uint64_t, RunningJob> jobs_;  // by token
 
   // Detects lost responses to STREAM.TAKE. Maps the token of each job that the cluster has assigned
   // to this worker to the time since which it is missing here. After a while, the worker returns
   // such a job to the cluster.
-  std::map<uint64_t, Clock::time_point> missing_;
-  Clock::time_point weigh_again_;    // time of the next memory check
-  CheckpointCleaner::Jobs started_;  // jobs not yet passed to leftovers_
-  CheckpointCleaner leftovers_;
-  Clock::time_point clean_again_;  // time of the next cleanup
-  std::future<void> cleaning_;     // uses leftovers_
+  std::map<uint64_t, Clock::time_point> missing_since_;
+  Clock::time_point next_memory_check_at_;  // time of the next memory check
+  CheckpointCleaner::Jobs started_jobs_;    // jobs not yet passed to cleaner_
+  CheckpointCleaner cleaner_;
+  Clock::time_point next_cleanup_at_;  // time of the next cleanup
+  std::future<void> cleaning_;         // uses cleaner_
 };
 
 }  // namespace quorate::stream

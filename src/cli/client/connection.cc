@@ -41,7 +41,7 @@ std::string host_of(const std::string& node) {
 }
 
 // The value of the Authorization header; empty for none.
-std::string credentials_of(const Options& options) {
+std::string authorization_header(const Options& options) {
   if (!options.token.empty()) {
     return "Bearer " + options.token;
   }
@@ -52,42 +52,43 @@ std::string credentials_of(const Options& options) {
 }
 
 // Returns the bytes of the HTTP request: its header and its body.
-std::string make_request(const HttpRequest& call, const std::string& node,
+std::string make_request(const HttpRequest& http_request, const std::string& node,
                          const std::string& credentials) {
   http::request<http::string_body> request;
-  request.method_string(call.method);
-  request.target(call.target);
+  request.method_string(http_request.method);
+  request.target(http_request.target);
   request.version(11);
   request.set(http::field::host, node);
   request.set(http::field::user_agent, "quorate-cpp");
   if (!credentials.empty()) {
     request.set(http::field::authorization, credentials);
   }
-  for (const auto& [name, value] : call.headers) {
+  for (const auto& [name, value] : http_request.headers) {
     request.set(name, value);
   }
-  request.body() = call.body;
+  request.body() = http_request.body;
   request.prepare_payload();
-  std::string bytes = call.method + " " + call.target + " HTTP/1.1\r\n";
+  std::string bytes = http_request.method + " " + http_request.target + " HTTP/1.1\r\n";
   for (const auto& field : request) {
     bytes.append(field.name_string()).append(": ").append(field.value()).append("\r\n");
   }
   return bytes + "\r\n" + request.body();
 }
 
-HttpResponse take_answer(http::response<http::string_body> response, const std::string& node) {
-  HttpResponse answer;
-  answer.status = response.result_int();
+HttpResponse to_response(http::response<http::string_body> response, const std::string& node) {
+  HttpResponse http_response;
+  http_response.status = response.result_int();
   for (const auto& field : response) {
-    answer.headers.emplace_back(std::string(field.name_string()), std::string(field.value()));
+    http_response.headers.emplace_back(std::string(field.name_string()),
+                                       std::string(field.value()));
   }
-  answer.body = std::move(response.body());
-  answer.node = node;
-  return answer;
+  http_response.body = std::move(response.body());
+  http_response.node = node;
+  return http_response;
 }
 
 // True if the error is a TLS alert saying that the client's certificate is missing or was rejected.
-bool refuses_certificate(const Error& error) {
+bool is_certificate_rejection(const Error& error) {
   if (error.category() != asio::error::get_ssl_category()) {
     return false;
   }
@@ -100,7 +101,7 @@ bool refuses_certificate(const Error& error) {
 
 // How often a blocking call checks whether it should be cancelled.
 constexpr std::chrono::milliseconds kCancelCheckInterval(100);
-// The connect timeout of a call that may block for long (HttpRequest::waits).
+// The connect timeout of a call that may block for long (HttpRequest::is_blocking).
 constexpr std::chrono::seconds kConnectTimeout(5);
 
 // The completion handler that stores the result of an asynchronous operation. All operations share
@@ -124,11 +125,11 @@ class SocketConnection : public Connection {
         credentials_(std::move(credentials)),
         stream_(loop_, std::forward<Args>(args)...) {}
 
-  [[nodiscard]] bool usable() const override { return connected_; }
+  [[nodiscard]] bool is_reusable() const override { return connected_; }
 
-  [[nodiscard]] SendOutcome attempt(const HttpRequest& call, Duration timeout,
-                                    const OnChunk* piece) override {
-    SendOutcome attempt;
+  [[nodiscard]] SendOutcome attempt(const HttpRequest& request, Duration timeout,
+                                    const OnChunk* on_chunk) override {
+    SendOutcome outcome;
     timeout_ = timeout;
     const auto deadline =
         std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
@@ -137,23 +138,24 @@ class SocketConnection : public Connection {
       // A blocking call has a long timeout, so use a shorter one for connecting. A machine that is
       // down does not respond at all, and the connect would otherwise use up the whole timeout.
       const auto connect_deadline = std::chrono::steady_clock::now() + kConnectTimeout;
-      if (const Error error = open(call.waits ? std::min(deadline, connect_deadline) : deadline)) {
+      if (const Error error =
+              open(request.is_blocking ? std::min(deadline, connect_deadline) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
-        attempt.refusal = is_tls ? Code::kUnauthenticated : Code::kOk;
+        outcome.permanent_error = is_tls ? Code::kUnauthenticated : Code::kOk;
         if (is_tls) {
-          attempt.problem = "TLS: " + error.message() + verdict();
+          outcome.error_message = "TLS: " + error.message() + tls_failure_reason();
         } else {
-          attempt.problem = "cannot connect: " + error.message();
+          outcome.error_message = "cannot connect: " + error.message();
         }
-        return attempt;
+        return outcome;
       }
       connected_ = true;
       beast::get_lowest_layer(stream_).expires_at(deadline);
     }
-    attempt.reached = SendProgress::kConnected;
-    exchange(call, attempt, piece);
-    connected_ = attempt.reached == SendProgress::kAnswered && keep_alive_;
-    return attempt;
+    outcome.progress = SendProgress::kConnected;
+    exchange(request, outcome, on_chunk);
+    connected_ = outcome.progress == SendProgress::kAnswered && keep_alive_;
+    return outcome;
   }
 
  protected:
@@ -169,7 +171,7 @@ class SocketConnection : public Connection {
   // Like wait(), but periodically calls the function given to set_keep_waiting(), and aborts the
   // operation if that function returns false.
   template <class Start>
-  Error wait_while_wanted(Start start) {
+  Error wait_cancellable(Start start) {
     Error result = asio::error::would_block;
     start(SaveErrorHandler{&result});
     loop_.restart();
@@ -187,7 +189,7 @@ class SocketConnection : public Connection {
   }
 
   virtual Error handshake() { return {}; }
-  [[nodiscard]] virtual std::string verdict() { return {}; }
+  [[nodiscard]] virtual std::string tls_failure_reason() { return {}; }
 
   asio::io_context loop_;
   const std::string node_;
@@ -218,43 +220,44 @@ class SocketConnection : public Connection {
     return handshake();
   }
 
-  void exchange(const HttpRequest& call, SendOutcome& attempt, const OnChunk* piece) {
-    const std::string request = make_request(call, node_, credentials_);
+  void exchange(const HttpRequest& http_request, SendOutcome& outcome, const OnChunk* on_chunk) {
+    const std::string request = make_request(http_request, node_, credentials_);
     // Once the first byte is sent, the node may have acted on the request.
-    attempt.reached = SendProgress::kSent;
+    outcome.progress = SendProgress::kSent;
     Error error = wait(
         [&](SaveErrorHandler done) { asio::async_write(stream_, asio::buffer(request), done); });
     Parser parser;
     parser.body_limit(limits::kRequestBytesMax * 4);
-    parser.skip(call.method == "HEAD");
+    parser.skip(http_request.method == "HEAD");
     // Read the response even after a failed write. The server may have rejected a large body, and
     // responded before it was sent completely.
-    const Error failed = piece == nullptr ? read_all(parser, call) : read_pieces(parser, *piece);
-    if (failed) {
-      if (!error || refuses_certificate(failed)) {
-        error = failed;
+    const Error read_error =
+        on_chunk == nullptr ? read_all(parser, http_request) : read_chunks(parser, *on_chunk);
+    if (read_error) {
+      if (!error || is_certificate_rejection(read_error)) {
+        error = read_error;
       }
-      if (refuses_certificate(error)) {
+      if (is_certificate_rejection(error)) {
         // In TLS 1.3 a client may write before it learns that the server rejects its certificate.
         // The server has not read the request, so it counts as not sent.
-        attempt.reached = SendProgress::kConnected;
-        attempt.refusal = Code::kUnauthenticated;
-        attempt.problem = "TLS: " + error.message();
+        outcome.progress = SendProgress::kConnected;
+        outcome.permanent_error = Code::kUnauthenticated;
+        outcome.error_message = "TLS: " + error.message();
         return;
       }
-      if (failed == http::error::bad_version && is_redis_error()) {
-        attempt.reached = SendProgress::kConnected;
-        attempt.refusal = Code::kInvalidArgument;
-        attempt.problem = "this port is for Redis clients, not for HTTP";
+      if (read_error == http::error::bad_version && is_redis_error()) {
+        outcome.progress = SendProgress::kConnected;
+        outcome.permanent_error = Code::kInvalidArgument;
+        outcome.error_message = "this port is for Redis clients, not for HTTP";
         return;
       }
-      attempt.wait_aborted = call.waits && failed == asio::error::timed_out;
-      attempt.problem = "the connection was lost: " + error.message();
+      outcome.wait_aborted = http_request.is_blocking && read_error == asio::error::timed_out;
+      outcome.error_message = "the connection was lost: " + error.message();
       return;
     }
     keep_alive_ = !error && parser.keep_alive();
-    attempt.reached = SendProgress::kAnswered;
-    attempt.answer = take_answer(parser.release(), node_);
+    outcome.progress = SendProgress::kAnswered;
+    outcome.response = to_response(parser.release(), node_);
   }
 
   // Returns true if the response begins with '-', like the "-ERR" with which a Redis port rejects
@@ -271,12 +274,12 @@ class SocketConnection : public Connection {
     http::async_read_some(stream_, buffer_, parser, done);
   }
 
-  Error read_all(Parser& parser, const HttpRequest& call) {
+  Error read_all(Parser& parser, const HttpRequest& request) {
     const auto read = [&](SaveErrorHandler done) { read_some(parser, done); };
     Error error;
     while (!error && !parser.is_done()) {
-      if (call.waits && keep_waiting_) {
-        error = wait_while_wanted(read);
+      if (request.is_blocking && keep_waiting_) {
+        error = wait_cancellable(read);
       } else {
         error = wait(read);
       }
@@ -284,14 +287,14 @@ class SocketConnection : public Connection {
     return error;
   }
 
-  Error read_pieces(Parser& parser, const OnChunk& piece) {
+  Error read_chunks(Parser& parser, const OnChunk& on_chunk) {
     parser.body_limit(boost::none);
     while (!parser.is_done()) {
       beast::get_lowest_layer(stream_).expires_after(std::chrono::nanoseconds(timeout_.nanos()));
       const Error error = wait([&](SaveErrorHandler done) { read_some(parser, done); });
       std::string& body = parser.get().body();
-      const bool is_good = parser.is_header_done() && parser.get().result_int() < 400;
-      if (is_good && !body.empty() && !piece(std::exchange(body, {}))) {
+      const bool is_success = parser.is_header_done() && parser.get().result_int() < 400;
+      if (is_success && !body.empty() && !on_chunk(std::exchange(body, {}))) {
         return asio::error::operation_aborted;
       }
       if (error) {
@@ -325,36 +328,38 @@ class TlsConnection final : public SocketConnection<asio::ssl::stream<beast::tcp
     });
   }
 
-  [[nodiscard]] std::string verdict() override { return verdict_on(stream_.native_handle()); }
+  [[nodiscard]] std::string tls_failure_reason() override {
+    return verify_failure_reason(stream_.native_handle());
+  }
 
   std::shared_ptr<asio::ssl::context> context_;
 };
 
 class FailedConnection final : public Connection {
  public:
-  explicit FailedConnection(std::string problem) : problem_(std::move(problem)) {}
+  explicit FailedConnection(std::string problem) : error_message_(std::move(problem)) {}
   [[nodiscard]] SendOutcome attempt(const HttpRequest&, Duration, const OnChunk*) override {
-    SendOutcome attempt;
-    attempt.problem = problem_;
-    return attempt;
+    SendOutcome outcome;
+    outcome.error_message = error_message_;
+    return outcome;
   }
-  [[nodiscard]] bool usable() const override { return false; }
+  [[nodiscard]] bool is_reusable() const override { return false; }
 
  private:
-  std::string problem_;
+  std::string error_message_;
 };
 
 }  // namespace
 
 std::unique_ptr<Connection> make_connection(const Options& options, const std::string& node) {
   if (!options.tls) {
-    return std::make_unique<Plain>(node, credentials_of(options));
+    return std::make_unique<Plain>(node, authorization_header(options));
   }
-  const Result<std::shared_ptr<asio::ssl::context>> context = make_tls(options);
+  const Result<std::shared_ptr<asio::ssl::context>> context = make_tls_context(options);
   if (!context.ok()) {
     return std::make_unique<FailedConnection>(context.status().message());
   }
-  return std::make_unique<TlsConnection>(node, credentials_of(options), *context);
+  return std::make_unique<TlsConnection>(node, authorization_header(options), *context);
 }
 
 }  // namespace quorate::client

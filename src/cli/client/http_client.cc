@@ -22,7 +22,7 @@ namespace json = boost::json;
 constexpr Duration kPauseFirst = Duration::millis(20);
 constexpr Duration kPauseMax = Duration::millis(500);
 // Between attempts, the client sleeps in slices of this length, and checks for cancellation
-// (HttpRequest::is_over) after each.
+// (HttpRequest::is_cancelled) after each.
 constexpr Duration kPausePiece = Duration::millis(50);
 // During a blocking call, the client checks at this interval that the node is still alive.
 constexpr Duration kBetweenProbes = Duration::seconds(2);
@@ -52,89 +52,95 @@ bool same_name(std::string_view a, std::string_view b) {
 
 // Converts an error response to a Status. If the body has no error object, for example because a
 // proxy sent it, the HTTP status decides the code.
-Status status_of(const HttpResponse& answer) {
+Status status_of(const HttpResponse& response) {
   boost::system::error_code error;
-  const json::value body = json::parse(answer.body, error);
+  const json::value body = json::parse(response.body, error);
   const json::value* found = error ? nullptr : body.find_pointer("/error", error);
   if (found != nullptr && found->is_object()) {
     const json::object& fields = found->get_object();
     const json::value* name = fields.if_contains("code");
     const json::value* message = fields.if_contains("message");
     const json::value* reason = fields.if_contains("reason");
-    for (const StatusCodeInfo& row : code_table()) {
-      if (name != nullptr && name->is_string() && row.code != Code::kOk &&
-          std::string_view(name->get_string()) == row.name) {
-        return Status(row.code,
-                      message != nullptr && message->is_string()
-                          ? std::string(message->get_string())
-                          : std::string(row.meaning),
-                      reason != nullptr && reason->is_string() ? reason_named(reason->get_string())
-                                                               : Reason::kNone);
+    for (const StatusCodeInfo& info : code_table()) {
+      if (name != nullptr && name->is_string() && info.code != Code::kOk &&
+          std::string_view(name->get_string()) == info.name) {
+        return Status(
+            info.code,
+            message != nullptr && message->is_string() ? std::string(message->get_string())
+                                                       : std::string(info.description),
+            reason != nullptr && reason->is_string() ? reason_from_name(reason->get_string())
+                                                     : Reason::kNone);
       }
     }
   }
-  std::string text = "HTTP " + std::to_string(answer.status) + " from " + answer.node;
-  const bool is_page = answer.body.starts_with('<');
-  if (!answer.body.empty() && !is_page) {
-    text += ": " + answer.body;
+  std::string text = "HTTP " + std::to_string(response.status) + " from " + response.node;
+  const bool is_html = response.body.starts_with('<');
+  if (!response.body.empty() && !is_html) {
+    text += ": " + response.body;
   }
-  return Status(answer.status >= 500 ? Code::kUnavailable : Code::kInvalidArgument, text);
+  return Status(response.status >= 500 ? Code::kUnavailable : Code::kInvalidArgument, text);
 }
 
-bool changes_nothing(const HttpRequest& call) {
-  return call.reads || call.method == "GET" || call.method == "HEAD";
+bool is_read_only_request(const HttpRequest& request) {
+  return request.is_read_only || request.method == "GET" || request.method == "HEAD";
 }
 
-bool has_timeout_header(const HttpRequest& call) {
-  return call.waits || call.target.find("timeout=") != std::string::npos ||
-         std::any_of(call.headers.begin(), call.headers.end(),
+bool has_timeout_header(const HttpRequest& request) {
+  return request.is_blocking || request.target.find("timeout=") != std::string::npos ||
+         std::any_of(request.headers.begin(), request.headers.end(),
                      [](const auto& header) { return same_name(header.first, kTimeoutHeader); });
 }
 
-void set_header(std::string_view name, std::string value, HttpRequest& call) {
-  const auto at = std::find_if(call.headers.begin(), call.headers.end(),
+void set_header(std::string_view name, std::string value, HttpRequest& request) {
+  const auto at = std::find_if(request.headers.begin(), request.headers.end(),
                                [name](const auto& header) { return header.first == name; });
-  if (at == call.headers.end()) {
-    call.headers.emplace_back(name, std::move(value));
+  if (at == request.headers.end()) {
+    request.headers.emplace_back(name, std::move(value));
   } else {
     at->second = std::move(value);
   }
 }
 
-// Sets the server-side timeout slightly below the client's timeout for this attempt (`of_try`). The
-// node's error, which explains the failure, then arrives before the client gives up.
-void set_timeout_header(Duration of_try, HttpRequest& call) {
-  const Duration timeout = of_try - std::min(of_try / 5, Duration::millis(500));
-  set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms", call);
+// Sets the server-side timeout slightly below the client's timeout for this attempt
+// (`attempt_timeout`). The node's error, which explains the failure, then arrives before the client
+// gives up.
+void set_timeout_header(Duration attempt_timeout, HttpRequest& request) {
+  const Duration timeout = attempt_timeout - std::min(attempt_timeout / 5, Duration::millis(500));
+  set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms",
+             request);
 }
 
 // Sets the header with the time since the idempotency key was first used. If the cluster no longer
 // remembers keys of that age, it rejects the retry instead of possibly executing it twice. `age` is
 // the key's age at the time `first`, when this call began.
-void set_age(Duration age, LeaseClock::time_point first, HttpRequest& call) {
-  const Duration since = Duration::nanos((LeaseClock::now() - first).count());
-  set_header("Idempotency-Age", std::to_string((age + since).millis()), call);
+void set_age_header(Duration age, LeaseClock::time_point first, HttpRequest& request) {
+  const Duration elapsed = Duration::nanos((LeaseClock::now() - first).count());
+  set_header("Idempotency-Age", std::to_string((age + elapsed).millis()), request);
 }
 
-bool is_over(const HttpRequest& call) { return call.is_over && call.is_over(); }
+bool is_cancelled(const HttpRequest& request) {
+  return request.is_cancelled && request.is_cancelled();
+}
 
 // Returns the error to report after the last attempt has failed with `last`. The code becomes
-// kUnknownOutcome if an earlier attempt may have taken effect (`maybe_done`). A non-retryable error
-// stays unchanged: all attempts share one idempotency key, so the error applies to all of them.
-Status unknown_if(bool maybe_done, const Status& last) {
-  const bool decided = row_of(last.code()).retry == RetrySafety::kNo;
-  if (maybe_done && !decided) {
+// kUnknownOutcome if an earlier attempt may have taken effect (`maybe_applied`). A non-retryable
+// error stays unchanged: all attempts share one idempotency key, so the error applies to all of
+// them.
+Status final_error(bool maybe_applied, const Status& last) {
+  const bool is_final = info_of(last.code()).retry == RetrySafety::kNo;
+  if (maybe_applied && !is_final) {
     return Status(Code::kUnknownOutcome, last.message());
   }
   return last;
 }
 
-Status failure_of(const SendOutcome& attempt, const std::string& node) {
-  if (attempt.refusal != Code::kOk) {
-    return Status(attempt.refusal, node + ": " + attempt.problem);
+Status failure_of(const SendOutcome& outcome, const std::string& node) {
+  if (outcome.permanent_error != Code::kOk) {
+    return Status(outcome.permanent_error, node + ": " + outcome.error_message);
   }
-  return Status(Code::kUnavailable, node + ": " + attempt.problem,
-                attempt.reached == SendProgress::kNothing ? Reason::kCannotConnect : Reason::kNone);
+  return Status(
+      Code::kUnavailable, node + ": " + outcome.error_message,
+      outcome.progress == SendProgress::kNothing ? Reason::kCannotConnect : Reason::kNone);
 }
 
 }  // namespace
@@ -149,53 +155,58 @@ std::optional<std::string_view> HttpResponse::header(std::string_view name) cons
 }
 
 struct HttpClient::State {
-  explicit State(Options given) : options(std::move(given)), prng(random_bits()) {}
+  explicit State(Options client_options)
+      : options(std::move(client_options)), prng(random_bits()) {}
 
-  SendOutcome attempt(const HttpRequest& call, Duration timeout) {
+  SendOutcome attempt(const HttpRequest& request, Duration timeout) {
     if (!connection || node != connected_to) {
       connection = make_connection(options, node);
       connected_to = node;
     }
     probed_at = now();
-    const auto keep_waiting = [this, &call] { return !is_over(call) && should_keep_waiting(); };
+    const auto keep_waiting = [this, &request] {
+      return !is_cancelled(request) && should_keep_waiting();
+    };
     connection->set_keep_waiting(keep_waiting);
-    const bool reused = connection->usable();
-    SendOutcome attempt = connection->attempt(call, timeout);
+    const bool reused = connection->is_reusable();
+    SendOutcome outcome = connection->attempt(request, timeout);
     // If a reused connection fails, the server has probably closed it while it was idle. An
     // idempotent request is then repeated at once on a new connection. Other requests are not
     // repeated, because they might be executed twice.
-    const bool lost = attempt.reached != SendProgress::kAnswered;
+    const bool lost = outcome.progress != SendProgress::kAnswered;
     if (lost) {
       connection.reset();
     }
-    if (lost && reused && call.idempotent && !attempt.wait_aborted) {
+    if (lost && reused && request.idempotent && !outcome.wait_aborted) {
       connection = make_connection(options, node);
       connection->set_keep_waiting(keep_waiting);
-      const SendProgress before = attempt.reached;
-      attempt = connection->attempt(call, timeout);
+      const SendProgress before = outcome.progress;
+      outcome = connection->attempt(request, timeout);
       // The request on the old connection may have taken effect, even if this retry cannot connect.
-      attempt.reached = std::max(attempt.reached, before);
+      outcome.progress = std::max(outcome.progress, before);
     }
     probe.reset();
-    if (connection && !connection->usable()) {
+    if (connection && !connection->is_reusable()) {
       connection.reset();
     }
-    learn_identity(attempt);
-    if (attempt.reached == SendProgress::kAnswered && attempt.answer.status < 400) {
-      learn_nodes();
+    record_cluster_id(outcome);
+    if (outcome.progress == SendProgress::kAnswered && outcome.response.status < 400) {
+      discover_nodes();
     }
-    return attempt;
+    return outcome;
   }
 
-  ClusterIdPin& identity() {
-    if (options.others == nullptr) {
-      return own_identity;
+  ClusterIdPin& cluster_pin() {
+    if (options.discovery == nullptr) {
+      return own_cluster_pin;
     }
-    return options.others->identity;
+    return options.discovery->cluster_pin;
   }
-  void name_cluster(HttpRequest& call) { set_header(kIdentityHeader, identity().wanted(), call); }
-  void learn_identity(const SendOutcome& attempt) {
-    identity().learn(options, node, attempt.answer.header(kIdentityHeader).value_or(""));
+  void set_cluster_header(HttpRequest& request) {
+    set_header(kIdentityHeader, cluster_pin().expected_id(), request);
+  }
+  void record_cluster_id(const SendOutcome& outcome) {
+    cluster_pin().record(options, node, outcome.response.header(kIdentityHeader).value_or(""));
   }
 
   // Returns false if the node of a waiting call seems to be dead. A suspended node, or a machine
@@ -207,12 +218,12 @@ struct HttpClient::State {
     }
     if (probe == nullptr) {
       probe = make_connection(options, node);
-      silences = 0;
+      failed_probes = 0;
     }
-    if (probe->attempt({.target = "/healthz"}, kProbeTimeout).reached == SendProgress::kAnswered) {
-      silences = 0;
-      learn_nodes();  // the call may wait for long, so keep the list of nodes current
-    } else if (++silences == kSilencesMax) {
+    if (probe->attempt({.target = "/healthz"}, kProbeTimeout).progress == SendProgress::kAnswered) {
+      failed_probes = 0;
+      discover_nodes();  // the call may wait for long, so keep the list of nodes current
+    } else if (++failed_probes == kSilencesMax) {
       return false;
     }
     probed_at = now();
@@ -222,29 +233,30 @@ struct HttpClient::State {
   // Returns true if the client may connect to addresses that it learned from the cluster. In the
   // client's network, such an address may belong to an unrelated server. So a client with a
   // password or token uses these addresses only with TLS, which authenticates the server.
-  [[nodiscard]] bool may_go_anywhere() const {
+  [[nodiscard]] bool may_use_discovered_nodes() const {
     return options.tls || (options.token.empty() && options.user.empty());
   }
 
-  void learn_nodes() {
-    if (options.others != nullptr) {
-      options.others->learn(options, node);
+  void discover_nodes() {
+    if (options.discovery != nullptr) {
+      options.discovery->refresh(options, node);
     }
   }
 
-  void go_elsewhere(const HttpResponse* answer) {
+  void switch_node(const HttpResponse* response) {
     if (node == options.nodes[position]) {
-      silent_nodes = answer == nullptr ? silent_nodes + 1 : 0;
+      unresponsive_nodes = response == nullptr ? unresponsive_nodes + 1 : 0;
     }
-    const auto hint = answer != nullptr ? answer->header("Quorate-Leader") : std::nullopt;
-    if (hint && !hint->empty() && *hint != node && may_go_anywhere()) {
+    const auto hint = response != nullptr ? response->header("Quorate-Leader") : std::nullopt;
+    if (hint && !hint->empty() && *hint != node && may_use_discovered_nodes()) {
       node = std::string(*hint);
       return;
     }
     position = (position + 1) % options.nodes.size();
     node = options.nodes[position];
-    if (options.others != nullptr && silent_nodes >= options.nodes.size() && may_go_anywhere()) {
-      const std::string other = options.others->next(options);
+    if (options.discovery != nullptr && unresponsive_nodes >= options.nodes.size() &&
+        may_use_discovered_nodes()) {
+      const std::string other = options.discovery->next(options);
       if (!other.empty()) {
         node = other;
       }
@@ -252,18 +264,19 @@ struct HttpClient::State {
   }
 
   // Sleeps for the backoff with jitter, so that clients do not retry in lockstep. Returns true if
-  // there is time for another attempt. If all attempts of a write were rejected (`was_refused`),
+  // there is time for another attempt. If all attempts of a write were rejected (`was_rejected`),
   // the client stops retrying a little before the deadline. An attempt with so little time could
   // time out, which would turn a definite failure into an unknown outcome.
-  [[nodiscard]] bool pause(const HttpRequest& call, Instant deadline, bool was_refused) {
-    if (was_refused && !changes_nothing(call)) {
+  [[nodiscard]] bool back_off(const HttpRequest& request, Instant deadline, bool was_rejected) {
+    if (was_rejected && !is_read_only_request(request)) {
       deadline = deadline - std::min(options.timeout / 5, kPauseMax);
     }
-    const Duration max = std::max(std::min(next_pause, deadline - now()), Duration());
-    next_pause = std::min(next_pause * 2, kPauseMax);
+    const Duration max = std::max(std::min(next_backoff, deadline - now()), Duration());
+    next_backoff = std::min(next_backoff * 2, kPauseMax);
     const int64_t half = max.nanos() / 2;
     const Instant end = now() + Duration::nanos(half + prng.between(0, half));
-    for (Duration left = end - now(); left > Duration() && !is_over(call); left = end - now()) {
+    for (Duration left = end - now(); left > Duration() && !is_cancelled(request);
+         left = end - now()) {
       std::this_thread::sleep_for(std::chrono::nanoseconds(std::min(left, kPausePiece).nanos()));
     }
     return now() < deadline;
@@ -271,17 +284,17 @@ struct HttpClient::State {
 
   const Options options;
   Prng prng;
-  ClusterIdPin own_identity;
-  size_t position = 0;      // in options.nodes
-  size_t silent_nodes = 0;  // consecutive nodes of options.nodes that did not respond
+  ClusterIdPin own_cluster_pin;
+  size_t position = 0;            // in options.nodes
+  size_t unresponsive_nodes = 0;  // consecutive nodes of options.nodes that did not respond
   std::string node;
   std::string connected_to;
   std::unique_ptr<Connection> connection;
   std::unique_ptr<Connection> probe;  // to the node of a waiting call
-  bool is_wait_cut = false;           // see HttpClient::is_wait_cut()
-  int silences = 0;                   // consecutive probes without a response
+  bool was_wait_interrupted = false;  // see HttpClient::was_wait_interrupted()
+  int failed_probes = 0;              // consecutive probes without a response
   Instant probed_at;
-  Duration next_pause = kPauseFirst;
+  Duration next_backoff = kPauseFirst;
 };
 
 HttpClient::HttpClient(Options options) : state_(std::make_unique<State>(std::move(options))) {
@@ -292,113 +305,117 @@ HttpClient::HttpClient(Options options) : state_(std::make_unique<State>(std::mo
 
 HttpClient::~HttpClient() = default;
 
-bool HttpClient::is_wait_cut() const { return state_->is_wait_cut; }
+bool HttpClient::was_wait_interrupted() const { return state_->was_wait_interrupted; }
 
-Result<HttpResponse> HttpClient::call(const HttpRequest& call) {
+Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
   if (state_->options.nodes.empty()) {
     return Status(Code::kInvalidArgument, "no node is given");
   }
   const Instant deadline = now() + state_->options.timeout;
-  state_->next_pause = kPauseFirst;
+  state_->next_backoff = kPauseFirst;
   Status last;
-  const Instant begun = now();
-  HttpRequest sent = call;    // the call with the headers of this attempt
-  bool maybe_done = false;    // an attempt of this write may have taken effect
-  bool is_from_node = false;  // `last` came from a node, not from the connection
-  bool was_heard = false;     // a node has responded to an earlier attempt
-  state_->is_wait_cut = false;
+  const Instant started_at = now();
+  HttpRequest sent = request;  // the call with the headers of this attempt
+  bool maybe_applied = false;  // an attempt of this write may have taken effect
+  bool is_from_node = false;   // `last` came from a node, not from the connection
+  bool reached_node = false;   // a node has responded to an earlier attempt
+  state_->was_wait_interrupted = false;
   const LeaseClock::time_point first = LeaseClock::now();
-  for (int tries = 1;; ++tries) {
+  for (int attempts = 1;; ++attempts) {
     // The Idempotency-Age header lets the cluster reject retries that are too old to deduplicate.
     // That protection is needed only if an earlier attempt may have taken effect.
-    if (maybe_done || call.age > Duration() || (call.waits && tries > 1)) {
-      set_age(call.age, first, sent);
+    if (maybe_applied || request.age > Duration() || (request.is_blocking && attempts > 1)) {
+      set_age_header(request.age, first, sent);
     }
-    const std::string asked = state_->node;
-    const Duration timeout = std::min(state_->options.try_timeout, deadline - now());
-    if (!has_timeout_header(call)) {
+    const std::string target_node = state_->node;
+    const Duration timeout = std::min(state_->options.attempt_timeout, deadline - now());
+    if (!has_timeout_header(request)) {
       set_timeout_header(timeout, sent);
     }
-    state_->name_cluster(sent);
-    SendOutcome attempt = state_->attempt(sent, timeout);
-    bool repeat = call.idempotent || attempt.reached < SendProgress::kSent;
-    if (attempt.reached == SendProgress::kAnswered) {
-      attempt.answer.tries = tries;
-      if (attempt.answer.status < 400) {
-        return std::move(attempt.answer);
+    state_->set_cluster_header(sent);
+    SendOutcome outcome = state_->attempt(sent, timeout);
+    bool may_retry = request.idempotent || outcome.progress < SendProgress::kSent;
+    if (outcome.progress == SendProgress::kAnswered) {
+      outcome.response.attempts = attempts;
+      if (outcome.response.status < 400) {
+        return std::move(outcome.response);
       }
-      last = status_of(attempt.answer);
+      last = status_of(outcome.response);
       is_from_node = last.code() != Code::kNotLeader;
-      state_->is_wait_cut = was_heard && is_wait_given_up(last);
-      if (last.reason() == Reason::kForgotten || state_->is_wait_cut) {
+      state_->was_wait_interrupted = reached_node && is_wait_cancelled(last);
+      if (last.reason() == Reason::kForgotten || state_->was_wait_interrupted) {
         return last;
       }
-      const RetrySafety retry = row_of(last.code()).retry;
-      if (call.waits && (last.code() == Code::kTimeout || last.code() == Code::kDeadlock)) {
+      const RetrySafety retry = info_of(last.code()).retry;
+      if (request.is_blocking &&
+          (last.code() == Code::kTimeout || last.code() == Code::kDeadlock)) {
         return last;
       }
-      maybe_done |= retry == RetrySafety::kWithKey;
-      repeat = retry == RetrySafety::kSafe || (retry == RetrySafety::kWithKey && call.idempotent);
+      maybe_applied |= retry == RetrySafety::kWithKey;
+      may_retry =
+          retry == RetrySafety::kSafe || (retry == RetrySafety::kWithKey && request.idempotent);
     } else {
-      maybe_done |= attempt.reached == SendProgress::kSent && !changes_nothing(call);
-      if (attempt.refusal != Code::kOk) {
-        return unknown_if(maybe_done, failure_of(attempt, asked));
+      maybe_applied |= outcome.progress == SendProgress::kSent && !is_read_only_request(request);
+      if (outcome.permanent_error != Code::kOk) {
+        return final_error(maybe_applied, failure_of(outcome, target_node));
       }
       // If a node has responded to an earlier attempt with an error, keep that error. It is more
       // informative than this connection error.
       if (!is_from_node) {
-        last = failure_of(attempt, asked);
+        last = failure_of(outcome, target_node);
       }
     }
-    if (!repeat) {
-      return unknown_if(maybe_done, last);
+    if (!may_retry) {
+      return final_error(maybe_applied, last);
     }
     if (state_->options.on_retry) {
-      state_->options.on_retry(last, now() - begun);
+      state_->options.on_retry(last, now() - started_at);
     }
-    was_heard |= attempt.reached >= SendProgress::kSent;
-    state_->go_elsewhere(attempt.reached == SendProgress::kAnswered ? &attempt.answer : nullptr);
-    if (!state_->pause(call, deadline, is_from_node && !maybe_done) || is_over(call)) {
-      return unknown_if(maybe_done, last);
+    reached_node |= outcome.progress >= SendProgress::kSent;
+    state_->switch_node(outcome.progress == SendProgress::kAnswered ? &outcome.response : nullptr);
+    if (!state_->back_off(request, deadline, is_from_node && !maybe_applied) ||
+        is_cancelled(request)) {
+      return final_error(maybe_applied, last);
     }
   }
 }
 
-Status HttpClient::stream(const HttpRequest& call, Duration silence, const OnChunk& piece) {
+Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
+                          const OnChunk& on_chunk) {
   Status last(Code::kInvalidArgument, "no node is given");
-  for (size_t tries = 0; tries < state_->options.nodes.size(); ++tries) {
-    bool is_enough = false;
+  for (size_t attempts = 0; attempts < state_->options.nodes.size(); ++attempts) {
+    bool caller_stopped = false;
     bool has_begun = false;
-    const OnChunk pass = [&](std::string part) {
+    const OnChunk forward_chunk = [&](std::string chunk) {
       has_begun = true;
-      is_enough = !piece(std::move(part));
-      if (!is_enough) {
-        state_->learn_nodes();
+      caller_stopped = !on_chunk(std::move(chunk));
+      if (!caller_stopped) {
+        state_->discover_nodes();
       }
-      return !is_enough;
+      return !caller_stopped;
     };
-    const std::string asked = state_->node;
-    const std::unique_ptr<Connection> connection = make_connection(state_->options, asked);
-    HttpRequest sent = call;
-    state_->name_cluster(sent);
-    const SendOutcome attempt = connection->attempt(sent, silence, &pass);
-    state_->learn_identity(attempt);
-    if (is_enough) {
+    const std::string target_node = state_->node;
+    const std::unique_ptr<Connection> connection = make_connection(state_->options, target_node);
+    HttpRequest sent = request;
+    state_->set_cluster_header(sent);
+    const SendOutcome outcome = connection->attempt(sent, idle_timeout, &forward_chunk);
+    state_->record_cluster_id(outcome);
+    if (caller_stopped) {
       return Status::success();
     }
-    if (attempt.reached == SendProgress::kAnswered) {
-      if (attempt.answer.status < 400) {
+    if (outcome.progress == SendProgress::kAnswered) {
+      if (outcome.response.status < 400) {
         last = Status::success();
       } else {
-        last = status_of(attempt.answer);
+        last = status_of(outcome.response);
       }
     } else {
-      last = failure_of(attempt, asked);
+      last = failure_of(outcome, target_node);
     }
-    if (last.ok() || row_of(last.code()).retry == RetrySafety::kNo) {
+    if (last.ok() || info_of(last.code()).retry == RetrySafety::kNo) {
       return last;
     }
-    state_->go_elsewhere(nullptr);
+    state_->switch_node(nullptr);
     if (has_begun) {
       return last;
     }

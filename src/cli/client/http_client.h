@@ -36,14 +36,14 @@ class NodeDiscovery;
 // Returns true if the error means that a node has cancelled a pending lock request. That includes
 // the error "owner ended": if a lock owner was created just for this request, cancelling the
 // request also removes the owner.
-[[nodiscard]] inline bool is_wait_given_up(const Status& status) {
+[[nodiscard]] inline bool is_wait_cancelled(const Status& status) {
   return status.reason() == Reason::kWaitCancelled || status.reason() == Reason::kOwnerEnded;
 }
 
 struct Options {
   std::vector<std::string> nodes = {"127.0.0.1:8001"};  // HTTP addresses, as host:port
   Duration timeout = Duration::seconds(10);             // for a call with all its attempts
-  Duration try_timeout = Duration::seconds(5);          // for one attempt
+  Duration attempt_timeout = Duration::seconds(5);      // for one attempt
   bool tls = false;
   std::string tls_authority = {};    // a PEM file; empty uses the system's authorities
   std::string tls_certificate = {};  // PEM files, if the server asks for them
@@ -51,12 +51,13 @@ struct Options {
   std::string token = {};  // with access control: a token, or a user and password
   std::string user = {};
   std::string password = {};
-  // If set, `others` discovers the nodes that are not listed in `nodes`. The client uses discovered
-  // nodes while no listed node responds, but never sends them a password or token without TLS.
-  std::shared_ptr<NodeDiscovery> others = {};
+  // If set, `discovery` discovers the nodes that are not listed in `nodes`. The client uses
+  // discovered nodes while no listed node responds, but never sends them a password or token
+  // without TLS.
+  std::shared_ptr<NodeDiscovery> discovery = {};
   // Called before each pause between attempts, with the error of the last attempt and the time
   // since the call began.
-  std::function<void(const Status& last, Duration since)> on_retry = {};
+  std::function<void(const Status& last, Duration elapsed)> on_retry = {};
 };
 
 struct HttpRequest {
@@ -66,17 +67,17 @@ struct HttpRequest {
   std::vector<std::pair<std::string, std::string>> headers = {};
   // True if the request is safe to send twice, because it only reads or has an Idempotency-Key.
   bool idempotent = false;
-  bool reads = false;  // true for a POST that changes nothing
+  bool is_read_only = false;  // true for a POST that changes nothing
   // If this call repeats an earlier call with the same idempotency key, this is the time since the
   // earlier call began.
   Duration age = {};
   // True for a call that blocks in the cluster, such as acquiring a lock. A timeout or a deadlock
   // is then the result of the call, and is not retried. The node is probed while the call waits;
   // after about 9 s without a response, the connection counts as lost.
-  bool waits = false;
+  bool is_blocking = false;
   // Called between attempts, and periodically while the call waits. Returning true ends the call
   // like a timeout.
-  std::function<bool()> is_over = {};
+  std::function<bool()> is_cancelled = {};
 };
 
 struct HttpResponse {
@@ -84,13 +85,13 @@ struct HttpResponse {
   std::vector<std::pair<std::string, std::string>> headers;
   std::string body;
   std::string node;  // the node that responded
-  int tries = 1;     // the number of attempts
+  int attempts = 1;  // the number of attempts
 
   [[nodiscard]] std::optional<std::string_view> header(std::string_view name) const;
 };
 
 // Receives a part of a body that is still arriving. Returning false ends the stream.
-using OnChunk = std::function<bool(std::string piece)>;
+using OnChunk = std::function<bool(std::string chunk)>;
 
 class HttpClient {
  public:
@@ -101,15 +102,16 @@ class HttpClient {
 
   // Returns the response if its status is 2xx or 3xx. For any other status, fails with the error
   // that the server sent. If there is no response, fails with a connection error.
-  [[nodiscard]] Result<HttpResponse> call(const HttpRequest& call);
+  [[nodiscard]] Result<HttpResponse> call(const HttpRequest& request);
   // True if the last call was waiting for a lock, and was cancelled only because the connection
   // broke or the node stopped. Nobody cancelled it on purpose, so the caller may request the lock
   // again.
-  [[nodiscard]] bool is_wait_cut() const;
+  [[nodiscard]] bool was_wait_interrupted() const;
   // Reads a streaming response from the first node that responds. Succeeds if the server or the
   // caller ends the stream. It is not retried, because only the caller knows where to resume. The
-  // connection counts as lost if nothing arrives for `silence`.
-  [[nodiscard]] Status stream(const HttpRequest& call, Duration silence, const OnChunk& piece);
+  // connection counts as lost if nothing arrives for `idle_timeout`.
+  [[nodiscard]] Status stream(const HttpRequest& request, Duration idle_timeout,
+                              const OnChunk& on_chunk);
 
  private:
   struct State;
@@ -123,11 +125,11 @@ class HttpClient {
 // environment of a process as /proc/PID/environ, which a task or a script could read. This function
 // moves passwords and tokens to memory where only getenv() finds them. Call it before other threads
 // start.
-inline void hide_environment() {
+inline void hide_environment_secrets() {
   for (char** each = environ; *each != nullptr; ++each) {
-    char* const shown = *each;
-    *each = ::strdup(shown);
-    ::explicit_bzero(shown, std::strlen(shown));
+    char* const visible_entry = *each;
+    *each = ::strdup(visible_entry);
+    ::explicit_bzero(visible_entry, std::strlen(visible_entry));
   }
 }
 

@@ -41,10 +41,10 @@ TEST(http_client, a_refused_write_is_not_retried_just_before_its_deadline) {
     std::this_thread::sleep_for(std::chrono::nanoseconds((Duration::seconds(2) - since).nanos()));
   };
   HttpClient client(options);
-  const Result<HttpResponse> answer = client.call({.method = "PUT", .target = "/v1/kv/a"});
+  const Result<HttpResponse> response = client.call({.method = "PUT", .target = "/v1/kv/a"});
   shutdown(listener.socket, SHUT_RDWR);
   node.join();
-  EXPECT_EQ(answer.status().code(), Code::kUnavailable) << answer.status().to_string();
+  EXPECT_EQ(response.status().code(), Code::kUnavailable) << response.status().to_string();
 }
 
 }  // namespace

@@ -22,11 +22,11 @@ std::string get_bytes(const json::object& object, const std::string& name) {
   if (const json::value* const text = object.if_contains(name); text && text->is_string()) {
     return std::string(text->get_string());
   }
-  const json::value* const coded = object.if_contains(name + "_base64");
-  if (!coded || !coded->is_string()) {
+  const json::value* const encoded = object.if_contains(name + "_base64");
+  if (!encoded || !encoded->is_string()) {
     return {};
   }
-  return base64_decode(std::string_view(coded->get_string())).value_or("");
+  return base64_decode(std::string_view(encoded->get_string())).value_or("");
 }
 
 Result<json::object> parse_user_object(std::string_view text) {
@@ -36,7 +36,7 @@ Result<json::object> parse_user_object(std::string_view text) {
     return Status(Code::kInvalidArgument, "is not a JSON object");
   }
   if (count_json_fields(text) != count_json_fields(json::serialize(value))) {
-    return Status(Code::kInvalidArgument, "has a field twice: " + repeated_json_name(text));
+    return Status(Code::kInvalidArgument, "has a field twice: " + find_duplicate_json_key(text));
   }
   return std::move(value.get_object());
 }

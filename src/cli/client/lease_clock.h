@@ -34,7 +34,7 @@ struct LeaseClock {
 
 // Returns the time until `end`, rounded down to the whole milliseconds that requests use. It is
 // zero if `end` has passed.
-[[nodiscard]] inline Duration left_until(LeaseClock::time_point end) {
+[[nodiscard]] inline Duration time_until(LeaseClock::time_point end) {
   const auto left = std::chrono::duration_cast<std::chrono::milliseconds>(end - LeaseClock::now());
   return Duration::millis(left.count() > 0 ? left.count() : 0);
 }

@@ -21,12 +21,12 @@ struct ClusterNodes {
   std::vector<std::string> addresses;
 };
 
-ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
-  const SendOutcome attempt =
-      make_connection(options, node)
-          ->attempt({.target = "/cluster/status"}, std::min(kStatusTimeout, options.try_timeout));
+ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
+  const SendOutcome outcome = make_connection(options, node)
+                                  ->attempt({.target = "/cluster/status"},
+                                            std::min(kStatusTimeout, options.attempt_timeout));
   boost::system::error_code error;
-  const boost::json::value body = boost::json::parse(attempt.answer.body, error);
+  const boost::json::value body = boost::json::parse(outcome.response.body, error);
   const boost::json::value* const cluster = error ? nullptr : body.find_pointer("/cluster", error);
   const boost::json::value* const nodes = error ? nullptr : body.find_pointer("/nodes", error);
   ClusterNodes found;
@@ -45,36 +45,36 @@ ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
 
 }  // namespace
 
-std::string ClusterIdPin::wanted() {
+std::string ClusterIdPin::expected_id() {
   const std::lock_guard lock(mutex_);
   return cluster_.empty() ? "any" : cluster_;
 }
 
-void ClusterIdPin::learn(const Options& options, const std::string& node,
-                         std::string_view cluster) {
+void ClusterIdPin::record(const Options& options, const std::string& node,
+                          std::string_view cluster) {
   if (cluster.empty() ||
       std::find(options.nodes.begin(), options.nodes.end(), node) == options.nodes.end()) {
     return;
   }
   const std::lock_guard lock(mutex_);
-  seen_identities_[node] = cluster;
-  const auto agree = static_cast<size_t>(
-      std::count_if(seen_identities_.begin(), seen_identities_.end(),
+  seen_cluster_ids_[node] = cluster;
+  const auto agreeing_nodes = static_cast<size_t>(
+      std::count_if(seen_cluster_ids_.begin(), seen_cluster_ids_.end(),
                     [cluster](const auto& response) { return response.second == cluster; }));
-  if (cluster_.empty() || 2 * agree > options.nodes.size()) {
+  if (cluster_.empty() || 2 * agreeing_nodes > options.nodes.size()) {
     cluster_ = cluster;
   }
 }
 
-void NodeDiscovery::learn(const Options& options, const std::string& node) {
+void NodeDiscovery::refresh(const Options& options, const std::string& node) {
   {
     const std::lock_guard lock(mutex_);
-    if (Clock::now() < learn_at_) {
+    if (Clock::now() < refresh_at_) {
       return;
     }
-    learn_at_ = Clock::now() + kDiscoveryInterval;
+    refresh_at_ = Clock::now() + kDiscoveryInterval;
   }
-  ClusterNodes found = ask_for_nodes(options, node);
+  ClusterNodes found = fetch_nodes(options, node);
   std::erase_if(found.addresses, [&options](const std::string& address) {
     return std::find(options.nodes.begin(), options.nodes.end(), address) != options.nodes.end();
   });
@@ -98,7 +98,7 @@ std::string NodeDiscovery::next(const Options& options) {
   }
   // Check that the node at this address belongs to the same cluster. From the client's machine, an
   // advertised address such as 127.0.0.1:8001 may lead to another cluster.
-  if (ask_for_nodes(options, address).cluster == cluster) {
+  if (fetch_nodes(options, address).cluster == cluster) {
     return address;
   }
   return {};

@@ -24,25 +24,25 @@ class ClusterIdPin {
  public:
   // Returns the value of the header Quorate-Cluster, which makes nodes of other clusters reject a
   // request: the id of the expected cluster, or "any" if that is not known yet.
-  [[nodiscard]] std::string wanted();
+  [[nodiscard]] std::string expected_id();
   // Records the cluster id that `node` has sent in the Quorate-Cluster header of a response.
-  void learn(const Options& options, const std::string& node, std::string_view cluster);
+  void record(const Options& options, const std::string& node, std::string_view cluster);
 
  private:
   std::mutex mutex_;
   std::string cluster_;
   std::map<std::string, std::string>
-      seen_identities_;  // the last identity seen at each configured address
+      seen_cluster_ids_;  // the last identity seen at each configured address
 };
 
 class NodeDiscovery {
  public:
-  ClusterIdPin identity;
+  ClusterIdPin cluster_pin;
 
   // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
   // the configured nodes fail. This happens at most once a minute. No request is sent in the first
   // second after this object's creation, so that short-lived commands are not slowed down.
-  void learn(const Options& options, const std::string& node);
+  void refresh(const Options& options, const std::string& node);
   // Probes the next discovered node in round-robin order. Returns its address if it responds and
   // belongs to this cluster, and an empty string otherwise. Probing all nodes in one call could
   // take long, because their advertised addresses may be unreachable from the client.
@@ -52,7 +52,7 @@ class NodeDiscovery {
   using Clock = std::chrono::steady_clock;
 
   std::mutex mutex_;  // guards the members below; never held during a request
-  Clock::time_point learn_at_ = Clock::now() + std::chrono::seconds(1);
+  Clock::time_point refresh_at_ = Clock::now() + std::chrono::seconds(1);
   std::string cluster_;
   std::vector<std::string> addresses_;
   size_t position_ = 0;

@@ -79,7 +79,7 @@ std::string sent_to_the_other(Options options) {
   given.serve(status);
   other.serve(status);
   options.nodes = {given.address()};
-  options.others = std::make_shared<NodeDiscovery>();
+  options.discovery = std::make_shared<NodeDiscovery>();
   HttpClient client(options);
   const auto has_learnt = [&given] {
     return given.heads().find("/cluster/status") != std::string::npos;

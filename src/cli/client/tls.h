@@ -14,7 +14,7 @@ namespace quorate::client {
 // Creates a client's TLS context from the PEM files that `options` names. Fails if one cannot be
 // read.
 template <class AnyOptions>
-[[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls(
+[[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls_context(
     const AnyOptions& options) {
   namespace ssl = boost::asio::ssl;
   auto context = std::make_shared<ssl::context>(ssl::context::tls_client);
@@ -40,9 +40,9 @@ template <class AnyOptions>
 // Makes the handshake verify that the server's certificate is for `host`. A host name is also sent
 // as SNI; an IP address is not, because SNI does not allow it. Returns false on failure.
 [[nodiscard]] inline bool expect_host(SSL* tls, std::string host) {
-  boost::system::error_code no_address;
-  (void)boost::asio::ip::make_address(host, no_address);
-  if (!no_address) {
+  boost::system::error_code parse_error;
+  (void)boost::asio::ip::make_address(host, parse_error);
+  if (!parse_error) {
     return X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(tls), host.c_str()) == 1;
   }
   return SSL_ctrl(tls, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, host.data()) == 1 &&
@@ -51,7 +51,7 @@ template <class AnyOptions>
 
 // Returns ": REASON" if a handshake failed to verify the certificate, for appending to an error
 // message. Returns an empty string if the node's certificate was not the problem.
-[[nodiscard]] inline std::string verdict_on(const SSL* tls) {
+[[nodiscard]] inline std::string verify_failure_reason(const SSL* tls) {
   const long code = SSL_get_verify_result(tls);
   if (code == X509_V_OK) {
     return "";

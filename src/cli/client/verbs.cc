@@ -26,7 +26,7 @@ struct RequestValue {
   const verb::Rule* rule = &verb::kAnyValue;
   std::string text = {};
   uint64_t number = 0;  // also holds a duration in milliseconds, or a flag
-  std::vector<RequestValue> parts = {};
+  std::vector<RequestValue> children = {};
   bool is_required = false;
   bool is_optional = false;
 };
@@ -57,74 +57,76 @@ class RequestValueSink final : public verb::FieldSink {
   }
   void flag(const Field& field, bool value) override { add(field, Kind::kFlag).number = value; }
   void begin_list(const Field& field, size_t) override {
-    open_.push_back(&add(field, Kind::kList));
+    open_values_.push_back(&add(field, Kind::kList));
   }
-  void end_list() override { open_.pop_back(); }
+  void end_list() override { open_values_.pop_back(); }
   // Only a struct that is an item of a list (it has no name) becomes a nested object. The fields of
   // other structs are added to the outer object, which is where the server's RequestFieldReader
   // reads them.
   void begin_object(const Field& field) override {
-    open_.push_back(field.name.empty() ? &add(field, Kind::kStruct) : open_.back());
+    open_values_.push_back(field.name.empty() ? &add(field, Kind::kStruct) : open_values_.back());
   }
-  void end_object() override { open_.pop_back(); }
+  void end_object() override { open_values_.pop_back(); }
   void begin_pairs(const Field& field, size_t) override {
-    open_.push_back(&add(field, Kind::kPairs));
+    open_values_.push_back(&add(field, Kind::kPairs));
   }
-  void end_pairs() override { open_.pop_back(); }
+  void end_pairs() override { open_values_.pop_back(); }
   [[nodiscard]] bool omits() const override { return false; }
   [[nodiscard]] bool is_example() const override { return is_example_; }
 
  private:
   explicit RequestValueSink(bool is_example) : is_example_(is_example) {}
   RequestValue& add(const Field& field, Kind kind) {
-    return open_.back()->parts.emplace_back(RequestValue{kind, field.name, &field.rule});
+    return open_values_.back()->children.emplace_back(RequestValue{kind, field.name, &field.rule});
   }
 
   const bool is_example_;
   RequestValue root_;
-  std::vector<RequestValue*> open_ = {&root_};
+  std::vector<RequestValue*> open_values_ = {&root_};
 };
 
 // Removes the fields that have their default values, and marks which of the others are required.
 void drop_defaults(RequestValue& given, const RequestValue& defaults) {
   std::vector<RequestValue> kept;
-  for (RequestValue& field : given.parts) {
-    const auto usual = std::ranges::find(defaults.parts, field.name, &RequestValue::name);
-    field.is_optional = usual == defaults.parts.end();
+  for (RequestValue& field : given.children) {
+    const auto default_field =
+        std::ranges::find(defaults.children, field.name, &RequestValue::name);
+    field.is_optional = default_field == defaults.children.end();
     // A preset is the value that the node uses if a request omits the field. It may differ from the
     // struct's default value, so a field with a preset is always sent.
-    if (!field.is_optional && field.rule->preset == 0) {
-      field.is_required =
-          usual->number + usual->text.size() < field.rule->min && !field.rule->or_zero;
-      if (!field.is_required && field.parts.empty() && field.text == usual->text &&
-          field.number == usual->number) {
+    if (!field.is_optional && field.rule->default_value == 0) {
+      field.is_required = default_field->number + default_field->text.size() < field.rule->min &&
+                          !field.rule->allows_zero;
+      if (!field.is_required && field.children.empty() && field.text == default_field->text &&
+          field.number == default_field->number) {
         continue;
       }
     }
-    for (RequestValue& item : field.parts) {
+    for (RequestValue& item : field.children) {
       if (item.kind == Kind::kStruct && !field.is_optional) {
-        drop_defaults(item, usual->parts.front());
+        drop_defaults(item, default_field->children.front());
       }
     }
     kept.push_back(std::move(field));
   }
-  given.parts = std::move(kept);
+  given.children = std::move(kept);
 }
 
-RequestValue given_of(const RequestFields& fields, const ExtraFields& more = {}) {
+RequestValue non_default_fields(const RequestFields& fields, const ExtraFields& extra_fields = {}) {
   static constexpr verb::Rule kInQuery = {.resource = verb::ResourceRole::kScope};
   const RequestValue defaults = RequestValueSink::collect(fields.defaults, true);
-  RequestValue given = RequestValueSink::collect(fields.given, false);
+  RequestValue given = RequestValueSink::collect(fields.values, false);
   drop_defaults(given, defaults);
-  for (const auto& [name, text] : more) {
-    std::erase_if(given.parts,
+  for (const auto& [name, text] : extra_fields) {
+    std::erase_if(given.children,
                   [&name = name](const RequestValue& field) { return field.name == name; });
     // `fence` and `fence_domain` are not declared as fields of the request, so they have no Rule
     // that says where to send them. kInQuery puts them into the query string.
-    const auto known = std::ranges::find(defaults.parts, name, &RequestValue::name);
+    const auto default_field = std::ranges::find(defaults.children, name, &RequestValue::name);
     const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
-    given.parts.push_back(
-        {Kind::kText, name, known == defaults.parts.end() ? other : known->rule, text});
+    given.children.push_back(
+        {Kind::kText, name, default_field == defaults.children.end() ? other : default_field->rule,
+         text});
   }
   return given;
 }
@@ -139,21 +141,21 @@ std::string query_text(const RequestValue& field) {
   }
 }
 
-json::value tree_of(const RequestValue& given) {
+json::value to_json(const RequestValue& given) {
   if (given.kind == Kind::kList) {
     json::array items;
-    for (const RequestValue& item : given.parts) {
-      items.push_back(tree_of(item));
+    for (const RequestValue& item : given.children) {
+      items.push_back(to_json(item));
     }
     return items;
   }
   if (given.kind == Kind::kStruct || given.kind == Kind::kPairs) {
     json::object object;
-    for (const RequestValue& field : given.parts) {
+    for (const RequestValue& field : given.children) {
       if (field.kind == Kind::kText) {
         put_bytes(object, std::string(field.name), field.text);
       } else {
-        object[field.name] = tree_of(field);
+        object[field.name] = to_json(field);
       }
     }
     return object;
@@ -168,7 +170,7 @@ json::value tree_of(const RequestValue& given) {
 }
 
 // Returns the position of "{name}" or "{name...}" in the pattern of a route.
-size_t place_in(std::string_view pattern, std::string_view name) {
+size_t find_placeholder(std::string_view pattern, std::string_view name) {
   const std::string braced = "{" + std::string(name);
   return std::min(pattern.find(braced + "}"), pattern.find(braced + "...}"));
 }
@@ -190,7 +192,7 @@ void add_value(const RequestValue& value, std::vector<std::string>& words) {
 void add_option(const RequestValue& field, std::vector<std::string>& words) {
   const std::string word = upper_case(field.rule->word.empty() ? field.name : field.rule->word);
   if (field.kind == Kind::kList || field.kind == Kind::kPairs) {
-    for (const RequestValue& item : field.parts) {
+    for (const RequestValue& item : field.children) {
       words.push_back(word);
       if (field.kind == Kind::kPairs) {
         words.emplace_back(item.name);
@@ -212,16 +214,16 @@ void add_option(const RequestValue& field, std::vector<std::string>& words) {
 }
 
 void add_words(const RequestValue& given, std::vector<std::string>& words) {
-  for (const RequestValue& field : given.parts) {
+  for (const RequestValue& field : given.children) {
     if (field.is_required) {
       for (const RequestValue& value : field.kind == Kind::kList
-                                           ? std::span(field.parts)
+                                           ? std::span(field.children)
                                            : std::span<const RequestValue>(&field, 1)) {
         add_value(value, words);
       }
     }
   }
-  for (const RequestValue& field : given.parts) {
+  for (const RequestValue& field : given.children) {
     if (!field.is_required) {
       add_option(field, words);
     }
@@ -230,45 +232,46 @@ void add_words(const RequestValue& given, std::vector<std::string>& words) {
 
 }  // namespace
 
-ExtraFields waiting_for(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
+ExtraFields wait_field(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
 
-HttpRequest call_of(const verb::Verb& verb, const RequestFields& fields, HttpRequest how,
-                    const ExtraFields& more) {
-  RequestValue given = given_of(fields, more);
+HttpRequest make_http_request(const verb::Verb& verb, const RequestFields& fields,
+                              HttpRequest request, const ExtraFields& extra_fields) {
+  RequestValue given = non_default_fields(fields, extra_fields);
   const size_t space = verb.http.find(' ');
-  how.method = verb.http.substr(0, space);
-  how.target = verb.http.substr(space + 1);
-  const bool has_body = how.method == "POST" || how.method == "PUT";
+  request.method = verb.http.substr(0, space);
+  request.target = verb.http.substr(space + 1);
+  const bool has_body = request.method == "POST" || request.method == "PUT";
   std::string query;
   RequestValue body;
-  for (RequestValue& field : given.parts) {
-    if (const size_t at = place_in(how.target, field.name); at != std::string::npos) {
-      how.target.replace(at, how.target.find('}', at) + 1 - at, percent_encode(query_text(field)));
+  for (RequestValue& field : given.children) {
+    if (const size_t at = find_placeholder(request.target, field.name); at != std::string::npos) {
+      request.target.replace(at, request.target.find('}', at) + 1 - at,
+                             percent_encode(query_text(field)));
     } else if (!has_body || field.rule->resource == verb::ResourceRole::kScope) {
       query += query.empty() ? '?' : '&';
       query.append(field.name).append("=").append(percent_encode(query_text(field)));
     } else {
-      body.parts.push_back(std::move(field));
+      body.children.push_back(std::move(field));
     }
   }
-  how.target += query;
-  how.body = has_body ? json::serialize(tree_of(body)) : "";
-  return how;
+  request.target += query;
+  request.body = has_body ? json::serialize(to_json(body)) : "";
+  return request;
 }
 
-HttpRequest with_key(std::string key) {
+HttpRequest with_idempotency_key(std::string key) {
   return {.headers = {{"Idempotency-Key", std::move(key)}}, .idempotent = true};
 }
 
 std::string json_of(const RequestFields& fields) {
-  return json::serialize(tree_of(given_of(fields)));
+  return json::serialize(to_json(non_default_fields(fields)));
 }
 
-std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
-                                  const RequestFields& fields) {
-  RequestValue given = given_of(fields);
-  std::ranges::stable_partition(given.parts, [&verb](const RequestValue& field) {
-    return place_in(verb.http, field.name) != std::string::npos;
+std::vector<std::string> to_redis_command(std::string_view service, const verb::Verb& verb,
+                                          const RequestFields& fields) {
+  RequestValue given = non_default_fields(fields);
+  std::ranges::stable_partition(given.children, [&verb](const RequestValue& field) {
+    return find_placeholder(verb.http, field.name) != std::string::npos;
   });
   std::vector<std::string> words = {upper_case(service) + "." +
                                     upper_case(verb.word.empty() ? verb.name : verb.word)};
@@ -278,9 +281,9 @@ std::vector<std::string> words_of(std::string_view service, const verb::Verb& ve
 
 // ---- responses ----------------------------------------------------------------------------------
 
-Result<std::shared_ptr<ResponseBody>> body_of(Result<HttpResponse> answer) {
-  RETURN_IF_ERROR(answer);
-  return parse_body(std::move(answer->body), answer->node);
+Result<std::shared_ptr<ResponseBody>> body_of(Result<HttpResponse> response) {
+  RETURN_IF_ERROR(response);
+  return parse_body(std::move(response->body), response->node);
 }
 
 Result<std::shared_ptr<ResponseBody>> parse_body(std::string text, const std::string& origin) {
@@ -296,18 +299,18 @@ Result<std::shared_ptr<ResponseBody>> parse_body(std::string text, const std::st
 
 namespace {
 
-// JsonResponseDecoder fills a struct from `part`, a JSON value within a response. A field of the
+// JsonResponseDecoder fills a struct from `value`, a JSON value within a response. A field of the
 // struct is left unchanged if it is missing from the JSON, or has the wrong type there.
 class JsonResponseDecoder final : public verb::MutableVisitor {
  public:
-  JsonResponseDecoder(const json::value& part, ResponseBody& body) : part_(part), body_(body) {}
+  JsonResponseDecoder(const json::value& value, ResponseBody& body) : value_(value), body_(body) {}
 
   void visit(std::string_view name, verb::MutableValueRef value, const verb::Rule& rule) override;
 
  private:
   using Pairs = std::vector<std::pair<std::string_view, std::string_view>>;
 
-  // These read the field `name` of `part_`. An empty name means `part_` itself.
+  // These read the field `name` of `value_`. An empty name means `value_` itself.
   [[nodiscard]] const json::value* find(std::string_view name) const;
   [[nodiscard]] const json::value* object(std::string_view name) const;
   [[nodiscard]] std::span<const json::value> items(std::string_view name) const;
@@ -319,7 +322,7 @@ class JsonResponseDecoder final : public verb::MutableVisitor {
   [[nodiscard]] std::optional<size_t> choice(std::string_view name,
                                              std::span<const std::string_view> words) const;
 
-  const json::value& part_;
+  const json::value& value_;
   ResponseBody& body_;
 };
 
@@ -365,10 +368,10 @@ void JsonResponseDecoder::visit(std::string_view name, verb::MutableValueRef val
 
 const json::value* JsonResponseDecoder::find(std::string_view name) const {
   if (name.empty()) {
-    return &part_;
+    return &value_;
   }
-  if (part_.is_object()) {
-    return part_.get_object().if_contains(name);
+  if (value_.is_object()) {
+    return value_.get_object().if_contains(name);
   }
   // A map in a Redis reply is a list of alternating names and values.
   const std::span<const json::value> map = items("");
@@ -382,8 +385,8 @@ const json::value* JsonResponseDecoder::find(std::string_view name) const {
 
 // In a Redis reply, the fields of a nested struct are flattened into the outer one.
 const json::value* JsonResponseDecoder::object(std::string_view name) const {
-  if (part_.is_array()) {
-    return &part_;
+  if (value_.is_array()) {
+    return &value_;
   }
   return find(name);
 }
@@ -417,12 +420,12 @@ std::optional<std::string_view> JsonResponseDecoder::text(std::string_view name)
   if (const json::value* const plain = find(name); plain != nullptr && plain->is_string()) {
     return std::string_view(plain->get_string());
   }
-  const json::value* const coded = find(std::string(name).append(kCoded));
-  if (coded == nullptr || !coded->is_string()) {
+  const json::value* const encoded = find(std::string(name).append(kCoded));
+  if (encoded == nullptr || !encoded->is_string()) {
     return std::nullopt;
   }
   return body_.decoded.emplace_back(
-      base64_decode(std::string_view(coded->get_string())).value_or(""));
+      base64_decode(std::string_view(encoded->get_string())).value_or(""));
 }
 
 std::optional<uint64_t> JsonResponseDecoder::number(std::string_view name) const {
@@ -440,7 +443,8 @@ std::optional<uint64_t> JsonResponseDecoder::number(std::string_view name) const
 std::optional<Duration> JsonResponseDecoder::duration(std::string_view name) const {
   std::optional<uint64_t> millis = number(std::string(name) + "_ms");
   const std::string_view word = millis ? "" : text(name).value_or("");
-  if (word.ends_with("ms") && !read_whole(word.substr(0, word.size() - 2), millis.emplace())) {
+  if (word.ends_with("ms") &&
+      !parse_whole_number(word.substr(0, word.size() - 2), millis.emplace())) {
     return std::nullopt;
   }
   constexpr uint64_t kMillisMax = INT64_MAX / 1'000'000;
@@ -464,13 +468,14 @@ std::optional<Stamp> JsonResponseDecoder::stamp(std::string_view name,
   // A timestamp plus its reported age gives the node's current time. An age of zero is not usable,
   // because the node also reports zero for a timestamp in the future.
   std::optional<Duration> age;
-  if (!rule.age.empty()) {
-    age = duration(rule.age);
+  if (!rule.age_field.empty()) {
+    age = duration(rule.age_field);
   }
   if (age && *age > Duration()) {
     body_.now = stamp + *age;
   }
-  if (const auto left = rule.left.empty() ? std::nullopt : duration(rule.left)) {
+  if (const auto left =
+          rule.remaining_field.empty() ? std::nullopt : duration(rule.remaining_field)) {
     body_.now = std::max(body_.now, stamp - *left);
   }
   return stamp;

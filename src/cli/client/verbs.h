@@ -2,11 +2,11 @@
 // The typed client: sends a verb (a command or query that a service declares, see verb/rules.h),
 // and decodes the response into the verb's Answer struct.
 //
-//   const auto taken = client::ask(http, task::LeaseTasks{.worker = name, .held = held});
+//   const auto taken = client::call_verb(http, task::LeaseTasks{.worker = name, .held = held});
 //   for (const task::LeasedTask& lease : taken->tasks) ...
 //
-//   verb --> AnyAnswerRef --> call_of(): method, path, query string and JSON
-//                        `--> words_of(): a Redis command (clients/cpp/verbs.h sends it)
+//   verb --> AnyAnswerRef --> make_http_request(): method, path, query string and JSON
+//                        `--> to_redis_command(): a Redis command (clients/cpp/verbs.h sends it)
 //   answer <-- read_response() <-- ResponseBody: JSON, or a Redis reply in the same tree
 //
 //   1. A field that has its default value is not sent, so an older node understands every request
@@ -40,9 +40,9 @@ namespace quorate::client {
 // type. It is valid as long as that struct is.
 struct RequestFields {
   template <verb::StructWithFields T>
-  explicit RequestFields(const T& value) : given(value), defaults(default_of<T>()) {}
+  explicit RequestFields(const T& value) : values(value), defaults(default_of<T>()) {}
 
-  verb::AnyAnswerRef given;
+  verb::AnyAnswerRef values;
   verb::AnyAnswerRef defaults;
 
  private:
@@ -57,21 +57,23 @@ struct RequestFields {
 // The client sends the texts unparsed. A pair overrides the request struct's field of the same
 // name. If the request has a JSON body, only string and duration fields can be set this way.
 using ExtraFields = std::vector<std::pair<std::string, std::string>>;
-[[nodiscard]] ExtraFields waiting_for(Duration wait);
+[[nodiscard]] ExtraFields wait_field(Duration wait);
 
-// Builds the HTTP request for a verb: returns `how` with the method, target and body filled in. The
-// verb must declare its route (Verb::http).
-[[nodiscard]] HttpRequest call_of(const verb::Verb& verb, const RequestFields& fields,
-                                  HttpRequest how, const ExtraFields& more = {});
-// Returns call options with an idempotency key, for the `how` argument of ask() and call_of(). The
-// write then takes effect once, even if it is sent several times.
-[[nodiscard]] HttpRequest with_key(std::string key = new_idempotency_key());
+// Builds the HTTP request for a verb: returns `request` with the method, target and body filled in.
+// The verb must declare its route (Verb::http).
+[[nodiscard]] HttpRequest make_http_request(const verb::Verb& verb, const RequestFields& fields,
+                                            HttpRequest request,
+                                            const ExtraFields& extra_fields = {});
+// Returns call options with an idempotency key, for the `how` argument of call_verb() and
+// make_http_request(). The write then takes effect once, even if it is sent several times.
+[[nodiscard]] HttpRequest with_idempotency_key(std::string key = new_idempotency_key());
 // Returns the fields as a JSON request body.
 [[nodiscard]] std::string json_of(const RequestFields& fields);
 // Returns the words of the Redis command for a verb, in the form that
 // resp/protocol/argument_field_source.h describes.
-[[nodiscard]] std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
-                                                const RequestFields& fields);
+[[nodiscard]] std::vector<std::string> to_redis_command(std::string_view service,
+                                                        const verb::Verb& verb,
+                                                        const RequestFields& fields);
 
 // ---- responses ----------------------------------------------------------------------------------
 
@@ -97,12 +99,12 @@ struct DecodedResponse : T {
   }
   // These return the time since `stamp` and the time until `stamp`, measured from the moment when
   // the node responded. They do not use the client's clock. The node's time is computed from a
-  // timestamp in the response that comes with its age or remaining time (Rule::age, Rule::left), so
-  // the response must have such a field.
+  // timestamp in the response that comes with its age or remaining time (Rule::age_field,
+  // Rule::remaining_field), so the response must have such a field.
   [[nodiscard]] Duration age_of(Stamp stamp) const {
     return std::max(body->now - stamp, Duration());
   }
-  [[nodiscard]] Duration left_until(Stamp stamp) const {
+  [[nodiscard]] Duration time_until(Stamp stamp) const {
     return std::max(stamp - body->now, Duration());
   }
 };
@@ -124,7 +126,7 @@ using ResponseOrError = Result<DecodedResponse<AnswerOf<V>>>;
 
 // Returns the name of an enum value as it appears in responses.
 template <class Enum>
-[[nodiscard]] std::string word_for(Enum value) {
+[[nodiscard]] std::string enum_name(Enum value) {
   return std::string(verb::kNamesOf<Enum>[static_cast<size_t>(value)]);
 }
 
@@ -133,13 +135,13 @@ void read_response(verb::MutableValueRef answer, ResponseBody& body);
 
 // Parses the response of a call. Returns the call's error, or kInternal if the body is not a JSON
 // object.
-[[nodiscard]] Result<std::shared_ptr<ResponseBody>> body_of(Result<HttpResponse> answer);
+[[nodiscard]] Result<std::shared_ptr<ResponseBody>> body_of(Result<HttpResponse> response);
 // Parses a text as a JSON object. `origin` names its source in the error message.
 [[nodiscard]] Result<std::shared_ptr<ResponseBody>> parse_body(std::string text,
                                                                const std::string& origin);
 
 template <class T>
-[[nodiscard]] Result<DecodedResponse<T>> received(
+[[nodiscard]] Result<DecodedResponse<T>> decode_response(
     const Result<std::shared_ptr<ResponseBody>>& body) {
   RETURN_IF_ERROR(body);
   DecodedResponse<T> answer;
@@ -152,11 +154,11 @@ template <class T>
 
 // Sends a verb and reads its answer. `http` is an HttpClient, or any object with the same call().
 template <verb::DeclaredVerb V, class Http>
-[[nodiscard]] ResponseOrError<V> ask(Http& http, const V& verb, HttpRequest how = {},
-                                     const ExtraFields& more = {}) {
+[[nodiscard]] ResponseOrError<V> call_verb(Http& http, const V& verb, HttpRequest request = {},
+                                           const ExtraFields& extra_fields = {}) {
   static_assert(!V::kVerb.http.empty(), "the verb must declare an HTTP route in Verb::http");
-  return received<AnswerOf<V>>(
-      body_of(http.call(call_of(V::kVerb, RequestFields(verb), std::move(how), more))));
+  return decode_response<AnswerOf<V>>(body_of(http.call(
+      make_http_request(V::kVerb, RequestFields(verb), std::move(request), extra_fields))));
 }
 
 }  // namespace quorate::client

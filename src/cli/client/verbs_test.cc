@@ -34,7 +34,7 @@ struct Piece {
 };
 
 struct Stored {
-  static constexpr Rule kAt = {.age = "age"};
+  static constexpr Rule kAt = {.age_field = "age"};
   uint64_t count = 7;
   bool is_new = false;
   Duration lease = {};
@@ -59,7 +59,7 @@ struct Store {
   static constexpr verb::Verb kVerb = {
       .name = "store", .text = "", .http = "POST /v1/boxes/{box...}/store"};
   static constexpr Rule kScopeRule = {.resource = verb::ResourceRole::kScope};
-  static constexpr Rule kLease = {.preset = 30'000};
+  static constexpr Rule kLease = {.default_value = 30'000};
   static constexpr Rule kPieces = {.word = "piece"};
   uint64_t scope = 0;
   std::string_view box = {};
@@ -83,8 +83,8 @@ struct Store {
 
 std::string line_of(const Store& store, const ExtraFields& more = {},
                     const verb::Verb& verb = Store::kVerb) {
-  const HttpRequest call = call_of(verb, RequestFields(store), {}, more);
-  return call.method + " " + call.target + " " + call.body;
+  const HttpRequest request = make_http_request(verb, RequestFields(store), {}, more);
+  return request.method + " " + request.target + " " + request.body;
 }
 
 Store full_store() {
@@ -107,7 +107,7 @@ TEST(typed_requests, each_field_is_sent_where_the_http_route_expects_it) {
             R"(POST /v1/boxes/a%20b/store?shelf=2 {"limit":0,"lease":"2000ms","seal":true,)"
             R"("paused":false,"pieces":[{"name_base64":"/w==","sizes":[4,5]},)"
             R"({"name":"p","weight":0}],"tags":{"t":"v"}})");
-  EXPECT_EQ(line_of({.box = "a", .seal = true}, waiting_for(Duration::seconds(1)),
+  EXPECT_EQ(line_of({.box = "a", .seal = true}, wait_field(Duration::seconds(1)),
                     {.name = "look", .text = "", .http = "GET /v1/boxes/{box...}"}),
             "GET /v1/boxes/a?lease=0ms&seal=true&wait=1000ms ");
 }
@@ -119,7 +119,8 @@ TEST(typed_requests, text_overrides_replace_the_fields_of_the_request) {
 
 TEST(typed_requests, resp_arguments_put_required_fields_first_and_prefix_items_with_a_count) {
   std::string line;
-  for (const std::string& word : words_of("box", Store::kVerb, RequestFields(full_store()))) {
+  for (const std::string& word :
+       to_redis_command("box", Store::kVerb, RequestFields(full_store()))) {
     line += word + "|";
   }
   EXPECT_EQ(line,
@@ -128,7 +129,7 @@ TEST(typed_requests, resp_arguments_put_required_fields_first_and_prefix_items_w
 }
 
 Result<DecodedResponse<Stored>> stored(const std::string& text) {
-  return received<Stored>(parse_body(text, "a node"));
+  return decode_response<Stored>(parse_body(text, "a node"));
 }
 
 TEST(typed_answers, all_kinds_of_fields_are_read) {
@@ -160,7 +161,7 @@ TEST(typed_answers, an_unknown_or_mistyped_field_is_ignored) {
 TEST(typed_answers, nested_structs_are_read_from_a_flat_redis_map) {
   const auto body = std::make_shared<ResponseBody>();
   body->tree = boost::json::array{"count", 2, "name", "p", "tags", boost::json::array{"a", "b"}};
-  const auto response = received<Stored>(body);
+  const auto response = decode_response<Stored>(body);
   EXPECT_EQ(response->count, 2U);
   EXPECT_EQ(response->first.name, "p");
   EXPECT_EQ(response->tags, (std::vector<Tag>{{"a", "b"}}));

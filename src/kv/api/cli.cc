@@ -81,7 +81,7 @@ constexpr size_t kMany = limits::kBatchItemsMax;
 // Returns `command` with a default summary, detailed help, and a flag for each optional field. All
 // three come from `verb`, the declaration of the request that the command sends. The result points
 // into static storage that is never freed.
-Command with_verb(const VerbInfo& verb, Command command) {
+Command with_verb_help(const VerbInfo& verb, Command command) {
   static std::deque<std::string> texts;
   static std::deque<std::vector<FlagSpec>> flag_lists;
   std::vector<FlagSpec>& flags =
@@ -93,7 +93,7 @@ Command with_verb(const VerbInfo& verb, Command command) {
         std::ranges::count(kNoFlags, field.name) != 0) {
       continue;
     }
-    FlagSpec& flag = flags.emplace_back(flag_for(field, texts));
+    FlagSpec& flag = flags.emplace_back(make_flag_spec(field, texts));
     if (field.type == FieldType::kText) {
       flag.value = "VALUE";
     }
@@ -121,8 +121,8 @@ Command with_verb(const VerbInfo& verb, Command command) {
 }
 
 template <class V>
-ExitCode run_plain(CommandContext& session) {
-  return run_declared(session, kv::kInfoOf<V>);
+ExitCode run_default(CommandContext& context) {
+  return run_declared(context, kv::kInfoOf<V>);
 }
 
 struct CommandDefinition {
@@ -134,34 +134,35 @@ struct CommandDefinition {
 };
 
 template <class V>
-Command command_of(const CommandDefinition& row, ExitCode (*run)(CommandContext&) = run_plain<V>) {
+Command make_command(const CommandDefinition& row,
+                     ExitCode (*run)(CommandContext&) = run_default<V>) {
   const auto words = static_cast<size_t>(std::ranges::count(row.usage, ' ') + !row.usage.empty());
   const auto optional = static_cast<size_t>(std::ranges::count(row.usage, '['));
-  const bool is_open = row.usage.find("...") != std::string_view::npos;
-  return with_verb(kv::kInfoOf<V>, {row.name, row.usage, row.summary, row.help, row.flags,
-                                    words - optional, is_open ? kMany : words, run});
+  const bool is_variadic = row.usage.find("...") != std::string_view::npos;
+  return with_verb_help(kv::kInfoOf<V>, {row.name, row.usage, row.summary, row.help, row.flags,
+                                         words - optional, is_variadic ? kMany : words, run});
 }
 
 const Command kKvCommands[] = {
-    command_of<kv::Put>({"put", "KEY [VALUE|-]",
-                         "Without VALUE, the value is read from standard input. Examples:\n"
-                         "  quorate kv put greeting hello\n"
-                         "  quorate kv put session:42 '{\"user\":7}' --ttl 30m\n"
-                         "  quorate kv put lock me --if-absent --ttl 10s\n"
-                         "  quorate kv put report new --fence reports=$QUORATE_LOCK_TOKEN\n"
-                         "  tar c dir | quorate kv put backup -"},
-                        kv_put),
+    make_command<kv::Put>({"put", "KEY [VALUE|-]",
+                           "Without VALUE, the value is read from standard input. Examples:\n"
+                           "  quorate kv put greeting hello\n"
+                           "  quorate kv put session:42 '{\"user\":7}' --ttl 30m\n"
+                           "  quorate kv put lock me --if-absent --ttl 10s\n"
+                           "  quorate kv put report new --fence reports=$QUORATE_LOCK_TOKEN\n"
+                           "  tar c dir | quorate kv put backup -"},
+                          kv_put),
     {"get", "KEY", "Print a value, byte for byte.",
      "A list, set, sorted set, hash or stream is printed with one element on each line.\n"
      "Examples:\n  quorate kv get greeting\n  quorate kv get greeting --meta\n"
      "  quorate kv get greeting --consistency bounded --bound 200ms",
      kGetFlags, 1, 1, kv_get},
-    command_of<kv::Delete>({"del", "KEY...",
-                            "With --if-present, a missing key is an error. Examples:\n"
-                            "  quorate kv del a b c\n  quorate kv del lock --if-value me",
-                            "Delete keys."},
-                           kv_del),
-    command_of<kv::Put>(
+    make_command<kv::Delete>({"del", "KEY...",
+                              "With --if-present, a missing key is an error. Examples:\n"
+                              "  quorate kv del a b c\n  quorate kv del lock --if-value me",
+                              "Delete keys."},
+                             kv_del),
+    make_command<kv::Put>(
         {"cas", "KEY [VALUE|-]",
          "If the condition fails, nothing changes and the exit code is 1. Examples:\n"
          "  quorate kv cas seat taken --if-value free\n"
@@ -173,58 +174,59 @@ const Command kKvCommands[] = {
      "Example:\n  quorate kv exists ready && start", kReadFlags, 1, kMany, kv_exists},
     {"ttl", "KEY", "Show when a key expires.", "Example:\n  quorate kv ttl session:42", kReadFlags,
      1, 1, kv_ttl},
-    command_of<kv::Touch>({"touch", "KEY",
-                           "Examples:\n  quorate kv touch session:42 --ttl 30m\n"
-                           "  quorate kv touch session:42 --ttl 30m --when if_later"},
-                          kv_touch),
+    make_command<kv::Touch>({"touch", "KEY",
+                             "Examples:\n  quorate kv touch session:42 --ttl 30m\n"
+                             "  quorate kv touch session:42 --ttl 30m --when if_later"},
+                            kv_touch),
     {"persist", "KEY", "Remove the TTL of a key.", "Example:\n  quorate kv persist session:42",
      kPersistFlags, 1, 1, kv_persist},
-    command_of<kv::Increment>({"incr", "KEY [N]",
-                               "Prints the new value. Examples:\n  quorate kv incr visits\n"
-                               "  quorate kv incr visits 10 --ttl 1d"},
-                              kv_incr),
-    command_of<kv::Increment>(
+    make_command<kv::Increment>({"incr", "KEY [N]",
+                                 "Prints the new value. Examples:\n  quorate kv incr visits\n"
+                                 "  quorate kv incr visits 10 --ttl 1d"},
+                                kv_incr),
+    make_command<kv::Increment>(
         {"decr", "KEY [N]", "Prints the new value. Example:\n  quorate kv decr stock 3",
          "Subtract from a number atomically."},
         kv_decr),
-    command_of<kv::Append>(
+    make_command<kv::Append>(
         {"append", "KEY [VALUE|-]", "Example:\n  date | quorate kv append log -"}),
-    command_of<kv::SetRange>(
+    make_command<kv::SetRange>(
         {"set-range", "KEY OFFSET [VALUE|-]", "Example:\n  quorate kv set-range page 128 hello"}),
-    command_of<kv::PutMany>({.name = "put-many",
-                             .usage = "[KEY=VALUE...|-]",
-                             .help = "Examples:\n  quorate kv put-many a=1 b=2 c=3\n"
-                                     "  quorate kv put-many --file items.jsonl\n"
-                                     "Each line of the file looks like this: "
-                                     "{\"key\":\"a\",\"value\":\"1\",\"ttl\":\"1h\"}",
-                             .flags = kPutManyFlags},
-                            kv_put_many),
+    make_command<kv::PutMany>({.name = "put-many",
+                               .usage = "[KEY=VALUE...|-]",
+                               .help = "Examples:\n  quorate kv put-many a=1 b=2 c=3\n"
+                                       "  quorate kv put-many --file items.jsonl\n"
+                                       "Each line of the file looks like this: "
+                                       "{\"key\":\"a\",\"value\":\"1\",\"ttl\":\"1h\"}",
+                               .flags = kPutManyFlags},
+                              kv_put_many),
     {"get-many", "KEY...", "Print several keys and their values, skipping missing keys.",
      "Example:\n  quorate kv get-many a b c", kReadFlags, 1, kMany, kv_get_many},
-    command_of<kv::TouchMany>(
+    make_command<kv::TouchMany>(
         {"touch-many", "KEY...", "Example:\n  quorate kv touch-many s:1 s:2 --ttl 30m"}),
-    command_of<kv::Scan>({"scan", "[PREFIX]",
-                          "This command fetches all pages, and prints each key and its value, "
-                          "separated by a tab. Examples:\n  quorate kv scan user: --limit 20\n"
-                          "  quorate kv scan --prefix user: --keys-only --reverse\n"
-                          "  quorate kv scan --start 2024-01 --end 2024-07"},
-                         kv_scan),
-    command_of<kv::Find>(
+    make_command<kv::Scan>({"scan", "[PREFIX]",
+                            "This command fetches all pages, and prints each key and its value, "
+                            "separated by a tab. Examples:\n  quorate kv scan user: --limit 20\n"
+                            "  quorate kv scan --prefix user: --keys-only --reverse\n"
+                            "  quorate kv scan --start 2024-01 --end 2024-07"},
+                           kv_scan),
+    make_command<kv::Find>(
         {"find", "INDEX [VALUE]",
          "Numbers, true, false and null are parsed as JSON; anything else is a string. Examples:\n"
          "  quorate kv find mails ada@example.org\n"
          "  quorate kv find ages --from 18 --below 65 --reverse --limit 20"},
         kv_find),
-    command_of<kv::CreateIndex>({"create-index", "INDEX FIELD",
-                                 "Examples:\n"
-                                 "  quorate kv create-index ages user.age\n"
-                                 "  quorate kv create-index mails mail --unique --keyspace users"}),
-    command_of<kv::DropIndex>({"drop-index", "INDEX", "Example:\n  quorate kv drop-index ages"}),
-    command_of<kv::ResetFence>(
+    make_command<kv::CreateIndex>(
+        {"create-index", "INDEX FIELD",
+         "Examples:\n"
+         "  quorate kv create-index ages user.age\n"
+         "  quorate kv create-index mails mail --unique --keyspace users"}),
+    make_command<kv::DropIndex>({"drop-index", "INDEX", "Example:\n  quorate kv drop-index ages"}),
+    make_command<kv::ResetFence>(
         {"reset-fence", "LOCK", "Example:\n  quorate kv reset-fence report"}),
-    command_of<kv::Indexes>({"indexes", "", "Example:\n  quorate kv indexes --keyspace users"},
-                            kv_indexes),
-    command_of<kv::DeleteRange>(
+    make_command<kv::Indexes>({"indexes", "", "Example:\n  quorate kv indexes --keyspace users"},
+                              kv_indexes),
+    make_command<kv::DeleteRange>(
         {"delete-range", "[PREFIX]",
          "This command repeats the request until the range is empty. "
          "Examples:\n  quorate kv delete-range --prefix tmp/\n"
@@ -249,7 +251,7 @@ const Command kKvCommands[] = {
      "Examples:\n  quorate kv watch user:\n"
      "  quorate kv watch --prefix '{u7}' --json --after 3:120",
      kWatchFlags, 0, 1, kv_watch},
-    command_of<kv::RateLimit>(
+    make_command<kv::RateLimit>(
         {"rate-limit", "NAME",
          "The exit code is 1 if there are not enough tokens. Example: a burst of 10 logins, then 5 "
          "per minute:\n"
@@ -278,12 +280,12 @@ const Command kKvCommands[] = {
      "  quorate kv import users.jsonl\n"
      "  quorate kv export --node a:8001 | quorate kv import --node b:8001",
      kImportFlags, 0, 1, kv_import},
-    command_of<kv::Stats>({"stats", "", "Example:\n  quorate kv stats --json"}),
+    make_command<kv::Stats>({"stats", "", "Example:\n  quorate kv stats --json"}),
 };
 
 // Returns the JSON text for a number, true, false, null or "text". Any other word is taken as a
 // string. A json::value would round a number to a double.
-std::string scalar_of(const std::string& word) {
+std::string to_json_scalar(const std::string& word) {
   const bool is_json = kv::parse_scalar(word).kind != kv::JsonScalar::Kind::kNone;
   if (is_json) {
     return word;
@@ -291,12 +293,12 @@ std::string scalar_of(const std::string& word) {
   return json::serialize(json::value(word));
 }
 
-// Like json::serialize(), but inserts the results of scalar_of() as they are.
+// Like json::serialize(), but inserts the results of to_json_scalar() as they are.
 std::string serialize_fields(const json::object& fields) {
   std::string members;
   for (const auto& [name, field] : fields) {
     members += (members.empty() ? "\"" : ",\"") + std::string(name) + "\":";
-    if (kv::takes_scalar(name)) {
+    if (kv::is_scalar_field(name)) {
       members += std::string(field.get_string());
     } else {
       members += json::serialize(field);
@@ -305,34 +307,34 @@ std::string serialize_fields(const json::object& fields) {
   return "{" + members + "}";
 }
 
-// Converts the command-line text of a field to JSON, and stores it in `fields`. `shown` is the name
-// by which an error message refers to the field.
-Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string& shown,
+// Converts the command-line text of a field to JSON, and stores it in `fields`. `display_name` is
+// the name by which an error message refers to the field.
+Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string& display_name,
                  const std::string& text, json::object& fields) {
   const std::string name(field.name);
   const bool is_json = kv::has_json_body(verb.verb);
   if (field.type == FieldType::kFlag) {
     fields[name] = true;
   } else if (field.type == FieldType::kNumber && (is_json || field.is_required)) {
-    const Result<uint64_t> number = parse_whole(text, shown);
+    const Result<uint64_t> number = parse_whole(text, display_name);
     RETURN_IF_ERROR(number);
     fields[name] = *number;
-  } else if (kv::takes_bytes(name) && name != "key") {
+  } else if (kv::is_bytes_field(name) && name != "key") {
     put_bytes(fields, name, text);
   } else {
-    fields[name] = kv::takes_scalar(name) ? scalar_of(text) : text;
+    fields[name] = kv::is_scalar_field(name) ? to_json_scalar(text) : text;
   }
   return Status::success();
 }
 
 }  // namespace
 
-Result<json::object> fields_given(const CommandContext& session, const VerbInfo& verb) {
-  const Arguments& arguments = session.arguments();
+Result<json::object> fields_from_arguments(const CommandContext& context, const VerbInfo& verb) {
+  const Arguments& arguments = context.arguments();
   json::object fields;
   size_t word = 0;
   for (const FieldInfo& field : verb::fields_of(verb)) {
-    const std::string flag = flag_of(field);
+    const std::string flag = flag_name_of(field);
     const bool is_word =
         field.is_required || (field.name == "equals" && word < arguments.words.size());
     if (field.name == "persist" && arguments.has("--ttl") == arguments.has(flag)) {
@@ -350,40 +352,40 @@ Result<json::object> fields_given(const CommandContext& session, const VerbInfo&
   return fields;
 }
 
-Result<client::HttpResponse> send_verb(CommandContext& session, const VerbInfo& verb,
+Result<client::HttpResponse> send_verb(CommandContext& context, const VerbInfo& verb,
                                        const json::object& fields, std::string value) {
   constexpr std::string_view kKeyInPath = "{key...}";
   auto [method, path] = verb::http_route_of({}, verb);
   if (const size_t at = path.find(kKeyInPath); at != std::string::npos) {
     path.replace(at, kKeyInPath.size(), percent_encode(get_bytes(fields, "key")));
   }
-  UrlBuilder target = target_of(session, path);
-  client::HttpRequest call{.method = std::string(method), .body = std::move(value)};
+  UrlBuilder url = make_url(context, path);
+  client::HttpRequest request{.method = std::string(method), .body = std::move(value)};
   if (kv::has_json_body(verb.verb)) {
-    call.body = serialize_fields(fields);
-    call.reads = verb.is_query;
+    request.body = serialize_fields(fields);
+    request.is_read_only = verb.is_query;
   } else {
     for (const auto& [name, field] : fields) {
       if (name != "key") {
-        target.add(std::string(name),
-                   field.is_string() ? std::string(field.get_string()) : json::serialize(field));
+        url.add(std::string(name),
+                field.is_string() ? std::string(field.get_string()) : json::serialize(field));
       }
     }
-    if (!call.body.empty()) {
-      call.headers.emplace_back("Content-Type", "application/octet-stream");
+    if (!request.body.empty()) {
+      request.headers.emplace_back("Content-Type", "application/octet-stream");
     }
   }
-  call.target = (verb.is_query ? pass_read_flags(session, target) : target).text();
+  request.target = (verb.is_query ? add_read_flags(context, url) : url).text();
   if (!verb.is_query) {
-    return session.write(std::move(call));
+    return context.write(std::move(request));
   }
-  return session.call(std::move(call));
+  return context.call(std::move(request));
 }
 
-ExitCode run_declared(CommandContext& session, const VerbInfo& verb) {
-  const Result<json::object> fields = fields_given(session, verb);
+ExitCode run_declared(CommandContext& context, const VerbInfo& verb) {
+  const Result<json::object> fields = fields_from_arguments(context, verb);
   if (!fields.ok()) {
-    return session.usage_error(fields.status().message());
+    return context.usage_error(fields.status().message());
   }
   // Each required field is a positional argument. So the position of "value" is the number of
   // required fields that are declared before it.
@@ -391,12 +393,13 @@ ExitCode run_declared(CommandContext& session, const VerbInfo& verb) {
   const auto at = std::ranges::find(all, "value", &FieldInfo::name);
   const auto word = std::count_if(all.begin(), at, std::mem_fn(&FieldInfo::is_required));
   Result<std::string> value =
-      at == all.end() ? std::string() : read_value(session, static_cast<size_t>(word));
+      at == all.end() ? std::string() : read_value(context, static_cast<size_t>(word));
   if (!value.ok()) {
-    return session.fail_input(value.status());
+    return context.fail_input(value.status());
   }
-  return show(session, send_verb(session, verb, *fields, std::move(*value)),
-              [&](const json::object& answer) { return summary_text_of(verb.verb, answer); });
+  return print_response(
+      context, send_verb(context, verb, *fields, std::move(*value)),
+      [&](const json::object& answer) { return summary_text_of(verb.verb, answer); });
 }
 
 std::span<const Command> kv_commands() { return kKvCommands; }

@@ -24,63 +24,63 @@ namespace quorate::cli {
 
 // Builds the fields of a request from the command line. Required fields come from the positional
 // arguments, and optional fields from flags. The field "value" is not read here.
-[[nodiscard]] Result<boost::json::object> fields_given(const CommandContext& session,
-                                                       const verb::VerbInfo& verb);
+[[nodiscard]] Result<boost::json::object> fields_from_arguments(const CommandContext& context,
+                                                                const verb::VerbInfo& verb);
 // Sends the command or query `verb` as an HTTP request with these fields. The keyspace, the fencing
 // token and the read consistency come from the command-line flags.
-[[nodiscard]] Result<client::HttpResponse> send_verb(CommandContext& session,
+[[nodiscard]] Result<client::HttpResponse> send_verb(CommandContext& context,
                                                      const verb::VerbInfo& verb,
                                                      const boost::json::object& fields,
                                                      std::string value = {});
 // Runs a CLI command that needs no code of its own. Builds the request for `verb` from the command
 // line, sends it, and prints the response. The output format is the template Verb::cli_text, such
 // as "ok, version {version}".
-[[nodiscard]] ExitCode run_declared(CommandContext& session, const verb::VerbInfo& verb);
+[[nodiscard]] ExitCode run_declared(CommandContext& context, const verb::VerbInfo& verb);
 
 // ---- commands that need more than run_declared() ------------------------------------------------
 
 // Commands on one key (cli_keys.cc).
-[[nodiscard]] ExitCode kv_put(CommandContext& session);
-[[nodiscard]] ExitCode kv_cas(CommandContext& session);
-[[nodiscard]] ExitCode kv_get(CommandContext& session);
-[[nodiscard]] ExitCode kv_ttl(CommandContext& session);
-[[nodiscard]] ExitCode kv_del(CommandContext& session);
-[[nodiscard]] ExitCode kv_touch(CommandContext& session);
-[[nodiscard]] ExitCode kv_persist(CommandContext& session);
-[[nodiscard]] ExitCode kv_incr(CommandContext& session);
-[[nodiscard]] ExitCode kv_decr(CommandContext& session);
-[[nodiscard]] ExitCode kv_rate_limit(CommandContext& session);
+[[nodiscard]] ExitCode kv_put(CommandContext& context);
+[[nodiscard]] ExitCode kv_cas(CommandContext& context);
+[[nodiscard]] ExitCode kv_get(CommandContext& context);
+[[nodiscard]] ExitCode kv_ttl(CommandContext& context);
+[[nodiscard]] ExitCode kv_del(CommandContext& context);
+[[nodiscard]] ExitCode kv_touch(CommandContext& context);
+[[nodiscard]] ExitCode kv_persist(CommandContext& context);
+[[nodiscard]] ExitCode kv_incr(CommandContext& context);
+[[nodiscard]] ExitCode kv_decr(CommandContext& context);
+[[nodiscard]] ExitCode kv_rate_limit(CommandContext& context);
 
 // Commands on many keys (cli_keys.cc).
-[[nodiscard]] ExitCode kv_put_many(CommandContext& session);
-[[nodiscard]] ExitCode kv_get_many(CommandContext& session);
-[[nodiscard]] ExitCode kv_exists(CommandContext& session);
-[[nodiscard]] ExitCode kv_scan(CommandContext& session);
-[[nodiscard]] ExitCode kv_find(CommandContext& session);
-[[nodiscard]] ExitCode kv_delete_range(CommandContext& session);
-[[nodiscard]] ExitCode kv_indexes(CommandContext& session);
+[[nodiscard]] ExitCode kv_put_many(CommandContext& context);
+[[nodiscard]] ExitCode kv_get_many(CommandContext& context);
+[[nodiscard]] ExitCode kv_exists(CommandContext& context);
+[[nodiscard]] ExitCode kv_scan(CommandContext& context);
+[[nodiscard]] ExitCode kv_find(CommandContext& context);
+[[nodiscard]] ExitCode kv_delete_range(CommandContext& context);
+[[nodiscard]] ExitCode kv_indexes(CommandContext& context);
 
 // Export and import of whole keyspaces (cli_transfer.cc).
-[[nodiscard]] ExitCode kv_export(CommandContext& session);
-[[nodiscard]] ExitCode kv_import(CommandContext& session);
-// Scans the keys that begin with the --prefix flag, and calls `take` for each page. An empty
+[[nodiscard]] ExitCode kv_export(CommandContext& context);
+[[nodiscard]] ExitCode kv_import(CommandContext& context);
+// Scans the keys that begin with the --prefix flag, and calls `visit` for each page. An empty
 // `keyspace` is the default keyspace.
-[[nodiscard]] Status each_page_of(CommandContext& session, const std::string& keyspace,
-                                  bool keys_only,
-                                  const std::function<Status(const boost::json::array&)>& take);
+[[nodiscard]] Status for_each_page(CommandContext& context, const std::string& keyspace,
+                                   bool keys_only,
+                                   const std::function<Status(const boost::json::array&)>& visit);
 
 // Export as Redis commands, and import from a Redis server (cli_redis.cc).
 using ExportOutput = std::function<Status(std::string_view bytes)>;
-[[nodiscard]] Status export_resp(CommandContext& session, const ExportOutput& output,
+[[nodiscard]] Status export_resp(CommandContext& context, const ExportOutput& output,
                                  uint64_t& exported);
-[[nodiscard]] ExitCode kv_import_redis(CommandContext& session);
+[[nodiscard]] ExitCode kv_import_redis(CommandContext& context);
 
 // Transactions and watches (cli_keys.cc).
-[[nodiscard]] ExitCode kv_txn(CommandContext& session);
-[[nodiscard]] ExitCode kv_watch(CommandContext& session);
+[[nodiscard]] ExitCode kv_txn(CommandContext& context);
+[[nodiscard]] ExitCode kv_watch(CommandContext& context);
 
 // Visits every keyspace of the cluster, in the order of their names.
-[[nodiscard]] Status each_keyspace(CommandContext& session,
-                                   const std::function<void(const boost::json::object&)>& take);
+[[nodiscard]] Status for_each_keyspace(
+    CommandContext& context, const std::function<void(const boost::json::object&)>& visit);
 
 }  // namespace quorate::cli

@@ -72,12 +72,12 @@ class CollectionReader {
     RETURN_IF_ERROR(emit({"DEL", key_}));
     const bool is_stream = paging_.type == Type::kStream;
     if (is_stream) {
-      RETURN_IF_ERROR(read_groups());
+      RETURN_IF_ERROR(read_consumer_groups());
     }
     while (!sink_.failures.contains(key_)) {
       if (reply.is_too_large() && paging_.limit > 1) {
         paging_.limit /= 2;
-      } else if (is_good(reply) && is_good(expiries)) {
+      } else if (check_reply(reply) && check_reply(expiries)) {
         if (is_stream) {
           RETURN_IF_ERROR(add_entries(paging_.parse_page(reply)));
         } else {
@@ -106,7 +106,7 @@ class CollectionReader {
  private:
   Status emit(Strings command) { return sink_.add_command(key_, std::move(command)); }
 
-  bool is_good(const ReplyTree& reply) {
+  bool check_reply(const ReplyTree& reply) {
     if (reply.is_error()) {
       sink_.failures.emplace(key_, reply.text);
     }
@@ -146,8 +146,8 @@ class CollectionReader {
 
   Status add(std::vector<Strings> elements) {
     const Type type = paging_.type;
-    const Strings bare = {add_command_of(type), key_};
-    Strings command = bare;
+    const Strings command_prefix = {add_command_of(type), key_};
+    Strings command = command_prefix;
     size_t bytes = 0;
     for (Strings& element : elements) {
       if (type == Type::kSortedSet) {
@@ -156,23 +156,24 @@ class CollectionReader {
       bytes += size_of(element);
       std::move(element.begin(), element.end(), std::back_inserter(command));
       if (bytes >= kEnoughBytes || &element == &elements.back()) {
-        RETURN_IF_ERROR(emit(std::exchange(command, bare)));
+        RETURN_IF_ERROR(emit(std::exchange(command, command_prefix)));
         bytes = 0;
       }
     }
     return Status::success();
   }
 
-  Status read_groups() {
+  Status read_consumer_groups() {
     Result<std::vector<ReplyTree>> info =
         source_.run({{"XINFO", "STREAM", key_, "FULL", "COUNT", "1"}});
     RETURN_IF_ERROR(info);
-    stream_ = std::move(info->front());
-    if (stream_.field("iids-tracked").number > 0) {
+    stream_info_ = std::move(info->front());
+    if (stream_info_.field("iids-tracked").number > 0) {
       sink_.failures.emplace(key_,
                              "it has idempotency IDs (XADD IDMP), which Quorate does not support");
     }
-    for (const ReplyTree& group : (is_good(stream_) ? stream_.field("groups") : stream_).items) {
+    for (const ReplyTree& group :
+         (check_reply(stream_info_) ? stream_info_.field("groups") : stream_info_).items) {
       const std::string& name = group.field("name").text;
       RETURN_IF_ERROR(emit(
           {"XGROUP", "CREATE", key_, name, group.field("last-delivered-id").text, "MKSTREAM"}));
@@ -196,7 +197,7 @@ class CollectionReader {
       RETURN_IF_ERROR(replies);
       const ReplyTree& time = replies->front();
       const ReplyTree& page = replies->back();
-      if (!is_good(time) || !is_good(page) || page.items.empty()) {
+      if (!check_reply(time) || !check_reply(page) || page.items.empty()) {
         break;
       }
       const int64_t now =
@@ -221,7 +222,7 @@ class CollectionReader {
       if (is_last) {
         from = "";
       } else {
-        from = kv::entry_id_behind(page.items.back().at(0).text);
+        from = kv::next_entry_id(page.items.back().at(0).text);
       }
     }
     return Status::success();
@@ -237,15 +238,15 @@ class CollectionReader {
   }
 
   Status finish_stream() {
-    const std::vector<ReplyTree>& groups = stream_.field("groups").items;
+    const std::vector<ReplyTree>& groups = stream_info_.field("groups").items;
     if (length_ == 0 && groups.empty()) {
       RETURN_IF_ERROR(emit({"XGROUP", "CREATE", key_, "new", "0", "MKSTREAM"}));
       RETURN_IF_ERROR(emit({"XGROUP", "DESTROY", key_, "new"}));
     }
     // Redis before version 7 does not report these two fields, so they may be null.
-    const ReplyTree& added = stream_.field("entries-added");
-    const ReplyTree& deleted = stream_.field("max-deleted-entry-id");
-    const std::string& last = stream_.field("last-generated-id").text;
+    const ReplyTree& added = stream_info_.field("entries-added");
+    const ReplyTree& deleted = stream_info_.field("max-deleted-entry-id");
+    const std::string& last = stream_info_.field("last-generated-id").text;
     const std::string deleted_id = deleted.is_null() ? "0-0" : deleted.text;
     // In Redis 7.0, a stream's maximum deleted ID can be above its last ID. Reproducing that takes
     // two XSETID commands. A target that behaves like a newer Redis rejects the second command, and
@@ -274,8 +275,9 @@ class CollectionReader {
   ElementCursor paging_;
   const std::string& key_;
   KeySink& sink_;
-  // The remaining members are only used for a stream. stream_ is the reply of XINFO STREAM FULL.
-  ReplyTree stream_;
+  // The remaining members are only used for a stream. stream_info_ is the reply of XINFO STREAM
+  // FULL.
+  ReplyTree stream_info_;
   uint64_t length_ = 0;  // the entries copied so far, without placeholders
 };
 
@@ -285,44 +287,46 @@ Result<std::vector<ReplyTree>> read_first_expiries(
     RedisEndpoint& source, const std::vector<std::pair<ElementCursor, int64_t>>& found,
     const std::vector<ReplyTree>& pages) {
   std::vector<Strings> commands;
-  std::vector<size_t> places;
+  std::vector<size_t> key_indexes;
   for (size_t at = 0; at < found.size(); ++at) {
     if (Strings command = field_expiry_command(found[at].first, pages[at]); !command.empty()) {
       commands.push_back(std::move(command));
-      places.push_back(at);
+      key_indexes.push_back(at);
     }
   }
   Result<std::vector<ReplyTree>> replies = read_field_expiries(source, commands);
   RETURN_IF_ERROR(replies);
   std::vector<ReplyTree> all(found.size());
-  for (size_t at = 0; at < places.size(); ++at) {
-    all[places[at]] = std::move((*replies)[at]);
+  for (size_t at = 0; at < key_indexes.size(); ++at) {
+    all[key_indexes[at]] = std::move((*replies)[at]);
   }
   return all;
 }
 
-Status read_some_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
+Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
   std::vector<Strings> commands;
   for (const std::string& key : keys) {  // PTTL is the fallback for Redis before version 7
     commands.insert(commands.end(), {{"TYPE", key}, {"PEXPIRETIME", key}, {"PTTL", key}});
   }
-  const Result<std::vector<ReplyTree>> facts = source.run(std::exchange(commands, {}));
-  RETURN_IF_ERROR(facts);
+  const Result<std::vector<ReplyTree>> metadata = source.run(std::exchange(commands, {}));
+  RETURN_IF_ERROR(metadata);
   std::vector<std::pair<ElementCursor, int64_t>> found;  // with the time of expiry, or 0
   for (size_t at = 0; at < keys.size(); ++at) {
-    const std::span<const ReplyTree> of = std::span(*facts).subspan(3 * at, 3);
-    const std::optional<Type> type = kv::type_named(of[0].text);
-    if (of[0].is_error() || of[2].is_error()) {
-      sink.failures.emplace(keys[at], of[of[0].is_error() ? 0 : 2].text);
-    } else if (!type.has_value() && of[0].text != "none") {
-      sink.failures.emplace(keys[at], "its type " + of[0].text + " belongs to a Redis module");
-    } else if (type.has_value() && of[2].number != -2) {
-      int64_t guess = 0;
-      if (of[2].number >= 0) {
-        guess = static_cast<int64_t>(now_millis()) + of[2].number;
+    const std::span<const ReplyTree> key_metadata = std::span(*metadata).subspan(3 * at, 3);
+    const std::optional<Type> type = kv::parse_type(key_metadata[0].text);
+    if (key_metadata[0].is_error() || key_metadata[2].is_error()) {
+      sink.failures.emplace(keys[at], key_metadata[key_metadata[0].is_error() ? 0 : 2].text);
+    } else if (!type.has_value() && key_metadata[0].text != "none") {
+      sink.failures.emplace(keys[at],
+                            "its type " + key_metadata[0].text + " belongs to a Redis module");
+    } else if (type.has_value() && key_metadata[2].number != -2) {
+      int64_t estimated_expiry = 0;
+      if (key_metadata[2].number >= 0) {
+        estimated_expiry = static_cast<int64_t>(now_millis()) + key_metadata[2].number;
       }
       found.emplace_back(ElementCursor{.type = *type, .key = keys[at], .limit = kElementsAtOnce},
-                         of[1].is_error() ? guess : std::max<int64_t>(of[1].number, 0));
+                         key_metadata[1].is_error() ? estimated_expiry
+                                                    : std::max<int64_t>(key_metadata[1].number, 0));
       commands.push_back(found.back().first.command());
     }
   }
@@ -358,15 +362,15 @@ Status read_some_keys(RedisEndpoint& source, std::span<const std::string> keys, 
 class FingerprintSink final : public KeySink {
  public:
   struct Fingerprint {
-    std::vector<uint64_t> parts;
+    std::vector<uint64_t> hashes;
     int64_t end = 0;
   };
 
   Status add_command(const std::string& key, Strings command) override {
-    Fingerprint& print = prints_[key];
+    Fingerprint& fingerprint = fingerprints_[key];
     const std::string name = command.front();
     if (name == "PEXPIREAT" || (name == "SET" && command.size() > 3)) {
-      print.end = std::atoll(command.back().c_str());
+      fingerprint.end = std::atoll(command.back().c_str());
       command.resize(name == "SET" ? 3 : 0);
     } else if (name == "XCLAIM") {
       command.pop_back();  // ignore the delivery time, which is only approximate
@@ -380,7 +384,7 @@ class FingerprintSink final : public KeySink {
       width = command.size() - 2;
     }
     for (size_t at = 2; at < command.size(); at += width) {
-      uint64_t hash = hash64(name, name == "RPUSH" ? print.parts.size() : 0);
+      uint64_t hash = hash64(name, name == "RPUSH" ? fingerprint.hashes.size() : 0);
       for (size_t word = at; word < at + width; ++word) {
         // Hash a score by its numeric value, because versions of Redis print it with different
         // digits.
@@ -390,40 +394,41 @@ class FingerprintSink final : public KeySink {
           hash = hash64(command[word], hash);
         }
       }
-      print.parts.push_back(hash);
+      fingerprint.hashes.push_back(hash);
     }
     return Status::success();
   }
 
   // Returns the sorted hashes of a key. Duplicates are removed, because SSCAN and HSCAN may return
   // a member twice.
-  Fingerprint of(const std::string& key) {
-    Fingerprint print = std::move(prints_[key]);
-    std::sort(print.parts.begin(), print.parts.end());
-    print.parts.erase(std::unique(print.parts.begin(), print.parts.end()), print.parts.end());
-    return print;
+  Fingerprint take_fingerprint(const std::string& key) {
+    Fingerprint fingerprint = std::move(fingerprints_[key]);
+    std::sort(fingerprint.hashes.begin(), fingerprint.hashes.end());
+    fingerprint.hashes.erase(std::unique(fingerprint.hashes.begin(), fingerprint.hashes.end()),
+                             fingerprint.hashes.end());
+    return fingerprint;
   }
 
  private:
-  std::map<std::string, Fingerprint> prints_;
+  std::map<std::string, Fingerprint> fingerprints_;
 };
 
-std::string difference(const FingerprintSink::Fingerprint& source,
-                       const FingerprintSink::Fingerprint& target) {
+std::string describe_difference(const FingerprintSink::Fingerprint& source,
+                                const FingerprintSink::Fingerprint& target) {
   constexpr int64_t kClocksDifferMillis = 1'000;
-  if (source.parts.empty() != target.parts.empty()) {
+  if (source.hashes.empty() != target.hashes.empty()) {
     const int64_t end = std::max(source.end, target.end);
     const bool has_ended =
         end != 0 && end < static_cast<int64_t>(now_millis()) + kClocksDifferMillis;
     if (has_ended) {
       return "";
     }
-    if (source.parts.empty()) {
+    if (source.hashes.empty()) {
       return "it exists only in Quorate";
     }
     return "it exists only in Redis";
   }
-  if (source.parts != target.parts) {
+  if (source.hashes != target.hashes) {
     return "its contents differ";
   }
   if (std::abs(source.end - target.end) > kClocksDifferMillis) {
@@ -437,7 +442,7 @@ std::string difference(const FingerprintSink::Fingerprint& source,
 Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
   for (size_t at = 0; at < keys.size(); at += kKeysAtOnce) {
     RETURN_IF_ERROR(
-        read_some_keys(source, keys.subspan(at, std::min(kKeysAtOnce, keys.size() - at)), sink));
+        read_key_batch(source, keys.subspan(at, std::min(kKeysAtOnce, keys.size() - at)), sink));
   }
   return Status::success();
 }
@@ -445,17 +450,19 @@ Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySi
 Result<std::map<std::string, std::string>> compare_keys(RedisEndpoint& source,
                                                         RedisEndpoint& target,
                                                         std::span<const std::string> keys) {
-  FingerprintSink there;
-  FingerprintSink here;
-  RETURN_IF_ERROR(read_keys(source, keys, there));
-  RETURN_IF_ERROR(read_keys(target, keys, here));
-  there.failures.merge(here.failures);
+  FingerprintSink source_sink;
+  FingerprintSink target_sink;
+  RETURN_IF_ERROR(read_keys(source, keys, source_sink));
+  RETURN_IF_ERROR(read_keys(target, keys, target_sink));
+  source_sink.failures.merge(target_sink.failures);
   for (const std::string& key : keys) {
-    if (const std::string text = difference(there.of(key), here.of(key)); !text.empty()) {
-      there.failures.emplace(key, text);
+    if (const std::string text = describe_difference(source_sink.take_fingerprint(key),
+                                                     target_sink.take_fingerprint(key));
+        !text.empty()) {
+      source_sink.failures.emplace(key, text);
     }
   }
-  return std::move(there.failures);
+  return std::move(source_sink.failures);
 }
 
 Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> keys) {
@@ -477,7 +484,7 @@ Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> 
 }
 
 Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer) {
-  const Result<ReplyTree> list = peer.ask({"FUNCTION", "LIST", "WITHCODE"});
+  const Result<ReplyTree> list = peer.run_one({"FUNCTION", "LIST", "WITHCODE"});
   std::map<std::string, std::string> libraries;
   if (!list.ok() && list.status().message().starts_with("FUNCTION: ERR unknown command")) {
     return libraries;  // Redis before version 7 has no functions
@@ -538,7 +545,7 @@ Status KeyWriter::finish() {
   RETURN_IF_ERROR(send());
   for (const std::string& key : std::exchange(collections_, {})) {
     if (failures.contains(key)) {
-      RETURN_IF_ERROR(target_.ask({"DEL", key}).status());
+      RETURN_IF_ERROR(target_.run_one({"DEL", key}).status());
     }
   }
   return Status::success();

@@ -24,9 +24,9 @@ namespace quorate::cli {
 // (kv/responses.h).
 
 template <class V>
-[[nodiscard]] auto ask_about_keys(CommandContext& session, const boost::json::object& fields) {
-  return client::received<kv::ResponseOf<V>>(
-      client::body_of(send_verb(session, kv::kInfoOf<V>, fields)));
+[[nodiscard]] auto query_keys(CommandContext& context, const boost::json::object& fields) {
+  return client::decode_response<kv::ResponseOf<V>>(
+      client::body_of(send_verb(context, kv::kInfoOf<V>, fields)));
 }
 
 // Returns the text to print for a key: the value if the key holds a string, or the type and element
@@ -44,8 +44,8 @@ using client::HttpResponse;
 
 namespace {
 
-auto count_conditions(const CommandContext& session) {
-  return std::ranges::count_if(session.arguments().flags,
+auto count_conditions(const CommandContext& context) {
+  return std::ranges::count_if(context.arguments().flags,
                                [](const auto& flag) { return flag.first.starts_with("--if-"); });
 }
 
@@ -56,168 +56,170 @@ std::string describe_expiry(const DecodedResponse<T>& answer) {
   if (answer.expires == Stamp::never()) {
     return "no expiry";
   }
-  return "expires in " + shown_span(get_number(answer.body->tree.get_object(), "ttl_ms"));
+  return "expires in " + format_duration(get_number(answer.body->tree.get_object(), "ttl_ms"));
 }
 
 std::string describe_item(const DecodedResponse<kv::ResponseItem>& item,
-                          const HttpResponse& answer) {
+                          const HttpResponse& response) {
   return value_or_type(item) + "\nversion " + std::to_string(item.version) + ", created at " +
          std::to_string(item.created.value()) + ", modified at " +
          std::to_string(item.modified.value()) + ", " + describe_expiry(item) + "\nfrom node " +
-         std::string(answer.header("Quorate-Node").value_or("?")) + ", group " +
-         std::string(answer.header("Quorate-Group").value_or("?")) + ", index " +
-         std::string(answer.header("Quorate-Index").value_or("?")) + ", stale by " +
-         std::string(answer.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
+         std::string(response.header("Quorate-Node").value_or("?")) + ", group " +
+         std::string(response.header("Quorate-Group").value_or("?")) + ", index " +
+         std::string(response.header("Quorate-Index").value_or("?")) + ", stale by " +
+         std::string(response.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
 }
 
 // Formats an element of a collection: its "id", "field", "value" and "score", where present. Each
 // is followed by a tab.
-std::string parts_of(CommandContext& session, const json::object& element) {
+std::string format_element(CommandContext& context, const json::object& element) {
   std::string line;
   for (const std::string name : {"id", "field", "value", "score"}) {
     if (element.contains(name) || element.contains(name + "_base64")) {
       const std::string bytes = get_bytes(element, name);
-      line += (session.io().out_is_terminal ? shown(bytes) : bytes) + "\t";
+      line += (context.io().out_is_terminal ? escape_for_terminal(bytes) : bytes) + "\t";
     }
   }
   for (const json::value& field : get_list(element, "fields")) {
-    line += parts_of(session, field.as_object());
+    line += format_element(context, field.as_object());
   }
   return line;
 }
 
-// Prints all elements of a collection, such as a list. `answer` holds the first page, and the
+// Prints all elements of a collection, such as a list. `response` holds the first page, and the
 // remaining pages are fetched here. With --json, each page is one line.
-ExitCode print_elements(CommandContext& session, const UrlBuilder& target,
-                        Result<HttpResponse> answer) {
-  const std::string type(answer->header("Quorate-Type").value_or(""));
-  while (answer.ok() && answer->header("Quorate-Type") == type) {
-    const json::object page = object_of(answer);
+ExitCode print_elements(CommandContext& context, const UrlBuilder& url,
+                        Result<HttpResponse> response) {
+  const std::string type(response->header("Quorate-Type").value_or(""));
+  while (response.ok() && response->header("Quorate-Type") == type) {
+    const json::object page = response_object(response);
     std::string lines;
     for (const json::value& element : get_list(page, "elements")) {
-      lines += parts_of(session, element.as_object());
+      lines += format_element(context, element.as_object());
       lines.back() = '\n';
     }
-    session.print(session.json() ? answer->body : lines);
+    context.print(context.json() ? response->body : lines);
     if (!page.contains("next")) {
       return ExitCode::kDone;
     }
-    UrlBuilder next = target;
+    UrlBuilder next = url;
     next.add("cursor", get_bytes(page, "next")).add("limit", "1000");
-    answer = session.call({.target = next.text()});
+    response = context.call({.target = next.text()});
   }
-  return session.fail(answer.ok() ? Status(Code::kPreconditionFailed, "the key was replaced")
-                                  : answer.status());
+  return context.fail(response.ok() ? Status(Code::kPreconditionFailed, "the key was replaced")
+                                    : response.status());
 }
 
-ExitCode increment(CommandContext& session, bool down) {
-  const Arguments& arguments = session.arguments();
+ExitCode increment(CommandContext& context, bool is_decrement) {
+  const Arguments& arguments = context.arguments();
   const verb::VerbInfo& verb = kv::kInfoOf<kv::Increment>;
   const std::string text = arguments.words.size() > 1 ? arguments.words[1] : "1";
-  int64_t by = 0;
-  if (!read_whole(text, by) || (down && by == INT64_MIN)) {
-    return session.usage_error("'" + text + "' is not a whole number");
+  int64_t delta = 0;
+  if (!parse_whole_number(text, delta) || (is_decrement && delta == INT64_MIN)) {
+    return context.usage_error("'" + text + "' is not a whole number");
   }
   // Reading the fields cannot fail: --ttl is passed on as text, and the server checks it.
-  json::object fields = fields_given(session, verb).value();
-  fields["by"] = down ? -by : by;
-  return show(session, send_verb(session, verb, fields),
-              [&verb](const json::object& answer) { return summary_text_of(verb.verb, answer); });
+  json::object fields = fields_from_arguments(context, verb).value();
+  fields["by"] = is_decrement ? -delta : delta;
+  return print_response(
+      context, send_verb(context, verb, fields),
+      [&verb](const json::object& answer) { return summary_text_of(verb.verb, answer); });
 }
 
-ExitCode touch(CommandContext& session, const Result<json::object>& fields) {
+ExitCode touch(CommandContext& context, const Result<json::object>& fields) {
   if (!fields.ok()) {
-    return session.usage_error(fields.status().message());
+    return context.usage_error(fields.status().message());
   }
-  return show(session, ask_about_keys<kv::Touch>(session, *fields), [](const auto& touched) {
+  return print_response(context, query_keys<kv::Touch>(context, *fields), [](const auto& touched) {
     return (touched.count == 0 ? "unchanged, " : "ok, ") + describe_expiry(touched) + "\n";
   });
 }
 
-Result<DecodedResponse<kv::ResponseItem>> item_in(const Result<HttpResponse>& answer) {
-  return client::received<kv::ResponseItem>(client::body_of(answer));
+Result<DecodedResponse<kv::ResponseItem>> decode_item(const Result<HttpResponse>& response) {
+  return client::decode_response<kv::ResponseItem>(client::body_of(response));
 }
 
 }  // namespace
 
-ExitCode kv_put(CommandContext& session) {
-  if (count_conditions(session) > 1) {
-    return session.usage_error("give at most one of the --if- flags");
+ExitCode kv_put(CommandContext& context) {
+  if (count_conditions(context) > 1) {
+    return context.usage_error("give at most one of the --if- flags");
   }
-  return run_declared(session, kv::kInfoOf<kv::Put>);
+  return run_declared(context, kv::kInfoOf<kv::Put>);
 }
 
-ExitCode kv_cas(CommandContext& session) {
-  if (count_conditions(session) != 1) {
-    return session.usage_error("give exactly one of the --if- flags");
+ExitCode kv_cas(CommandContext& context) {
+  if (count_conditions(context) != 1) {
+    return context.usage_error("give exactly one of the --if- flags");
   }
-  return run_declared(session, kv::kInfoOf<kv::Put>);
+  return run_declared(context, kv::kInfoOf<kv::Put>);
 }
 
-ExitCode kv_get(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
-  const bool details = session.json() || arguments.has("--meta");
-  UrlBuilder target = target_of_key(session, arguments.words[0]);
-  HttpRequest call{.target = pass_read_flags(session, target).text()};
-  if (details) {
-    call.headers.emplace_back("Accept", "application/json");
+ExitCode kv_get(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  const bool wants_details = context.json() || arguments.has("--meta");
+  UrlBuilder url = make_key_url(context, arguments.words[0]);
+  HttpRequest request{.target = add_read_flags(context, url).text()};
+  if (wants_details) {
+    request.headers.emplace_back("Accept", "application/json");
   }
-  const Result<HttpResponse> answer = session.call(call);
-  if (answer.ok() && answer->header("Quorate-Type") && !arguments.has("--meta")) {
-    return print_elements(session, target, answer);
+  const Result<HttpResponse> response = context.call(request);
+  if (response.ok() && response->header("Quorate-Type") && !arguments.has("--meta")) {
+    return print_elements(context, url, response);
   }
-  if (answer.ok() && !details) {
-    session.print(answer->body);
-    session.print(session.io().out_is_terminal && !answer->body.ends_with('\n') ? "\n" : "");
+  if (response.ok() && !wants_details) {
+    context.print(response->body);
+    context.print(context.io().out_is_terminal && !response->body.ends_with('\n') ? "\n" : "");
     return ExitCode::kDone;
   }
-  return show(session, item_in(answer),
-              [&answer](const auto& item) { return describe_item(item, *answer); });
+  return print_response(context, decode_item(response),
+                        [&response](const auto& item) { return describe_item(item, *response); });
 }
 
-ExitCode kv_ttl(CommandContext& session) {
-  UrlBuilder target = target_of_key(session, session.arguments().words[0]);
-  pass_read_flags(session, target).add("meta", "true");
-  return show(session, item_in(session.call({.target = target.text()})),
-              [](const auto& item) { return describe_expiry(item) + "\n"; });
+ExitCode kv_ttl(CommandContext& context) {
+  UrlBuilder url = make_key_url(context, context.arguments().words[0]);
+  add_read_flags(context, url).add("meta", "true");
+  return print_response(context, decode_item(context.call({.target = url.text()})),
+                        [](const auto& item) { return describe_expiry(item) + "\n"; });
 }
 
-ExitCode kv_del(CommandContext& session) {
-  const bool is_one = session.arguments().words.size() == 1;
-  if (count_conditions(session) > (is_one ? 1 : 0)) {
-    return session.usage_error("give at most one --if- flag, and only when deleting a single key");
+ExitCode kv_del(CommandContext& context) {
+  const bool is_single_key = context.arguments().words.size() == 1;
+  if (count_conditions(context) > (is_single_key ? 1 : 0)) {
+    return context.usage_error("give at most one --if- flag, and only when deleting a single key");
   }
-  return run_declared(session, is_one ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
+  return run_declared(context,
+                      is_single_key ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
 
-ExitCode kv_touch(CommandContext& session) {
-  return touch(session, fields_given(session, kv::kInfoOf<kv::Touch>));
+ExitCode kv_touch(CommandContext& context) {
+  return touch(context, fields_from_arguments(context, kv::kInfoOf<kv::Touch>));
 }
 
-ExitCode kv_persist(CommandContext& session) {
-  return touch(session, json::object{{"key", session.arguments().words[0]}, {"persist", true}});
+ExitCode kv_persist(CommandContext& context) {
+  return touch(context, json::object{{"key", context.arguments().words[0]}, {"persist", true}});
 }
 
-ExitCode kv_incr(CommandContext& session) { return increment(session, false); }
-ExitCode kv_decr(CommandContext& session) { return increment(session, true); }
+ExitCode kv_incr(CommandContext& context) { return increment(context, false); }
+ExitCode kv_decr(CommandContext& context) { return increment(context, true); }
 
 // The exit code says whether the tokens were granted, so that a script need not parse the output.
-ExitCode kv_rate_limit(CommandContext& session) {
-  const Result<json::object> fields = fields_given(session, kv::kInfoOf<kv::RateLimit>);
+ExitCode kv_rate_limit(CommandContext& context) {
+  const Result<json::object> fields = fields_from_arguments(context, kv::kInfoOf<kv::RateLimit>);
   if (!fields.ok()) {
-    return session.usage_error(fields.status().message());
+    return context.usage_error(fields.status().message());
   }
-  const auto answer = ask_about_keys<kv::RateLimit>(session, *fields);
-  const ExitCode shown = show(session, answer, [](const kv::RateLimitResult& rated) {
-    if (rated.allowed) {
-      return "allowed, " + std::to_string(rated.tokens_left) + " left\n";
+  const auto answer = query_keys<kv::RateLimit>(context, *fields);
+  const ExitCode exit_code = print_response(context, answer, [](const kv::RateLimitResult& result) {
+    if (result.allowed) {
+      return "allowed, " + std::to_string(result.tokens_left) + " left\n";
     }
-    return "refused, try again in " + shown_span(rated.retry_after) + "\n";
+    return "refused, try again in " + format_duration(result.retry_after) + "\n";
   });
   if (answer.ok() && !answer->allowed) {
     return ExitCode::kRefused;
   }
-  return shown;
+  return exit_code;
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
@@ -227,7 +229,7 @@ using client::HttpResponse;
 
 namespace {
 
-Result<json::array> items_of_lines(std::string_view text) {
+Result<json::array> parse_item_lines(std::string_view text) {
   json::array items;
   for (int line = 1; !text.empty(); ++line) {
     const size_t end = text.find('\n');
@@ -242,27 +244,28 @@ Result<json::array> items_of_lines(std::string_view text) {
     }
     Result<json::object> item = client::parse_user_object(part);
     if (!item.ok()) {
-      return item.status().saying("line " + std::to_string(line) + " " + item.status().message());
+      return item.status().with_message("line " + std::to_string(line) + " " +
+                                        item.status().message());
     }
     items.push_back(std::move(*item));
   }
   return items;
 }
 
-Result<json::array> items_to_put(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+Result<json::array> items_to_put(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   if (const std::optional<std::string> file = arguments.value("--file")) {
     if (!arguments.words.empty()) {
       return Status(Code::kInvalidArgument, "give KEY=VALUE or --file, not both");
     }
     const Result<std::string> text = read_file(*file);
     RETURN_IF_ERROR(text);
-    return items_of_lines(*text);
+    return parse_item_lines(*text);
   }
   if (arguments.words.empty() || arguments.words[0] == "-") {
-    const Result<std::string> text = session.io().read_input();
+    const Result<std::string> text = context.io().read_input();
     RETURN_IF_ERROR(text);
-    return items_of_lines(*text);
+    return parse_item_lines(*text);
   }
   json::array items;
   for (const std::string& word : arguments.words) {
@@ -279,7 +282,7 @@ Result<json::array> items_to_put(CommandContext& session) {
 }
 
 // Sets the TTL of items that have none of their own.
-void set_ttl(const std::string& ttl, json::array& items) {
+void set_default_ttl(const std::string& ttl, json::array& items) {
   for (json::value& item : items) {
     item.get_object().emplace("ttl", ttl);
   }
@@ -287,27 +290,28 @@ void set_ttl(const std::string& ttl, json::array& items) {
 
 // Formats a key and its value as one line. The bytes are written unchanged, unless the output is a
 // terminal. For a terminal they are escaped, because it would interpret control characters.
-std::string line_of(CommandContext& session, const kv::ResponseItem& item, bool keys_only) {
-  const auto text = [&session](const std::string& bytes) {
-    return session.io().out_is_terminal ? shown(bytes) : bytes;
+std::string format_item(CommandContext& context, const kv::ResponseItem& item, bool keys_only) {
+  const auto text = [&context](const std::string& bytes) {
+    return context.io().out_is_terminal ? escape_for_terminal(bytes) : bytes;
   };
   return text(std::string(item.key)) + (keys_only ? "" : "\t" + text(value_or_type(item))) + "\n";
 }
 
-auto ask_for(CommandContext& session, bool keys_only) {
-  return ask_about_keys<kv::GetMany>(
-      session, {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
+auto get_many(CommandContext& context, bool keys_only) {
+  return query_keys<kv::GetMany>(
+      context, {{"keys", key_list(context.arguments().words)}, {"keys_only", keys_only}});
 }
 
 // Builds a scan or delete-range request from the command line. The key prefix may be given with
 // --prefix, or as a positional argument.
-Result<json::object> range_given(const CommandContext& session, const verb::VerbInfo& verb) {
-  const Arguments& arguments = session.arguments();
-  const bool has_ends = arguments.has("--start") || arguments.has("--end");
-  if (arguments.words.size() + (arguments.has("--prefix") ? 1 : 0) + (has_ends ? 1 : 0) > 1) {
+Result<json::object> range_from_arguments(const CommandContext& context,
+                                          const verb::VerbInfo& verb) {
+  const Arguments& arguments = context.arguments();
+  const bool has_bounds = arguments.has("--start") || arguments.has("--end");
+  if (arguments.words.size() + (arguments.has("--prefix") ? 1 : 0) + (has_bounds ? 1 : 0) > 1) {
     return Status(Code::kInvalidArgument, "give a prefix, or --start and --end, not both");
   }
-  Result<json::object> fields = fields_given(session, verb);
+  Result<json::object> fields = fields_from_arguments(context, verb);
   if (fields.ok() && !arguments.words.empty()) {
     put_bytes(*fields, "prefix", arguments.words[0]);
   }
@@ -316,17 +320,17 @@ Result<json::object> range_given(const CommandContext& session, const verb::Verb
 
 // Fetches and prints one page, and updates `query` to request the next page. Returns false if there
 // is no next page.
-Result<bool> print_page(CommandContext& session, const verb::VerbInfo& verb, json::object& query,
-                        uint64_t& left) {
-  query["limit"] = std::min<uint64_t>(left, limits::kBatchItemsMax);
+Result<bool> print_page(CommandContext& context, const verb::VerbInfo& verb, json::object& query,
+                        uint64_t& remaining) {
+  query["limit"] = std::min<uint64_t>(remaining, limits::kBatchItemsMax);
   const auto page =
-      client::received<kv::PageResponse>(client::body_of(send_verb(session, verb, query)));
-  RETURN_IF_ERROR(print_items(session, page, "items"));
+      client::decode_response<kv::PageResponse>(client::body_of(send_verb(context, verb, query)));
+  RETURN_IF_ERROR(print_items(context, page, "items"));
   for (const kv::ResponseItem& item : page->items) {
-    session.print(session.json() ? ""
-                                 : line_of(session, item, session.arguments().has("--keys-only")));
+    context.print(
+        context.json() ? "" : format_item(context, item, context.arguments().has("--keys-only")));
   }
-  left -= std::min<uint64_t>(left, page->items.size());
+  remaining -= std::min<uint64_t>(remaining, page->items.size());
   query.erase("resume");
   query.erase("resume_base64");
   put_bytes(query, "resume", page->resume);
@@ -335,31 +339,31 @@ Result<bool> print_page(CommandContext& session, const verb::VerbInfo& verb, jso
 
 // Fetches and prints page after page. --limit applies to the total; without it, all keys are
 // printed.
-ExitCode print_pages(CommandContext& session, const verb::VerbInfo& verb,
+ExitCode print_pages(CommandContext& context, const verb::VerbInfo& verb,
                      Result<json::object> query) {
   if (!query.ok()) {
-    return session.usage_error(query.status().message());
+    return context.usage_error(query.status().message());
   }
-  uint64_t left = query->contains("limit") ? get_number(*query, "limit") : UINT64_MAX;
-  for (Result<bool> more = true; *more && left > 0;) {
-    more = print_page(session, verb, *query, left);
+  uint64_t remaining = query->contains("limit") ? get_number(*query, "limit") : UINT64_MAX;
+  for (Result<bool> more = true; *more && remaining > 0;) {
+    more = print_page(context, verb, *query, remaining);
     if (!more.ok()) {
-      return session.fail(more.status());
+      return context.fail(more.status());
     }
   }
   return ExitCode::kDone;
 }
 
 // Prints `count`, the number of affected keys, summed over all requests that a command has sent.
-ExitCode print_count(CommandContext& session, const verb::Verb& verb, uint64_t count) {
-  const json::object sum = {{"count", count}};
-  session.print(session.json() ? json::serialize(sum) + "\n" : summary_text_of(verb, sum));
+ExitCode print_count(CommandContext& context, const verb::Verb& verb, uint64_t count) {
+  const json::object summary = {{"count", count}};
+  context.print(context.json() ? json::serialize(summary) + "\n" : summary_text_of(verb, summary));
   return ExitCode::kDone;
 }
 
 std::string index_line(const kv::IndexesResponse::Index& index) {
   return std::string(index.name) + " on " + std::string(index.path) +
-         (index.unique ? ", unique: " : ": ") + word_for(index.stage) + ", " +
+         (index.unique ? ", unique: " : ": ") + enum_name(index.stage) + ", " +
          std::to_string(index.entries) + " entries" +
          (index.conflict.empty()
               ? ""
@@ -371,15 +375,15 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
 
 // Splits the items into batches within the server's size limits, and sends one request per batch.
 // Each Raft group stores its part of a batch atomically.
-ExitCode kv_put_many(CommandContext& session) {
-  Result<json::array> items = items_to_put(session);
+ExitCode kv_put_many(CommandContext& context) {
+  Result<json::array> items = items_to_put(context);
   if (!items.ok()) {
-    return session.fail_input(items.status());
+    return context.fail_input(items.status());
   }
-  if (const std::optional<std::string> ttl = session.arguments().value("--ttl")) {
-    set_ttl(*ttl, *items);
+  if (const std::optional<std::string> ttl = context.arguments().value("--ttl")) {
+    set_default_ttl(*ttl, *items);
   }
-  const bool is_conditional = session.arguments().has("--if-all-absent");
+  const bool is_conditional = context.arguments().has("--if-all-absent");
   const size_t bytes_max = limits::kRequestBytesMax / (is_conditional ? 1 : 4);
   uint64_t count = 0;
   for (size_t begin = 0; begin < items->size();) {
@@ -395,40 +399,41 @@ ExitCode kv_put_many(CommandContext& session) {
     // --if-all-absent only works within one request. With several, an earlier request could store
     // its keys before a later one is refused.
     if (is_conditional && end < items->size()) {
-      return session.usage_error("--if-all-absent: only the first " + std::to_string(end) + " of " +
+      return context.usage_error("--if-all-absent: only the first " + std::to_string(end) + " of " +
                                  std::to_string(items->size()) + " items fit into one request");
     }
     begin = end;
-    const Result<HttpResponse> answer =
-        session.write({.method = "POST",
-                       .target = target_of(session, "/v1/kv:put_many").text(),
+    const Result<HttpResponse> response =
+        context.write({.method = "POST",
+                       .target = make_url(context, "/v1/kv:put_many").text(),
                        .body = body + "]}"});
-    if (!answer.ok()) {
-      session.tell_done("stored", count);
-      return session.fail(answer.status());
+    if (!response.ok()) {
+      context.report_partial_progress("stored", count);
+      return context.fail(response.status());
     }
-    count += get_number(object_of(answer), "count");
+    count += get_number(response_object(response), "count");
   }
-  return print_count(session, kv::PutMany::kVerb, count);
+  return print_count(context, kv::PutMany::kVerb, count);
 }
 
-ExitCode kv_get_many(CommandContext& session) {
-  return show(session, ask_for(session, false), [&session](const kv::ItemsResponse& found) {
-    std::string lines;
-    for (const kv::ResponseItem& item : found.items) {
-      if (item.version != 0) {
-        lines += line_of(session, item, false);
-      }
-    }
-    return lines;
-  });
+ExitCode kv_get_many(CommandContext& context) {
+  return print_response(context, get_many(context, false),
+                        [&context](const kv::ItemsResponse& found) {
+                          std::string lines;
+                          for (const kv::ResponseItem& item : found.items) {
+                            if (item.version != 0) {
+                              lines += format_item(context, item, false);
+                            }
+                          }
+                          return lines;
+                        });
 }
 
-ExitCode kv_exists(CommandContext& session) {
-  const std::vector<std::string>& keys = session.arguments().words;
-  const auto found = ask_for(session, true);
+ExitCode kv_exists(CommandContext& context) {
+  const std::vector<std::string>& keys = context.arguments().words;
+  const auto found = get_many(context, true);
   if (!found.ok()) {
-    return session.fail(found.status());
+    return context.fail(found.status());
   }
   bool all_exist = true;
   std::string lines;
@@ -437,45 +442,47 @@ ExitCode kv_exists(CommandContext& session) {
     all_exist = all_exist && exists;
     lines += keys[at] + (exists ? "\tyes\n" : "\tno\n");
   }
-  session.print(session.json() ? found->body->text : lines);
+  context.print(context.json() ? found->body->text : lines);
   return all_exist ? ExitCode::kDone : ExitCode::kRefused;
 }
 
-ExitCode kv_scan(CommandContext& session) {
-  return print_pages(session, kv::kInfoOf<kv::Scan>, range_given(session, kv::kInfoOf<kv::Scan>));
+ExitCode kv_scan(CommandContext& context) {
+  return print_pages(context, kv::kInfoOf<kv::Scan>,
+                     range_from_arguments(context, kv::kInfoOf<kv::Scan>));
 }
 
-ExitCode kv_find(CommandContext& session) {
-  return print_pages(session, kv::kInfoOf<kv::Find>, fields_given(session, kv::kInfoOf<kv::Find>));
+ExitCode kv_find(CommandContext& context) {
+  return print_pages(context, kv::kInfoOf<kv::Find>,
+                     fields_from_arguments(context, kv::kInfoOf<kv::Find>));
 }
 
 // Repeats the request until the range is empty. The server deletes a limited number of keys per
 // request, so that other clients are not blocked.
-ExitCode kv_delete_range(CommandContext& session) {
+ExitCode kv_delete_range(CommandContext& context) {
   const verb::VerbInfo& verb = kv::kInfoOf<kv::DeleteRange>;
-  const Result<json::object> fields = range_given(session, verb);
+  const Result<json::object> fields = range_from_arguments(context, verb);
   if (!fields.ok()) {
-    return session.usage_error(fields.status().message());
+    return context.usage_error(fields.status().message());
   }
   if (fields->empty() || (fields->contains("all") && fields->size() > 1)) {
-    return session.usage_error(
+    return context.usage_error(
         "give either a range (--prefix, --start, --end) or --all to delete every key");
   }
   uint64_t count = 0;
   for (bool more = true; more;) {
-    const auto answer = ask_about_keys<kv::DeleteRange>(session, *fields);
+    const auto answer = query_keys<kv::DeleteRange>(context, *fields);
     if (!answer.ok()) {
-      session.tell_done("deleted", count);
-      return session.fail(answer.status());
+      context.report_partial_progress("deleted", count);
+      return context.fail(answer.status());
     }
     count += answer->count;
     more = answer->more;
   }
-  return print_count(session, verb.verb, count);
+  return print_count(context, verb.verb, count);
 }
 
-ExitCode kv_indexes(CommandContext& session) {
-  return show(session, ask_about_keys<kv::Indexes>(session, {}), [](const auto& list) {
+ExitCode kv_indexes(CommandContext& context) {
+  return print_response(context, query_keys<kv::Indexes>(context, {}), [](const auto& list) {
     std::string lines;
     for (const kv::IndexesResponse::Index& index : list.indexes) {
       lines += index_line(index);
@@ -494,8 +501,8 @@ namespace {
 // The server sends a progress event every 5 s, so a longer silence means that the node is lost.
 constexpr Duration kSilence = Duration::seconds(15);
 
-std::string describe_answers(const json::object& body, bool held) {
-  std::string text = held ? "then" : "else";
+std::string describe_txn_results(const json::object& body, bool conditions_held) {
+  std::string text = conditions_held ? "then" : "else";
   text += ", revision " + std::to_string(get_number(body, "revision")) + "\n";
   for (const json::value& each : get_list(body, "answers")) {
     text += "  " + json::serialize(each) + "\n";
@@ -507,38 +514,38 @@ std::string describe_answers(const json::object& body, bool held) {
 // remembers the last cursor so that the watch can resume.
 class WatchPrinter {
  public:
-  WatchPrinter(CommandContext& session, uint64_t max) : session_(session), left_(max) {}
+  WatchPrinter(CommandContext& context, uint64_t max) : context_(context), remaining_(max) {}
 
   // Returns false when enough events were printed, or the watch has ended with an error.
-  bool handle_chunk(std::string_view piece) {
+  bool handle_chunk(std::string_view chunk) {
     size_t begin = 0;
     size_t from = rest_.size();  // the earlier bytes contain no line feed
-    rest_ += piece;
+    rest_ += chunk;
     for (size_t end; (end = rest_.find('\n', from)) != std::string::npos; from = begin) {
       const std::string line = rest_.substr(begin, end - begin);
       begin = end + 1;
-      if (!show_line(line)) {
+      if (!print_line(line)) {
         return false;
       }
     }
     rest_.erase(0, begin);
     return true;
   }
-  void begin_again() { rest_.clear(); }
+  void reset_buffer() { rest_.clear(); }
 
   [[nodiscard]] const std::string& cursor() const { return cursor_; }
   [[nodiscard]] const Status& failure() const { return failure_; }
-  [[nodiscard]] bool is_enough() const { return left_ == 0; }
-  [[nodiscard]] bool moved() { return std::exchange(moved_, false); }
+  [[nodiscard]] bool is_limit_reached() const { return remaining_ == 0; }
+  [[nodiscard]] bool take_progress_flag() { return std::exchange(made_progress_, false); }
 
  private:
-  bool show_line(const std::string& line) {
+  bool print_line(const std::string& line) {
     const json::value parsed = parse_json(line);
     if (!parsed.is_object()) {
       return true;
     }
     const json::object& event = parsed.get_object();
-    moved_ = true;
+    made_progress_ = true;
     if (const json::value* error = event.if_contains("error")) {
       const json::object fields = error->is_object() ? error->get_object() : json::object();
       const Code code = get_bytes(fields, "code") == "precondition_failed"
@@ -552,8 +559,8 @@ class WatchPrinter {
     if (type == "ready" || type == "progress") {
       return true;
     }
-    session_.print(session_.json() ? line + "\n" : describe(type, event));
-    return --left_ > 0;
+    context_.print(context_.json() ? line + "\n" : describe(type, event));
+    return --remaining_ > 0;
   }
 
   static std::string describe(const std::string& type, const json::object& event) {
@@ -567,74 +574,75 @@ class WatchPrinter {
     return text + (type == "put" ? "\t" + value : "") + "\n";
   }
 
-  CommandContext& session_;
-  uint64_t left_;
+  CommandContext& context_;
+  uint64_t remaining_;
   std::string rest_;
   std::string cursor_;
   Status failure_;
-  bool moved_ = false;
+  bool made_progress_ = false;
 };
 
 }  // namespace
 
-ExitCode kv_txn(CommandContext& session) {
-  Result<std::string> text = read_value(session, 0);
+ExitCode kv_txn(CommandContext& context) {
+  Result<std::string> text = read_value(context, 0);
   if (!text.ok()) {
-    return session.fail_input(text.status());
+    return context.fail_input(text.status());
   }
   if (!parse_json(*text).is_object()) {
-    return session.usage_error("the transaction is not a JSON object");
+    return context.usage_error("the transaction is not a JSON object");
   }
-  const Result<HttpResponse> answer =
-      session.write({.method = "POST",
-                     .target = target_of(session, "/v1/kv:txn").text(),
+  const Result<HttpResponse> response =
+      context.write({.method = "POST",
+                     .target = make_url(context, "/v1/kv:txn").text(),
                      .body = std::move(*text)});
-  const bool held = get_flag(object_of(answer), "held");
-  const ExitCode shown =
-      show(session, answer, [&](const json::object& body) { return describe_answers(body, held); });
-  return shown == ExitCode::kDone && !held ? ExitCode::kRefused : shown;
+  const bool conditions_held = get_flag(response_object(response), "held");
+  const ExitCode exit_code = print_response(context, response, [&](const json::object& body) {
+    return describe_txn_results(body, conditions_held);
+  });
+  return exit_code == ExitCode::kDone && !conditions_held ? ExitCode::kRefused : exit_code;
 }
 
 // If the node fails, the watch resumes on another node from the last cursor. The command gives up
 // if no node accepts the watch within --timeout.
-ExitCode kv_watch(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode kv_watch(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok() || (!arguments.words.empty() && arguments.has("--prefix"))) {
-    return session.usage_error(count.ok() ? "give either PREFIX or --prefix, not both"
+    return context.usage_error(count.ok() ? "give either PREFIX or --prefix, not both"
                                           : count.status().message());
   }
   const std::string prefix =
       arguments.words.empty() ? arguments.value("--prefix").value_or("") : arguments.words[0];
-  WatchPrinter follower(session, *count == 0 ? UINT64_MAX : *count);
+  WatchPrinter printer(context, *count == 0 ? UINT64_MAX : *count);
   std::string after = arguments.value("--after").value_or("");
-  for (RetryTimer retry_timer = session.retry_timer();;) {
-    UrlBuilder target = target_of(session, "/v1/kv:watch");
-    target.add("prefix_base64", base64_encode(prefix)).add("format", "lines");
+  for (RetryTimer retry_timer = context.retry_timer();;) {
+    UrlBuilder url = make_url(context, "/v1/kv:watch");
+    url.add("prefix_base64", base64_encode(prefix)).add("format", "lines");
     if (!after.empty()) {
-      target.add("after", after);
+      url.add("after", after);
     }
-    follower.begin_again();
-    const Status status =
-        session.stream({.target = target.text()}, kSilence,
-                       [&](std::string piece) { return follower.handle_chunk(piece); });
-    if (!follower.failure().ok()) {
-      return session.fail(follower.failure());
+    printer.reset_buffer();
+    const Status status = context.stream({.target = url.text()}, kSilence, [&](std::string chunk) {
+      return printer.handle_chunk(chunk);
+    });
+    if (!printer.failure().ok()) {
+      return context.fail(printer.failure());
     }
-    if (row_of(status.code()).retry == RetrySafety::kNo && !status.ok()) {
-      return session.fail(status);
+    if (info_of(status.code()).retry == RetrySafety::kNo && !status.ok()) {
+      return context.fail(status);
     }
-    if (status.ok() && follower.is_enough()) {
+    if (status.ok() && printer.is_limit_reached()) {
       return ExitCode::kDone;
     }
     // The node has stopped or failed, so reconnect. If the watch has made progress, resume from the
     // new cursor and restart the retry timeout.
-    if (follower.moved()) {
-      retry_timer = session.retry_timer();
-      after = follower.cursor();
+    if (printer.take_progress_flag()) {
+      retry_timer = context.retry_timer();
+      after = printer.cursor();
     }
     if (!retry_timer.wait()) {
-      return session.fail(status.ok() ? Status(Code::kUnavailable, "the watch ended") : status);
+      return context.fail(status.ok() ? Status(Code::kUnavailable, "the watch ended") : status);
     }
   }
 }

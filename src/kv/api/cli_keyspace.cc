@@ -13,16 +13,16 @@ namespace quorate::cli {
 
 namespace json = boost::json;
 
-Status each_keyspace(CommandContext& session,
-                     const std::function<void(const json::object&)>& take) {
+Status for_each_keyspace(CommandContext& context,
+                         const std::function<void(const json::object&)>& visit) {
   std::string after;
   do {
-    const Result<client::HttpResponse> answer =
-        session.call({.target = "/v1/keyspaces?after=" + percent_encode(after)});
-    RETURN_IF_ERROR(answer);
-    const json::object page = object_of(answer);
+    const Result<client::HttpResponse> response =
+        context.call({.target = "/v1/keyspaces?after=" + percent_encode(after)});
+    RETURN_IF_ERROR(response);
+    const json::object page = response_object(response);
     for (const json::value& each : get_list(page, "keyspaces")) {
-      take(each.as_object());
+      visit(each.as_object());
     }
     after = get_bytes(page, "after");
   } while (!after.empty());
@@ -33,7 +33,7 @@ namespace {
 
 namespace json = boost::json;
 
-std::string target_of_name(const std::string& name) {
+std::string keyspace_url(const std::string& name) {
   return "/v1/keyspaces/" + percent_encode(name);
 }
 
@@ -53,19 +53,19 @@ std::string describe(const json::object& keyspace) {
                        : std::to_string(partitions) + " partition" + (partitions == 1 ? "" : "s"));
   text += "; keys: " + quota_text(keyspace, "keys_max");
   text += "; bytes: " + quota_text(keyspace, "bytes_max");
-  const uint64_t above = get_number(keyspace, "compress_above");
-  if (above == 0) {
+  const uint64_t compress_above = get_number(keyspace, "compress_above");
+  if (compress_above == 0) {
     text += "; values: not compressed";
   } else {
-    text += "; values: compressed from " + std::to_string(above) + " bytes on";
+    text += "; values: compressed from " + std::to_string(compress_above) + " bytes on";
   }
   if (keyspace.contains("keys")) {
     const uint64_t bytes = get_number(keyspace, "bytes");
-    const uint64_t saved = get_number(keyspace, "saved_bytes");
+    const uint64_t saved_bytes = get_number(keyspace, "saved_bytes");
     text += "; holds " + std::to_string(get_number(keyspace, "keys")) + " keys, " +
             std::to_string(bytes) + " bytes";
-    if (saved != 0) {
-      text += " kept in " + std::to_string(bytes - saved);
+    if (saved_bytes != 0) {
+      text += " kept in " + std::to_string(bytes - saved_bytes);
     }
   }
   return text + "\n";
@@ -92,54 +92,54 @@ Status put_settings_update(const Arguments& arguments, json::object& body) {
   return Status::success();
 }
 
-ExitCode create(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode create(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   json::object body = {{"name", arguments.words[0]}};
   if (const Status status = put_settings_update(arguments, body); !status.ok()) {
-    return session.usage_error(status.message());
+    return context.usage_error(status.message());
   }
   if (const auto text = arguments.value("--partitions")) {
     const Result<uint64_t> partitions = parse_whole(*text, "--partitions");
     if (!partitions.ok()) {
-      return session.usage_error(partitions.status().message());
+      return context.usage_error(partitions.status().message());
     }
     body["partitions"] = *partitions;
   }
-  return show(session, post(session, "/v1/keyspaces", body), describe);
+  return print_response(context, post(context, "/v1/keyspaces", body), describe);
 }
 
-ExitCode change(CommandContext& session) {
+ExitCode update_keyspace(CommandContext& context) {
   json::object body;
-  const Status status = put_settings_update(session.arguments(), body);
+  const Status status = put_settings_update(context.arguments(), body);
   if (!status.ok() || body.empty()) {
-    return session.usage_error(status.ok() ? "give --keys-max, --bytes-max or --compress-above"
+    return context.usage_error(status.ok() ? "give --keys-max, --bytes-max or --compress-above"
                                            : status.message());
   }
-  return show(session,
-              session.write({.method = "PUT",
-                             .target = target_of_name(session.arguments().words[0]),
-                             .body = json::serialize(body)}),
-              describe);
+  return print_response(context,
+                        context.write({.method = "PUT",
+                                       .target = keyspace_url(context.arguments().words[0]),
+                                       .body = json::serialize(body)}),
+                        describe);
 }
 
-ExitCode status(CommandContext& session) {
-  return show(session, session.call({.target = target_of_name(session.arguments().words[0])}),
-              describe);
+ExitCode status(CommandContext& context) {
+  return print_response(
+      context, context.call({.target = keyspace_url(context.arguments().words[0])}), describe);
 }
 
-ExitCode drop(CommandContext& session) {
-  return show(
-      session,
-      session.write({.method = "DELETE", .target = target_of_name(session.arguments().words[0])}),
+ExitCode drop(CommandContext& context) {
+  return print_response(
+      context,
+      context.write({.method = "DELETE", .target = keyspace_url(context.arguments().words[0])}),
       [](const json::object&) { return std::string("dropped\n"); });
 }
 
-ExitCode list(CommandContext& session) {
+ExitCode list(CommandContext& context) {
   std::vector<std::vector<std::string>> rows = {
       {"NAME", "STATE", "PARTITIONS", "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
-  const Status status = each_keyspace(session, [&](const json::object& keyspace) {
-    if (session.json()) {
-      session.print(json::serialize(keyspace) + "\n");
+  const Status status = for_each_keyspace(context, [&](const json::object& keyspace) {
+    if (context.json()) {
+      context.print(json::serialize(keyspace) + "\n");
       return;
     }
     std::vector<std::string>& row = rows.emplace_back();
@@ -150,9 +150,9 @@ ExitCode list(CommandContext& session) {
     }
   });
   if (!status.ok()) {
-    return session.fail(status);
+    return context.fail(status);
   }
-  session.print(session.json() ? "" : table(rows, 2));
+  context.print(context.json() ? "" : table(rows, 2));
   return ExitCode::kDone;
 }
 
@@ -198,7 +198,7 @@ const Command kKeyspaceCommands[] = {
      "  quorate keyspace change orders --bytes-max 1073741824\n"
      "  quorate keyspace change orders --keys-max none\n"
      "  quorate keyspace change orders --compress-above 4096",
-     kChangeFlags, 1, 1, change},
+     kChangeFlags, 1, 1, update_keyspace},
     {"drop",
      "NAME",
      "Drop a keyspace with all its keys.",

@@ -26,7 +26,7 @@ class RedisEndpoint {
   [[nodiscard]] virtual Result<std::vector<ReplyTree>> run(
       const std::vector<Strings>& commands) = 0;
   // Runs one command. Unlike run(), it turns an error reply into a failed Result.
-  [[nodiscard]] Result<ReplyTree> ask(const Strings& command);
+  [[nodiscard]] Result<ReplyTree> run_one(const Strings& command);
 };
 
 void append_resp(const Strings& command, std::string& out);
@@ -34,12 +34,12 @@ void append_resp(const Strings& command, std::string& out);
 // Runs the commands in a keyspace of a Quorate cluster, through POST /v1/kv:commands.
 class KeyspaceEndpoint final : public RedisEndpoint {
  public:
-  KeyspaceEndpoint(CommandContext& session, std::string keyspace)
-      : session_(session), keyspace_(std::move(keyspace)) {}
+  KeyspaceEndpoint(CommandContext& context, std::string keyspace)
+      : context_(context), keyspace_(std::move(keyspace)) {}
   [[nodiscard]] Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override;
 
  private:
-  CommandContext& session_;
+  CommandContext& context_;
   const std::string keyspace_;
 };
 
@@ -58,11 +58,11 @@ struct RedisUrl {
 
 class RedisServerEndpoint final : public RedisEndpoint {
  public:
-  // Connects and authenticates, but does not select the URL's database. `authority` is a PEM file
+  // Connects and authenticates, but does not select the URL's database. `ca_file` is a PEM file
   // with the CA certificates to trust; if it is empty, the system's certificates are used.
-  [[nodiscard]] Status connect(const RedisUrl& url, const std::string& authority);
+  [[nodiscard]] Status connect(const RedisUrl& url, const std::string& ca_file);
   // Connects to a Unix socket. Returns false if no server listens there.
-  [[nodiscard]] bool connect_locally(const std::string& path);
+  [[nodiscard]] bool connect_unix(const std::string& path);
   [[nodiscard]] Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override;
   // Waits for the next reply or message.
   [[nodiscard]] Status receive(ReplyTree& reply);
@@ -71,20 +71,20 @@ class RedisServerEndpoint final : public RedisEndpoint {
   struct ConnectionCloser {
     void operator()(bio_st* socket) const;
   };
-  [[nodiscard]] Status add_tls(const std::string& host, const std::string& authority);
-  [[nodiscard]] bool next_part(redis::ReplyElement& element);
+  [[nodiscard]] Status add_tls(const std::string& host, const std::string& ca_file);
+  [[nodiscard]] bool next_element(redis::ReplyElement& element);
 
   std::unique_ptr<bio_st, ConnectionCloser> socket_;
   std::string name_;
   std::string received_;
-  size_t taken_ = 0;  // the bytes of received_ that have been parsed
+  size_t parsed_bytes_ = 0;  // the bytes of received_ that have been parsed
 };
 
 // Reports the keys that change on a Redis server, using CLIENT TRACKING in broadcast mode. Redis
 // does not say in which database a key has changed, and does not report changes of consumer groups.
 class RedisChangeTracker {
  public:
-  [[nodiscard]] Status start(const RedisUrl& url, const std::string& authority);
+  [[nodiscard]] Status start(const RedisUrl& url, const std::string& ca_file);
   // Reads the invalidations that Redis has sent so far into `keys` and `has_flushed`. Call it
   // often, because Redis disconnects a subscriber with too many unread messages.
   [[nodiscard]] Status poll();
@@ -114,7 +114,7 @@ class RdbLoaderProcess {
   [[nodiscard]] Status try_program(const std::string& program, RedisServerEndpoint& peer);
 
   std::string directory_;
-  int process_ = 0;
+  int pid_ = 0;
 };
 
 }  // namespace quorate::cli

@@ -35,13 +35,13 @@ namespace {
 
 // ---- import ------------------------------------------------------------------------------------
 
-volatile std::sig_atomic_t is_told_to_finish = 0;
+volatile std::sig_atomic_t stop_requested = 0;
 
 // Makes the first SIGINT or SIGTERM end --follow gracefully. Repeating the signal kills the
 // process.
 void finish_on_signal() {
   struct sigaction action {};
-  action.sa_handler = [](int) { is_told_to_finish = 1; };
+  action.sa_handler = [](int) { stop_requested = 1; };
   action.sa_flags = static_cast<int>(SA_RESTART | SA_RESETHAND);
   (void)::sigaction(SIGINT, &action, nullptr);
   (void)::sigaction(SIGTERM, &action, nullptr);
@@ -74,15 +74,15 @@ class KeyRecordingSink final : public KeySink {
 // (Database::failures). So the final check need not read the verified keys again.
 class RedisImport {
  public:
-  explicit RedisImport(CommandContext& session)
-      : session_(session),
-        follows_(session.arguments().has("--follow")),
-        mirrors_(session.arguments().has("--mirror")),
-        overwrites_(mirrors_ || session.arguments().has("--force")) {}
+  explicit RedisImport(CommandContext& context)
+      : context_(context),
+        follows_(context.arguments().has("--follow")),
+        mirrors_(context.arguments().has("--mirror")),
+        overwrites_(mirrors_ || context.arguments().has("--force")) {}
 
   // `url` is not set if the source is the RDB file `path`.
   Status run(const std::optional<RedisUrl>& url, const std::string& path) {
-    const std::string authority = session_.arguments().value("--redis-authority").value_or("");
+    const std::string authority = context_.arguments().value("--redis-authority").value_or("");
     if (url) {
       RETURN_IF_ERROR(source_.connect(*url, authority));
     } else {
@@ -95,7 +95,7 @@ class RedisImport {
     if (follows_) {
       RETURN_IF_ERROR(changes_.start(*url, authority));
     }
-    calls_ = count_calls();
+    call_counts_ = count_calls();
     for (Database& database : databases_) {
       if (!mirrors_) {
         RETURN_IF_ERROR(check_absent(database));
@@ -127,7 +127,7 @@ class RedisImport {
     std::string keyspace;
     bool is_in_source = true;  // false if Redis has fewer databases
     bool is_used = false;      // it has had keys in Redis or in Quorate
-    Strings keys = {};         // the keys that each_batch() visits
+    Strings keys = {};         // the keys that for_each_batch() visits
     Failures failures = {};
     std::set<std::string> streams = {};
     std::set<std::string> large_keys = {};  // those that warn_if_large() has reported
@@ -136,8 +136,8 @@ class RedisImport {
 
   // ---- the databases and their keys -------------------------------------------------------------
 
-  Status choose_databases(std::optional<uint32_t> only) {
-    const Result<ReplyTree> info = source_.ask({"INFO"});
+  Status choose_databases(std::optional<uint32_t> only_db) {
+    const Result<ReplyTree> info = source_.run_one({"INFO"});
     RETURN_IF_ERROR(info);
     const bool is_cluster = info->text.find("cluster_enabled:1") != std::string::npos;
     is_from_quorate_ = info->text.find("quorate_version:") != std::string::npos;
@@ -145,23 +145,24 @@ class RedisImport {
     if (is_cluster) {
       RETURN_IF_ERROR(read_slots());
     }
-    const std::optional<std::string> keyspace = session_.arguments().value("--keyspace");
-    if (only.has_value()) {
-      if (!keyspace.has_value() && *only >= redis::kDatabases) {
-        return needs_keyspace(*only);
+    const std::optional<std::string> keyspace = context_.arguments().value("--keyspace");
+    if (only_db.has_value()) {
+      if (!keyspace.has_value() && *only_db >= redis::kDatabases) {
+        return missing_keyspace_error(*only_db);
       }
-      databases_.push_back({*only, keyspace.value_or(name_of_database(*only))});
+      databases_.push_back({*only_db, keyspace.value_or(name_of_database(*only_db))});
       return Status::success();
     }
-    covers_server_ = true;
+    all_databases_ = true;
     const std::string parent = keyspace.value_or(name_of_database(0));
-    for (uint32_t db = 0; db < (kv::database_named(parent) == 0 ? redis::kDatabases : 1); ++db) {
+    for (uint32_t db = 0; db < (kv::parse_database_name(parent) == 0 ? redis::kDatabases : 1);
+         ++db) {
       const Result<std::vector<ReplyTree>> selected = source_.run({{"SELECT", std::to_string(db)}});
       RETURN_IF_ERROR(selected);
       databases_.push_back({db, name_of_database(db, parent), !selected->front().is_error()});
     }
     databases_.front().is_in_source = true;
-    return note_used_databases();
+    return record_used_databases();
   }
 
   // Fails if the source and the target are the same database, which the URL alone does not show.
@@ -169,11 +170,11 @@ class RedisImport {
   // source. So this writes a probe key to the target, and checks whether it appears in the source.
   Status check_distinct(const Database& database) {
     const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
-    KeyspaceEndpoint target(session_, database.keyspace);
+    KeyspaceEndpoint target(context_, database.keyspace);
     RETURN_IF_ERROR(select(database));
-    RETURN_IF_ERROR(target.ask({"SET", probe, "", "EX", "600"}));
-    const Result<ReplyTree> found = source_.ask({"EXISTS", probe});
-    const Result<ReplyTree> removed = target.ask({"DEL", probe});
+    RETURN_IF_ERROR(target.run_one({"SET", probe, "", "EX", "600"}));
+    const Result<ReplyTree> found = source_.run_one({"EXISTS", probe});
+    const Result<ReplyTree> removed = target.run_one({"DEL", probe});
     RETURN_IF_ERROR(found);
     RETURN_IF_ERROR(removed);
     if (found->number != 0) {
@@ -193,21 +194,22 @@ class RedisImport {
   // already have keys of other slots, imported from other masters. This import must not delete
   // those keys or report them as differences.
   Status read_slots() {
-    session_.io().error(
+    context_.io().error(
         "quorate: the source is one node of a Redis Cluster; run the import for each master\n");
-    const Result<ReplyTree> nodes = source_.ask({"CLUSTER", "NODES"});
+    const Result<ReplyTree> nodes = source_.run_one({"CLUSTER", "NODES"});
     RETURN_IF_ERROR(nodes);
-    const std::string own =
+    const std::string own_line =
         nodes->text.substr(std::min(nodes->text.find("myself"), nodes->text.size()));
-    std::istringstream words(own.substr(0, own.find('\n')));
+    std::istringstream words(own_line.substr(0, own_line.find('\n')));
     constexpr int kWordsBeforeSlots = 6;
     slots_.reset();
     std::string word;
     for (int position = 0; words >> word; ++position) {
       uint32_t first = 0;
       uint32_t last = 0;
-      if (position >= kWordsBeforeSlots && read_whole(word.substr(0, word.find('-')), first) &&
-          read_whole(word.substr(word.find('-') + 1), last)) {
+      if (position >= kWordsBeforeSlots &&
+          parse_whole_number(word.substr(0, word.find('-')), first) &&
+          parse_whole_number(word.substr(word.find('-') + 1), last)) {
         for (uint32_t slot = first; slot <= last && slot < kSlots; ++slot) {
           slots_.set(slot);
         }
@@ -216,7 +218,7 @@ class RedisImport {
     return Status::success();
   }
 
-  static Status needs_keyspace(uint32_t number) {
+  static Status missing_keyspace_error(uint32_t number) {
     const std::string text = std::to_string(number);
     return Status(Code::kInvalidArgument,
                   "database " + text + " needs a keyspace of its own: import one database at " +
@@ -224,17 +226,17 @@ class RedisImport {
   }
 
   // Records which Redis databases currently have keys. Fails if the import cannot copy one of them.
-  Status note_used_databases() {
-    if (!covers_server_) {
+  Status record_used_databases() {
+    if (!all_databases_) {
       databases_.front().is_used = true;
       return Status::success();
     }
-    const Result<ReplyTree> info = source_.ask({"INFO", "keyspace"});
+    const Result<ReplyTree> info = source_.run_one({"INFO", "keyspace"});
     RETURN_IF_ERROR(info);
     for (size_t at = 0; (at = info->text.find("\ndb", at)) != std::string::npos;) {
       const auto number = static_cast<uint32_t>(std::atoi(info->text.c_str() + (at += 3)));
       if (number >= databases_.size()) {
-        return needs_keyspace(number);
+        return missing_keyspace_error(number);
       }
       databases_[number].is_used = databases_[number].is_in_source = true;
     }
@@ -242,7 +244,7 @@ class RedisImport {
   }
 
   Status select(const Database& database) {
-    return source_.ask({"SELECT", std::to_string(database.number)}).status();
+    return source_.run_one({"SELECT", std::to_string(database.number)}).status();
   }
 
   Status list_source(Database& database) {
@@ -250,7 +252,7 @@ class RedisImport {
       RETURN_IF_ERROR(select(database));
     }
     for (std::string cursor = database.is_in_source ? "0" : ""; !cursor.empty();) {
-      const Result<ReplyTree> page = source_.ask({"SCAN", cursor, "COUNT", "1000"});
+      const Result<ReplyTree> page = source_.run_one({"SCAN", cursor, "COUNT", "1000"});
       RETURN_IF_ERROR(page);
       cursor = page->at(0).text == "0" ? "" : page->at(0).text;
       for (const ReplyTree& key : page->at(1).items) {
@@ -262,7 +264,7 @@ class RedisImport {
   }
 
   Status list_target(Database& database) {
-    return each_page_of(session_, database.keyspace, true, [&](const json::array& items) {
+    return for_each_page(context_, database.keyspace, true, [&](const json::array& items) {
       for (const json::value& item : items) {
         if (std::string key = get_bytes(item.as_object(), "key"); slots_[slot_of(key)]) {
           database.keys.push_back(std::move(key));
@@ -278,67 +280,69 @@ class RedisImport {
     if (!overwrites_ || follows_) {
       RETURN_IF_ERROR(list_target(database));
     }
-    Strings ours = std::exchange(database.keys, {});
-    if (ours.empty()) {
+    Strings target_keys = std::exchange(database.keys, {});
+    if (target_keys.empty()) {
       return Status::success();
     }
     if (follows_) {
       return Status(Code::kAlreadyExists, database.keyspace + " has keys, so nothing was copied; " +
                                               "use --mirror to replace them");
     }
-    std::ranges::sort(ours);
+    std::ranges::sort(target_keys);
     RETURN_IF_ERROR(list_source(database));
     for (const std::string& key : std::exchange(database.keys, {})) {
-      if (std::ranges::binary_search(ours, key)) {
-        return exists("the key " + shown(key) + " of " + database.keyspace);
+      if (std::ranges::binary_search(target_keys, key)) {
+        return already_exists_error("the key " + escape_for_terminal(key) + " of " +
+                                    database.keyspace);
       }
     }
     return Status::success();
   }
 
-  static Status exists(const std::string& what) {
+  static Status already_exists_error(const std::string& what) {
     return Status(Code::kAlreadyExists, what + " exists, so nothing was copied; use --mirror to " +
                                             "replace everything, or --force to overwrite it");
   }
 
   // ---- copying and comparing --------------------------------------------------------------------
 
-  [[nodiscard]] bool deletes() const { return mirrors_ || follows_; }
+  [[nodiscard]] bool deletes_extra_keys() const { return mirrors_ || follows_; }
 
   Status copy_functions(bool overwrites) {
-    KeyspaceEndpoint target(session_, databases_.front().keyspace);
-    const auto theirs = libraries_of(source_);
-    const auto ours = libraries_of(target);
-    RETURN_IF_ERROR(theirs);
-    RETURN_IF_ERROR(ours);
-    for (const auto& [name, code] : *theirs) {
-      if (!overwrites && ours->contains(name) && ours->at(name) != code) {
-        return exists("the library " + shown(name));
+    KeyspaceEndpoint target(context_, databases_.front().keyspace);
+    const auto source_libraries = libraries_of(source_);
+    const auto target_libraries = libraries_of(target);
+    RETURN_IF_ERROR(source_libraries);
+    RETURN_IF_ERROR(target_libraries);
+    for (const auto& [name, code] : *source_libraries) {
+      if (!overwrites && target_libraries->contains(name) && target_libraries->at(name) != code) {
+        return already_exists_error("the library " + escape_for_terminal(name));
       }
     }
     // If only one database is imported, the keyspace may also hold function libraries from other
     // servers. So extra libraries are only reported or deleted when all databases are imported.
     const bool covers_keyspace = databases_.size() > 1;
-    if (!overwrites && follows_ && covers_keyspace && !ours->empty()) {
-      return exists("the library " + shown(ours->begin()->first));
+    if (!overwrites && follows_ && covers_keyspace && !target_libraries->empty()) {
+      return already_exists_error("the library " +
+                                  escape_for_terminal(target_libraries->begin()->first));
     }
     library_failures_.clear();
     const auto change = [&](const std::string& name, const Strings& command) {
-      const Status status = target.ask(command).status();
+      const Status status = target.run_one(command).status();
       if (!status.ok()) {
         library_failures_.emplace(name, status.message());
       }
       return status.ok();
     };
-    for (const auto& [name, code] : *ours) {
-      if (covers_keyspace && !theirs->contains(name) && deletes()) {
+    for (const auto& [name, code] : *target_libraries) {
+      if (covers_keyspace && !source_libraries->contains(name) && deletes_extra_keys()) {
         change(name, {"FUNCTION", "DELETE", name});
-      } else if (covers_keyspace && !theirs->contains(name)) {
+      } else if (covers_keyspace && !source_libraries->contains(name)) {
         library_failures_.emplace(name, "it exists only in Quorate");
       }
     }
     libraries = 0;
-    for (const auto& [name, code] : *theirs) {
+    for (const auto& [name, code] : *source_libraries) {
       if (change(name, {"FUNCTION", "LOAD", "REPLACE", code})) {
         ++libraries;
       }
@@ -352,25 +356,25 @@ class RedisImport {
     for (Database& database : databases_) {
       database.failures.clear();
       RETURN_IF_ERROR(list_source(database));
-      if (deletes()) {
+      if (deletes_extra_keys()) {
         RETURN_IF_ERROR(list_target(database));
       }
     }
-    RETURN_IF_ERROR(each_batch("copying", &RedisImport::copy));
+    RETURN_IF_ERROR(for_each_batch("copying", &RedisImport::copy));
     for (Database& database : databases_) {
       database.keys.clear();
       RETURN_IF_ERROR(list_source(database));
       RETURN_IF_ERROR(list_target(database));
     }
-    RETURN_IF_ERROR(each_batch("comparing", &RedisImport::compare));
+    RETURN_IF_ERROR(for_each_batch("comparing", &RedisImport::compare));
     for (Database& database : databases_) {
       database.keys = {};
     }
-    return note_used_databases();
+    return record_used_databases();
   }
 
   Result<Failures> copy(Database& database, Keys keys) {
-    KeyspaceEndpoint target(session_, database.keyspace);
+    KeyspaceEndpoint target(context_, database.keyspace);
     KeyWriter writer(target);
     KeyRecordingSink sink(writer);
     RETURN_IF_ERROR(read_keys(source_, database.is_in_source ? keys : Keys(), sink));
@@ -382,7 +386,7 @@ class RedisImport {
       if (!writer.failures.contains(key) && sink.found.contains(key)) {
         ++copied;
         warn_if_large(database, key, sink.found.at(key));
-      } else if (!writer.failures.contains(key) && deletes()) {
+      } else if (!writer.failures.contains(key) && deletes_extra_keys()) {
         deletions.push_back({"DEL", key});
         database.streams.erase(key);
       }
@@ -407,14 +411,14 @@ class RedisImport {
       }
       return found;
     }
-    KeyspaceEndpoint target(session_, database.keyspace);
+    KeyspaceEndpoint target(context_, database.keyspace);
     const Result<Failures> first = compare_keys(source_, target, keys);
     RETURN_IF_ERROR(first);
-    Strings again;
+    Strings recheck_keys;
     for (const auto& [key, reason] : *first) {
-      again.push_back(key);
+      recheck_keys.push_back(key);
     }
-    return compare_keys(source_, target, again);
+    return compare_keys(source_, target, recheck_keys);
   }
 
   // Sorts and deduplicates the list database.keys. Drops from the list the keys that are already
@@ -426,7 +430,7 @@ class RedisImport {
     for (const std::string& key : keys) {
       if (const std::string_view error = redis::key_error(key); !error.empty()) {
         RETURN_IF_ERROR(select(database));
-        const Result<ReplyTree> count = source_.ask({"EXISTS", key});
+        const Result<ReplyTree> count = source_.run_one({"EXISTS", key});
         RETURN_IF_ERROR(count);
         if (count->number != 0) {
           database.failures.emplace(key, error);
@@ -440,7 +444,7 @@ class RedisImport {
     return Status::success();
   }
 
-  Status each_batch(std::string_view verb, Work work) {
+  Status for_each_batch(std::string_view verb, Work work) {
     constexpr size_t kBatchKeys = 5 * kKeysAtOnce;
     size_t total = 0;
     for (Database& database : databases_) {
@@ -486,7 +490,7 @@ class RedisImport {
   // Returns the number of calls of each command, or nothing if the server does not report them.
   std::map<std::string, int64_t> count_calls() {
     constexpr std::string_view kCalls = ":calls=";
-    const Result<ReplyTree> info = source_.ask({"INFO", "commandstats"});
+    const Result<ReplyTree> info = source_.run_one({"INFO", "commandstats"});
     std::istringstream lines(info.ok() ? info->text : "");
     std::map<std::string, int64_t> calls;
     for (std::string line; std::getline(lines, line);) {
@@ -505,24 +509,24 @@ class RedisImport {
   //
   // If Redis reports no statistics, the result is true only in the last round of copying.
   bool may_have_swapped(ImportPass round) {
-    auto before = std::exchange(calls_, count_calls());
-    if (calls_.empty()) {
+    auto before = std::exchange(call_counts_, count_calls());
+    if (call_counts_.empty()) {
       return round == ImportPass::kLast;
     }
-    return before.empty() || calls_["cmdstat_swapdb"] != before["cmdstat_swapdb"] ||
-           calls_["cmdstat_info"] <= before["cmdstat_info"] ||
-           std::ranges::any_of(before,
-                               [this](const auto& old) { return calls_[old.first] < old.second; });
+    return before.empty() || call_counts_["cmdstat_swapdb"] != before["cmdstat_swapdb"] ||
+           call_counts_["cmdstat_info"] <= before["cmdstat_info"] ||
+           std::ranges::any_of(
+               before, [this](const auto& old) { return call_counts_[old.first] < old.second; });
   }
 
   Status follow() {
     RETURN_IF_ERROR(run_round(ImportPass::kRetry));
     finish_on_signal();
     print_failures();
-    session_.io().error(
+    context_.io().error(
         "quorate: the copy is complete, and is being kept in sync. Stop the writers, and then "
         "press Ctrl-C or send SIGTERM to finish\n");
-    while (is_told_to_finish == 0) {
+    while (stop_requested == 0) {
       RETURN_IF_ERROR(run_round(ImportPass::kChanged));
       std::this_thread::sleep_for(std::chrono::milliseconds(20));
     }
@@ -534,7 +538,7 @@ class RedisImport {
         RETURN_IF_ERROR(list_unmatched(database));
       }
     }
-    return each_batch("comparing", &RedisImport::compare);
+    return for_each_batch("comparing", &RedisImport::compare);
   }
 
   // Lists the keys that exist only in Redis or only in Quorate. Even a key that was copied and
@@ -544,20 +548,21 @@ class RedisImport {
   Status list_unmatched(Database& database) {
     RETURN_IF_ERROR(select(database));
     const Result<client::HttpResponse> stats =
-        session_.call({.target = "/v1/kv:stats?keyspace=" + percent_encode(database.keyspace)});
+        context_.call({.target = "/v1/kv:stats?keyspace=" + percent_encode(database.keyspace)});
     RETURN_IF_ERROR(stats);
-    const Result<ReplyTree> size = source_.ask({"DBSIZE"});
+    const Result<ReplyTree> size = source_.run_one({"DBSIZE"});
     if (size.ok() && slots_.all() &&
-        get_number(object_of(stats), "keys") == static_cast<uint64_t>(size->number)) {
+        get_number(response_object(stats), "keys") == static_cast<uint64_t>(size->number)) {
       return Status::success();
     }
     RETURN_IF_ERROR(list_source(database));
-    Strings theirs = std::exchange(database.keys, {});
+    Strings source_keys = std::exchange(database.keys, {});
     RETURN_IF_ERROR(list_target(database));
-    Strings ours = std::exchange(database.keys, {});
-    std::ranges::sort(theirs);
-    std::ranges::sort(ours);
-    std::ranges::set_symmetric_difference(theirs, ours, std::back_inserter(database.keys));
+    Strings target_keys = std::exchange(database.keys, {});
+    std::ranges::sort(source_keys);
+    std::ranges::sort(target_keys);
+    std::ranges::set_symmetric_difference(source_keys, target_keys,
+                                          std::back_inserter(database.keys));
     return Status::success();
   }
 
@@ -569,7 +574,7 @@ class RedisImport {
       return copy_everything();
     }
     const std::set<std::string> changed = std::exchange(changes_.keys, {});
-    RETURN_IF_ERROR(note_used_databases());
+    RETURN_IF_ERROR(record_used_databases());
     for (Database& database : databases_) {
       Strings& keys = database.keys;
       keys.assign(changed.begin(), database.is_used ? changed.end() : changed.begin());
@@ -586,9 +591,9 @@ class RedisImport {
       }
     }
     if (round != ImportPass::kVerdict) {
-      RETURN_IF_ERROR(each_batch("copying", &RedisImport::copy));
+      RETURN_IF_ERROR(for_each_batch("copying", &RedisImport::copy));
     }
-    RETURN_IF_ERROR(each_batch("comparing", &RedisImport::compare));
+    RETURN_IF_ERROR(for_each_batch("comparing", &RedisImport::compare));
     for (Database& database : databases_) {
       database.keys.clear();
     }
@@ -602,17 +607,19 @@ class RedisImport {
     constexpr size_t kWidth = 30;
     std::string line = "\r\x1b[K";
     if (total != 0) {
-      const size_t full = kWidth * done / total;
-      line += std::string(verb) + " [" + std::string(full, '#') + std::string(kWidth - full, '.') +
-              "] " + std::to_string(done) + " of " + std::to_string(total) + " keys";
+      const size_t filled_width = kWidth * done / total;
+      line += std::string(verb) + " [" + std::string(filled_width, '#') +
+              std::string(kWidth - filled_width, '.') + "] " + std::to_string(done) + " of " +
+              std::to_string(total) + " keys";
     }
-    session_.io().error(::isatty(STDERR_FILENO) == 1 ? line : "");
+    context_.io().error(::isatty(STDERR_FILENO) == 1 ? line : "");
   }
 
   void print_about_key(const Database& database, const std::string& key, const std::string& text) {
     constexpr size_t kShownBytes = 200;
-    session_.io().error("quorate: database " + std::to_string(database.number) + ", key '" +
-                        shown(key.substr(0, kShownBytes)) + "': " + shown(text) + "\n");
+    context_.io().error("quorate: database " + std::to_string(database.number) + ", key '" +
+                        escape_for_terminal(key.substr(0, kShownBytes)) +
+                        "': " + escape_for_terminal(text) + "\n");
   }
 
   // Reports a collection that was copied, but that an application may fail to read as a whole.
@@ -634,30 +641,30 @@ class RedisImport {
   // running, it skips keys that have changed again in Redis, because those are expected to differ.
   void print_failures() {
     for (const auto& [name, reason] : library_failures_) {
-      session_.io().error("quorate: library " + shown(name) + ": " + reason + "\n");
+      context_.io().error("quorate: library " + escape_for_terminal(name) + ": " + reason + "\n");
     }
     for (const Database& database : databases_) {
       for (const auto& [key, reason] : database.failures) {
-        if (is_told_to_finish != 0 || !changes_.keys.contains(key)) {
+        if (stop_requested != 0 || !changes_.keys.contains(key)) {
           print_about_key(database, key, reason);
         }
       }
     }
   }
 
-  CommandContext& session_;
+  CommandContext& context_;
   const bool follows_;
   const bool mirrors_;
   const bool overwrites_;
   RdbLoaderProcess file_server_;
   RedisServerEndpoint source_;
   RedisChangeTracker changes_;
-  bool covers_server_ = false;  // the URL names no database
+  bool all_databases_ = false;  // the URL names no database
   bool is_from_quorate_ = false;
   std::bitset<kSlots> slots_;  // the hash slots that the source owns
   std::vector<Database> databases_;
   Failures library_failures_;
-  std::map<std::string, int64_t> calls_;  // the last result of count_calls()
+  std::map<std::string, int64_t> call_counts_;  // the last result of count_calls()
 };
 
 // ---- export ------------------------------------------------------------------------------------
@@ -677,26 +684,26 @@ class RespExportSink final : public KeySink {
 
 }  // namespace
 
-ExitCode kv_import_redis(CommandContext& session) {
-  const std::string& source = session.arguments().words[0];
+ExitCode kv_import_redis(CommandContext& context) {
+  const std::string& source = context.arguments().words[0];
   std::optional<RedisUrl> url;
   if (source.starts_with("redis://") || source.starts_with("rediss://")) {
     const Result<RedisUrl> parsed = RedisUrl::parse(source);
     if (!parsed.ok()) {
-      return session.usage_error(parsed.status().message());
+      return context.usage_error(parsed.status().message());
     }
     url = *parsed;
     if (const char* const password = std::getenv("REDISCLI_AUTH");
         password && url->password.empty()) {
       url->password = password;
     }
-  } else if (session.arguments().has("--follow") || session.arguments().has("--redis-authority")) {
-    return session.usage_error("--follow and --redis-authority require an import from redis://");
+  } else if (context.arguments().has("--follow") || context.arguments().has("--redis-authority")) {
+    return context.usage_error("--follow and --redis-authority require an import from redis://");
   }
-  RedisImport import(session);
+  RedisImport import(context);
   if (const Status status = import.run(url, source); !status.ok()) {
-    session.tell_done("copied", import.copied);
-    return session.fail(status);
+    context.report_partial_progress("copied", import.copied);
+    return context.fail(status);
   }
   const json::object summary_json = {{"copied", import.copied},
                                      {"deleted", import.deleted},
@@ -710,12 +717,12 @@ ExitCode kv_import_redis(CommandContext& session) {
   if (import.deleted != 0) {
     text += ", " + std::to_string(import.deleted) + " deleted";
   }
-  if (session.json()) {
-    session.print(json::serialize(summary_json) + "\n");
+  if (context.json()) {
+    context.print(json::serialize(summary_json) + "\n");
   } else if (import.failed == 0) {
-    session.print("ok, " + text + "; both sides are the same\n");
+    context.print("ok, " + text + "; both sides are the same\n");
   } else {
-    session.print(text + "; " + std::to_string(import.failed) + " could not be copied or differ\n");
+    context.print(text + "; " + std::to_string(import.failed) + " could not be copied or differ\n");
   }
   return import.failed == 0 ? ExitCode::kDone : ExitCode::kRefused;
 }
@@ -723,22 +730,24 @@ ExitCode kv_import_redis(CommandContext& session) {
 // Exports all 16 Redis databases of a keyspace as Redis commands. --keyspace can also select a
 // single database: "shop:db3" is database 3 of the keyspace "shop", and "default" is database 0 of
 // the default keyspace.
-Status export_resp(CommandContext& session, const ExportOutput& output, uint64_t& exported) {
-  const std::optional<std::string> only = session.arguments().value("--keyspace");
+Status export_resp(CommandContext& context, const ExportOutput& output, uint64_t& exported) {
+  const std::optional<std::string> only_keyspace = context.arguments().value("--keyspace");
   RespExportSink sink(output);
-  if (!session.arguments().has("--prefix")) {
-    KeyspaceEndpoint home(session, only.value_or(name_of_database(0)));
-    const auto libraries = libraries_of(home);
+  if (!context.arguments().has("--prefix")) {
+    KeyspaceEndpoint endpoint(context, only_keyspace.value_or(name_of_database(0)));
+    const auto libraries = libraries_of(endpoint);
     RETURN_IF_ERROR(libraries);
     for (const auto& [name, code] : *libraries) {
       RETURN_IF_ERROR(sink.add_command({}, {"FUNCTION", "LOAD", "REPLACE", code}));
     }
   }
-  const bool is_one =
-      only.has_value() && (*only == kv::kDefaultKeyspace || kv::database_named(*only) != 0);
-  for (uint32_t number = 0; number < (is_one ? 1 : redis::kDatabases); ++number) {
-    const std::string keyspace = name_of_database(number, only.value_or(name_of_database(0)));
-    KeyspaceEndpoint source(session, keyspace);
+  const bool is_single_database =
+      only_keyspace.has_value() &&
+      (*only_keyspace == kv::kDefaultKeyspace || kv::parse_database_name(*only_keyspace) != 0);
+  for (uint32_t number = 0; number < (is_single_database ? 1 : redis::kDatabases); ++number) {
+    const std::string keyspace =
+        name_of_database(number, only_keyspace.value_or(name_of_database(0)));
+    KeyspaceEndpoint source(context, keyspace);
     bool is_selected = number == 0;
     const auto write_page = [&](const json::array& items) {
       Strings keys;
@@ -753,11 +762,11 @@ Status export_resp(CommandContext& session, const ExportOutput& output, uint64_t
       const auto failure = sink.failures.begin();
       if (!sink.failures.empty()) {
         return Status(Code::kPreconditionFailed,
-                      "the key " + shown(failure->first) + ": " + failure->second);
+                      "the key " + escape_for_terminal(failure->first) + ": " + failure->second);
       }
       return Status::success();
     };
-    RETURN_IF_ERROR(each_page_of(session, keyspace, true, write_page));
+    RETURN_IF_ERROR(for_each_page(context, keyspace, true, write_page));
   }
   return Status::success();
 }

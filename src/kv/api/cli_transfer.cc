@@ -40,10 +40,10 @@ std::string exported_line(const json::object& item) {
 
 // Fails if one of the Redis databases 1 to 15 has keys to export. A JSON line does not name its
 // database, so an export covers only one database, and would silently miss those keys.
-Status check_other_databases(CommandContext& session) {
+Status check_other_databases(CommandContext& context) {
   for (uint32_t db = 1; db < redis::kDatabases; ++db) {
     const std::string name = kv::name_of_database(db);
-    RETURN_IF_ERROR(each_page_of(session, name, true, [&](const json::array& items) {
+    RETURN_IF_ERROR(for_each_page(context, name, true, [&](const json::array& items) {
       if (!items.empty()) {
         return Status(Code::kPreconditionFailed,
                       "the database " + name +
@@ -56,18 +56,18 @@ Status check_other_databases(CommandContext& session) {
   return Status::success();
 }
 
-Status export_json(CommandContext& session, const ExportOutput& output, uint64_t& exported) {
-  if (!session.arguments().has("--keyspace")) {
-    RETURN_IF_ERROR(check_other_databases(session));
+Status export_json(CommandContext& context, const ExportOutput& output, uint64_t& exported) {
+  if (!context.arguments().has("--keyspace")) {
+    RETURN_IF_ERROR(check_other_databases(context));
   }
-  const std::string keyspace = session.arguments().value("--keyspace").value_or("");
-  return each_page_of(session, keyspace, false, [&](const json::array& items) {
+  const std::string keyspace = context.arguments().value("--keyspace").value_or("");
+  return for_each_page(context, keyspace, false, [&](const json::array& items) {
     std::string lines;
     for (const json::value& each : items) {
       const json::object& item = each.as_object();
       if (item.contains("type")) {
         return Status(Code::kPreconditionFailed,
-                      "the key " + shown(get_bytes(item, "key")) + " holds a " +
+                      "the key " + escape_for_terminal(get_bytes(item, "key")) + " holds a " +
                           get_bytes(item, "type") +
                           ", and JSON lines hold only strings: use --format resp");
       }
@@ -84,21 +84,21 @@ Status check_line(const json::object& entry) {
   constexpr std::string_view kTexts[] = {"key", "key_base64", "value", "value_base64", "ttl"};
   for (const auto& [field, value] : entry) {
     const std::string name(field);
-    const auto wrong = [&name](const char* expected) {
+    const auto type_error = [&name](const char* expected) {
       return Status(Code::kInvalidArgument, "'" + name + "' must be " + expected);
     };
     if (std::ranges::count(kTexts, name) != 0) {
       if (!value.is_string()) {
-        return wrong("a string");
+        return type_error("a string");
       }
     } else if (name == "version" || name == "expires_at_ms") {
       const bool is_positive = value.is_int64() && value.get_int64() > 0;
       if (!is_positive && !value.is_null()) {
-        return wrong("a positive integer");
+        return type_error("a positive integer");
       }
     } else if (name == "gone") {
       if (value != true) {
-        return wrong("true, or must be left out");
+        return type_error("true, or must be left out");
       }
     } else {
       return Status(Code::kInvalidArgument, "unknown field '" + name + "'");
@@ -121,8 +121,8 @@ Status check_line(const json::object& entry) {
 // too, but its error is for a whole batch and has no line number.
 Status check_values(const json::object& entry) {
   for (const std::string name : {"key", "value"}) {
-    const json::value* const coded = entry.if_contains(name + "_base64");
-    if (coded != nullptr && (entry.contains(name) || !base64_decode(coded->get_string()))) {
+    const json::value* const encoded = entry.if_contains(name + "_base64");
+    if (encoded != nullptr && (entry.contains(name) || !base64_decode(encoded->get_string()))) {
       return Status(Code::kInvalidArgument,
                     "'" + name + "_base64' must be base64, and must not be given together with '" +
                         name + "'");
@@ -134,35 +134,36 @@ Status check_values(const json::object& entry) {
                                               std::to_string(limits::kKeyBytesMax) + " bytes");
   }
   if (entry.contains("ttl")) {
-    return parse_span(get_bytes(entry, "ttl"), "'ttl'", {.min = Duration::millis(1)}).status();
+    return parse_duration_flag(get_bytes(entry, "ttl"), "'ttl'", {.min = Duration::millis(1)})
+        .status();
   }
   return Status::success();
 }
 
-Status add_line(std::string_view line, BatchUploader& upload) {
+Status add_line(std::string_view line, BatchUploader& uploader) {
   const Result<json::object> entry = client::parse_user_object(line);
   if (!entry.ok()) {
-    return entry.status().saying("the entry " + entry.status().message());
+    return entry.status().with_message("the entry " + entry.status().message());
   }
   RETURN_IF_ERROR(check_line(*entry));
   RETURN_IF_ERROR(check_values(*entry));
-  return upload.add(*entry);
+  return uploader.add(*entry);
 }
 
-Status import_lines(LineReader& lines, BatchUploader& upload) {
+Status import_lines(LineReader& lines, BatchUploader& uploader) {
   std::string line;
   for (uint64_t number = 1;; ++number) {
     const Result<bool> more = lines.next(line);
     RETURN_IF_ERROR(more);
     if (!*more) {
-      return upload.finish();
+      return uploader.finish();
     }
     if (line.find_first_not_of(" \t\r") == std::string::npos) {
       continue;
     }
-    const Status status = add_line(line, upload);
+    const Status status = add_line(line, uploader);
     if (status.code() == Code::kInvalidArgument) {
-      return status.saying("line " + std::to_string(number) + ": " + status.message());
+      return status.with_message("line " + std::to_string(number) + ": " + status.message());
     }
     RETURN_IF_ERROR(status);
   }
@@ -170,103 +171,105 @@ Status import_lines(LineReader& lines, BatchUploader& upload) {
 
 }  // namespace
 
-Status each_page_of(CommandContext& session, const std::string& keyspace, bool keys_only,
-                    const std::function<Status(const json::array&)>& take) {
-  UrlBuilder target("/v1/kv:scan");
-  pass_read_flags(session, keyspace.empty() ? target : target.add("keyspace", keyspace));
+Status for_each_page(CommandContext& context, const std::string& keyspace, bool keys_only,
+                     const std::function<Status(const json::array&)>& visit) {
+  UrlBuilder url("/v1/kv:scan");
+  add_read_flags(context, keyspace.empty() ? url : url.add("keyspace", keyspace));
   std::string after;
   do {
     json::object query = {{"limit", kPageItems}, {"keys_only", keys_only}};
-    put_bytes(query, "prefix", session.arguments().value("--prefix").value_or(""));
+    put_bytes(query, "prefix", context.arguments().value("--prefix").value_or(""));
     put_bytes(query, "resume", after);
-    const Result<HttpResponse> answer = session.call(
-        {.method = "POST", .target = target.text(), .body = json::serialize(query), .reads = true});
-    RETURN_IF_ERROR(answer);
-    const json::object page = object_of(answer);
+    const Result<HttpResponse> response = context.call({.method = "POST",
+                                                        .target = url.text(),
+                                                        .body = json::serialize(query),
+                                                        .is_read_only = true});
+    RETURN_IF_ERROR(response);
+    const json::object page = response_object(response);
     if (!page.contains("items")) {
       return Status(Code::kInternal, "the server's response has no list of keys");
     }
-    RETURN_IF_ERROR(take(get_list(page, "items")));
+    RETURN_IF_ERROR(visit(get_list(page, "items")));
     after = get_bytes(page, "resume");
   } while (!after.empty());
   return Status::success();
 }
 
-ExitCode kv_export(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode kv_export(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   const std::string format = arguments.value("--format").value_or("json");
   if (format != "json" && format != "resp") {
-    return session.usage_error("--format must be json or resp");
+    return context.usage_error("--format must be json or resp");
   }
   const bool to_file = !arguments.words.empty() && arguments.words[0] != "-";
   Result<AtomicFileWriter> file = to_file ? AtomicFileWriter::open(arguments.words[0])
                                           : Result<AtomicFileWriter>(AtomicFileWriter());
   if (!file.ok()) {
-    return session.fail(file.status());
+    return context.fail(file.status());
   }
   uint64_t exported = 0;
   const ExportOutput output = [&](std::string_view bytes) {
-    session.print(to_file ? "" : bytes);
+    context.print(to_file ? "" : bytes);
     if (!to_file) {
       return Status::success();
     }
     return write_file(file->get(), bytes, arguments.words[0]);
   };
   const auto write = format == "json" ? export_json : export_resp;
-  if (const Status status = write(session, output, exported); !status.ok()) {
-    return session.fail(status);
+  if (const Status status = write(context, output, exported); !status.ok()) {
+    return context.fail(status);
   }
   if (to_file) {
     if (const Status status = file->finish(); !status.ok()) {
-      return session.fail(status);
+      return context.fail(status);
     }
-    if (session.json()) {
-      session.print("{\"exported\":" + std::to_string(exported) + "}\n");
+    if (context.json()) {
+      context.print("{\"exported\":" + std::to_string(exported) + "}\n");
     } else {
-      session.print("ok, " + std::to_string(exported) + " exported\n");
+      context.print("ok, " + std::to_string(exported) + " exported\n");
     }
   }
   return ExitCode::kDone;
 }
 
-ExitCode kv_import(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode kv_import(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   const std::string source = arguments.words.empty() ? "-" : arguments.words[0];
   if (source.starts_with("redis://") || source.starts_with("rediss://") ||
       RdbLoaderProcess::is_rdb(source)) {
-    return kv_import_redis(session);
+    return kv_import_redis(context);
   }
   for (const std::string flag : {"--force", "--mirror", "--follow", "--redis-authority"}) {
     if (arguments.has(flag)) {
-      return session.usage_error(flag + " requires an import from redis:// or from an RDB file");
+      return context.usage_error(flag + " requires an import from redis:// or from an RDB file");
     }
   }
   Result<LineReader> lines = LineReader::open(source);
   if (!lines.ok()) {
-    return session.fail(lines.status());
+    return context.fail(lines.status());
   }
-  BatchUploader upload(session, arguments.value("--keyspace").value_or(""));
+  BatchUploader uploader(context, arguments.value("--keyspace").value_or(""));
   // Skip input lines whose expiry time has passed. By default, BatchUploader would delete their
   // keys, but such a key may have been created again since the export.
-  upload.leave_ended();
-  const Status status = import_lines(*lines, upload);
+  uploader.skip_expired();
+  const Status status = import_lines(*lines, uploader);
   if (!status.ok()) {
-    session.tell_done("stored", upload.stored());
-    if (upload.stored() > 0) {
-      return session.fail(status);
+    context.report_partial_progress("stored", uploader.stored());
+    if (uploader.stored() > 0) {
+      return context.fail(status);
     }
-    return session.fail_input(status);
+    return context.fail_input(status);
   }
-  const std::string stored = std::to_string(upload.stored());
-  const std::string ended = std::to_string(upload.ended());
+  const std::string stored = std::to_string(uploader.stored());
+  const std::string expired = std::to_string(uploader.expired());
   std::string left;
-  if (upload.ended() != 0) {
-    left = ", " + ended + " already expired";
+  if (uploader.expired() != 0) {
+    left = ", " + expired + " already expired";
   }
-  if (session.json()) {
-    session.print("{\"stored\":" + stored + ",\"ended\":" + ended + "}\n");
+  if (context.json()) {
+    context.print("{\"stored\":" + stored + ",\"ended\":" + expired + "}\n");
   } else {
-    session.print("ok, " + stored + " stored" + left + "\n");
+    context.print("ok, " + stored + " stored" + left + "\n");
   }
   return ExitCode::kDone;
 }

@@ -17,9 +17,9 @@ namespace {
 constexpr uint32_t kKeyspacesShownMax = 1'000;
 
 // Returns the ids of the keyspaces by name, from this node's copy of the catalogue, which may lag.
-std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalReadView& catalogue) {
+std::map<std::string, kv::KeyspaceId> keyspace_ids_by_name(const LocalReadView& catalogue) {
   std::map<std::string, kv::KeyspaceId> ids = {{std::string(kv::kDefaultKeyspace), {}}};
-  const auto* const state = typed<meta::State>(catalogue.machine);
+  const auto* const state = machine_cast<meta::State>(catalogue.machine);
   if (state == nullptr) {
     return ids;
   }
@@ -35,10 +35,10 @@ std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalReadView& catalogu
 }
 
 void report_keyspaces(const LedMachines& led, Metrics& metrics) {
-  for (const auto& [name, id] : keyspaces_in(led.catalogue)) {
+  for (const auto& [name, id] : keyspace_ids_by_name(led.catalogue)) {
     kv::KeyspaceUsage sum;
-    for (const LocalReadView& here : led.machines) {
-      const kv::KeyspaceUsage usage = typed<kv::State>(here.machine)->usage(id);
+    for (const LocalReadView& view : led.machines) {
+      const kv::KeyspaceUsage usage = machine_cast<kv::State>(view.machine)->usage(id);
       sum.keys += usage.keys;
       sum.bytes += usage.bytes;
       sum.saved_bytes += usage.saved_bytes;
@@ -60,21 +60,21 @@ void report_keyspaces(const LedMachines& led, Metrics& metrics) {
 }  // namespace
 
 std::unique_ptr<AnyMachine> make_machine(LargeReplyStore* large_replies) {
-  return host<kv::State>(
+  return make_machine_adapter<kv::State>(
       kv::State::Options{.make_interpreter = redis::make_lua, .large_replies = large_replies});
 }
 
 ServiceInfo describe_kv() {
   return {.id = ServiceId::kKv,
-          .name = {.one = "kv",
-                   .many = "kv",
+          .name = {.singular = "kv",
+                   .plural = "kv",
                    .text = "Keys and values",
                    .about = "read and write keys",
                    .view = "keys"},
           .make = [](SpillDisk*) { return make_machine(nullptr); },
           .report_objects = report_keyspaces,
-          .live = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
-            const kv::KeyspaceUsage usage = typed<kv::State>(&machine)->usage();
+          .console_summary = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
+            const kv::KeyspaceUsage usage = machine_cast<kv::State>(&machine)->usage();
             return {{{"keys", usage.keys}, {"bytes", usage.bytes}}};
           }};
 }

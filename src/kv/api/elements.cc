@@ -26,7 +26,7 @@ bool read_nested(const std::function<bool(redis::ReplyElement&)>& next, ReplyTre
 
 uint64_t rank_of(std::string_view cursor) {
   uint64_t rank = 0;
-  return read_whole(cursor, rank) ? rank : 0;
+  return parse_whole_number(cursor, rank) ? rank : 0;
 }
 
 }  // namespace
@@ -51,12 +51,12 @@ bool read_reply(const std::function<bool(redis::ReplyElement&)>& next, ReplyTree
   return read_nested(next, reply, 0);
 }
 
-bool take_reply(std::string_view& bytes, ReplyTree& reply) {
-  return read_reply([&bytes](redis::ReplyElement& element) { return take_part(bytes, element); },
-                    reply);
+bool consume_reply(std::string_view& bytes, ReplyTree& reply) {
+  return read_reply(
+      [&bytes](redis::ReplyElement& element) { return consume_element(bytes, element); }, reply);
 }
 
-std::optional<redis::Type> type_named(std::string_view name) {
+std::optional<redis::Type> parse_type(std::string_view name) {
   const auto at = std::find(redis::kTypeNames.begin(), redis::kTypeNames.end(), name);
   if (at == redis::kTypeNames.end()) {
     return std::nullopt;
@@ -67,15 +67,16 @@ std::optional<redis::Type> type_named(std::string_view name) {
 std::optional<StreamEntryId> parse_entry_id(std::string_view text) {
   const size_t dash = text.find('-');
   StreamEntryId id;
-  const bool is_id = dash != std::string_view::npos && read_whole(text.substr(0, dash), id.first) &&
-                     read_whole(text.substr(dash + 1), id.second);
+  const bool is_id = dash != std::string_view::npos &&
+                     parse_whole_number(text.substr(0, dash), id.first) &&
+                     parse_whole_number(text.substr(dash + 1), id.second);
   if (!is_id) {
     return std::nullopt;
   }
   return id;
 }
 
-std::string entry_id_behind(std::string_view text) {
+std::string next_entry_id(std::string_view text) {
   std::optional<StreamEntryId> id = parse_entry_id(text);
   if (!id.has_value() || (++id->second == 0 && ++id->first == 0)) {
     return {};
@@ -85,9 +86,9 @@ std::string entry_id_behind(std::string_view text) {
 
 bool ElementCursor::has_valid_cursor() const {
   uint64_t number = 0;
-  return cursor.empty() ||
-         (type == redis::Type::kStream ? parse_entry_id(cursor).has_value()
-                                       : read_whole(cursor, number) && number < INT64_MAX - limit);
+  return cursor.empty() || (type == redis::Type::kStream
+                                ? parse_entry_id(cursor).has_value()
+                                : parse_whole_number(cursor, number) && number < INT64_MAX - limit);
 }
 
 Strings ElementCursor::command() const {
@@ -107,13 +108,14 @@ Strings ElementCursor::command() const {
 
 std::vector<Strings> ElementCursor::parse_page(const ReplyTree& reply) {
   const bool is_scan = type == redis::Type::kSet || type == redis::Type::kHash;
-  const size_t width = type == redis::Type::kHash || type == redis::Type::kSortedSet ? 2 : 1;
+  const size_t strings_per_element =
+      type == redis::Type::kHash || type == redis::Type::kSortedSet ? 2 : 1;
   const ReplyTree& list = is_scan ? reply.at(1) : reply;
   std::vector<Strings> elements;
-  for (size_t index = 0; index < list.items.size(); index += width) {
+  for (size_t index = 0; index < list.items.size(); index += strings_per_element) {
     const ReplyTree& item = list.at(index);
     Strings& element = elements.emplace_back(1, item.kind == '*' ? item.at(0).text : item.text);
-    if (width == 2) {
+    if (strings_per_element == 2) {
       element.push_back(list.at(index + 1).text);
     }
     for (const ReplyTree& word : item.at(1).items) {
@@ -126,7 +128,7 @@ std::vector<Strings> ElementCursor::parse_page(const ReplyTree& reply) {
     cursor.clear();
   } else {
     if (type == redis::Type::kStream) {
-      cursor = entry_id_behind(elements.back().front());
+      cursor = next_entry_id(elements.back().front());
     } else {
       cursor = std::to_string(rank_of(cursor) + elements.size());
     }

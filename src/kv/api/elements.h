@@ -36,14 +36,14 @@ struct ReplyTree {
 // These return false if the reply is incomplete or damaged.
 [[nodiscard]] bool read_reply(const std::function<bool(redis::ReplyElement&)>& next,
                               ReplyTree& reply);
-[[nodiscard]] bool take_reply(std::string_view& bytes, ReplyTree& reply);
+[[nodiscard]] bool consume_reply(std::string_view& bytes, ReplyTree& reply);
 
-[[nodiscard]] std::optional<redis::Type> type_named(std::string_view name);
+[[nodiscard]] std::optional<redis::Type> parse_type(std::string_view name);
 
 using StreamEntryId = std::pair<uint64_t, uint64_t>;
 [[nodiscard]] std::optional<StreamEntryId> parse_entry_id(std::string_view text);
 // Returns the smallest stream entry id after the id `text`, or an empty string if there is none.
-[[nodiscard]] std::string entry_id_behind(std::string_view text);
+[[nodiscard]] std::string next_entry_id(std::string_view text);
 
 struct ElementCursor {
   redis::Type type;

@@ -48,7 +48,7 @@ class JsonResponseBuilder {
   [[gnu::noinline]] void send(const Responder& responder, const state::AnswerOrigin& origin) {
     json_.end_object();
     response_.body += '\n';
-    add_origin(origin, response_);
+    add_origin_headers(origin, response_);
     responder.send(std::move(response_));
   }
 
@@ -68,30 +68,30 @@ class KeyHandlers {
   // The generic handler: reads the command or query V from the request, and runs it. `kCall` is the
   // member function of kv::Api that runs it; the default is write().
   template <class V, auto kCall = nullptr>
-  [[nodiscard]] Status declared(const KeyspaceRequest& asked, const Responder& responder);
+  [[nodiscard]] Status handle_verb(const KeyspaceRequest& request, const Responder& responder);
   // Like declared<kv::Put>(), with a fast path for a request that has only a key and a value.
-  [[nodiscard]] Status put(const KeyspaceRequest& asked, const Responder& responder);
+  [[nodiscard]] Status put(const KeyspaceRequest& request, const Responder& responder);
 
-  [[nodiscard]] Status get(const KeyspaceRequest& asked, const Responder& responder);
-  [[nodiscard]] Status commands(const KeyspaceRequest& asked, const Responder& responder);
-  [[nodiscard]] Status txn(const KeyspaceRequest& asked, const Responder& responder);
-  [[nodiscard]] Status watch(const KeyspaceRequest& asked, const Responder& responder) {
-    return watches_->watch(asked.keyspace, asked.request, responder);
+  [[nodiscard]] Status get(const KeyspaceRequest& request, const Responder& responder);
+  [[nodiscard]] Status commands(const KeyspaceRequest& request, const Responder& responder);
+  [[nodiscard]] Status txn(const KeyspaceRequest& request, const Responder& responder);
+  [[nodiscard]] Status watch(const KeyspaceRequest& request, const Responder& responder) {
+    return watches_->watch(request.keyspace, request.request, responder);
   }
 
  private:
   // Reads a key of any type, and responds. `get.key` must point into the request that `responder`
   // keeps alive.
-  void get_any(const kv::Get& get, const kv::ReadOptions& options, const Responder& responder);
+  void get_any_type(const kv::Get& get, const kv::ReadOptions& options, const Responder& responder);
   void send_item(const kv::Get& get, const Responder& responder, Status status,
                  const kv::Item& item, const state::AnswerOrigin& origin);
   // Responds with a page of a collection. REQUIRES: the client has read access to the key.
-  [[nodiscard]] Status browse(const KeyspaceRequest& asked, const kv::Item& item,
+  [[nodiscard]] Status browse(const KeyspaceRequest& request, const kv::Item& item,
                               const Responder& responder);
   // Returns a callback that sends an operation's result or error to the client. The function
   // `write` converts a successful result to JSON fields.
   template <class T, class Write>
-  auto answer(const Responder& responder, Write write) const;
+  auto respond_with(const Responder& responder, Write write) const;
 
   kv::Api& api_;
   const env::Clock& clock_;
@@ -100,11 +100,11 @@ class KeyHandlers {
 };
 
 template <class T, class Write>
-auto KeyHandlers::answer(const Responder& responder, Write write) const {
+auto KeyHandlers::respond_with(const Responder& responder, Write write) const {
   return [responder, write = std::move(write), this](const Result<T>& fields,
                                                      const state::AnswerOrigin& origin) {
     if (!fields.ok()) {
-      fail_from(responder, fields.status(), origin);
+      fail_with_origin(responder, fields.status(), origin);
       return;
     }
     JsonResponseBuilder response;
@@ -118,10 +118,10 @@ namespace {
 // Returns a function that writes the answer to this command or query as the fields of a JSON
 // response.
 template <class V>
-auto writer_of(const V& verb) {
-  return [wanted = kv::wanted_by(verb)](const typename V::Answer& answer, JsonWriter& json,
-                                        Stamp now) {
-    write_fields(kv::response_of<V>(answer, wanted), now, json);
+auto json_writer_for(const V& verb) {
+  return [response_options = kv::response_options_of(verb)](const typename V::Answer& answer,
+                                                            JsonWriter& json, Stamp now) {
+    write_fields(kv::response_of<V>(answer, response_options), now, json);
   };
 }
 
@@ -154,12 +154,12 @@ auto read_options_of(const Request& request) {
 // into the handler of every route.
 class VerbParser {
  public:
-  [[gnu::noinline]] VerbParser(const KeyspaceRequest& asked, bool has_json_body)
-      : keyspace_(asked.keyspace),
-        query_(asked.request, texts_),
-        json_(body_, texts_, asked.request.body) {
+  [[gnu::noinline]] VerbParser(const KeyspaceRequest& request, bool has_json_body)
+      : keyspace_(request.keyspace),
+        query_(request.request, texts_),
+        json_(body_, texts_, request.request.body) {
     if (has_json_body) {
-      Result<boost::json::object> parsed = parse_object(asked.request.body);
+      Result<boost::json::object> parsed = parse_object(request.request.body);
       parse_status_ = parsed.status();
       if (parsed.ok()) {
         body_ = std::move(*parsed);
@@ -194,7 +194,7 @@ class VerbParser {
 // True if the request has no options, only a key and a value. The test of the headers is
 // deliberately rough: all headers that affect a write begin with "If-", "Idempotency-" or
 // "Quorate-", so it only looks at the first letter.
-bool is_plain(const Request& request) {
+bool has_no_options(const Request& request) {
   return request.query.empty() &&
          std::none_of(request.headers.begin(), request.headers.end(), [](const auto& header) {
            const char first = header.first.empty() ? ' ' : lower_case_of(header.first.front());
@@ -205,16 +205,16 @@ bool is_plain(const Request& request) {
 }  // namespace
 
 template <class V, auto kCall>
-Status KeyHandlers::declared(const KeyspaceRequest& asked, const Responder& responder) {
-  const auto options = read_options_of<V>(asked.request);
+Status KeyHandlers::handle_verb(const KeyspaceRequest& request, const Responder& responder) {
+  const auto options = read_options_of<V>(request.request);
   RETURN_IF_ERROR(options);
-  VerbParser reader(asked, kv::has_json_body(V::kVerb));
+  VerbParser reader(request, kv::has_json_body(V::kVerb));
   V verb = reader.read<V>();
   RETURN_IF_ERROR(reader.finish());
   if constexpr (requires { verb.condition; }) {
-    RETURN_IF_ERROR(read_tags(asked.request, verb.condition));
+    RETURN_IF_ERROR(read_etags(request.request, verb.condition));
   }
-  auto done = answer<typename V::Answer>(responder, writer_of(verb));
+  auto done = respond_with<typename V::Answer>(responder, json_writer_for(verb));
   if constexpr (std::is_null_pointer_v<decltype(kCall)>) {
     api_.write(verb, *options, std::move(done));
   } else {
@@ -223,18 +223,18 @@ Status KeyHandlers::declared(const KeyspaceRequest& asked, const Responder& resp
   return Status::success();
 }
 
-Status KeyHandlers::put(const KeyspaceRequest& asked, const Responder& responder) {
-  const Request& request = asked.request;
-  if (!is_plain(request)) {
-    return declared<kv::Put>(asked, responder);
+Status KeyHandlers::put(const KeyspaceRequest& keyspace_request, const Responder& responder) {
+  const Request& request = keyspace_request.request;
+  if (!has_no_options(request)) {
+    return handle_verb<kv::Put>(keyspace_request, responder);
   }
-  const kv::Put put{asked.keyspace, request.parameter("key"), request.body};
-  // Unlike the function from writer_of(), this lambda captures nothing, so storing the callback
-  // needs no allocation.
-  const auto write = [](const kv::PutResult& written, JsonWriter& json, Stamp now) {
-    write_fields(kv::PutResponse::of(written, {}), now, json);
+  const kv::Put put{keyspace_request.keyspace, request.path_parameter("key"), request.body};
+  // Unlike the function from json_writer_for(), this lambda captures nothing, so storing the
+  // callback needs no allocation.
+  const auto write = [](const kv::PutResult& put_result, JsonWriter& json, Stamp now) {
+    write_fields(kv::PutResponse::of(put_result, {}), now, json);
   };
-  api_.write(put, {.caller = request.caller.get()}, answer<kv::PutResult>(responder, write));
+  api_.write(put, {.caller = request.caller.get()}, respond_with<kv::PutResult>(responder, write));
   return Status::success();
 }
 
@@ -252,7 +252,7 @@ struct KvRoute {
 };
 
 template <class V, auto kCall = nullptr>
-constexpr KvRoute declared(KvRun run = &KeyHandlers::declared<V, kCall>) {
+constexpr KvRoute declared(KvRun run = &KeyHandlers::handle_verb<V, kCall>) {
   return {{.method = Method::kOther, .pattern = {}}, run, &kv::kInfoOf<V>};
 }
 
@@ -332,9 +332,9 @@ constexpr KvRoute kKvRoutes[] = {
                  "with its type, its element count and one page of elements. If more may follow, "
                  "'next' is the cursor of the next page.",
       .parameters = kGet,
-      .answer_example = kItem,
-      .answers_raw = true,
-      .answer_more = kItemMore},
+      .response_example = kItem,
+      .returns_raw_value = true,
+      .response_extra_fields = kItemMore},
      &KeyHandlers::get},
     declared<kv::Delete>(),
     declared<kv::Touch>(),
@@ -362,14 +362,15 @@ constexpr KvRoute kKvRoutes[] = {
       R"({"value":1,"version":1,"revision":9}]})",
       RouteAccess::kKnown, kTxnMore},
      &KeyHandlers::txn},
-    {streaming({Method::kGet, "/v1/kv:watch", kKvGroup,
-                "Stream changes as JSON lines or server-sent events. Each change is sent once, in "
-                "order within its group, with the previous value. Every event has a cursor, from "
-                "which you can resume on any node. If the cursor is older than the history, the "
-                "error is precondition_failed, with details.compacted.",
-                kWatch, BodyKind::kNone, "",
-                R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
-                R"("group":3,"cursor":"3:8"})"}),
+    {as_streaming(
+         {Method::kGet, "/v1/kv:watch", kKvGroup,
+          "Stream changes as JSON lines or server-sent events. Each change is sent once, in "
+          "order within its group, with the previous value. Every event has a cursor, from "
+          "which you can resume on any node. If the cursor is older than the history, the "
+          "error is precondition_failed, with details.compacted.",
+          kWatch, BodyKind::kNone, "",
+          R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
+          R"("group":3,"cursor":"3:8"})"}),
      &KeyHandlers::watch},
     declared<kv::Scan, &kv::Api::scan>(),
     {{.method = Method::kPost,
@@ -382,8 +383,8 @@ constexpr KvRoute kKvRoutes[] = {
       .parameters = kCommands,
       .body = BodyKind::kRaw,
       .body_example = "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n",
-      .answers_raw = true,
-      .destroys = true},
+      .returns_raw_value = true,
+      .is_destructive = true},
      &KeyHandlers::commands},
     declared<kv::Find, &kv::Api::find>(),
     declared<kv::Indexes, &kv::Api::indexes>(),
@@ -427,7 +428,7 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     if (field.name == "if_present") {  // a conditional write also takes the ETag headers
       route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
     }
-    if (in == ParameterLocation::kQuery && kv::takes_bytes(field.name)) {
+    if (in == ParameterLocation::kQuery && kv::is_bytes_field(field.name)) {
       route.parameters.push_back(
           {route.texts.emplace_back(field.name).append("_base64"), in, type, kSameForBytes});
     }
@@ -435,7 +436,8 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
 }
 
 // Documents a JSON request body. It generates a short example with the fields that declare an
-// example value, and a second object that completes the OpenAPI schema (RouteDoc::body_more).
+// example value, and a second object that completes the OpenAPI schema
+// (RouteDoc::body_extra_fields).
 void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
   std::string& example_text = route.texts.emplace_back();
   std::string& more_text = route.texts.emplace_back();
@@ -447,8 +449,8 @@ void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route
     if (!field.rule->example.empty()) {
       example.key(field.name).raw(field.rule->example);
     }
-    more.key(field.name).raw(kv::takes_scalar(field.name) ? "null" : verb::example_of(field));
-    if (kv::takes_bytes(field.name)) {
+    more.key(field.name).raw(kv::is_scalar_field(field.name) ? "null" : verb::example_of(field));
+    if (kv::is_bytes_field(field.name)) {
       more.field(std::string(field.name) + "_base64", "");
     }
   }
@@ -456,7 +458,7 @@ void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route
   more.end_object();
   route.text.body = BodyKind::kJson;
   route.text.body_example = example_text;
-  route.text.body_more = more_text;
+  route.text.body_extra_fields = more_text;
 }
 
 void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
@@ -469,17 +471,17 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
   }
   route.text.pattern = route.texts.emplace_back(http.pattern);
   route.text.group = kKvGroup;
-  route.text.administers = info.administers();
-  route.text.destroys = info.destroys();
+  route.text.administers = info.is_administrative();
+  route.text.is_destructive = info.is_destructive();
   route.text.summary = route.texts.emplace_back(verb.text)
                            .append(verb.details.empty() ? "" : " ")
                            .append(verb.details);
   (kv::has_json_body(verb) ? describe_body : describe_query)(verb::fields_of(info), route);
-  std::string& example = route.texts.emplace_back(example_of_answer(info));
+  std::string& example = route.texts.emplace_back(example_response(info));
   if (verb.name == kv::GetMany::kVerb.name) {
     example.insert(example.rfind(']'), ",null");  // the item of a missing key
   }
-  route.text.answer_example = example;
+  route.text.response_example = example;
   std::vector<ParameterDoc>& parameters = route.parameters;
   if (info.can_be_fenced) {
     parameters.insert(parameters.end(), {kFence, kFenceDomain});
@@ -557,13 +559,13 @@ namespace {
 
 // True if an If-None-Match header matches this ETag. The header may have one tag, a list of tags,
 // or *. Weak tags (W/"...") match too.
-bool names_tag(std::string_view header, std::string_view tag) {
-  return header == "*" || header.find(tag) != std::string_view::npos;
+bool matches_etag(std::string_view header, std::string_view etag) {
+  return header == "*" || header.find(etag) != std::string_view::npos;
 }
 
 // Returns the ETag of a key: the revision of its last change, and its expiry time if it has one. A
 // new TTL does not change that revision, but it changes the response, and so must change the tag.
-std::string tag_of(const kv::Item& item) {
+std::string etag_of(const kv::Item& item) {
   const std::string modified = std::to_string(item.modified.value());
   if (item.expires == Stamp::never()) {
     return "\"" + modified + "\"";
@@ -573,31 +575,33 @@ std::string tag_of(const kv::Item& item) {
 
 // True if the key's value is large, judging by the local replica. The replica may lag, so this is
 // only a hint.
-bool is_large_here(kv::Api& api, const kv::Get& get) {
+bool is_large_on_local_replica(kv::Api& api, const kv::Get& get) {
   constexpr size_t kLargeBytes = 256 * 1024;  // copying this takes a tenth of a millisecond
-  const state::LocalReadView here =
+  const state::LocalReadView view =
       api.proposer().read_here(api.group_of(get.keyspace, get.key), state::ServiceId::kKv,
                                {state::Consistency::kEventual, {}});
-  const kv::State* const state = state::typed<kv::State>(here.machine);
+  const kv::State* const state = state::machine_cast<kv::State>(view.machine);
   return state != nullptr &&
-         state->get_more({get.keyspace, get.key, false}, here.now).value_bytes > kLargeBytes;
+         state->get_additional({get.keyspace, get.key, false}, view.now).value_bytes > kLargeBytes;
 }
 
 // Builds the response to a GET: the raw value, or JSON if the client has asked for JSON or
 // metadata.
-Response value_response(const Request& request, const kv::Item& item, bool meta, Stamp now) {
+Response value_response(const Request& request, const kv::Item& item, bool wants_metadata,
+                        Stamp now) {
   Response response;
   const bool is_json =
-      meta || request.header("Accept").value_or("").starts_with("application/json");
+      wants_metadata || request.header("Accept").value_or("").starts_with("application/json");
   // Never respond with 304 Not Modified if the key has a TTL and the response is JSON. The
   // response's field ttl_ms counts down, even while the key is unchanged.
-  const bool counts_down = is_json && item.expires != Stamp::never();
-  if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag_of(item))) {
+  const bool has_ttl_field = is_json && item.expires != Stamp::never();
+  if (!has_ttl_field && matches_etag(request.header("If-None-Match").value_or(""), etag_of(item))) {
     response.status = 304;
   } else if (is_json) {
     JsonWriter json(response.body);
     json.begin_object();
-    write_fields(kv::ResponseItem::of(request.parameter("key"), item, !meta), now, json);
+    write_fields(kv::ResponseItem::of(request.path_parameter("key"), item, !wants_metadata), now,
+                 json);
     json.end_object();
     response.body += '\n';
   } else {
@@ -615,7 +619,7 @@ void add_item_headers(const kv::Item& item, Response& response) {
   if (item.is_collection()) {
     response.headers.emplace_back("Quorate-Type", redis::name_of(item.type));
   }
-  response.headers.emplace_back("ETag", tag_of(item));
+  response.headers.emplace_back("ETag", etag_of(item));
   response.headers.emplace_back("Vary", "Accept");
   response.headers.emplace_back("Quorate-Version", std::to_string(item.version));
   response.headers.emplace_back("Quorate-Created", std::to_string(item.created.value()));
@@ -625,30 +629,31 @@ void add_item_headers(const kv::Item& item, Response& response) {
   }
 }
 
-Status KeyHandlers::get(const KeyspaceRequest& asked, const Responder& responder) {
-  const Request& request = asked.request;
-  FirstError read;
-  const kv::ReadOptions options = read(read_key_options(request));
-  const bool meta = read(read_flag(request, "meta"));
+Status KeyHandlers::get(const KeyspaceRequest& keyspace_request, const Responder& responder) {
+  const Request& request = keyspace_request.request;
+  FirstError errors;
+  const kv::ReadOptions options = errors(read_key_options(request));
+  const bool wants_metadata = errors(read_flag(request, "meta"));
   if (const auto limit = request.query_value("limit"); limit.has_value()) {
-    (void)read(parse_number(*limit, "limit"));  // an invalid limit is an error for any type of key
+    (void)errors(
+        parse_number(*limit, "limit"));  // an invalid limit is an error for any type of key
   }
-  RETURN_IF_ERROR(read.status());
+  RETURN_IF_ERROR(errors.status());
   kv::Get get;
-  get.keyspace = asked.keyspace;
-  get.key = request.parameter("key");
-  get.with_value = !meta;
-  if (get.with_value && is_large_here(api_, get)) {
+  get.keyspace = keyspace_request.keyspace;
+  get.key = request.path_parameter("key");
+  get.with_value = !wants_metadata;
+  if (get.with_value && is_large_on_local_replica(api_, get)) {
     // Reads of large values must be throttled. Api::get() may read the local replica directly,
-    // which bypasses the node's throttle, so send a regular query with get_any() instead.
-    get_any(get, options, responder);
+    // which bypasses the node's throttle, so send a regular query with get_any_type() instead.
+    get_any_type(get, options, responder);
     return Status::success();
   }
   api_.get(get, options,
            [this, responder, get, options](const Result<kv::GetResult>& found,
                                            const state::AnswerOrigin& origin) {
              if (found.status().reason() == Reason::kWrongType) {
-               get_any(get, options, responder);
+               get_any_type(get, options, responder);
              } else {
                send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
                          origin);
@@ -658,8 +663,8 @@ Status KeyHandlers::get(const KeyspaceRequest& asked, const Responder& responder
 }
 
 // Reads the key with a GetMany query, because a Get fails with wrong_type on a collection.
-void KeyHandlers::get_any(const kv::Get& get, const kv::ReadOptions& options,
-                          const Responder& responder) {
+void KeyHandlers::get_any_type(const kv::Get& get, const kv::ReadOptions& options,
+                               const Responder& responder) {
   api_.get_many({.keyspace = get.keyspace, .keys = {get.key}}, options,
                 [this, responder, get](const Result<kv::GetManyResult>& items,
                                        const state::AnswerOrigin& origin) {
@@ -677,11 +682,11 @@ void KeyHandlers::send_item(const kv::Get& get, const Responder& responder, Stat
     status = browse({request, get.keyspace}, item, responder);
   } else if (status.ok()) {
     Response response = value_response(request, item, !get.with_value, clock_.wall());
-    add_origin(origin, response);
+    add_origin_headers(origin, response);
     responder.send(std::move(response));
   }
   if (!status.ok()) {
-    fail_from(responder, status, origin);
+    fail_with_origin(responder, status, origin);
   }
 }
 
@@ -698,10 +703,11 @@ kv::Compare read_compare(verb::FieldSource& source) {
   constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};
   kv::Compare compare{.key = source.text({.name = "key", .is_required = true}).value_or("")};
   size_t given = 0;
-  for (const Property what : {Property::kVersion, Property::kCreated, Property::kModified}) {
-    if (const auto number = source.number({verb::kNamesOf<Property>[static_cast<size_t>(what)]})) {
+  for (const Property property : {Property::kVersion, Property::kCreated, Property::kModified}) {
+    if (const auto number =
+            source.number({verb::kNamesOf<Property>[static_cast<size_t>(property)]})) {
       ++given;
-      compare.what = what;
+      compare.what = property;
       compare.number = *number;
     }
   }
@@ -711,44 +717,45 @@ kv::Compare read_compare(verb::FieldSource& source) {
     compare.value = *value;
   }
   const auto exists = source.flag({"exists"});
-  const auto is = source.text({"is"});
+  const auto relation_name = source.text({"is"});
   // A missing key has version 0. So exists=true means version != 0, and false means version = 0.
-  const std::string_view name = exists.value_or(false) ? "!=" : is.value_or("=");
+  const std::string_view name = exists.value_or(false) ? "!=" : relation_name.value_or("=");
   const auto* const relation = std::find(kRelations.begin(), kRelations.end(), name);
   if (relation == kRelations.end()) {
-    source.note(wrong("'is' must be =, !=, < or >"));
-  } else if (given + (exists ? 1 : 0) != 1 || (exists && is)) {
-    source.note(
-        wrong("a comparison must have exactly one of 'version', 'created', 'modified', 'value' and "
-              "'exists'; 'exists' must not be combined with 'is'"));
+    source.record_error(invalid_argument_error("'is' must be =, !=, < or >"));
+  } else if (given + (exists ? 1 : 0) != 1 || (exists && relation_name)) {
+    source.record_error(invalid_argument_error(
+        "a comparison must have exactly one of 'version', 'created', 'modified', 'value' and "
+        "'exists'; 'exists' must not be combined with 'is'"));
   } else {
     compare.relation = static_cast<Relation>(relation - kRelations.begin());
   }
   return compare;
 }
 
-// Reads one operation of a transaction from `form` into `op`. `name`, such as "put", selects the
+// Reads one operation of a transaction from `builder` into `op`. `name`, such as "put", selects the
 // type of the operation. Returns false if the name is unknown.
 template <class... V>
-bool read_op(std::string_view name, kv::RequestBuilder& form, std::variant<V...>& op) {
-  return ((name == V::kVerb.name && (op = form.read<V>(), true)) || ...);
+bool read_op(std::string_view name, kv::RequestBuilder& builder, std::variant<V...>& op) {
+  return ((name == V::kVerb.name && (op = builder.read<V>(), true)) || ...);
 }
 
 void read_ops(JsonBodyFields& body, std::string_view list, kv::StringArena& texts, kv::Txn& txn) {
   std::vector<kv::Txn::Op>& ops = list == "then" ? txn.then : txn.otherwise;
   body.list({list}, [&](verb::FieldSource& item) {
-    kv::RequestBuilder form(item, txn.keyspace, texts);
-    if (!read_op(item.text({"op"}).value_or(""), form, ops.emplace_back())) {
+    kv::RequestBuilder builder(item, txn.keyspace, texts);
+    if (!read_op(item.text({"op"}).value_or(""), builder, ops.emplace_back())) {
       // Record the error in `body`. item.finish() would hide it behind an "unknown field" error,
       // because the operation's other fields have not been read.
-      body.note(wrong("'op' must be get, put, delete, touch, increment, append or set_range"));
+      body.record_error(invalid_argument_error(
+          "'op' must be get, put, delete, touch, increment, append or set_range"));
     }
   });
 }
 
 Status read_fence_field(const json::value& value, kv::StringArena& texts, verb::Fence& fence) {
   if (!value.is_object() || !fence.none()) {
-    return wrong("'fence' must be an object, and must be given only once");
+    return invalid_argument_error("'fence' must be an object, and must be given only once");
   }
   JsonBodyFields source(value.get_object(), texts);
   const std::string_view lock = source.text({"lock"}).value_or("");
@@ -756,7 +763,7 @@ Status read_fence_field(const json::value& value, kv::StringArena& texts, verb::
   const uint64_t domain = source.number({"domain"}).value_or(0);
   RETURN_IF_ERROR(source.finish());
   if (domain > UINT32_MAX) {
-    return wrong("the 'domain' of a fence is too large");
+    return invalid_argument_error("the 'domain' of a fence is too large");
   }
   fence = {verb::DomainId(static_cast<uint32_t>(domain)), lock, Token(token)};
   return verb::check(fence);
@@ -767,19 +774,19 @@ struct OpAnswerWriter {
   Stamp now;
 
   void operator()(const Status& refusal) {
-    out.key("error").begin_object().field("code", row_of(refusal.code()).name);
+    out.key("error").begin_object().field("code", info_of(refusal.code()).name);
     if (refusal.reason() != Reason::kNone) {
-      out.field("reason", row_of(refusal.reason()).name);
+      out.field("reason", info_of(refusal.reason()).name);
     }
     out.field("message", std::string_view(refusal.message())).end_object();
   }
   void operator()(const kv::GetResult& found) {
     write_fields(kv::ResponseItem::of({}, found.item, true), now, out);
   }
-  void operator()(const kv::PutResult& written) {
-    write_fields(kv::PutResponse::of(written, {}), now, out);
+  void operator()(const kv::PutResult& put_result) {
+    write_fields(kv::PutResponse::of(put_result, {}), now, out);
     // The operation may have been an append or set_range, whose client needs the new size.
-    out.field("bytes", written.value_bytes);
+    out.field("bytes", put_result.value_bytes);
   }
   void operator()(const kv::DeleteResult& removed) {
     write_fields(kv::DeleteResponse::of(removed, {}), now, out);
@@ -789,34 +796,34 @@ struct OpAnswerWriter {
 
 }  // namespace
 
-Status KeyHandlers::txn(const KeyspaceRequest& asked, const Responder& responder) {
-  FirstError read;
-  kv::WriteOptions options = read(read_write_options(asked.request));
-  const json::object object = read(parse_object(asked.request.body));
-  RETURN_IF_ERROR(read.status());
+Status KeyHandlers::txn(const KeyspaceRequest& request, const Responder& responder) {
+  FirstError errors;
+  kv::WriteOptions options = errors(read_write_options(request.request));
+  const json::object object = errors(parse_object(request.request.body));
+  RETURN_IF_ERROR(errors.status());
   kv::StringArena texts;
   JsonBodyFields body(object, texts);
-  kv::Txn txn{.keyspace = asked.keyspace};
+  kv::Txn txn{.keyspace = request.keyspace};
   body.list({"compare"},
             [&txn](verb::FieldSource& item) { txn.compares.push_back(read_compare(item)); });
   read_ops(body, "then", texts, txn);
   read_ops(body, "else", texts, txn);
   if (const json::value* const fence = body.find("fence")) {
-    body.note(read_fence_field(*fence, texts, options.fence));
+    body.record_error(read_fence_field(*fence, texts, options.fence));
   }
   RETURN_IF_ERROR(body.finish());
-  api_.txn(
-      txn, options,
-      answer<kv::TxnResult>(responder, [](const kv::TxnResult& done, JsonWriter& out, Stamp now) {
-        out.field("held", done.held).field("revision", done.revision.value());
-        out.key("answers").begin_array();
-        for (const kv::TxnOpResult& each : done.answers) {
-          out.begin_object();
-          std::visit(OpAnswerWriter{out, now}, each);
-          out.end_object();
-        }
-        out.end_array();
-      }));
+  api_.txn(txn, options,
+           respond_with<kv::TxnResult>(
+               responder, [](const kv::TxnResult& done, JsonWriter& out, Stamp now) {
+                 out.field("held", done.held).field("revision", done.revision.value());
+                 out.key("answers").begin_array();
+                 for (const kv::TxnOpResult& each : done.answers) {
+                   out.begin_object();
+                   std::visit(OpAnswerWriter{out, now}, each);
+                   out.end_object();
+                 }
+                 out.end_array();
+               }));
   return Status::success();
 }
 
@@ -828,7 +835,7 @@ namespace {
 // which runs its commands group by group, and stops once the replies have reached this size.
 constexpr uint64_t kRepliesBytes = 1 << 20;
 
-kv::RedisBatch run_in(kv::KeyspaceId keyspace, std::string_view commands) {
+kv::RedisBatch make_batch(kv::KeyspaceId keyspace, std::string_view commands) {
   return {
       .keyspace = kv::parent_keyspace(keyspace), .db = kv::db_of(keyspace), .commands = commands};
 }
@@ -837,15 +844,15 @@ kv::RedisBatch run_in(kv::KeyspaceId keyspace, std::string_view commands) {
 // are sent as a query, which is cheap but must finish quickly. If the query ends without any reply,
 // they are resent for speculative execution on the leader, like a script. There, a command may take
 // long, because it can yield to the event loop.
-void read_by_commands(kv::Api& api, GroupId group, const kv::RedisBatch& run,
-                      const kv::ReadOptions& options, verb::DoneOf<kv::RedisBatch> done) {
+void run_read_commands(kv::Api& api, GroupId group, const kv::RedisBatch& batch,
+                       const kv::ReadOptions& options, verb::DoneOf<kv::RedisBatch> done) {
   api.run_query(
-      group, run, options,
-      [&api, group, speculative = run, commands = std::string(run.commands),
-       user = std::string(run.user), timeout = options.timeout, done = std::move(done)](
-          const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin& origin) mutable {
-        if (!ran.ok() || !ran->sizes.empty()) {
-          return done(ran, origin);
+      group, batch, options,
+      [&api, group, speculative = batch, commands = std::string(batch.commands),
+       user = std::string(batch.user), timeout = options.timeout, done = std::move(done)](
+          const Result<kv::RedisBatchResult>& result, const state::AnswerOrigin& origin) mutable {
+        if (!result.ok() || !result->sizes.empty()) {
+          return done(result, origin);
         }
         speculative.is_speculative = true;
         speculative.commands = commands;
@@ -883,55 +890,55 @@ struct BrowseRequest {
   kv::KeyspaceId keyspace;
   kv::ReadOptions options;
   kv::Item item;
-  kv::ElementCursor paging;
+  kv::ElementCursor cursor;
   CallerRef caller;  // keeps options.caller alive
 
-  void ask() const {
-    const kv::Strings words = paging.command();
+  void request_page() const {
+    const kv::Strings words = cursor.command();
     std::string command;
     redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
-    kv::RedisBatch run = run_in(keyspace, command);
-    run.user = caller == nullptr ? std::string_view() : caller->name();
-    read_by_commands(api, api.group_of(keyspace, paging.key), run, options,
-                     [self = *this](const Result<kv::RedisBatchResult>& ran,
-                                    const state::AnswerOrigin& origin) mutable {
-                       if (ran.ok()) {
-                         self.handle_replies(ran->replies, origin);
-                       } else {
-                         fail_from(self.responder, ran.status(), origin);
-                       }
-                     });
+    kv::RedisBatch batch = make_batch(keyspace, command);
+    batch.user = caller == nullptr ? std::string_view() : caller->name();
+    run_read_commands(api, api.group_of(keyspace, cursor.key), batch, options,
+                      [self = *this](const Result<kv::RedisBatchResult>& result,
+                                     const state::AnswerOrigin& origin) mutable {
+                        if (result.ok()) {
+                          self.handle_replies(result->replies, origin);
+                        } else {
+                          fail_with_origin(self.responder, result.status(), origin);
+                        }
+                      });
   }
 
   void handle_replies(std::string_view bytes, const state::AnswerOrigin& origin) {
     kv::ReplyTree reply;
-    const bool is_whole = kv::take_reply(bytes, reply);
-    if (reply.is_too_large() && paging.limit > 1) {
-      paging.limit /= 2;
-      return ask();
+    const bool is_complete = kv::consume_reply(bytes, reply);
+    if (reply.is_too_large() && cursor.limit > 1) {
+      cursor.limit /= 2;
+      return request_page();
     }
-    if (!is_whole || reply.is_error()) {  // for example, the key's type has just changed
-      return fail_from(responder, Status(Code::kUnavailable, reply.text), origin);
+    if (!is_complete || reply.is_error()) {  // for example, the key's type has just changed
+      return fail_with_origin(responder, Status(Code::kUnavailable, reply.text), origin);
     }
-    const bool is_first = paging.cursor.empty();
-    const std::vector<kv::Strings> elements = paging.parse_page(reply);
-    const bool is_all = is_first && elements.size() == item.count;
+    const bool is_first = cursor.cursor.empty();
+    const std::vector<kv::Strings> elements = cursor.parse_page(reply);
+    const bool has_all_elements = is_first && elements.size() == item.count;
     Response response;
     JsonWriter json(response.body);
     json.begin_object();
-    write_fields(kv::ResponseItem::of(paging.key, item, false), clock.wall(), json);
+    write_fields(kv::ResponseItem::of(cursor.key, item, false), clock.wall(), json);
     json.key("elements").begin_array();
     for (const kv::Strings& element : elements) {
       write_element(item.type, element, json);
     }
     json.end_array();
-    if (!paging.cursor.empty() && !is_all) {
-      json.field("next", std::string_view(paging.cursor));
+    if (!cursor.cursor.empty() && !has_all_elements) {
+      json.field("next", std::string_view(cursor.cursor));
     }
     json.end_object();
     response.body += '\n';
     add_item_headers(item, response);
-    add_origin(origin, response);
+    add_origin_headers(origin, response);
     responder.send(std::move(response));
   }
 };
@@ -947,22 +954,23 @@ constexpr std::string_view kCopyingCommands =
 
 bool is_for_copying(redis::Arguments words) {
   const std::string name = lower_case(words[0]);
-  const std::string both = name + " " + lower_case(words.size() > 1 ? words[1].substr(0, 8) : "");
+  const std::string full_name =
+      name + " " + lower_case(words.size() > 1 ? words[1].substr(0, 8) : "");
   const auto is_listed = [](const std::string& text) {
     return text.find(',') == std::string::npos &&
            kCopyingCommands.find("," + text + ",") != std::string_view::npos;
   };
-  return is_listed(name) || is_listed(both);
+  return is_listed(name) || is_listed(full_name);
 }
 
-bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
+bool consume_command(std::string_view& body, std::vector<std::string_view>& words) {
   redis::ReplyElement element;
-  if (!take_part(body, element) || element.kind != '*' || element.number == 0) {
+  if (!consume_element(body, element) || element.kind != '*' || element.number == 0) {
     return false;
   }
   words.clear();
   for (int64_t left = element.number; left > 0; --left) {
-    if (!take_part(body, element) || element.kind != '$') {
+    if (!consume_element(body, element) || element.kind != '$') {
       return false;
     }
     words.push_back(element.text);
@@ -974,36 +982,36 @@ bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
 // the batches sequentially, and returns the replies in the order of the request.
 class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall> {
  public:
-  RedisOverHttpCall(kv::Api& api, Responder responder, const KeyspaceRequest& asked,
+  RedisOverHttpCall(kv::Api& api, Responder responder, const KeyspaceRequest& request,
                     std::shared_ptr<PendingRedisBatches> all_pending)
       : api_(api),
         responder_(std::move(responder)),
-        keyspace_(asked.keyspace),
+        keyspace_(request.keyspace),
         all_pending_(std::move(all_pending)),
-        pending_(all_pending_->insert(all_pending_->end(), {asked.request})) {}
+        pending_(all_pending_->insert(all_pending_->end(), {request.request})) {}
   ~RedisOverHttpCall() { all_pending_->erase(pending_); }
 
   Status start(const Request& request) {
-    FirstError read;
-    reading_ = read(read_read_options(request));
-    writing_ = read(read_write_options(request));
-    RETURN_IF_ERROR(read.status());
+    FirstError errors;
+    read_options_ = errors(read_read_options(request));
+    write_options_ = errors(read_write_options(request));
+    RETURN_IF_ERROR(errors.status());
     std::vector<std::string_view> words;
     for (std::string_view body = request.body; !body.empty();) {
-      if (replies_.size() == limits::kBatchItemsMax || !take_words(body, words)) {
+      if (replies_.size() == limits::kBatchItemsMax || !consume_command(body, words)) {
         return Status(Code::kInvalidArgument,
                       "the body must be valid RESP, with at most 10,000 commands");
       }
       RETURN_IF_ERROR(add(words));
     }
-    go_on();
+    run_next_group();
     return Status::success();
   }
 
  private:
   struct GroupBatch {
     std::string commands;
-    std::vector<size_t> places;  // for each command, its index in replies_
+    std::vector<size_t> reply_indexes;  // for each command, its index in replies_
     bool is_speculative = false;
   };
   struct ReplyProgress {
@@ -1016,8 +1024,8 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
       return Status(Code::kInvalidArgument,
                     "this route only accepts the Redis commands that import and export use");
     }
-    const bool is_setting = is_word(words[0], "config");
-    if (is_setting) {
+    const bool is_config = equals_ignore_case(words[0], "config");
+    if (is_config) {
       words.erase(words.begin());
       words[0] = "_set";
     }
@@ -1037,84 +1045,87 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
         })) {
       return Status(Code::kInvalidArgument, "the keys of a command must be in one slot");
     }
-    const bool is_for_all = uses.empty() && command->may_change();
-    const Caller* const caller = writing_.caller;
-    const Caller::AccessScope place{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
-    if (is_for_all && caller != nullptr && !caller->may(rights::kAdmin, place, "")) {
-      return verb::not_permitted(*caller, is_setting ? "config set" : command->name, "");
+    const bool targets_all_groups = uses.empty() && command->may_change();
+    const Caller* const caller = write_options_.caller;
+    const Caller::AccessScope scope{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
+    if (targets_all_groups && caller != nullptr && !caller->is_allowed(rights::kAdmin, scope, "")) {
+      return verb::permission_error(*caller, is_config ? "config set" : command->name, "");
     }
-    if (!is_setting) {
+    if (!is_config) {
       RETURN_IF_ERROR(kv::Api::permit(caller, keyspace_, *command, words));
     }
     std::vector<GroupId> groups;
-    if (is_for_all) {
+    if (targets_all_groups) {
       groups = api_.groups_of(keyspace_, {});
     } else {
       groups = std::vector{api_.group_of(keyspace_, uses.empty() ? "" : uses[0].key)};
     }
     for (const GroupId group : groups) {
-      GroupBatch& share = shares_[group];
-      redis::append_command(words, share.commands);
-      share.places.push_back(replies_.size());
-      share.is_speculative = share.is_speculative || (command->flags & redis::kSpeculative) != 0;
+      GroupBatch& group_batch = group_batches_[group];
+      redis::append_command(words, group_batch.commands);
+      group_batch.reply_indexes.push_back(replies_.size());
+      group_batch.is_speculative =
+          group_batch.is_speculative || (command->flags & redis::kSpeculative) != 0;
     }
     replies_.push_back({groups.size()});
-    changes_ = changes_ || command->may_change();
+    has_writes_ = has_writes_ || command->may_change();
     return Status::success();
   }
 
-  void go_on() {
-    if (shares_.empty() || bytes_ >= kRepliesBytes) {
+  void run_next_group() {
+    if (group_batches_.empty() || bytes_ >= kRepliesBytes) {
       return respond();
     }
-    const auto& [group, share] = *shares_.begin();
-    kv::RedisBatch run = run_in(keyspace_, share.commands);
-    run.is_speculative = share.is_speculative && changes_;
-    run.level = api_.proposer().active_level();
+    const auto& [group, group_batch] = *group_batches_.begin();
+    kv::RedisBatch batch = make_batch(keyspace_, group_batch.commands);
+    batch.is_speculative = group_batch.is_speculative && has_writes_;
+    batch.level = api_.proposer().active_level();
     pending_->group = group;
-    pending_->commands = share.commands;
+    pending_->commands = group_batch.commands;
     // Include the client's identity, so that a long-running command can be attributed to it. Leave
     // the address out if the request has an idempotency key: a retry may come from another address,
     // but deduplication requires the same command bytes.
     const Request& request = pending_->request;
-    run.client = writing_.key.none() ? request.peer : std::string_view();
+    batch.client = write_options_.key.none() ? request.peer : std::string_view();
     if (request.caller == nullptr) {
-      run.user = std::string_view();
+      batch.user = std::string_view();
     } else {
-      run.user = request.caller->name();
+      batch.user = request.caller->name();
     }
-    auto done = [self = shared_from_this()](const Result<kv::RedisBatchResult>& ran,
+    auto done = [self = shared_from_this()](const Result<kv::RedisBatchResult>& result,
                                             const state::AnswerOrigin& origin) {
-      self->handle_replies(ran, origin);
+      self->handle_replies(result, origin);
     };
-    if (changes_) {
-      api_.run(group, run, writing_, done);
+    if (has_writes_) {
+      api_.run(group, batch, write_options_, done);
     } else {
-      read_by_commands(api_, group, run, reading_, done);
+      run_read_commands(api_, group, batch, read_options_, done);
     }
   }
 
-  void handle_replies(const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin& origin) {
+  void handle_replies(const Result<kv::RedisBatchResult>& result,
+                      const state::AnswerOrigin& origin) {
     pending_->commands = {};
-    if (!ran.ok()) {
-      const bool is_partly_done = changes_ && bytes_ > 0;
-      return fail_from(
-          responder_,
-          is_partly_done ? Status(Code::kUnknownOutcome, ran.status().message()) : ran.status(),
-          origin);
+    if (!result.ok()) {
+      const bool is_partly_done = has_writes_ && bytes_ > 0;
+      return fail_with_origin(responder_,
+                              is_partly_done
+                                  ? Status(Code::kUnknownOutcome, result.status().message())
+                                  : result.status(),
+                              origin);
     }
-    const auto share = shares_.extract(shares_.begin());
-    std::string_view rest = ran->replies;
-    for (size_t at = 0; at < ran->sizes.size(); ++at) {
-      ReplyProgress& reply = replies_[share.mapped().places[at]];
+    const auto group_batch = group_batches_.extract(group_batches_.begin());
+    std::string_view rest = result->replies;
+    for (size_t at = 0; at < result->sizes.size(); ++at) {
+      ReplyProgress& reply = replies_[group_batch.mapped().reply_indexes[at]];
       --reply.groups_left;
       if (!reply.bytes.starts_with('-')) {
-        reply.bytes = rest.substr(0, ran->sizes[at]);
+        reply.bytes = rest.substr(0, result->sizes[at]);
       }
-      rest.remove_prefix(ran->sizes[at]);
+      rest.remove_prefix(result->sizes[at]);
     }
-    bytes_ += ran->replies.size();
-    go_on();
+    bytes_ += result->replies.size();
+    run_next_group();
   }
 
   void respond() const {
@@ -1131,41 +1142,43 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
   const kv::KeyspaceId keyspace_;
   const std::shared_ptr<PendingRedisBatches> all_pending_;
   const PendingRedisBatches::iterator pending_;
-  kv::ReadOptions reading_;
-  kv::WriteOptions writing_;
-  std::map<GroupId, GroupBatch> shares_;  // the commands of the groups that have not run yet
+  kv::ReadOptions read_options_;
+  kv::WriteOptions write_options_;
+  std::map<GroupId, GroupBatch> group_batches_;  // the commands of the groups that have not run yet
   std::vector<ReplyProgress> replies_;
-  bool changes_ = false;
+  bool has_writes_ = false;
   size_t bytes_ = 0;  // the total size of the replies so far
 };
 
 }  // namespace
 
-Status KeyHandlers::commands(const KeyspaceRequest& asked, const Responder& responder) {
-  return std::make_shared<RedisOverHttpCall>(api_, responder, asked, pending_)
-      ->start(asked.request);
+Status KeyHandlers::commands(const KeyspaceRequest& request, const Responder& responder) {
+  return std::make_shared<RedisOverHttpCall>(api_, responder, request, pending_)
+      ->start(request.request);
 }
 
-Status KeyHandlers::browse(const KeyspaceRequest& asked, const kv::Item& item,
+Status KeyHandlers::browse(const KeyspaceRequest& keyspace_request, const kv::Item& item,
                            const Responder& responder) {
   constexpr uint64_t kElementsMax = 1'000;
-  const Request& request = asked.request;
-  FirstError read;
-  const kv::ReadOptions options = read(read_key_options(request));
-  const uint64_t limit = read(parse_number(request.query_value("limit").value_or("100"), "limit"));
-  RETURN_IF_ERROR(read.status());
-  const uint64_t fitting = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
-  const kv::ElementCursor paging{item.type, request.parameter("key"),
+  const Request& request = keyspace_request.request;
+  FirstError errors;
+  const kv::ReadOptions options = errors(read_key_options(request));
+  const uint64_t limit =
+      errors(parse_number(request.query_value("limit").value_or("100"), "limit"));
+  RETURN_IF_ERROR(errors.status());
+  const uint64_t items_that_fit = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
+  const kv::ElementCursor cursor{item.type, request.path_parameter("key"),
                                  std::string(request.query_value("cursor").value_or("")),
-                                 std::min({limit, fitting, kElementsMax})};
-  if (limit == 0 || !paging.has_valid_cursor()) {
+                                 std::min({limit, items_that_fit, kElementsMax})};
+  if (limit == 0 || !cursor.has_valid_cursor()) {
     return Status(Code::kInvalidArgument,
                   limit == 0
                       ? "'limit' must be at least 1"
                       : "'cursor' must be the value of 'next' from an earlier page of this key");
   }
-  BrowseRequest{api_, clock_, responder, asked.keyspace, options, item, paging, request.caller}
-      .ask();
+  BrowseRequest{api_,    clock_, responder, keyspace_request.keyspace,
+                options, item,   cursor,    request.caller}
+      .request_page();
   return Status::success();
 }
 

@@ -32,7 +32,7 @@ class QueryStringFields final : public verb::FieldSource {
   void list(const verb::Field&, UniqueFunction<void(FieldSource&)>) override {}
   void pairs(const verb::Field&, Pairs) override {}
   // This need not check for unknown parameters, because the route has already rejected them.
-  [[nodiscard]] Status finish() override { return noted(); }
+  [[nodiscard]] Status finish() override { return first_error(); }
 
  private:
   const Request& request_;
@@ -45,7 +45,7 @@ class QueryStringFields final : public verb::FieldSource {
 // allocates no memory per list item, since a batch may have thousands.
 class JsonBodyFields final : public verb::FieldSource {
  public:
-  // `json` is the text of the object. Only the fields of kv::takes_scalar() need it.
+  // `json` is the text of the object. Only the fields of kv::is_scalar_field() need it.
   JsonBodyFields(const boost::json::object& object, kv::StringArena& texts,
                  std::string_view json = {})
       : object_(object), texts_(texts), json_(json) {}
@@ -54,7 +54,7 @@ class JsonBodyFields final : public verb::FieldSource {
   std::optional<uint64_t> number(const verb::Field& field) override;
   std::optional<Duration> duration(const verb::Field& field) override;
   std::optional<bool> flag(const verb::Field& field) override;
-  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> read_item) override;
   void pairs(const verb::Field&, Pairs) override {}
   // Returns the first error. Unknown fields are reported first, because a misspelled name also
   // explains why a required field is missing.
@@ -70,11 +70,11 @@ class JsonBodyFields final : public verb::FieldSource {
   const boost::json::object& object_;
   kv::StringArena& texts_;
   const std::string_view json_;
-  // Set if this object reads one item of a list. list_ is then the name of that list.
+  // Set if this object reads one item of a list. list_name_ is then the name of that list.
   const boost::json::value* item_ = nullptr;
-  std::string_view list_;
-  std::array<std::string_view, 12> known_;  // enough for the request with the most fields
-  size_t known_count_ = 0;
+  std::string_view list_name_;
+  std::array<std::string_view, 12> known_names_;  // enough for the request with the most fields
+  size_t known_name_count_ = 0;
 };
 
 // Parses the header Idempotency-Key and the query parameters timeout, fence and fence_domain.
@@ -83,7 +83,7 @@ class JsonBodyFields final : public verb::FieldSource {
 [[nodiscard]] Result<kv::ReadOptions> read_read_options(const Request& request);
 // Converts the headers If-None-Match and If-Match to a condition, and stores it in `condition`.
 // Fails if the query string has already set a different condition there.
-[[nodiscard]] Status read_tags(const Request& request, kv::WriteCondition& condition);
+[[nodiscard]] Status read_etags(const Request& request, kv::WriteCondition& condition);
 
 // Writes the fields of a response, without braces.
 void write_fields(const verb::StructWithFields auto& response, Stamp now, JsonWriter& json) {

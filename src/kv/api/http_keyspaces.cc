@@ -55,7 +55,7 @@ void write_keyspace(const kv::Keyspace& keyspace, JsonWriter& json) {
   write_quota("compress_above", keyspace.settings.compress_above, json);
 }
 
-kv::Keyspaces::Done<kv::Keyspace> answer_changed(const Responder& responder) {
+kv::Keyspaces::Done<kv::Keyspace> respond_with_keyspace(const Responder& responder) {
   return [responder](const Status& status, const kv::Keyspace& keyspace) {
     if (!status.ok()) {
       responder.fail(status);
@@ -67,14 +67,14 @@ kv::Keyspaces::Done<kv::Keyspace> answer_changed(const Responder& responder) {
 
 // ---- rows --------------------------------------------------------------------------------------
 
-// Reads an optional setting from the body. A missing field leaves `wish` unset, which keeps the
+// Reads an optional setting from the body. A missing field leaves `setting` unset, which keeps the
 // setting. A null becomes 0, which removes a quota or turns compression off.
 Status read_optional_setting(const boost::json::object& body, std::string_view name,
-                             std::optional<uint64_t>& wish) {
+                             std::optional<uint64_t>& setting) {
   const Result<std::optional<uint64_t>> number = number_field(body, name);
   RETURN_IF_ERROR(number);
   if (body.contains({name.data(), name.size()})) {
-    wish = number->value_or(0);
+    setting = number->value_or(0);
   }
   return Status::success();
 }
@@ -87,36 +87,37 @@ Status read_settings_update(const boost::json::object& body,
 }
 
 Status create(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
-  FirstError read;
-  const kv::WriteOptions options = read(read_write_options(request));
+  FirstError errors;
+  const kv::WriteOptions options = errors(read_write_options(request));
   const boost::json::object body =
-      read(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above"}));
-  kv::Keyspaces::CreateRequest creation;
-  creation.name = read(text_field(body, "name")).value_or("");
-  const uint64_t partitions = read(number_field(body, "partitions")).value_or(1);
-  RETURN_IF_ERROR(read.status());
+      errors(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above"}));
+  kv::Keyspaces::CreateRequest create_request;
+  create_request.name = errors(text_field(body, "name")).value_or("");
+  const uint64_t partitions = errors(number_field(body, "partitions")).value_or(1);
+  RETURN_IF_ERROR(errors.status());
   if (partitions > UINT32_MAX) {
     return Status(Code::kInvalidArgument, "'partitions' is too large");
   }
-  RETURN_IF_ERROR(read_settings_update(body, creation.requested));
-  creation.partitions = static_cast<uint32_t>(partitions);
-  creation.key = options.key;
-  rows.keyspaces.create(creation, answer_changed(responder));
+  RETURN_IF_ERROR(read_settings_update(body, create_request.requested));
+  create_request.partitions = static_cast<uint32_t>(partitions);
+  create_request.key = options.key;
+  rows.keyspaces.create(create_request, respond_with_keyspace(responder));
   return Status::success();
 }
 
-Status change(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+Status update(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<boost::json::object> body =
       read_body(request, {"keys_max", "bytes_max", "compress_above"});
   RETURN_IF_ERROR(body);
   kv::Keyspaces::SettingsUpdate requested;
   RETURN_IF_ERROR(read_settings_update(*body, requested));
-  rows.keyspaces.change(request.parameter("name"), requested, answer_changed(responder));
+  rows.keyspaces.update(request.path_parameter("name"), requested,
+                        respond_with_keyspace(responder));
   return Status::success();
 }
 
 Status drop(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
-  rows.keyspaces.drop(request.parameter("name"),
+  rows.keyspaces.drop(request.path_parameter("name"),
                       [responder](const Status& status, const kv::Keyspace&) {
                         if (status.ok()) {
                           responder.send({.body = "{}\n"});
@@ -130,14 +131,14 @@ Status drop(const KeyspaceHandlers& rows, const Request& request, const Responde
 Status describe(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<kv::ReadOptions> options = read_read_options(request);
   RETURN_IF_ERROR(options);
-  rows.keyspaces.find(request.parameter("name"),
+  rows.keyspaces.find(request.path_parameter("name"),
                       [&api = rows.api, options = *options, responder](
                           const Status& status, const kv::Keyspace& keyspace) {
                         if (!status.ok()) {
                           responder.fail(status);
                           return;
                         }
-                        api.define(kv::parent_keyspace(keyspace.id), keyspace.partitions);
+                        api.set_partitions(kv::parent_keyspace(keyspace.id), keyspace.partitions);
                         api.stats({.keyspace = keyspace.id}, options,
                                   [keyspace, responder](const Result<kv::KeyspaceUsage>& usage,
                                                         const state::AnswerOrigin&) {
@@ -162,10 +163,10 @@ struct KeyspaceListing {
   Responder responder;
   kv::Keyspaces::KeyspacePage page;
   std::string last;  // the last name that came from the catalogue
-  size_t counting = 1;
+  size_t pending_counts = 1;
 
-  void end_count() {
-    if (--counting != 0) {
+  void on_count_done() {
+    if (--pending_counts != 0) {
       return;
     }
     std::sort(page.keyspaces.begin(), page.keyspaces.end(),
@@ -200,24 +201,24 @@ void add_databases(kv::Api& api, const std::string& after,
     if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last)) {
       continue;
     }
-    ++listing->counting;
+    ++listing->pending_counts;
     api.stats(
         {.keyspace = keyspace.id}, options,
         [listing, keyspace](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
           if (usage.ok() && usage->keys > 0) {
             listing->page.keyspaces.push_back(keyspace);
           }
-          listing->end_count();
+          listing->on_count_done();
         });
   }
-  listing->end_count();
+  listing->on_count_done();
 }
 
 Status list(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<uint64_t> limit =
       parse_number(request.query_value("limit").value_or("100"), "limit");
   RETURN_IF_ERROR(limit);
-  const Result<state::ReadMode> mode = read_mode(request);
+  const Result<state::ReadMode> mode = parse_read_mode(request);
   RETURN_IF_ERROR(mode);
   const std::string after(request.query_value("after").value_or(""));
   rows.keyspaces.list(
@@ -280,7 +281,7 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       "values are not recompressed.",
       kKeyspaceName, BodyKind::kJson, R"({"bytes_max":1073741824})", kExample, RouteAccess::kAdmin,
       R"({"keys_max":null,"bytes_max":null,"compress_above":null})"},
-     change},
+     update},
     {{Method::kDelete, "/v1/keyspaces/{name}", "Keys and values",
       "Drop a keyspace. Writes are rejected immediately, and the keys are deleted in the "
       "background. The request is safe to retry if its outcome is unknown.",

@@ -268,7 +268,7 @@ TEST_F(KvOverHttp, a_read_can_choose_its_consistency_level) {
   say(Method::kPut, "/v1/kv/k", "v");
   say(Method::kGet, "/v1/kv/k?consistency=bounded&bound=250ms");
   EXPECT_EQ(groups_.last_mode.consistency, state::Consistency::kBounded);
-  EXPECT_EQ(groups_.last_mode.bound.millis(), 250);
+  EXPECT_EQ(groups_.last_mode.staleness_bound.millis(), 250);
   say(Method::kGet, "/v1/kv/k?consistency=follower");
   EXPECT_EQ(groups_.last_mode.consistency, state::Consistency::kFollower);
   groups_.staleness = Duration::nanos(INT64_MAX);

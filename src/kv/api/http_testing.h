@@ -50,8 +50,9 @@ class TwoGroups final : public state::NotifyingProposer {
  private:
   static state::Registry registry() {
     state::Registry registry;
-    registry.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
-    registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    registry.add(state::ServiceId::kKv, [] { return state::make_machine_adapter<kv::State>(); });
+    registry.add(state::ServiceId::kMeta,
+                 [] { return state::make_machine_adapter<meta::State>(); });
     return registry;
   }
 

@@ -69,12 +69,12 @@ namespace {
 
 class WatchStream final : public EventStream<kv::Watches::Sink> {
  public:
-  WatchStream(Responder responder, bool events, ChangeJsonCache& large)
-      : EventStream(std::move(responder), events), large_(large) {}
-  ~WatchStream() override { large_.clear(); }
+  WatchStream(Responder responder, bool is_sse, ChangeJsonCache& json_cache)
+      : EventStream(std::move(responder), is_sse), json_cache_(json_cache) {}
+  ~WatchStream() override { json_cache_.clear(); }
 
   [[nodiscard]] bool has_room() const override {
-    return pieces_.empty() && large_.has_room() && EventStream::has_room();
+    return pieces_.empty() && json_cache_.has_room() && EventStream::has_room();
   }
   [[nodiscard]] bool has_backlog() const override { return !pieces_.empty(); }
 
@@ -85,25 +85,25 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   void on_change(GroupId group, const kv::Change& change) override {
     const std::string end = ",\"cursor\":\"" + cursor() + "\"}";
     if (change.value.size() + change.previous.size() >= kLargeBytes) {
-      return send_large(name_of(change.kind), large_.json_of(group, change), end);
+      return send_large(name_of(change.kind), json_cache_.json_of(group, change), end);
     }
     std::string body;
     write_change(group, change, body);
     send(name_of(change.kind), body + end);
   }
-  void on_page(size_t changes) override { has_moved_ = changes == 0; }
+  void on_page(size_t changes) override { is_cursor_stale_ = changes == 0; }
   // Sends the client its current cursor in a "progress" event. A stream of JSON lines gets the
   // event on every heartbeat, as a keep-alive. Server-sent events have their own keep-alive, so
   // they get it only if the cursor has advanced past changes that did not match the watch.
   void on_heartbeat() override {
-    large_.clear();  // frees the cache; a lagging stream encodes its change again
-    if (has_room() && (std::exchange(has_moved_, false) || !events_)) {
+    json_cache_.clear();  // frees the cache; a lagging stream encodes its change again
+    if (has_room() && (std::exchange(is_cursor_stale_, false) || !use_sse_)) {
       send_cursor("progress");
     }
   }
   void on_end(const Status& status) override {
-    is_over_ = true;
-    end_with(status, status.code() == Code::kPreconditionFailed ? kCompacted : "");
+    is_finished_ = true;
+    end_with_error(status, status.code() == Code::kPreconditionFailed ? kCompacted : "");
   }
 
   size_t send_backlog(size_t bytes_max, Instant now) override {
@@ -124,8 +124,8 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     }
     // A client that has stopped reading keeps its queued large changes in memory. Disconnect it if
     // that memory runs out. On reconnecting, it resumes after the last change that it got in full.
-    const bool is_stuck = !large_.has_room() && now - sent_at_ >= listener::kStuckTime;
-    if (is_stuck || !stream_->open() || (pieces_.empty() && is_over_)) {
+    const bool is_stuck = !json_cache_.has_room() && now - sent_at_ >= listener::kStuckTime;
+    if (is_stuck || !stream_->is_connected() || (pieces_.empty() && is_finished_)) {
       pieces_.clear();
       stream_->finish();
     }
@@ -155,30 +155,30 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     if (pieces_.empty()) {
       sent_at_ = Instant::never();
     }
-    if (events_) {
+    if (use_sse_) {
       std::string begin = sse_event(type, cursor(), "");
       begin.resize(begin.size() - kEventEnds.size());
       write(std::move(begin));
     }
     pieces_.push_back(json);
-    write(end + std::string(events_ ? kEventEnds : "\n"));
+    write(end + std::string(use_sse_ ? kEventEnds : "\n"));
   }
 
-  ChangeJsonCache& large_;
-  bool has_moved_ = false;                    // the position is past the last cursor that was sent
+  ChangeJsonCache& json_cache_;
+  bool is_cursor_stale_ = false;              // the position is past the last cursor that was sent
   std::deque<ChangeJsonCache::Text> pieces_;  // not yet written to the stream; none is empty
   size_t sent_ = 0;                           // the bytes of the first piece already written
   Instant sent_at_;                           // when the client last read something
-  bool is_over_ = false;                      // the stream ends after these pieces
+  bool is_finished_ = false;                  // the stream ends after these pieces
 };
 
 Result<std::string> read_prefix(const Request& request) {
   const auto text = request.query_value("prefix");
-  const auto coded = request.query_value("prefix_base64");
-  if (!coded) {
+  const auto base64_text = request.query_value("prefix_base64");
+  if (!base64_text) {
     return std::string(text.value_or(""));
   }
-  std::optional<std::string> bytes = base64_decode(*coded);
+  std::optional<std::string> bytes = base64_decode(*base64_text);
   if (text || !bytes) {
     return Status(Code::kInvalidArgument, text ? "give 'prefix' or 'prefix_base64', not both"
                                                : "'prefix_base64' is not base64");
@@ -194,22 +194,23 @@ HttpKeyWatches::HttpKeyWatches(kv::Api& api, const env::Clock& clock, env::Timer
 
 Status HttpKeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
                              const Responder& responder) {
-  const Result<bool> events = wants_events(request);
+  const Result<bool> is_sse = wants_sse(request);
   const Result<std::string> prefix = read_prefix(request);
-  RETURN_IF_ERROR(events);
+  RETURN_IF_ERROR(is_sse);
   RETURN_IF_ERROR(prefix);
   // A browser that reconnects sends the id of the last event that it saw.
-  Result<kv::Watches::WatchSpec> spec = watches_.admit(request.caller.get(), keyspace, *prefix,
-                                                       argument(request, "after", "Last-Event-ID"));
+  Result<kv::Watches::WatchSpec> spec = watches_.admit(
+      request.caller.get(), keyspace, *prefix, query_or_header(request, "after", "Last-Event-ID"));
   if (spec.status().code() == Code::kPreconditionFailed) {
     responder.fail(spec.status(), kCompacted);
     return Status::success();
   }
   RETURN_IF_ERROR(spec);
   if (request.method == Method::kHead) {
-    responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
+    responder.send({.content_type = *is_sse ? "text/event-stream" : "application/x-ndjson"});
   } else {
-    watches_.start(std::move(*spec), std::make_shared<WatchStream>(responder, *events, large_));
+    watches_.start(std::move(*spec),
+                   std::make_shared<WatchStream>(responder, *is_sse, json_cache_));
   }
   return Status::success();
 }

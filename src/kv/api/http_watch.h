@@ -67,7 +67,7 @@ class HttpKeyWatches {
                              const Responder& responder);
 
  private:
-  ChangeJsonCache large_;  // declared first, so that it outlives the streams that use it
+  ChangeJsonCache json_cache_;  // declared first, so that it outlives the streams that use it
   kv::Watches watches_;
   listener::PollTimer timer_;
 };

@@ -82,7 +82,7 @@ TEST_F(WatchOverHttp, a_watch_that_resumes_far_behind_progresses_despite_large_v
   for (int times = 0; times < 1'000 && seen_keys < 8; ++times) {
     clock_.monotonic = clock_.monotonic + Duration::seconds(6);  // a heartbeat is due too
     text += seen(*lines);
-    ASSERT_TRUE(lines->caught->open()) << "cut off after " << seen_keys;
+    ASSERT_TRUE(lines->caught->is_connected()) << "cut off after " << seen_keys;
     for (size_t at = 0; (at = text.find("\"}\n")) != std::string::npos;) {
       seen_keys += text.find(R"("type":"put")") < at ? 1 : 0;
       text.erase(0, at + 3);
@@ -116,7 +116,7 @@ TEST_F(WatchOverHttp, a_watcher_whose_read_permission_is_revoked_gets_only_an_er
   const std::string last = seen(*lines);
   EXPECT_TRUE(last.starts_with(R"({"error":{"code":"permission_denied")")) << last;
   EXPECT_EQ(last.find("value"), std::string::npos) << last;
-  EXPECT_FALSE(lines->caught->open());
+  EXPECT_FALSE(lines->caught->is_connected());
 }
 
 TEST_F(WatchOverHttp, wrong_cursors_are_refused_before_the_stream_begins) {

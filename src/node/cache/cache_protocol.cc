@@ -12,29 +12,30 @@
 
 namespace quorate::node {
 
-CacheProtocol::CacheProtocol(CacheProtocolHost& ports, state::Proposer& proposer,
+CacheProtocol::CacheProtocol(CacheProtocolHost& host, state::Proposer& proposer,
                              const Settings& settings)
-    : ports_(ports),
+    : host_(host),
       proposer_(proposer),
       settings_(settings),
       holder_(settings.self),
       home_({.lease = settings.lease,
-             .ack_timeout = settings.heartbeat,
+             .ack_timeout = settings.heartbeat_interval,
              .first_number = mix64(settings.incarnation)}),
-      calls_(ports, home_, settings.self,
-             [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
-               if (!may_keep(reader)) {
-                 return coherence::FillHeader();
-               }
-               return fill(group, answer, reader, coherence::CacheHome::ValueKind::kUnlogged);
-             }) {}
+      home_calls_(host, home_, settings.self,
+                  [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
+                    if (!may_cache(reader)) {
+                      return coherence::FillHeader();
+                    }
+                    return make_fill_header(group, answer, reader,
+                                            coherence::CacheHome::ValueKind::kUnlogged);
+                  }) {}
 
 // ---- reads --------------------------------------------------------------------------------------
 
 void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done) {
-  if (reads_state(read.query.group)) {
+  if (bypasses_cache(read.query.group)) {
     if (read.query.service == coherence::State::kService) {
-      return read_home(read.query, std::move(done));
+      return read_unlogged(read.query, std::move(done));
     }
     state::Query query = read.query;
     query.mode = {};
@@ -44,8 +45,8 @@ void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done)
   const GroupId group = read.query.group;
   // Read the clock now, after the request has arrived. If the cache lease is still valid at this
   // time, no client can have seen a newer value than the cached one, so the read is linearizable.
-  const Instant now = ports_.now();
-  if (std::string answer; hit(read, answer)) {
+  const Instant now = host_.now();
+  if (std::string answer; try_read_cached(read, answer)) {
     done(Status(), answer, state::AnswerOrigin{group, {}, {}, settings_.self});
     return;
   }
@@ -59,7 +60,7 @@ void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done)
                                      std::move(done)});
   std::optional<coherence::CacheHolder::RefreshPoint> point;
   {
-    const coherence::CacheLockGuard held(settings_.exclusion);
+    const coherence::CacheLockGuard lock(settings_.mutex);
     point = holder_.begin_refresh(readers_.at(id).line(), id, now);
   }
   if (!point.has_value()) {
@@ -74,24 +75,24 @@ void CacheProtocol::refresh(const WaitingRefresh& waiting) {
   using Step = coherence::CacheHolder::RefreshStep;
   const WaitingReader& reader = readers_.at(waiting.reader);
   const GroupId group = reader.read.query.group;
-  const Instant now = ports_.now();
+  const Instant now = host_.now();
   Step step = Step::kFetch;
   std::optional<coherence::CacheHolder::ReplicaResponse> response;
-  if (const std::optional<Index> applied = ports_.applied(group)) {
-    const coherence::CacheLockGuard held(settings_.exclusion);
+  if (const std::optional<Index> applied = host_.applied_index(group)) {
+    const coherence::CacheLockGuard lock(settings_.mutex);
     step = holder_.check_refresh(reader.line(), waiting.point, *applied, now);
     if (step == Step::kReadReplica) {
-      response = ports_.read_replica(reader.query());
+      response = host_.read_replica(reader.query());
     }
     if (response.has_value() && !holder_.finish_refresh(reader.read.line, *response, now)) {
       step = Step::kFetch;
     }
   }
   if (step == Step::kReadReplica && response.has_value()) {
-    ++refreshed_;
-    auto served = readers_.extract(waiting.reader);
-    served.mapped().done(Status(), response->answer,
-                         state::AnswerOrigin{group, {}, {}, settings_.self});
+    ++refresh_count_;
+    auto reader_entry = readers_.extract(waiting.reader);
+    reader_entry.mapped().done(Status(), response->answer,
+                               state::AnswerOrigin{group, {}, {}, settings_.self});
   } else if (step == Step::kFetch || now >= waiting.fetch_at) {
     on_miss(waiting.reader);
   } else {
@@ -101,24 +102,24 @@ void CacheProtocol::refresh(const WaitingRefresh& waiting) {
 
 void CacheProtocol::resume_refreshes(GroupId group) {
   // The readers are taken out first, because their callbacks may start new reads.
-  if (const auto taken = refreshes_.extract(group)) {
-    for (const WaitingRefresh& waiting : taken.mapped()) {
+  if (const auto extracted = refreshes_.extract(group)) {
+    for (const WaitingRefresh& waiting : extracted.mapped()) {
       refresh(waiting);
     }
   }
 }
 
 state::Query CacheProtocol::WaitingReader::query() const {
-  state::Query whole = read.query;
-  whole.body = body;
-  whole.mode = {};
-  return whole;
+  state::Query full_query = read.query;
+  full_query.body = body;
+  full_query.mode = {};
+  return full_query;
 }
 
-bool CacheProtocol::hit(const coherence::CacheableRead& read, std::string& answer) {
-  const coherence::CacheLockGuard held(settings_.exclusion);
+bool CacheProtocol::try_read_cached(const coherence::CacheableRead& read, std::string& answer) {
+  const coherence::CacheLockGuard lock(settings_.mutex);
   const coherence::CacheLine* const line =
-      holder_.find({read.query.group, read.line, read.region, read.query.body}, ports_.now());
+      holder_.find({read.query.group, read.line, read.region, read.query.body}, host_.now());
   if (line != nullptr) {
     answer = line->answer;
   }
@@ -127,14 +128,14 @@ bool CacheProtocol::hit(const coherence::CacheableRead& read, std::string& answe
 
 // Reads a cache value that is not replicated and exists only in the memory of the group's leader.
 // The read bypasses this node's own cache.
-void CacheProtocol::read_home(const state::Query& query, state::Done done) {
-  if (!settings_.is_on) {
+void CacheProtocol::read_unlogged(const state::Query& query, state::Done done) {
+  if (!settings_.is_enabled) {
     return refuse(query.group, std::move(done));
   }
-  ports_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
-                                               const state::AnswerOrigin& origin) mutable {
-    const Result<coherence::FillHeader> fill =
-        status.ok() ? coherence::take_fill(answer) : Result<coherence::FillHeader>(status);
+  host_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
+                                              const state::AnswerOrigin& origin) mutable {
+    const Result<coherence::FillHeader> fill = status.ok() ? coherence::consume_fill_header(answer)
+                                                           : Result<coherence::FillHeader>(status);
     done(fill.status(), fill.ok() ? answer : std::string_view(), origin);
   });
 }
@@ -146,9 +147,9 @@ void CacheProtocol::refuse(GroupId group, state::Done done) {
        {}, state::AnswerOrigin{group, {}, {}, settings_.self});
 }
 
-void CacheProtocol::change(const state::Query& request, state::Done done) {
-  if (settings_.is_on) {
-    ports_.change(request, std::move(done));
+void CacheProtocol::write_unlogged(const state::Query& request, state::Done done) {
+  if (settings_.is_enabled) {
+    host_.forward_write(request, std::move(done));
   } else {
     refuse(request.group, std::move(done));
   }
@@ -156,32 +157,32 @@ void CacheProtocol::change(const state::Query& request, state::Done done) {
 
 void CacheProtocol::on_miss(coherence::CacheHolder::ReaderId id) {
   {
-    const coherence::CacheLockGuard held(settings_.exclusion);
+    const coherence::CacheLockGuard lock(settings_.mutex);
     holder_.count_miss(readers_.at(id).read.region);
   }
-  ask(id);
+  fetch_from_leader(id);
 }
 
-void CacheProtocol::ask(coherence::CacheHolder::ReaderId id) {
+void CacheProtocol::fetch_from_leader(coherence::CacheHolder::ReaderId id) {
   const WaitingReader& reader = readers_.at(id);
   state::Query query = reader.query();
   coherence::CacheHolder::LineQuery line = reader.line();
   line.is_refreshable =
-      query.service != coherence::State::kService && ports_.applied(query.group).has_value();
-  const Instant now = ports_.now();
+      query.service != coherence::State::kService && host_.applied_index(query.group).has_value();
+  const Instant now = host_.now();
   coherence::CacheHolder::Miss miss;
   {
-    const coherence::CacheLockGuard held(settings_.exclusion);
-    miss = holder_.miss(line, id, now);
+    const coherence::CacheLockGuard lock(settings_.mutex);
+    miss = holder_.register_miss(line, id, now);
   }
   // Concurrent misses on the same cache entry share one request to the leader.
   if (!miss.is_new) {
     return;
   }
   query.timeout = std::max(reader.deadline - now, Duration());
-  ports_.fetch(query, lifetime_.guard([this, request = miss.request](
-                                          const Status& status, std::string_view answer,
-                                          const state::AnswerOrigin& origin) {
+  host_.fetch(query, lifetime_.guard([this, request = miss.request](
+                                         const Status& status, std::string_view answer,
+                                         const state::AnswerOrigin& origin) {
     on_fetched(request, status, answer, origin);
   }));
 }
@@ -189,128 +190,131 @@ void CacheProtocol::ask(coherence::CacheHolder::ReaderId id) {
 void CacheProtocol::on_fetched(coherence::CacheHolder::RequestId request, const Status& status,
                                std::string_view answer, const state::AnswerOrigin& origin) {
   const Result<coherence::FillHeader> fill =
-      status.ok() ? coherence::take_fill(answer) : Result<coherence::FillHeader>(status);
+      status.ok() ? coherence::consume_fill_header(answer) : Result<coherence::FillHeader>(status);
   const Status outcome = fill.status();
-  coherence::CacheHolder::FillResult filled;
+  coherence::CacheHolder::FillResult fill_result;
   {
-    const coherence::CacheLockGuard held(settings_.exclusion);
+    const coherence::CacheLockGuard lock(settings_.mutex);
     if (fill.ok()) {
-      filled = holder_.filled(request, origin.node, *fill, answer, ports_.now());
+      fill_result = holder_.on_fill(request, origin.node, *fill, answer, host_.now());
     } else {
-      filled = holder_.failed(request);
+      fill_result = holder_.on_fill_failed(request);
     }
   }
-  const auto tell = [&](coherence::CacheHolder::ReaderId id, const Status& response,
-                        std::string_view found) {
+  const auto respond = [&](coherence::CacheHolder::ReaderId id, const Status& response,
+                           std::string_view found) {
     auto reader = readers_.extract(id);
     reader.mapped().done(response, found, origin);
   };
-  const Instant now = ports_.now();
+  const Instant now = host_.now();
   // Concurrent misses share one request to the leader. Its response may be too old for readers that
   // joined after it was sent, so retry their reads.
-  for (const coherence::CacheHolder::ReaderId id : filled.again) {
+  for (const coherence::CacheHolder::ReaderId id : fill_result.to_retry) {
     if (readers_.at(id).deadline > now) {
-      ask(id);
+      fetch_from_leader(id);
     } else {
       if (outcome.ok()) {
-        tell(id, Status(Code::kTimeout, "no response from the leader in time"), {});
+        respond(id, Status(Code::kTimeout, "no response from the leader in time"), {});
       } else {
-        tell(id, outcome, {});
+        respond(id, outcome, {});
       }
     }
   }
-  for (const coherence::CacheHolder::ReaderId id : filled.served) {
-    tell(id, outcome, outcome.ok() ? answer : std::string_view());
+  for (const coherence::CacheHolder::ReaderId id : fill_result.served) {
+    respond(id, outcome, outcome.ok() ? answer : std::string_view());
   }
 }
 
 // ---- lines that other nodes cache ---------------------------------------------------------------
 
-coherence::FillHeader CacheProtocol::fill(GroupId group, const coherence::CacheableResponse& answer,
-                                          NodeId reader, coherence::CacheHome::ValueKind kind) {
-  const Instant now = ports_.now();
+coherence::FillHeader CacheProtocol::make_fill_header(GroupId group,
+                                                      const coherence::CacheableResponse& answer,
+                                                      NodeId reader,
+                                                      coherence::CacheHome::ValueKind kind) {
+  const Instant now = host_.now();
   Duration lease;
   // A cached response is valid only within the lease session whose number it carries. Granting a
   // lease may start a new session, so do that first, before recording that `reader` caches the
   // response.
-  if (!home_.is_leased(reader, now)) {
-    const std::optional<coherence::LeaseGrant> grant = home_.renew(reader, {}, now, ports_);
+  if (!home_.has_fresh_lease(reader, now)) {
+    const std::optional<coherence::LeaseGrant> grant = home_.renew(reader, {}, now, host_);
     lease = grant.has_value() ? grant->lease : Duration();
   }
-  std::optional<coherence::FillHeader> fill = home_.keep(group, answer.line, reader, now, kind);
+  std::optional<coherence::FillHeader> fill =
+      home_.register_holder(group, answer.line, reader, now, kind);
   if (!fill.has_value()) {
     return {};
   }
   fill->lease = lease;
-  fill->left = answer.left;
+  fill->remaining_ttl = answer.remaining_ttl;
   return *fill;
 }
 
 bool CacheProtocol::send_notifications(GroupId group, Index applied) {
   const std::vector<coherence::CacheHome::OutgoingNotification> notifications =
-      home_.applied(group, applied);
+      home_.on_applied(group, applied);
   for (const auto& [to, notification] : notifications) {
     send(to, notification);
   }
   return !notifications.empty();
 }
 
-state::Done CacheProtocol::without_keeping(state::Done done) {
+state::Done CacheProtocol::mark_uncacheable(state::Done done) {
   return [done = std::move(done)](const Status& status, std::string_view answer,
                                   const state::AnswerOrigin& origin) mutable {
-    std::string filled;
-    coherence::encode(coherence::FillHeader(), filled);
-    filled.append(answer);
-    done(status, filled, origin);
+    std::string response;
+    coherence::encode(coherence::FillHeader(), response);
+    response.append(answer);
+    done(status, response, origin);
   };
 }
 
 // ---- values in the memory of this node ----------------------------------------------------------
 
 void CacheProtocol::handle_call(HomeCall call) {
-  calls_.submit(std::move(call));
-  send_out();
-  tell_unsaved();
+  home_calls_.submit(std::move(call));
+  send_invalidations();
+  notify_dirty();
 }
 
-void CacheProtocol::restart(GroupId group, Term term, Instant now) {
-  home_.end(group, now);
-  for (HomeCall& call : calls_.restart(group, term)) {
-    hand_on(std::move(call));
+void CacheProtocol::on_leadership_changed(GroupId group, Term term, Instant now) {
+  home_.end_leadership(group, now);
+  for (HomeCall& call : home_calls_.on_leadership_changed(group, term)) {
+    forward_to_leader(std::move(call));
   }
-  tell_unsaved();
+  notify_dirty();
 }
 
-void CacheProtocol::hand_on(HomeCall call) {
+void CacheProtocol::forward_to_leader(HomeCall call) {
   state::Query query;
   query.group = call.group;
   query.service = coherence::State::kService;
   query.body = call.body;
-  query.timeout = call.deadline - ports_.now();
-  if (call.changes) {
-    return ports_.change(query, std::move(call.done));
+  query.timeout = call.deadline - host_.now();
+  if (call.is_write) {
+    return host_.forward_write(query, std::move(call.done));
   }
   // Forward the read to the new leader, and mark the response as not cacheable. That leader will
   // not know which node originally asked, so it could not invalidate a copy cached there.
-  read_home(query, without_keeping(std::move(call.done)));
+  read_unlogged(query, mark_uncacheable(std::move(call.done)));
 }
 
-void CacheProtocol::tell_unsaved() {
-  if (wake_ && calls_.store().has_unsaved()) {
-    wake_();
+void CacheProtocol::notify_dirty() {
+  if (on_dirty_ && home_calls_.store().has_unsaved()) {
+    on_dirty_();
   }
 }
 
-void CacheProtocol::advance() {
+void CacheProtocol::retry_waiting() {
   for (const auto& [group, readers] : std::exchange(refreshes_, {})) {
     for (const WaitingRefresh& waiting : readers) {
       refresh(waiting);
     }
   }
-  if (!calls_.empty()) {
-    calls_.advance_all();
-    send_out();
-    tell_unsaved();
+  if (!home_calls_.empty()) {
+    home_calls_.advance_all();
+    send_invalidations();
+    notify_dirty();
   }
 }
 
@@ -319,25 +323,25 @@ void CacheProtocol::advance() {
 bool CacheProtocol::on_message(NodeId from, std::string_view bytes) {
   const Result<coherence::Message> message = coherence::decode_message(bytes);
   if (message.ok()) {
-    handle(from, *message);
+    handle_message(from, *message);
   }
   return message.ok();
 }
 
-void CacheProtocol::handle(NodeId from, const coherence::Message& message) {
-  if (const auto* const renew = std::get_if<coherence::LeaseRequest>(&message)) {
+void CacheProtocol::handle_message(NodeId from, const coherence::Message& message) {
+  if (const auto* const request = std::get_if<coherence::LeaseRequest>(&message)) {
     const std::optional<coherence::LeaseGrant> grant =
-        home_.renew(from, *renew, ports_.now(), ports_);
+        home_.renew(from, *request, host_.now(), host_);
     if (grant.has_value()) {
       send(from, *grant);
     }
   } else if (const auto* const grant = std::get_if<coherence::LeaseGrant>(&message)) {
-    const coherence::CacheLockGuard held(settings_.exclusion);
-    holder_.granted(from, *grant);
+    const coherence::CacheLockGuard lock(settings_.mutex);
+    holder_.on_lease_granted(from, *grant);
   } else if (const auto* const invalidation = std::get_if<coherence::Invalidation>(&message)) {
     coherence::InvalidationAck acknowledgement;
     {
-      const coherence::CacheLockGuard held(settings_.exclusion);
+      const coherence::CacheLockGuard lock(settings_.mutex);
       acknowledgement = holder_.invalidate(from, *invalidation);
     }
     ++acknowledgements_;
@@ -345,15 +349,15 @@ void CacheProtocol::handle(NodeId from, const coherence::Message& message) {
   } else if (const auto* const notification =
                  std::get_if<coherence::AppliedNotification>(&message)) {
     {
-      const coherence::CacheLockGuard held(settings_.exclusion);
+      const coherence::CacheLockGuard lock(settings_.mutex);
       holder_.on_notification(from, *notification);
     }
     resume_refreshes(notification->group);
   } else if (const auto* const answer = std::get_if<coherence::InvalidationAck>(&message)) {
-    home_.acknowledged(from, *answer);
-    ports_.go_on(answer->group);
-    calls_.advance(answer->group);
-    tell_unsaved();
+    home_.on_invalidation_ack(from, *answer);
+    host_.retry_blocked_writes(answer->group);
+    home_calls_.advance(answer->group);
+    notify_dirty();
   }
 }
 
@@ -361,17 +365,17 @@ void CacheProtocol::handle(NodeId from, const coherence::Message& message) {
 // directly.
 void CacheProtocol::send(NodeId to, const coherence::Message& message) {
   if (to == settings_.self) {
-    handle(to, message);
+    handle_message(to, message);
   } else {
-    ports_.send(to, message);
+    host_.send(to, message);
   }
 }
 
 void CacheProtocol::renew_leases() {
-  const Instant now = ports_.now();
+  const Instant now = host_.now();
   std::vector<NodeId> homes;
   {
-    const coherence::CacheLockGuard held(settings_.exclusion);
+    const coherence::CacheLockGuard lock(settings_.mutex);
     homes = holder_.take_renewals(now);
   }
   for (const NodeId home : homes) {
@@ -379,23 +383,23 @@ void CacheProtocol::renew_leases() {
   }
 }
 
-void CacheProtocol::send_out() {
-  for (const coherence::CacheHome::OutgoingInvalidation& sending : home_.take_sendings()) {
-    send(sending.to, sending.invalidation);
+void CacheProtocol::send_invalidations() {
+  for (const coherence::CacheHome::OutgoingInvalidation& outgoing : home_.take_invalidations()) {
+    send(outgoing.to, outgoing.invalidation);
   }
 }
 
 coherence::NodeCacheStats CacheProtocol::stats() const {
   coherence::NodeCacheStats stats;
   {
-    const coherence::CacheLockGuard held(settings_.exclusion);
-    stats.regions = holder_.stats(ports_.now());
+    const coherence::CacheLockGuard lock(settings_.mutex);
+    stats.regions = holder_.stats(host_.now());
   }
-  calls_.store().add_stats(stats.regions);
+  home_calls_.store().add_stats(stats.regions);
   stats.home = home_.stats();
   stats.acknowledgements = acknowledgements_;
-  stats.refreshes = refreshed_;
-  stats.lost_writes = calls_.store().lost_writes();
+  stats.refreshes = refresh_count_;
+  stats.lost_writes = home_calls_.store().lost_writes();
   return stats;
 }
 

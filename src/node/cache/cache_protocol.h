@@ -7,7 +7,7 @@
 //   read() --> Holder --hit--> done
 //                |--stale line--> wait for the write --> this node's replica --> done
 //                |
-//               miss --> fetch: a query to the leader --> ReadPath::serve() --> fill()
+//               miss --> fetch: a query to the leader --> ReadPath::serve() --> make_fill_header()
 //                                                              |
 //   done <-- Holder <------------- Fill header + response <----+
 //
@@ -41,50 +41,55 @@ class CacheProtocol final : public coherence::CacheFront {
   struct Settings {
     NodeId self;
     Duration lease;
-    Duration heartbeat;
+    Duration heartbeat_interval;
     uint64_t incarnation;
-    bool is_on;  // if false, this node caches nothing and lets no other node cache its responses
-    // The lock that protects the cache if other threads call hit(); otherwise null. A node normally
-    // does not cache data of the groups that it leads, because it can read their state machines.
-    // Other threads must not read a state machine. So if this lock is set, the node also caches
-    // data of the groups that it leads.
-    coherence::CacheMutex* exclusion = nullptr;
+    bool is_enabled;  // if false, this node caches nothing and lets no other node cache its
+                      // responses
+    // The lock that protects the cache if other threads call try_read_cached(); otherwise null. A
+    // node normally does not cache data of the groups that it leads, because it can read their
+    // state machines. Other threads must not read a state machine. So if this lock is set, the node
+    // also caches data of the groups that it leads.
+    coherence::CacheMutex* mutex = nullptr;
   };
 
-  CacheProtocol(CacheProtocolHost& ports, state::Proposer& proposer, const Settings& settings);
+  CacheProtocol(CacheProtocolHost& host, state::Proposer& proposer, const Settings& settings);
   CacheProtocol(const CacheProtocol&) = delete;
   CacheProtocol& operator=(const CacheProtocol&) = delete;
 
   // ---- coherence::CacheFront --------------------------------------------------------------------
   void read(const coherence::CacheableRead& read, state::Done done) override;
-  [[nodiscard]] bool hit(const coherence::CacheableRead& read, std::string& answer) override;
-  void change(const state::Query& request, state::Done done) override;
-  [[nodiscard]] coherence::HomeStore& store() override { return calls_.store(); }
-  void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  [[nodiscard]] bool try_read_cached(const coherence::CacheableRead& read,
+                                     std::string& answer) override;
+  void write_unlogged(const state::Query& request, state::Done done) override;
+  [[nodiscard]] coherence::HomeStore& store() override { return home_calls_.store(); }
+  void set_dirty_callback(UniqueFunction<void()> callback) override {
+    on_dirty_ = std::move(callback);
+  }
   void set_region(uint32_t region, const coherence::RegionOptions& options) override {
-    const coherence::CacheLockGuard held(settings_.exclusion);
+    const coherence::CacheLockGuard lock(settings_.mutex);
     holder_.set_region(region, options);
   }
-  [[nodiscard]] bool holds(coherence::LineId line) const override {
-    const coherence::CacheLockGuard held(settings_.exclusion);
-    return holder_.holds(line, ports_.now());
+  [[nodiscard]] bool is_cached(coherence::LineId line) const override {
+    const coherence::CacheLockGuard lock(settings_.mutex);
+    return holder_.is_cached(line, host_.now());
   }
   [[nodiscard]] coherence::NodeCacheStats stats() const override;
 
   // ---- for the node ---------------------------------------------------------------------------
-  [[nodiscard]] bool is_on() const { return settings_.is_on; }
+  [[nodiscard]] bool is_enabled() const { return settings_.is_enabled; }
   [[nodiscard]] Duration lease() const { return settings_.lease; }
   [[nodiscard]] coherence::CacheHome& home() { return home_; }
   // True if `reader` may cache responses of groups that this node leads.
-  [[nodiscard]] bool may_keep(NodeId reader) const {
-    return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
+  [[nodiscard]] bool may_cache(NodeId reader) const {
+    return settings_.is_enabled && (reader != settings_.self || settings_.mutex != nullptr);
   }
   // Records that the node `reader` will cache a response, and returns how long it may keep the
   // response. REQUIRES: the response was read from committed state, this node leads the group under
   // a valid lease, and the group's writes invalidate cached copies (CacheHome::watches()).
-  [[nodiscard]] coherence::FillHeader fill(GroupId group,
-                                           const coherence::CacheableResponse& answer,
-                                           NodeId reader, coherence::CacheHome::ValueKind kind);
+  [[nodiscard]] coherence::FillHeader make_fill_header(GroupId group,
+                                                       const coherence::CacheableResponse& answer,
+                                                       NodeId reader,
+                                                       coherence::CacheHome::ValueKind kind);
   // Tells the nodes with stale lines of the group which writes are included in its state at
   // `applied`. Returns true if there are such nodes. REQUIRES: CacheHome::watches().
   [[nodiscard]] bool send_notifications(GroupId group, Index applied);
@@ -93,7 +98,7 @@ class CacheProtocol final : public coherence::CacheFront {
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
   // not cacheable: that leader does not know which node asked, and so could not invalidate that
   // node's cached copy.
-  [[nodiscard]] static state::Done without_keeping(state::Done done);
+  [[nodiscard]] static state::Done mark_uncacheable(state::Done done);
   // Returns false if the message cannot be decoded.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
   // Serves a request for a cache value that is not replicated and exists only in this node's
@@ -101,16 +106,16 @@ class CacheProtocol final : public coherence::CacheFront {
   void handle_call(HomeCall call);
   // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
   // has lost the leadership.
-  void restart(GroupId group, Term term, Instant now);
+  void on_leadership_changed(GroupId group, Term term, Instant now);
   // Retries the requests that handle_call() could not finish yet, and the reads of stale lines.
   // Called on every tick, because their waits also end with time.
-  void advance();
-  [[nodiscard]] bool has_calls() const { return !calls_.empty() || !refreshes_.empty(); }
+  void retry_waiting();
+  [[nodiscard]] bool has_waiting() const { return !home_calls_.empty() || !refreshes_.empty(); }
   // Renews this node's cache leases with the leaders from which it has cached responses. Called
   // once per heartbeat interval.
   void renew_leases();
   // Sends the cache invalidations that home_ has queued.
-  void send_out();
+  void send_invalidations();
 
  private:
   // A caller that waits for a response, with everything needed to retry its read.
@@ -134,34 +139,34 @@ class CacheProtocol final : public coherence::CacheFront {
 
   // True if reads bypass the cache: caching is off, or this node leads the group and can read its
   // state machine directly.
-  [[nodiscard]] bool reads_state(GroupId group) const {
-    return !settings_.is_on || (settings_.exclusion == nullptr && ports_.leads(group));
+  [[nodiscard]] bool bypasses_cache(GroupId group) const {
+    return !settings_.is_enabled || (settings_.mutex == nullptr && host_.is_leader_of(group));
   }
-  void handle(NodeId from, const coherence::Message& message);
+  void handle_message(NodeId from, const coherence::Message& message);
   void send(NodeId to, const coherence::Message& message);
-  void tell_unsaved();
-  void hand_on(HomeCall call);
-  void read_home(const state::Query& query, state::Done done);
+  void notify_dirty();
+  void forward_to_leader(HomeCall call);
+  void read_unlogged(const state::Query& query, state::Done done);
   void refuse(GroupId group, state::Done done);
   // Serves the reader from this node's replica, queues it in refreshes_, or asks the leader.
   void refresh(const WaitingRefresh& waiting);
   void on_miss(coherence::CacheHolder::ReaderId id);
-  void ask(coherence::CacheHolder::ReaderId id);
+  void fetch_from_leader(coherence::CacheHolder::ReaderId id);
   void on_fetched(coherence::CacheHolder::RequestId request, const Status& status,
                   std::string_view answer, const state::AnswerOrigin& origin);
 
-  CacheProtocolHost& ports_;
+  CacheProtocolHost& host_;
   state::Proposer& proposer_;
   const Settings settings_;
   coherence::CacheHolder holder_;
   coherence::CacheHome home_;
-  HomeCallQueue calls_;
-  UniqueFunction<void()> wake_;
+  HomeCallQueue home_calls_;
+  UniqueFunction<void()> on_dirty_;
   std::unordered_map<coherence::CacheHolder::ReaderId, WaitingReader> readers_;
   std::map<GroupId, std::vector<WaitingRefresh>> refreshes_;  // no vector is empty
   coherence::CacheHolder::ReaderId next_reader_ = 1;
   uint64_t acknowledgements_ = 0;
-  uint64_t refreshed_ = 0;
+  uint64_t refresh_count_ = 0;
   ObjectLifetime lifetime_;
 };
 

@@ -21,20 +21,20 @@ constexpr NodeId kOther(2);
 
 class FrontPorts final : public CacheProtocolHost {
  public:
-  bool is_certain(GroupId) override { return true; }
+  bool has_leader_lease(GroupId) override { return true; }
   void send(NodeId, const coherence::Message& message) override { sent.push_back(message); }
   void fetch(const state::Query&, state::Done done) override { fetched.push_back(std::move(done)); }
-  void change(const state::Query&, state::Done) override {}
-  void go_on(GroupId) override {}
-  bool leads(GroupId) const override { return is_leader; }
-  std::optional<Index> applied(GroupId) const override { return replica; }
+  void forward_write(const state::Query&, state::Done) override {}
+  void retry_blocked_writes(GroupId) override {}
+  bool is_leader_of(GroupId) const override { return is_leader; }
+  std::optional<Index> applied_index(GroupId) const override { return replica; }
   std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
       const state::Query&) const override {
     return coherence::CacheHolder::ReplicaResponse{"replica", replica};
   }
-  bool knows_earlier_leaders(GroupId) override { return true; }
-  coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
-  bool may_be_kept(GroupId) override { return true; }
+  bool knows_prior_leases(GroupId) override { return true; }
+  coherence::RegionEpoch region_epoch(GroupId, uint32_t) const override { return {}; }
+  bool is_cacheable(GroupId) override { return true; }
   Instant now() const override { return clock; }
   Stamp wall() const override { return Stamp::from_millis(clock.nanos() / 1'000'000); }
 
@@ -59,9 +59,9 @@ class CacheProtocolTest : public ::testing::Test {
   void send_request(const HomeRequest& request) {
     HomeCall call{.group = kCachedGroup,
                   .body = {},
-                  .changes = request.changes(),
+                  .is_write = request.is_write(),
                   .deadline = ports.clock + Duration::seconds(1),
-                  .keeper = kOther,
+                  .caching_node = kOther,
                   .done = [](const Status&, std::string_view, const state::AnswerOrigin&) {}};
     coherence::encode(request, call.body);
     caching.handle_call(std::move(call));
@@ -73,7 +73,7 @@ class CacheProtocolTest : public ::testing::Test {
     read.query.timeout = timeout;
     caching.read(read,
                  [this](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
-                   printed += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
+                   printed += std::string(status.ok() ? answer : info_of(status.code()).name) + " ";
                  });
   }
   // Responds to the newest fetch.
@@ -87,9 +87,12 @@ class CacheProtocolTest : public ::testing::Test {
   void fetch_stale_line() {
     ports.is_leader = false;
     read(Duration::seconds(1));
-    respond(
-        {.keep = true, .session = 4, .lease = Duration::seconds(1), .number = 7, .is_stale = true},
-        "first");
+    respond({.is_cacheable = true,
+             .session = 4,
+             .lease = Duration::seconds(1),
+             .number = 7,
+             .is_stale = true},
+            "first");
   }
   std::string counts() {
     const coherence::RegionStats stats = caching.stats().regions.at(0);
@@ -102,20 +105,21 @@ class CacheProtocolTest : public ::testing::Test {
                         proposer,
                         {.self = kSelf,
                          .lease = Duration::seconds(1),
-                         .heartbeat = Duration::millis(50),
+                         .heartbeat_interval = Duration::millis(50),
                          .incarnation = 1,
-                         .is_on = true}};
+                         .is_enabled = true}};
   std::string printed;
 };
 
 TEST_F(CacheProtocolTest, a_write_that_waited_for_an_invalidation_still_triggers_write_back) {
   int announced = 0;
-  caching.on_unsaved([&announced] { ++announced; });
-  caching.restart(kCachedGroup, Term(1), ports.clock);
-  caching.home().begin(kCachedGroup, Instant());
+  caching.set_dirty_callback([&announced] { ++announced; });
+  caching.on_leadership_changed(kCachedGroup, Term(1), ports.clock);
+  caching.home().begin_leadership(kCachedGroup, Instant());
   send_request({.verb = Verb::kPut, .region = 1, .key = "k", .value = "1"});
   send_request({.verb = Verb::kGet, .region = 1, .key = "k"});
-  send_request({.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .unsaved_of = "region"});
+  send_request(
+      {.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .write_back_region = "region"});
   EXPECT_EQ(announced, 0) << "the other node holds the old value";
   ASSERT_EQ(ports.sent.size(), 1u);
   const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());
@@ -166,15 +170,15 @@ TEST_F(CacheProtocolTest, a_read_of_a_stale_line_is_served_when_the_replica_has_
   caching.resume_refreshes(kCachedGroup);
   EXPECT_EQ(printed, "first replica ");
   EXPECT_EQ(counts(), "hits 1, misses 1");
-  EXPECT_FALSE(caching.has_calls());
+  EXPECT_FALSE(caching.has_waiting());
 }
 
 TEST_F(CacheProtocolTest, a_read_asks_the_leader_in_time_if_the_notification_is_lost) {
   fetch_stale_line();
   read(Duration::millis(100));
-  EXPECT_TRUE(caching.has_calls());
+  EXPECT_TRUE(caching.has_waiting());
   ports.clock = ports.clock + Duration::millis(50);
-  caching.advance();
+  caching.retry_waiting();
   ASSERT_EQ(ports.fetched.size(), 2u);
   respond({}, "second");
   EXPECT_EQ(printed, "first second ");

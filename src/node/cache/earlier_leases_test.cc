@@ -18,11 +18,13 @@ class EarlierCacheLeaseTest : public OneNode {
  protected:
   EarlierCacheLeaseTest() {
     options_.groups = 1;
-    registry_.add(ServiceId::kCache, [] { return state::host<coherence::State>(); });
-    registry_.add(ServiceId::kLock, [] { return state::host<service::lock::State>(); });
+    registry_.add(ServiceId::kCache,
+                  [] { return state::make_machine_adapter<coherence::State>(); });
+    registry_.add(ServiceId::kLock,
+                  [] { return state::make_machine_adapter<service::lock::State>(); });
     const coherence::CachingRule rule = {
         .add_touched = [](std::string_view,
-                          coherence::TouchedLines& lines) { lines.everything = true; },
+                          coherence::TouchedLines& lines) { lines.all_lines = true; },
         .cacheable = [](const state::AnyMachine&, std::string_view,
                         Stamp) { return std::optional<coherence::CacheableResponse>(); }};
     options_.cache.rules.add(ServiceId::kKv, rule);
@@ -64,9 +66,9 @@ TEST_F(EarlierCacheLeaseTest, a_write_waits_for_earlier_cache_leases_even_if_cac
   stop();
   options_.raft.lease_reads = false;
   start_leading();
-  const Instant begun = world_.now();
+  const Instant started_at = world_.now();
   ASSERT_TRUE(put("key", "new").ok());
-  EXPECT_GE(world_.now() - begun, Duration::millis(1'400));
+  EXPECT_GE(world_.now() - started_at, Duration::millis(1'400));
   const Instant later = world_.now();
   ASSERT_TRUE(put("key", "newer").ok());
   EXPECT_LE(world_.now() - later, Duration::millis(100));
@@ -76,13 +78,13 @@ TEST_F(EarlierCacheLeaseTest, a_lock_owner_is_not_renewed_while_its_expiry_waits
   constexpr service::lock::OwnerRef kWho = {.owner = "worker"};
   start_leading();
   grant(Duration::seconds(3));
-  ASSERT_TRUE(call(service::lock::OpenOwner{.who = kWho, .lease = Duration::seconds(1)}).ok());
+  ASSERT_TRUE(call(service::lock::OpenOwner{.owner = kWho, .lease = Duration::seconds(1)}).ok());
   stop();
   start_leading();
   run_for(Duration::seconds(2));
   Code code = Code::kUnavailable;
   while (code == Code::kUnavailable) {  // a heartbeat times out quickly, so retry
-    code = call(service::lock::Renew{.who = kWho}).status().code();
+    code = call(service::lock::Renew{.owner = kWho}).status().code();
   }
   EXPECT_EQ(code, Code::kLeaseLost);
 }

@@ -16,18 +16,20 @@ using FlushState = PreTransferFlush::FlushState;
 class PreTransferFlushTest : public ::testing::Test {
  protected:
   PreTransferFlushTest() {
-    store.begin(kMoved, 1, Stamp());
+    store.begin_leadership(kMoved, 1, Stamp());
     write();
   }
   void write() {
-    const coherence::HomeRequest put{
-        .verb = coherence::HomeRequest::Verb::kPut, .region = 7, .key = "k", .unsaved_of = "later"};
-    ASSERT_TRUE(store.apply(kMoved, put, Stamp::from_millis(1'000)).is_done);
+    const coherence::HomeRequest put{.verb = coherence::HomeRequest::Verb::kPut,
+                                     .region = 7,
+                                     .key = "k",
+                                     .write_back_region = "later"};
+    ASSERT_TRUE(store.apply(kMoved, put, Stamp::from_millis(1'000)).succeeded);
   }
   void save() {
     for (const coherence::HomeStore::DirtyValue& unsaved :
          store.take_unsaved(7, Stamp::never(), 10)) {
-      store.saved(unsaved, coherence::HomeStore::WriteBackOutcome::kSaved);
+      store.on_save_result(unsaved, coherence::HomeStore::WriteBackOutcome::kSaved);
     }
   }
   FlushState begin() { return handover.begin(store, kMoved, kHeir, now); }

@@ -26,8 +26,8 @@ void HomeCallQueue::submit(HomeCall call) {
               origin);
     return;
   }
-  Queue one;
-  WaitingCall& waiting = one.emplace_back(WaitingCall{.call = std::move(call)});
+  Queue single_call;
+  WaitingCall& waiting = single_call.emplace_back(WaitingCall{.call = std::move(call)});
   const Result<HomeRequest> request = coherence::decode_home_request(waiting.call.body);
   if (!request.ok()) {
     waiting.call.done(request.status(), {}, origin);
@@ -35,16 +35,16 @@ void HomeCallQueue::submit(HomeCall call) {
   }
   waiting.request = *request;
   Group& group = groups_[id];
-  group.queue.splice(group.queue.end(), one);
+  group.queue.splice(group.queue.end(), single_call);
   ++count_;
   Queue finished;
   // A long queue is left to the next tick, or a batch of writes would scan it once for each write.
   constexpr size_t kScannedAtOnceMax = 16;
   if (begin(id, group, finished) && group.queue.size() <= kScannedAtOnceMax) {
-    while (pass(id, group, finished)) {
+    while (serve_ready_calls(id, group, finished)) {
     }
   }
-  tell(id, std::move(finished));
+  respond_all(id, std::move(finished));
 }
 
 // Tries to serve the request that was just queued. Returns true if the caller must scan the whole
@@ -53,14 +53,14 @@ void HomeCallQueue::submit(HomeCall call) {
 bool HomeCallQueue::begin(GroupId id, Group& group, Queue& finished) {
   const auto newest = std::prev(group.queue.end());
   const HomeRequest& request = newest->request;
-  if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
+  if (request.is_write() && ++group.queued_writes[std::string(request.key)] > 1) {
     // An earlier write of this key is still queued, so the new write normally just waits behind it.
     // But the earlier write may be waiting for a lock on the key. The holder releases that lock
     // with a write that carries its fencing number (Condition::kNumber). Such a write must be able
     // to overtake, so tell the caller to scan the whole queue.
     return request.condition == HomeRequest::Condition::kNumber;
   }
-  return may_serve(id, group, ports_.now()) &&
+  return may_serve(id, group, host_.now()) &&
          serve(id, group, newest, false, finished) == ServeResult::kChanged;
 }
 
@@ -82,12 +82,12 @@ void HomeCallQueue::advance(GroupId id) {
     return;
   }
   Queue finished;
-  while (pass(id, found->second, finished)) {
+  while (serve_ready_calls(id, found->second, finished)) {
   }
-  tell(id, std::move(finished));
+  respond_all(id, std::move(finished));
 }
 
-void HomeCallQueue::tell(GroupId id, Queue finished) {
+void HomeCallQueue::respond_all(GroupId id, Queue finished) {
   count_ -= finished.size();
   for (WaitingCall& waiting : finished) {
     // The callback may re-enter submit().
@@ -95,13 +95,13 @@ void HomeCallQueue::tell(GroupId id, Queue finished) {
   }
 }
 
-std::vector<HomeCall> HomeCallQueue::restart(GroupId id, Term term) {
-  store_.end(id);
+std::vector<HomeCall> HomeCallQueue::on_leadership_changed(GroupId id, Term term) {
+  store_.end_leadership(id);
   Group& group = groups_[id];
   group.term = term;
   group.is_serving = false;
   count_ -= group.queue.size();
-  group.changes.clear();
+  group.queued_writes.clear();
   std::vector<HomeCall> calls;
   for (WaitingCall& waiting : std::exchange(group.queue, {})) {
     calls.push_back(std::move(waiting.call));
@@ -112,7 +112,7 @@ std::vector<HomeCall> HomeCallQueue::restart(GroupId id, Term term) {
 // ---- one pass -----------------------------------------------------------------------------------
 
 bool HomeCallQueue::may_serve(GroupId id, Group& group, Instant now) {
-  if (group.term.none() || !ports_.is_certain(id) || !ports_.knows_earlier_leaders(id)) {
+  if (group.term.none() || !host_.has_leader_lease(id) || !host_.knows_prior_leases(id)) {
     return false;
   }
   // Other nodes may still serve values that they cached from the previous leader. This node cannot
@@ -121,25 +121,25 @@ bool HomeCallQueue::may_serve(GroupId id, Group& group, Instant now) {
     return false;
   }
   if (!std::exchange(group.is_serving, true)) {
-    store_.begin(id, coherence::first_number_of(group.term), ports_.wall());
+    store_.begin_leadership(id, coherence::first_number_of(group.term), host_.wall());
   }
   return true;
 }
 
-bool HomeCallQueue::pass(GroupId id, Group& group, Queue& finished) {
-  const Instant now = ports_.now();
-  const bool serves = !group.queue.empty() && may_serve(id, group, now);
+bool HomeCallQueue::serve_ready_calls(GroupId id, Group& group, Queue& finished) {
+  const Instant now = host_.now();
+  const bool can_serve = !group.queue.empty() && may_serve(id, group, now);
   std::set<std::string_view> blocked;  // keys with an earlier change that waits
   bool has_changed = false;
   for (auto at = group.queue.begin(); at != group.queue.end();) {
     const auto next = std::next(at);
-    if (!serves && at->call.deadline > now) {
+    if (!can_serve && at->call.deadline > now) {
       at = next;
       continue;
     }
     const ServeResult step = serve(id, group, at, blocked.contains(at->request.key), finished);
     has_changed = has_changed || step == ServeResult::kChanged;
-    if (step == ServeResult::kWaits && at->is_open) {
+    if (step == ServeResult::kWaits && at->is_invalidating) {
       // This write has begun to invalidate cached copies, so later writes of the key must wait. A
       // write that is only waiting for a client to unlock the key must not block later writes,
       // because one of them may release that lock (the "claim").
@@ -152,29 +152,29 @@ bool HomeCallQueue::pass(GroupId id, Group& group, Queue& finished) {
 
 HomeCallQueue::ServeResult HomeCallQueue::serve(GroupId id, Group& group, Queue::iterator at,
                                                 bool is_blocked, Queue& finished) {
-  const Instant now = ports_.now();
+  const Instant now = host_.now();
   const HomeRequest& request = at->request;
   ServeResult step = ServeResult::kServed;
   if (at->call.deadline <= now) {
     at->status = Status(Code::kTimeout, "timed out waiting for the node that owns this cache key");
-  } else if (at->status =
-                 store_.refusal(id, request, ports_.place_of(id, request.region), ports_.wall());
+  } else if (at->status = store_.check_request(id, request, host_.region_epoch(id, request.region),
+                                               host_.wall());
              !at->status.ok()) {
     step = ServeResult::kChanged;  // may unblock later requests
-  } else if (!request.changes()) {
+  } else if (!request.is_write()) {
     serve_read(id, *at);
-  } else if (!is_blocked && try_change(id, *at, now)) {
+  } else if (!is_blocked && try_write(id, *at, now)) {
     step = ServeResult::kChanged;
   } else {
     return ServeResult::kWaits;
   }
-  if (at->is_open && home_.watches(id)) {
-    home_.withdraw(id, at->ticket);
+  if (at->is_invalidating && home_.is_tracking(id)) {
+    home_.cancel_write(id, at->ticket);
   }
-  if (request.changes()) {
-    const auto changes = group.changes.find(request.key);
-    if (--changes->second == 0) {
-      group.changes.erase(changes);
+  if (request.is_write()) {
+    const auto queued_writes = group.queued_writes.find(request.key);
+    if (--queued_writes->second == 0) {
+      group.queued_writes.erase(queued_writes);
     }
   }
   finished.splice(finished.end(), group.queue, at);
@@ -182,41 +182,42 @@ HomeCallQueue::ServeResult HomeCallQueue::serve(GroupId id, Group& group, Queue:
 }
 
 void HomeCallQueue::serve_read(GroupId id, WaitingCall& waiting) {
-  const Stamp wall = ports_.wall();
+  const Stamp wall = host_.wall();
   const HomeRequest& request = waiting.request;
   const HomeAnswer found = store_.get(id, request, wall);
   const bool is_known =
       found.state == HomeAnswer::KeyState::kValue || found.state == HomeAnswer::KeyState::kAbsent;
   coherence::FillHeader fill;
-  if (is_known && ports_.may_be_kept(id)) {
-    const Duration left = found.expires == Stamp::never() ? coherence::CacheableResponse::kForever
-                                                          : found.expires - wall;
-    fill = make_fill_(id, {coherence::line_of_key(request.region, request.key), left},
-                      waiting.call.keeper);
+  if (is_known && host_.is_cacheable(id)) {
+    const Duration remaining_ttl = found.expires_at == Stamp::never()
+                                       ? coherence::CacheableResponse::kForever
+                                       : found.expires_at - wall;
+    fill = make_fill_(id, {coherence::line_of_key(request.region, request.key), remaining_ttl},
+                      waiting.call.caching_node);
   }
-  if (fill.keep) {
-    store_.was_given(id, request);
+  if (fill.is_cacheable) {
+    store_.mark_shared(id, request);
   }
   coherence::encode(fill, waiting.answer);
   coherence::encode(found, waiting.answer);
 }
 
-bool HomeCallQueue::try_change(GroupId id, WaitingCall& waiting, Instant now) {
+bool HomeCallQueue::try_write(GroupId id, WaitingCall& waiting, Instant now) {
   const HomeRequest& request = waiting.request;
-  const Stamp wall = ports_.wall();
-  const HomeStore::WriteReadiness readiness = store_.check(id, request, wall);
+  const Stamp wall = host_.wall();
+  const HomeStore::WriteReadiness readiness = store_.write_readiness(id, request, wall);
   // A write-back ("dirty") value exists only on this node until it is saved. To give this node time
   // to save it, a new leader waits for the cache lease duration that it finds in the Raft log. So
-  // delay such a write until that duration is logged, which may_be_kept() checks.
+  // delay such a write until that duration is logged, which is_cacheable() checks.
   if (readiness == HomeStore::WriteReadiness::kBusy ||
-      (request.is_dirty() && !ports_.may_be_kept(id))) {
+      (request.is_dirty() && !host_.is_cacheable(id))) {
     return false;
   }
-  if (readiness == HomeStore::WriteReadiness::kReady && home_.watches(id)) {
-    if (!waiting.is_open) {
-      waiting.is_open = true;
-      if (request.sweeps()) {
-        waiting.ticket = home_.begin_write(id, {.everything = true}, now);
+  if (readiness == HomeStore::WriteReadiness::kReady && home_.is_tracking(id)) {
+    if (!waiting.is_invalidating) {
+      waiting.is_invalidating = true;
+      if (request.is_sweep()) {
+        waiting.ticket = home_.begin_write(id, {.all_lines = true}, now);
       } else {
         waiting.ticket = home_.begin_write(
             id, {.lines = {coherence::line_of_key(request.region, request.key)}}, now);

@@ -47,25 +47,27 @@ class CacheProtocolHost : public coherence::LeadershipCheck {
   // (coherence::FillHeader) that says whether, and for how long, it may be cached.
   virtual void fetch(const state::Query& query, state::Done done) = 0;
   // Forwards a write of an unreplicated cache value to the leader. The write bypasses the Raft log.
-  virtual void change(const state::Query& request, state::Done done) = 0;
+  virtual void forward_write(const state::Query& request, state::Done done) = 0;
   // A log entry may be held back until cached copies of its keys are invalidated (cache_gate.h).
   // This function retries such entries of the group.
-  virtual void go_on(GroupId group) = 0;
-  [[nodiscard]] virtual bool leads(GroupId group) const = 0;
+  virtual void retry_blocked_writes(GroupId group) = 0;
+  [[nodiscard]] virtual bool is_leader_of(GroupId group) const = 0;
   // Returns the applied index of this node's replica, or nothing if it has no usable replica.
-  [[nodiscard]] virtual std::optional<Index> applied(GroupId group) const = 0;
+  [[nodiscard]] virtual std::optional<Index> applied_index(GroupId group) const = 0;
   // Runs a cacheable query on that replica. Returns nothing if that is not possible now, as in the
-  // middle of a log entry. REQUIRES: applied() has a value.
+  // middle of a log entry. REQUIRES: applied_index() has a value.
   [[nodiscard]] virtual std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
       const state::Query& query) const = 0;
   // A leader grants leases that let other nodes serve its responses from their caches, and these
-  // can outlast its leadership. knows_earlier_leaders() returns true once this node knows when the
-  // cache leases of earlier leaders expire. may_be_kept() returns true if other nodes may cache the
-  // group's responses. REQUIRES, for both: this node leads the group under a valid leader lease.
-  [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
-  [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
+  // can outlast its leadership. knows_prior_leases() returns true once this node knows when the
+  // cache leases of earlier leaders expire. is_cacheable() returns true if other nodes may cache
+  // the group's responses. REQUIRES, for both: this node leads the group under a valid leader
+  // lease.
+  [[nodiscard]] virtual bool knows_prior_leases(GroupId group) = 0;
+  [[nodiscard]] virtual bool is_cacheable(GroupId group) = 0;
   // Returns where the values of a cache region are stored, according to the group's applied state.
-  [[nodiscard]] virtual coherence::RegionEpoch place_of(GroupId group, uint32_t region) const = 0;
+  [[nodiscard]] virtual coherence::RegionEpoch region_epoch(GroupId group,
+                                                            uint32_t region) const = 0;
   [[nodiscard]] virtual Instant now() const = 0;
   [[nodiscard]] virtual Stamp wall() const = 0;  // the clock for timestamps
 };
@@ -76,9 +78,9 @@ class HomeCallQueue {
   using MakeFill = UniqueFunction<coherence::FillHeader(
       GroupId, const coherence::CacheableResponse&, NodeId reader)>;
 
-  HomeCallQueue(CacheProtocolHost& ports, coherence::CacheHome& home, NodeId self,
+  HomeCallQueue(CacheProtocolHost& host, coherence::CacheHome& home, NodeId self,
                 MakeFill make_fill)
-      : ports_(ports), home_(home), self_(self), make_fill_(std::move(make_fill)) {}
+      : host_(host), home_(home), self_(self), make_fill_(std::move(make_fill)) {}
 
   // REQUIRES: this node leads the group.
   void submit(HomeCall call);
@@ -87,7 +89,7 @@ class HomeCallQueue {
   // Called after a change of leadership. Drops the group's unreplicated cache values, which only a
   // leader holds, and returns the waiting requests for resubmission. `term` is the term in which
   // this node now leads, or zero if it does not lead.
-  [[nodiscard]] std::vector<HomeCall> restart(GroupId group, Term term);
+  [[nodiscard]] std::vector<HomeCall> on_leadership_changed(GroupId group, Term term);
   [[nodiscard]] bool empty() const { return count_ == 0; }
   [[nodiscard]] coherence::HomeStore& store() { return store_; }
   [[nodiscard]] const coherence::HomeStore& store() const { return store_; }
@@ -96,7 +98,7 @@ class HomeCallQueue {
   struct WaitingCall {
     HomeCall call;
     coherence::HomeRequest request = {};  // points into call.body
-    bool is_open = false;                 // true once cached copies are being invalidated
+    bool is_invalidating = false;         // true once cached copies are being invalidated
     coherence::CacheHome::Ticket ticket = 0;
     Status status = {};  // the status of the response, once the request has been served
     std::string answer = {};
@@ -106,7 +108,7 @@ class HomeCallQueue {
     Term term = {};           // zero if this node does not lead the group
     bool is_serving = false;  // HomeStore::begin() has been called
     Queue queue = {};
-    std::map<std::string, size_t, std::less<>> changes = {};  // queued writes per key
+    std::map<std::string, size_t, std::less<>> queued_writes = {};  // queued writes per key
   };
   enum class ServeResult : uint8_t { kWaits, kServed, kChanged };
 
@@ -114,17 +116,17 @@ class HomeCallQueue {
   // Scans the group's waiting requests once, serves those that are ready, and moves them to
   // `finished`. Returns true if a request has changed a cache value, which may unblock the
   // remaining requests.
-  [[nodiscard]] bool pass(GroupId id, Group& group, Queue& finished);
+  [[nodiscard]] bool serve_ready_calls(GroupId id, Group& group, Queue& finished);
   [[nodiscard]] bool begin(GroupId id, Group& group, Queue& finished);
   // Serves one request if possible, and moves it to `finished`. `is_blocked` is true if an earlier
   // write of its key still waits.
   [[nodiscard]] ServeResult serve(GroupId id, Group& group, Queue::iterator at, bool is_blocked,
                                   Queue& finished);
-  void tell(GroupId id, Queue finished);
-  [[nodiscard]] bool try_change(GroupId id, WaitingCall& waiting, Instant now);
+  void respond_all(GroupId id, Queue finished);
+  [[nodiscard]] bool try_write(GroupId id, WaitingCall& waiting, Instant now);
   void serve_read(GroupId id, WaitingCall& waiting);
 
-  CacheProtocolHost& ports_;
+  CacheProtocolHost& host_;
   coherence::CacheHome& home_;
   const NodeId self_;
   MakeFill make_fill_;

@@ -20,20 +20,20 @@ constexpr NodeId kReaderNode(2);
 
 class Ports final : public CacheProtocolHost {
  public:
-  bool is_certain(GroupId) override { return certain; }
+  bool has_leader_lease(GroupId) override { return certain; }
   void send(NodeId, const coherence::Message&) override {}
   void fetch(const state::Query&, state::Done) override {}
-  void change(const state::Query&, state::Done) override {}
-  void go_on(GroupId) override {}
-  bool leads(GroupId) const override { return true; }
-  std::optional<Index> applied(GroupId) const override { return {}; }
+  void forward_write(const state::Query&, state::Done) override {}
+  void retry_blocked_writes(GroupId) override {}
+  bool is_leader_of(GroupId) const override { return true; }
+  std::optional<Index> applied_index(GroupId) const override { return {}; }
   std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
       const state::Query&) const override {
     return {};
   }
-  bool knows_earlier_leaders(GroupId) override { return true; }
-  coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
-  bool may_be_kept(GroupId) override { return true; }
+  bool knows_prior_leases(GroupId) override { return true; }
+  coherence::RegionEpoch region_epoch(GroupId, uint32_t) const override { return {}; }
+  bool is_cacheable(GroupId) override { return true; }
   Instant now() const override { return clock; }
   Stamp wall() const override {
     ++clock_reads;
@@ -48,30 +48,30 @@ class Ports final : public CacheProtocolHost {
 class HomeCallQueueTest : public ::testing::Test {
  protected:
   HomeCallQueueTest() {
-    EXPECT_TRUE(calls.restart(kLed, Term(1)).empty());
-    home.begin(kLed, Instant());
+    EXPECT_TRUE(calls.on_leadership_changed(kLed, Term(1)).empty());
+    home.begin_leadership(kLed, Instant());
   }
 
   // Submits the request. Its result is appended to `printed` when it arrives.
   void say(const HomeRequest& request, Duration timeout = Duration::seconds(1)) {
     HomeCall call{.group = kLed,
                   .body = {},
-                  .changes = request.changes(),
+                  .is_write = request.is_write(),
                   .deadline = ports.clock + timeout,
-                  .keeper = kReaderNode,
+                  .caching_node = kReaderNode,
                   .done = {}};
     coherence::encode(request, call.body);
-    call.done = [this, reads = !request.changes()](const Status& status, std::string_view answer,
-                                                   const state::AnswerOrigin&) {
+    call.done = [this, reads = !request.is_write()](const Status& status, std::string_view answer,
+                                                    const state::AnswerOrigin&) {
       if (!status.ok()) {
-        printed += std::string(row_of(status.code()).name) + " ";
+        printed += std::string(info_of(status.code()).name) + " ";
         return;
       }
-      const bool is_kept = reads && coherence::take_fill(answer)->keep;
+      const bool is_kept = reads && coherence::consume_fill_header(answer)->is_cacheable;
       const HomeAnswer found = *coherence::decode_home_answer(answer);
       number = found.number;
       printed += reads ? std::string(found.value) + (is_kept ? "+ " : "- ")
-                       : (found.is_done ? "done " : "refused ");
+                       : (found.succeeded ? "done " : "refused ");
     };
     calls.submit(std::move(call));
   }
@@ -80,8 +80,9 @@ class HomeCallQueueTest : public ::testing::Test {
     say({.verb = Verb::kPut, .region = 1, .key = "k", .value = value});
   }
   void acknowledge() {
-    for (const coherence::CacheHome::OutgoingInvalidation& sending : home.take_sendings()) {
-      home.acknowledged(sending.to, {sending.invalidation.number, sending.invalidation.group});
+    for (const coherence::CacheHome::OutgoingInvalidation& sending : home.take_invalidations()) {
+      home.on_invalidation_ack(sending.to,
+                               {sending.invalidation.number, sending.invalidation.group});
     }
     calls.advance(kLed);
   }
@@ -93,8 +94,8 @@ class HomeCallQueueTest : public ::testing::Test {
       ports, home, kHomeNode,
       [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
         (void)home.renew(reader, {}, ports.clock, ports);
-        const auto session = home.keep(group, answer.line, reader, ports.clock);
-        return coherence::FillHeader{.keep = session.has_value()};
+        const auto session = home.register_holder(group, answer.line, reader, ports.clock);
+        return coherence::FillHeader{.is_cacheable = session.has_value()};
       }};
   std::string printed;
   uint64_t number = 0;
@@ -132,16 +133,28 @@ TEST_F(HomeCallQueueTest, a_new_request_costs_the_same_however_many_wait) {
   const coherence::RegionOptions room{.entries_max = 1, .bytes_max = 1'000};
   for (size_t at = 0; at <= kWaiting; ++at) {
     const std::string key = "k" + std::to_string(at);
-    say({.verb = Verb::kPut, .region = 1, .key = key, .unsaved_of = "later", .room = room});
+    say({.verb = Verb::kPut,
+         .region = 1,
+         .key = key,
+         .write_back_region = "later",
+         .region_options = room});
   }
   EXPECT_EQ(heard(), "done ") << "the others wait for room";
   EXPECT_LE(ports.clock_reads, 3 * kWaiting);
   for (size_t at = 0; at < kWaiting; ++at) {
-    say({.verb = Verb::kPut, .region = 1, .key = "k1", .unsaved_of = "later", .room = room});
+    say({.verb = Verb::kPut,
+         .region = 1,
+         .key = "k1",
+         .write_back_region = "later",
+         .region_options = room});
   }
   EXPECT_LE(ports.clock_reads, 4 * kWaiting);
   for (size_t at = 0; at < kWaiting; ++at) {
-    say({.verb = Verb::kPut, .region = 1, .key = "k0", .unsaved_of = "later", .room = room});
+    say({.verb = Verb::kPut,
+         .region = 1,
+         .key = "k0",
+         .write_back_region = "later",
+         .region_options = room});
   }
   EXPECT_EQ(heard().size(), kWaiting * std::string("done ").size()) << "this key has room";
   EXPECT_LE(ports.clock_reads, 7 * kWaiting);
@@ -179,9 +192,9 @@ TEST_F(HomeCallQueueTest, cache_requests_wait_until_leadership_is_confirmed) {
 }
 
 TEST_F(HomeCallQueueTest, a_new_leader_waits_for_the_cache_leases_of_its_predecessor) {
-  home.end(kLed, ports.clock);
-  EXPECT_TRUE(calls.restart(kLed, Term(2)).empty());
-  home.begin(kLed, ports.clock + Duration::millis(150));
+  home.end_leadership(kLed, ports.clock);
+  EXPECT_TRUE(calls.on_leadership_changed(kLed, Term(2)).empty());
+  home.begin_leadership(kLed, ports.clock + Duration::millis(150));
   get();
   put("1");
   EXPECT_EQ(heard(), "") << "reads wait, too: another node may still have a value";
@@ -195,17 +208,20 @@ TEST_F(HomeCallQueueTest, waiting_requests_are_redirected_to_the_next_leader) {
   get();
   put("2");
   EXPECT_EQ(heard(), "done 1+ ");
-  home.end(kLed, ports.clock);
-  const std::vector<HomeCall> left = calls.restart(kLed, Term());
+  home.end_leadership(kLed, ports.clock);
+  const std::vector<HomeCall> left = calls.on_leadership_changed(kLed, Term());
   EXPECT_EQ(heard(), "");
   ASSERT_EQ(left.size(), 1u);
-  EXPECT_TRUE(left[0].changes);
+  EXPECT_TRUE(left[0].is_write);
   EXPECT_TRUE(calls.empty());
 }
 
 TEST_F(HomeCallQueueTest, a_claim_on_a_key_waits_for_the_previous_claim) {
-  const HomeRequest claim{
-      .verb = Verb::kClaim, .region = 1, .key = "k", .ttl = Duration::seconds(5), .waits = true};
+  const HomeRequest claim{.verb = Verb::kClaim,
+                          .region = 1,
+                          .key = "k",
+                          .ttl = Duration::seconds(5),
+                          .wait_if_claimed = true};
   say(claim);
   const uint64_t first = number;
   say(claim);

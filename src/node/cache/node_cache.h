@@ -40,30 +40,30 @@ class PreTransferFlush {
   // REQUIRES: this node leads the group.
   [[nodiscard]] FlushState begin(coherence::HomeStore& store, GroupId group, NodeId transferee,
                                  Instant now) {
-    if (store.unsaved(group) == 0) {
+    if (store.unsaved_count(group) == 0) {
       return FlushState::kReady;
     }
     if (is_saving()) {
       return FlushState::kSaving;
     }
-    if (now < again_) {
+    if (now < retry_at_) {
       return FlushState::kRefused;
     }
-    store.hand_over(group, true);
+    store.set_transferring(group, true);
     transferee_ = transferee;
-    until_ = now + kTimeout;
+    deadline_ = now + kTimeout;
     return FlushState::kSaving;
   }
 
   // Returns the next leader once the group's write-back caches have no unsaved values, so that the
   // leadership transfer can begin. Returns zero until then, and after a timeout.
   [[nodiscard]] NodeId tick(const coherence::HomeStore& store, GroupId group, Instant now) {
-    if (is_saving() && store.unsaved(group) == 0) {
+    if (is_saving() && store.unsaved_count(group) == 0) {
       return std::exchange(transferee_, NodeId());
     }
-    if (is_saving() && now >= until_) {
+    if (is_saving() && now >= deadline_) {
       transferee_ = NodeId();
-      again_ = now + kPause;
+      retry_at_ = now + kPause;
     }
     return {};
   }
@@ -74,8 +74,8 @@ class PreTransferFlush {
 
  private:
   NodeId transferee_;
-  Instant until_;
-  Instant again_;
+  Instant deadline_;
+  Instant retry_at_;
 };
 
 class Group;
@@ -90,7 +90,7 @@ class NodeCache final : private CacheProtocolHost {
     Replicas& replicas;
     RequestDispatcher& requests;
     PeerOutboxes& outboxes;
-    TurnScheduler& turns;
+    TurnScheduler& scheduler;
     const Status& failure;  // the node's fatal disk error, if it has had one
   };
 
@@ -100,27 +100,27 @@ class NodeCache final : private CacheProtocolHost {
   // Creates the gate that delays the writes of `group` until cached copies are invalidated. The
   // group's constructor calls this function, which therefore must not use the group yet.
   [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
-  [[nodiscard]] CacheProtocol& protocol() { return caching_; }
+  [[nodiscard]] CacheProtocol& protocol() { return protocol_; }
 
  private:
-  bool is_certain(GroupId id) override;
+  bool has_leader_lease(GroupId id) override;
   void send(NodeId peer, const coherence::Message& message) override;
   void fetch(const state::Query& query, state::Done done) override;
-  void change(const state::Query& request, state::Done done) override;
-  void go_on(GroupId id) override;
-  bool leads(GroupId id) const override;
-  std::optional<Index> applied(GroupId id) const override;
+  void forward_write(const state::Query& request, state::Done done) override;
+  void retry_blocked_writes(GroupId id) override;
+  bool is_leader_of(GroupId id) const override;
+  std::optional<Index> applied_index(GroupId id) const override;
   std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
       const state::Query& query) const override;
-  bool knows_earlier_leaders(GroupId id) override;
-  bool may_be_kept(GroupId id) override;
-  coherence::RegionEpoch place_of(GroupId id, uint32_t region) const override;
+  bool knows_prior_leases(GroupId id) override;
+  bool is_cacheable(GroupId id) override;
+  coherence::RegionEpoch region_epoch(GroupId id, uint32_t region) const override;
   Instant now() const override { return context_.clock.now(); }
   Stamp wall() const override { return context_.clock.wall(); }
 
   Context& context_;
   const Dependencies deps_;
-  CacheProtocol caching_;
+  CacheProtocol protocol_;
 };
 
 }  // namespace quorate::node

@@ -20,22 +20,23 @@ enum class BootstrapStage : uint8_t {
 }  // namespace
 
 Status Bootstrapper::begin(bool groups_unknown, Instant now) {
-  if (options_.initial.empty()) {
+  if (options_.initial_members.empty()) {
     return Status::success();  // joins an existing cluster: placement will ask for replicas
   }
-  const bool alone = options_.initial.size() == 1;
-  const bool is_empty = !groups_unknown && !site_.has_replicas();
-  const bool asks = alone ? is_empty && options_.lone_bootstrap_delay > Duration()
-                          : !MUTANT(founds_without_asking);
-  if (asks) {
+  const bool is_only_member = options_.initial_members.size() == 1;
+  const bool is_empty = !groups_unknown && !host_.has_replicas();
+  const bool must_wait_for_peers = is_only_member
+                                       ? is_empty && options_.lone_bootstrap_delay > Duration()
+                                       : !MUTANT(founds_without_asking);
+  if (must_wait_for_peers) {
     // Remove any replicas on this disk. They come from an interrupted first start, and never
     // acknowledged anything. If they voted or led now, the other initial nodes would wrongly
     // conclude that the cluster has been in use.
-    site_.destroy_all();
+    host_.destroy_all();
     has_seen_election_ = false;
     is_pending_ = true;
-    if (alone) {
-      founds_alone_at_ = now + options_.lone_bootstrap_delay;
+    if (is_only_member) {
+      lone_bootstrap_at_ = now + options_.lone_bootstrap_delay;
     }
     return Status::success();
   }
@@ -47,17 +48,17 @@ Status Bootstrapper::begin(bool groups_unknown, Instant now) {
         "the data directory has no record of a completed first start, and its damaged log may have "
         "lost whole groups: restore a backup, or empty the directory if it was never in use");
   }
-  found();
+  create_initial_replicas();
   return Status::success();
 }
 
 void Bootstrapper::tick(Instant now) {
-  if (is_pending_ && founds_alone_at_.has_value() && now >= *founds_alone_at_) {
-    found();
+  if (is_pending_ && lone_bootstrap_at_.has_value() && now >= *lone_bootstrap_at_) {
+    create_initial_replicas();
   }
 }
 
-std::string Bootstrapper::stage() const {
+std::string Bootstrapper::encode_stage() const {
   BootstrapStage stage = BootstrapStage::kNew;
   if (has_seen_election_) {
     stage = BootstrapStage::kSeenElection;
@@ -76,7 +77,7 @@ std::string Bootstrapper::stage() const {
 // its peers that it has them (the stage "founded"), because a restart could otherwise lose them. A
 // node without replicas has nothing to make durable.
 bool Bootstrapper::has_bootstrapped() const {
-  return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
+  return !is_pending_ && (storage_.identity().established || !host_.has_replicas());
 }
 
 // Peers repeat their bootstrap stage with each heartbeat. So if a disk write fails here, the next
@@ -84,28 +85,28 @@ bool Bootstrapper::has_bootstrapped() const {
 void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
   Reader reader(bytes);
   const auto stage = static_cast<BootstrapStage>(reader.u8());
-  const bool lived = stage == BootstrapStage::kSeenElection;
+  const bool peer_saw_election = stage == BootstrapStage::kSeenElection;
   const uint64_t partitions = reader.varint();
   const uint64_t groups = reader.varint();
   const bool initial_member =
-      std::any_of(options_.initial.begin(), options_.initial.end(),
+      std::any_of(options_.initial_members.begin(), options_.initial_members.end(),
                   [from](const PeerAddresses& peer) { return peer.id == from; });
-  if ((!is_pending_ && !awaits_founders()) || (!lived && !initial_member) ||
+  if ((!is_pending_ && !awaits_initial_members()) || (!peer_saw_election && !initial_member) ||
       stage > BootstrapStage::kBootstrapped || !reader.done() || partitions == 0 ||
       partitions > groups || groups > kSlots) {
     return;
   }
   if (!is_pending_) {
-    if (has_bootstrapped() &&
-        (lived || (stage == BootstrapStage::kBootstrapped && all_are_ready(from)))) {
+    if (has_bootstrapped() && (peer_saw_election || (stage == BootstrapStage::kBootstrapped &&
+                                                     record_ready_member(from)))) {
       // Every node needs a replica of the meta group. Create it now if this node is not one of that
       // group's initial voters.
-      has_seen_election_ = site_.join();
+      has_seen_election_ = host_.create_meta_replica();
     }
     return;
   }
-  if (lived) {
-    founds_alone_at_.reset();
+  if (peer_saw_election) {
+    lone_bootstrap_at_.reset();
   }
   if (!agree_on_size(stage != BootstrapStage::kNew, static_cast<uint32_t>(groups),
                      static_cast<uint32_t>(partitions))) {
@@ -114,27 +115,28 @@ void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
   // The peer reports that the cluster is already in use, so this node must have lost its data and
   // has to rejoin. Any node may report this, not just a founder, because all other founders may
   // have been replaced by now.
-  if (lived) {
-    storage_.note(
+  if (peer_saw_election) {
+    storage_.add_startup_message(
         "the data directory is new, but the cluster already exists: rebuilding from other nodes");
-    is_pending_ = false;  // join() cannot create a replica while pending
-    storage_.establish_later();
+    is_pending_ = false;  // create_meta_replica() cannot create a replica while pending
+    storage_.mark_established_in_memory();
     // This creates only the replica of the meta group. Placement creates the others later.
-    has_seen_election_ = site_.join();
+    has_seen_election_ = host_.create_meta_replica();
     is_pending_ = !has_seen_election_;
     return;
   }
-  if (all_are_ready(from)) {
-    ready_.clear();  // reused to count the founders in the next stage
-    found();
+  if (record_ready_member(from)) {
+    ready_members_.clear();  // reused to count the founders in the next stage
+    create_initial_replicas();
   }
 }
 
-bool Bootstrapper::all_are_ready(NodeId initial_member) {
-  if (std::find(ready_.begin(), ready_.end(), initial_member) == ready_.end()) {
-    ready_.push_back(initial_member);
+bool Bootstrapper::record_ready_member(NodeId initial_member) {
+  if (std::find(ready_members_.begin(), ready_members_.end(), initial_member) ==
+      ready_members_.end()) {
+    ready_members_.push_back(initial_member);
   }
-  return ready_.size() + 1 >= options_.initial.size();
+  return ready_members_.size() + 1 >= options_.initial_members.size();
 }
 
 // Agrees with a peer on the group count and the partition count. Nodes with different counts would
@@ -145,35 +147,35 @@ bool Bootstrapper::agree_on_size(bool has_groups, uint32_t groups, uint32_t part
   if (!has_groups && size_is_final_) {
     return true;
   }
-  const Identity& own = storage_.identity();
+  const Identity& identity = storage_.identity();
   if (!has_groups) {
-    groups = std::max(groups, own.groups);
-    partitions = std::max(partitions, own.partitions);
+    groups = std::max(groups, identity.groups);
+    partitions = std::max(partitions, identity.partitions);
   }
-  const bool changes = groups != own.groups || partitions != own.partitions;
-  if (!storage_.set_size(groups, partitions).ok()) {
+  const bool is_changed = groups != identity.groups || partitions != identity.partitions;
+  if (!storage_.set_group_counts(groups, partitions).ok()) {
     return false;
   }
   size_is_final_ = has_groups;
-  if (changes) {
-    resized_();
+  if (is_changed) {
+    on_resized_();
   }
   return true;
 }
 
-std::vector<NodeId> Bootstrapper::awaited() const {
-  std::vector<NodeId> silent;
-  for (const PeerAddresses& peer : options_.initial) {
-    if (awaits_founders() && peer.id != options_.id &&
-        std::find(ready_.begin(), ready_.end(), peer.id) == ready_.end()) {
-      silent.push_back(peer.id);
+std::vector<NodeId> Bootstrapper::missing_members() const {
+  std::vector<NodeId> missing;
+  for (const PeerAddresses& peer : options_.initial_members) {
+    if (awaits_initial_members() && peer.id != options_.id &&
+        std::find(ready_members_.begin(), ready_members_.end(), peer.id) == ready_members_.end()) {
+      missing.push_back(peer.id);
     }
   }
-  return silent;
+  return missing;
 }
 
-std::optional<meta::Bootstrap> Bootstrapper::first_map() const {
-  if (options_.initial.empty()) {
+std::optional<meta::Bootstrap> Bootstrapper::bootstrap_command() const {
+  if (options_.initial_members.empty()) {
     return std::nullopt;
   }
   meta::Bootstrap bootstrap;
@@ -181,7 +183,7 @@ std::optional<meta::Bootstrap> Bootstrapper::first_map() const {
   bootstrap.settings.identity = mix64(options_.seed) | 1;
   bootstrap.settings.replication = options_.replication_factor;
   bootstrap.groups = storage_.identity().groups;
-  for (const PeerAddresses& peer : options_.initial) {
+  for (const PeerAddresses& peer : options_.initial_members) {
     meta::NodeSpec spec;
     spec.id = peer.id;
     spec.addresses = {peer.address, peer.http_address, peer.resp_address};

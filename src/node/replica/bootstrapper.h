@@ -50,69 +50,72 @@ class Bootstrapper {
     virtual void destroy_all() = 0;
     // Creates this node's replicas for a new cluster. `is_late` is true if the node had to wait for
     // other nodes first, so that this call comes after startup.
-    virtual void found(bool is_late) = 0;
+    virtual void create_initial_replicas(bool is_late) = 0;
     // Creates an empty replica of the meta group (group 0), unless there is one. It may not vote
     // until a leader has brought it up to date. Returns false on a disk error.
-    [[nodiscard]] virtual bool join() = 0;
+    [[nodiscard]] virtual bool create_meta_replica() = 0;
 
    protected:
     ~ReplicaHost() = default;
   };
 
-  // All nodes must use the same numbers of groups and partitions. `resized` is called when this
+  // All nodes must use the same numbers of groups and partitions. `on_resized` is called when this
   // node has changed its own numbers to match those of the others.
-  Bootstrapper(const Options& options, Storage& storage, ReplicaHost& site,
-               UniqueFunction<void()> resized)
-      : options_(options), storage_(storage), site_(site), resized_(std::move(resized)) {}
+  Bootstrapper(const Options& options, Storage& storage, ReplicaHost& host,
+               UniqueFunction<void()> on_resized)
+      : options_(options), storage_(storage), host_(host), on_resized_(std::move(on_resized)) {}
 
   // Starts the bootstrap. Called at startup if the data directory does not yet belong to a running
   // cluster (see Identity::established). `groups_unknown` means that log damage may have erased
   // whole groups. The call then fails if this is the cluster's only initial node, because no peer
   // can tell it what is missing.
   [[nodiscard]] Status begin(bool groups_unknown, Instant now);
-  // Handles the bootstrap progress that the node `from` has reported, as encoded by its stage().
+  // Handles the bootstrap progress that the node `from` has reported, as encoded by its
+  // encode_stage().
   void on_stage(NodeId from, std::string_view bytes);
   void tick(Instant now);
   // Called when a local replica has seen an election, which shows that the cluster is in use.
-  void note_election() { has_seen_election_ = true; }
+  void on_election() { has_seen_election_ = true; }
 
   // Encodes this node's progress in bootstrapping the cluster, to be sent with its heartbeats.
-  [[nodiscard]] std::string stage() const;
+  [[nodiscard]] std::string encode_stage() const;
   // True while this node has no groups, because it waits for the cluster's other initial nodes.
   [[nodiscard]] bool is_pending() const { return is_pending_; }
   [[nodiscard]] bool has_seen_election() const { return has_seen_election_; }
   // True until all initial nodes (founders) of a new cluster have created their groups. The local
   // replicas must not vote, campaign or serve until then.
-  [[nodiscard]] bool awaits_founders() const {
-    return !has_seen_election_ && options_.initial.size() > 1;
+  [[nodiscard]] bool awaits_initial_members() const {
+    return !has_seen_election_ && options_.initial_members.size() > 1;
   }
   // The cluster's initial nodes that this node still waits for during the bootstrap.
-  [[nodiscard]] std::vector<NodeId> awaited() const;
+  [[nodiscard]] std::vector<NodeId> missing_members() const;
   // Returns the meta group's first command, which records the initial nodes and settings. Returns
   // nothing if this node is not one of those initial nodes.
-  [[nodiscard]] std::optional<meta::Bootstrap> first_map() const;
+  [[nodiscard]] std::optional<meta::Bootstrap> bootstrap_command() const;
 
  private:
   // True if the initial log entries of this node's groups are durable.
   [[nodiscard]] bool has_bootstrapped() const;
   // Records that `initial_member` has reached this node's bootstrap stage, and returns true if all
   // founders have.
-  [[nodiscard]] bool all_are_ready(NodeId initial_member);
+  [[nodiscard]] bool record_ready_member(NodeId initial_member);
   [[nodiscard]] bool agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions);
-  void found() { site_.found(std::exchange(is_pending_, false)); }
+  void create_initial_replicas() {
+    host_.create_initial_replicas(std::exchange(is_pending_, false));
+  }
 
   const Options& options_;
   Storage& storage_;
-  ReplicaHost& site_;
-  UniqueFunction<void()> resized_;
-  std::vector<NodeId> ready_;   // founders that have reached this node's stage
+  ReplicaHost& host_;
+  UniqueFunction<void()> on_resized_;
+  std::vector<NodeId> ready_members_;  // founders that have reached this node's stage
   bool is_pending_ = false;     // this node waits for the other founders and has no groups yet
   bool size_is_final_ = false;  // a node that already has groups has reported how many there are
   bool has_seen_election_ = false;  // the replicas here may have taken part in elections
   // If this is a cluster's only initial node (founder), an empty directory may mean a new cluster
   // or lost data. So the node creates a cluster only at this time, and only if no node of an
   // existing cluster has contacted it by then.
-  std::optional<Instant> founds_alone_at_;
+  std::optional<Instant> lone_bootstrap_at_;
 };
 
 }  // namespace quorate::node

@@ -35,7 +35,7 @@ void run_for(TestCluster& cluster, Duration span) {
 size_t led_groups(const TestCluster& cluster) {
   size_t led = 0;
   for (const auto& [id, machine] : cluster.machines_) {
-    led += machine->node == nullptr ? 0 : machine->node->replicas().led();
+    led += machine->node == nullptr ? 0 : machine->node->replicas().leader_count();
   }
   return led;
 }
@@ -63,17 +63,18 @@ TEST(bootstrap, an_initial_member_that_stops_midway_is_reported_and_may_return_m
   lose_the_last_founder(cluster);
   cluster.run_until(Duration::seconds(60), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().awaited(),
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().missing_members(),
             std::vector<NodeId>{kLast});
   cluster.stop(kFirst);  // its new groups must not get a leader after a restart either
   cluster.start(kFirst);
   cluster.run_until(Duration::seconds(5), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().awaited(),
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().missing_members(),
             std::vector<NodeId>{kLast});
   cluster.start(kLast);
   EXPECT_TRUE(cluster.settles(Duration::seconds(10))) << cluster.unfinished();
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().awaited(), std::vector<NodeId>());
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().missing_members(),
+            std::vector<NodeId>());
 }
 
 // The other founders have already created their groups, so they cannot change the number of groups.
@@ -128,14 +129,14 @@ TEST(bootstrap, succeeds_whenever_any_node_is_partitioned_or_loses_power) {
 class LoneBootstrapTest : public ComponentTest, public Bootstrapper::ReplicaHost {
  protected:
   void SetUp() override {
-    options_.initial.push_back({NodeId(2), "", "", ""});
+    options_.initial_members.push_back({NodeId(2), "", "", ""});
     ASSERT_TRUE(storage_.open_identity().ok());
     ASSERT_TRUE(bootstrapper_.begin(false, context_.now).ok());
   }
   [[nodiscard]] bool has_replicas() const override { return !done_.empty(); }
   void destroy_all() override {}
-  void found(bool) override { done_ += "found "; }
-  [[nodiscard]] bool join() override { return !done_.append("join ").empty(); }
+  void create_initial_replicas(bool) override { done_ += "found "; }
+  [[nodiscard]] bool create_meta_replica() override { return !done_.append("join ").empty(); }
 
   std::string done_;
   Storage storage_{own_disk_, context_};
@@ -143,12 +144,12 @@ class LoneBootstrapTest : public ComponentTest, public Bootstrapper::ReplicaHost
 };
 
 TEST_F(LoneBootstrapTest, replicas_start_once_all_initial_members_have_persisted_them) {
-  bootstrapper_.on_stage(NodeId(2), bootstrapper_.stage());
+  bootstrapper_.on_stage(NodeId(2), bootstrapper_.encode_stage());
   EXPECT_EQ(done_, "found ");
-  ASSERT_TRUE(storage_.establish().ok());
-  EXPECT_TRUE(bootstrapper_.awaits_founders());
-  bootstrapper_.on_stage(NodeId(2), bootstrapper_.stage());
-  EXPECT_FALSE(bootstrapper_.awaits_founders());
+  ASSERT_TRUE(storage_.mark_established().ok());
+  EXPECT_TRUE(bootstrapper_.awaits_initial_members());
+  bootstrapper_.on_stage(NodeId(2), bootstrapper_.encode_stage());
+  EXPECT_FALSE(bootstrapper_.awaits_initial_members());
 }
 
 TEST_F(LoneBootstrapTest, an_empty_node_in_an_established_cluster_does_not_bootstrap) {

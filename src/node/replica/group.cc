@@ -42,25 +42,26 @@ state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
 
 }  // namespace
 
-Group::Group(GroupId id, uint64_t birth, const raft::Options& options, InitialReplicaState state,
-             Dependencies wiring)
-    : context_(wiring.log.context),
-      owner_(wiring.owner),
-      turns_(wiring.turns),
-      storage_(wiring.log.storage),
-      router_(wiring.router),
-      log_(id, birth, options, std::move(state.log), wiring.log),
+Group::Group(GroupId id, uint64_t replica_serial, const raft::Options& options,
+             InitialReplicaState state, Dependencies dependencies)
+    : context_(dependencies.log.context),
+      delegate_(dependencies.delegate),
+      scheduler_(dependencies.scheduler),
+      storage_(dependencies.log.storage),
+      rerouter_(dependencies.rerouter),
+      log_(id, replica_serial, options, std::move(state.log), dependencies.log),
       state_(id, context_, std::move(state.machine), {log_.raft().applied(), state.stamp}),
       guard_(id, context_, log_.raft().last_index()),
-      gate_(wiring.make_gate(*this)),
+      gate_(dependencies.make_gate(*this)),
       expiry_(state_),
-      queries_(context_, router_, {*this, log_, state_, *gate_}),
-      writes_(context_, wiring.peers, router_, {*this, log_, state_, *gate_, queries_}),
-      state_check_(log_.commit()),
+      read_path_(context_, rerouter_, {*this, log_, state_, *gate_}),
+      write_path_(context_, dependencies.peers, rerouter_,
+                  {*this, log_, state_, *gate_, read_path_}),
+      divergence_check_(log_.commit()),
       taker_({context_, storage_, *this, log_, state_}, sender_),
       sender_({context_, storage_, *this, log_, state_}, taker_),
       installer_({context_, storage_, *this, log_, state_}, taker_, *this) {
-  state_.slices().report_to(guard_.mark());
+  state_.time_slicer().set_watermark(guard_.watermark());
 }
 
 // A long command may be paused halfway. Abort it first, because it holds references to its log
@@ -71,8 +72,8 @@ Group::~Group() { state_.stop(); }
 
 void Group::step(raft::Message&& message, Instant now) {
   log_.raft().step(std::move(message), now);
-  if (raft().diverged()) {
-    return owner_.on_diverged(*this);
+  if (raft().has_diverged()) {
+    return delegate_.on_diverged(*this);
   }
   after_step();
 }
@@ -85,33 +86,33 @@ void Group::step_from(NodeId from, raft::Message message, Instant now) {
 
 void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
   // Try the fast path first. If it does not apply, pass the append to Raft as an ordinary message.
-  if (!log_.accept(append, from, now)) {
+  if (!log_.try_accept_single(append, from, now)) {
     return step_from(from, raft::to_message(append), now);
   }
-  if (applied() < log_.commit() || !gets_ticks()) {
+  if (applied() < log_.commit() || !is_active()) {
     mark_dirty();
   }
 }
 
-void Group::step(const raft::AppendAck& answer, NodeId from, Instant now) {
-  if (!log_.raft().acknowledged(answer, from, now)) {
-    return step_from(from, raft::to_message(answer), now);
+void Group::step(const raft::AppendAck& ack, NodeId from, Instant now) {
+  if (!log_.raft().try_handle_ack(ack, from, now)) {
+    return step_from(from, raft::to_message(ack), now);
   }
   after_step();
 }
 
-void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
-                         Instant now) {
+void Group::on_persisted(const raft::PersistPoint& point,
+                         std::span<const raft::Message> after_persist, Instant now) {
   ASSERT(storage_.failure().ok(), "a node must acknowledge nothing after a disk error");
-  log_.on_persisted(point, after, now);
+  log_.on_persisted(point, after_persist, now);
   after_step();
 }
 
-// Called after Raft has handled a message. Schedules work() if Raft has output to process (a
-// Ready). If the group was idle and gets no ticks, work() is scheduled even without output, because
-// the message may have made the group active.
+// Called after Raft has handled a message. Schedules process_pending() if Raft has output to
+// process (a Ready). If the group was idle and gets no ticks, process_pending() is scheduled even
+// without output, because the message may have made the group active.
 void Group::after_step() {
-  if (raft().has_ready() || !gets_ticks()) {
+  if (raft().has_ready() || !is_active()) {
     mark_dirty();
   }
 }
@@ -119,44 +120,46 @@ void Group::after_step() {
 void Group::query(WaitingRead read, state::ReadMode mode) {
   // A request to stop a running script is handled at once. In the read queue, it would wait for the
   // very script that it is meant to stop.
-  if (read.body == state::kStopSpeculationQuery && read.keeper.none()) {
+  if (read.body == state::kStopSpeculationQuery && read.caching_node.none()) {
     const bool was_running =
-        writes_.speculation() != nullptr && writes_.speculation()->stop_command();
+        write_path_.speculation() != nullptr && write_path_.speculation()->stop_command();
     std::string answer;
     state::encode_status(
         was_running ? Status() : Status(Code::kNotFound, "no speculative command is running"),
         answer);
     return read.done(Status(), answer, state_.origin());
   }
-  if (const std::optional<TimedOutRequest> late = decode_timeout_query(read.body, context_.now)) {
+  if (const std::optional<TimedOutRequest> timed_out =
+          decode_timeout_query(read.body, context_.now)) {
     std::string answer;
-    state::encode_status(
-        counts_timeout(*late) ? Status() : Status(Code::kNotFound, "the timeout does not count"),
-        answer);
+    state::encode_status(counts_timeout(*timed_out)
+                             ? Status()
+                             : Status(Code::kNotFound, "the timeout does not count"),
+                         answer);
     return read.done(Status(), answer, state_.origin());
   }
-  queries_.add(std::move(read), mode);
+  read_path_.add(std::move(read), mode);
 }
 
 // A change of leader explains a failure, and the new leader may well be serving.
 bool Group::counts_timeout(const TimedOutRequest& request) const {
-  if (raft().leader().none() || role_changed_at_ > request.begun) {
+  if (raft().leader().none() || role_changed_at_ > request.started_at) {
     return false;
   }
   const Instant now = context_.clock.now();
   return !request.may_be_self_inflicted ||
-         (!queries_.backlog_times().is_heavy(request.user, now) &&
-          (!leads() || writes_.is_saturated_by_others(request.user, now)));
+         (!read_path_.backlog_times().is_heavy(request.user, now) &&
+          (!is_leader() || write_path_.is_saturated_by_others(request.user, now)));
 }
 
-void Group::heartbeat(WaitingRead beat) {
-  ASSERT(leads());
+void Group::heartbeat(WaitingRead heartbeat) {
+  ASSERT(is_leader());
   // The heartbeat counts even if it times out behind a long command, because its client is alive.
-  expiry_.record_heartbeat(beat, context_.clock.now());
+  expiry_.record_heartbeat(heartbeat, context_.clock.now());
   if (expiry_.must_heartbeats_wait()) {
-    return expiry_.keep(std::move(beat));
+    return expiry_.queue_heartbeat(std::move(heartbeat));
   }
-  query(std::move(beat), {});
+  query(std::move(heartbeat), {});
 }
 
 Status Group::propose_config(const raft::ConfigChange& change) {
@@ -166,16 +169,16 @@ Status Group::propose_config(const raft::ConfigChange& change) {
   return proposed;
 }
 
-Status Group::transfer(NodeId target) {
+Status Group::transfer_leadership(NodeId target) {
   const Result<bool> is_ready = gate_->prepare_transfer(target, context_.clock.now());
   if (is_ready.ok() && *is_ready) {
-    return transfer_at_once(target);
+    return transfer_without_flush(target);
   }
   mark_dirty();
   return is_ready.status();
 }
 
-Status Group::transfer_at_once(NodeId target) {
+Status Group::transfer_without_flush(NodeId target) {
   gate_->on_transfer();
   const Status status = log_.raft().transfer_leadership(target, context_.clock.now());
   mark_dirty();
@@ -193,14 +196,14 @@ void Group::request_snapshot() {
 }
 
 bool Group::start_snapshot() {
-  if (state_.is_whole()) {
+  if (state_.is_usable()) {
     taker_.start();
   }
-  return taker_.busy();
+  return taker_.is_busy();
 }
 
-void Group::go_on() {
-  if (gate_->take_waiting()) {
+void Group::retry_blocked_writes() {
+  if (gate_->take_blocked()) {
     mark_dirty();
   }
 }
@@ -215,10 +218,10 @@ void Group::on_link(NodeId peer, bool up, Instant now) {
   }
 }
 
-void Group::abandon() {
-  writes_.proposals().abandon();
+void Group::fail_pending_requests() {
+  write_path_.proposals().fail_all();
   expiry_.refuse_heartbeats();
-  for (WaitingRead& read : queries_.take_all()) {
+  for (WaitingRead& read : read_path_.take_all()) {
     read.done(Status(Code::kUnavailable, "the replica was shut down"), {}, state_.origin());
   }
 }
@@ -231,22 +234,22 @@ void Group::tick(Instant now) {
     log_.raft().tick(now);
     mark_dirty();
   }
-  if (queries_.pending() != 0) {
-    queries_.tick(now);
+  if (read_path_.pending() != 0) {
+    read_path_.tick(now);
   }
-  if (writes_.pending() != 0) {
-    writes_.sweep(now);
+  if (write_path_.pending() != 0) {
+    write_path_.fail_expired(now);
   }
-  if (writes_.is_throttled()) {
+  if (write_path_.is_throttled()) {
     mark_dirty();
   }
-  go_on();  // a cache lease may have expired
+  retry_blocked_writes();  // a cache lease may have expired
   gate_->tick(now);
   if (!expiry_.heartbeats().empty() && expiry_.heartbeats().front().deadline <= now) {
     expiry_.refuse_heartbeats();
   }
-  expiry_.leases().listen(now);
-  if (leads() && expiry_.is_due(now)) {
+  expiry_.leases().tick(now);
+  if (is_leader() && expiry_.is_due(now)) {
     mark_dirty();
   }
   taker_.tick(now);
@@ -256,13 +259,13 @@ void Group::tick(Instant now) {
 }
 
 Instant Group::next_tick(Instant now) const {
-  if (queries_.pending() != 0 || gate_->is_blocking() || wants_compaction()) {
+  if (read_path_.pending() != 0 || gate_->is_blocking() || wants_compaction()) {
     return now;
   }
   // The interval is counted from the last tick and not from now. This function is called after each
   // piece of work, so steady traffic would otherwise postpone the tick for ever.
   const Instant next = std::min(raft().deadline(), ticked_at_ + kTickEvery);
-  if (leads()) {
+  if (is_leader()) {
     return std::min(next, expiry_.next_check(now, kTickEvery));
   }
   return next;
@@ -272,24 +275,24 @@ Instant Group::next_tick(Instant now) const {
 // example, if a WAL entry is unreadable (bytes_of() returns UINT64_MAX), a tick starts a snapshot,
 // which makes that entry unnecessary.
 bool Group::wants_ticks() const {
-  return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
+  return !raft().is_quiet() || pending() != 0 || (is_leader() && expiry_.has_next_expiry()) ||
          gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
          storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction();
 }
 
 bool Group::wants_compaction() const {
-  return state_.is_whole() && state_.machine().wants_compaction();
+  return state_.is_usable() && state_.machine().wants_compaction();
 }
 
 // ---- the turn -----------------------------------------------------------------------------------
 
-void Group::work(Instant now) {
+void Group::process_pending(Instant now) {
   ASSERT(storage_.failure().ok(), "a node must propose nothing after a disk error");
   if (log_.has_reads()) {
-    log_.answer_reads(now);
+    log_.serve_reads(now);
   }
-  writes_.propose_batches(expiry_, now);
-  queries_.ask_round(now);
+  write_path_.propose_batches(expiry_, now);
+  read_path_.request_read_index(now);
   handle_readys(now);
 }
 
@@ -300,17 +303,17 @@ void Group::handle_readys(Instant now) {
       continue;
     }
     log_.raft().take_ready(context_.ready);
-    handle(context_.ready, now);
+    handle_ready(context_.ready, now);
   }
 }
 
-void Group::handle(raft::Ready& ready, Instant now) {
-  log_.carry_out(ready);
+void Group::handle_ready(raft::Ready& ready, Instant now) {
+  log_.handle_ready(ready);
   for (const raft::ReadIndexResult& read : ready.reads) {
     if (read.ok) {
-      guard_.mark().learn(std::max(read.index, log_.commit()));
+      guard_.watermark().initialize(std::max(read.index, log_.commit()));
     }
-    queries_.on_round(read);
+    read_path_.on_read_index(read);
   }
   if (!ready.log_reads.empty()) {
     log_.add_reads(ready.log_reads);
@@ -325,12 +328,12 @@ void Group::handle(raft::Ready& ready, Instant now) {
   if (ready.role_changed) {
     role_changed_at_ = now;
     expiry_.drop_command();
-    gate_->restart(now);
-    writes_.leave_round();
-    if (leads()) {
+    gate_->on_leadership_changed(now);
+    write_path_.leave_round();
+    if (is_leader()) {
       // Followers report in their responses to heartbeats, which are four intervals apart under
       // load. The rest is a margin.
-      writes_.flow_control() =
+      write_path_.flow_control() =
           ApplyLagThrottle(context_.options.raft.heartbeat_interval * 6 + raft().round_trip() * 2);
       expiry_.leases().begin(now);
     } else {
@@ -339,54 +342,54 @@ void Group::handle(raft::Ready& ready, Instant now) {
     }
   }
   if (ready.role_changed || ready.config_changed) {
-    learn_completion_mark(now);
-    owner_.on_group_changed(*this);
+    init_completion_watermark(now);
+    delegate_.on_group_changed(*this);
   }
 }
 
 // An earlier process can only have applied committed entries, but they need not be in this node's
 // log. A leader has all of them. A follower starts an empty read to get a read index (see
-// handle()).
-void Group::learn_completion_mark(Instant now) {
+// handle_ready()).
+void Group::init_completion_watermark(Instant now) {
   constexpr Duration kTimeout = Duration::seconds(1);
-  if (leads()) {
-    guard_.mark().learn(raft().last_index());
-  } else if (guard_.mark().wants_to_learn() && !raft().leader().none()) {
+  if (is_leader()) {
+    guard_.watermark().initialize(raft().last_index());
+  } else if (guard_.watermark().needs_initialization() && !raft().leader().none()) {
     const auto ignore = [](const Status&, std::string_view, const state::AnswerOrigin&) {};
-    queries_.add({state::ServiceId::kNode, {}, ignore, now, now + kTimeout},
-                 {state::Consistency::kFollower, {}});
+    read_path_.add({state::ServiceId::kNode, {}, ignore, now, now + kTimeout},
+                   {state::Consistency::kFollower, {}});
   }
 }
 
-bool Group::wants_settle(Instant now) const {
-  return applied() < log_.commit() || writes_.is_round_over() || queries_.has_granted() ||
+bool Group::has_apply_work(Instant now) const {
+  return applied() < log_.commit() || write_path_.is_round_over() || read_path_.has_granted() ||
          !expiry_.heartbeats().empty() || raft().has_ready() ||
-         (leads() && writes_.speculation() == nullptr && expiry_.wants_check(now));
+         (is_leader() && write_path_.speculation() == nullptr && expiry_.needs_check(now));
 }
 
 bool Group::apply_committed(Instant now) {
   ASSERT(storage_.failure().ok(), "a node must apply nothing after a disk error");
-  settle_waits_ = 0;
+  apply_deferrals_ = 0;
   const bool has_entries = apply(now);
-  writes_.end_slice(has_entries, now);
-  const bool has_reads = queries_.serve_granted();
+  write_path_.end_slice(has_entries, now);
+  const bool has_reads = read_path_.serve_granted();
   // Process the waiting client heartbeats first, so that the next expiry command does not expire
   // the leases that they renew.
-  if (!expiry_.heartbeats().empty() && !expiry_.must_heartbeats_wait() && leads()) {
-    for (WaitingRead& beat : expiry_.take_heartbeats()) {
-      heartbeat(std::move(beat));
+  if (!expiry_.heartbeats().empty() && !expiry_.must_heartbeats_wait() && is_leader()) {
+    for (WaitingRead& request : expiry_.take_heartbeats()) {
+      heartbeat(std::move(request));
     }
   }
-  writes_.propose_due(expiry_, now);
+  write_path_.propose_expiry(expiry_, now);
   handle_readys(now);
-  return has_entries || has_reads || writes_.may_begin_speculation(expiry_);
+  return has_entries || has_reads || write_path_.may_begin_speculation(expiry_);
 }
 
-bool Group::may_settle_later() {
-  if (applied() >= log_.commit() || settle_waits_ >= kSettleWaitsMax) {
+bool Group::try_defer_apply() {
+  if (applied() >= log_.commit() || apply_deferrals_ >= kSettleWaitsMax) {
     return false;
   }
-  ++settle_waits_;
+  ++apply_deferrals_;
   return true;
 }
 
@@ -401,41 +404,41 @@ GroupView Group::view() const {
   view.last = raft().last_index();
   view.first = raft().first_index();
   view.digest = state_.is_between_entries() ? machine().digest() : 0;
-  view.quiet = raft().quiet();
-  view.holes = raft().has_holes();
+  view.quiet = raft().is_quiet();
+  view.has_holes = raft().has_holes();
   view.halted = state_.is_halted();
   view.pending = pending();
   view.machine_bytes = machine().memory_bytes();
   view.config = raft().config();
   view.config_index = raft().config_index();
-  if (leads()) {
+  if (is_leader()) {
     view.peers = raft().peers();
   }
   return view;
 }
 
 std::optional<PausedCommand> Group::paused_command() const {
-  if (!state_.is_occupied()) {
+  if (!state_.has_paused_command()) {
     return std::nullopt;
   }
-  const SpeculativeExecutor* const speculation = writes_.speculation();
-  if (speculation != nullptr && !speculation->is_over()) {
-    return PausedCommand{state_.occupied_since(), speculation->command()};
+  const SpeculativeExecutor* const speculation = write_path_.speculation();
+  if (speculation != nullptr && !speculation->is_finished()) {
+    return PausedCommand{state_.paused_since(), speculation->command()};
   }
   const raft::Entry* const entry = log_.find(applied().next());
   ASSERT(entry != nullptr, "the entry of a paused command must stay in memory");
-  return PausedCommand{state_.occupied_since(), command_at(*entry, state_.next_command())};
+  return PausedCommand{state_.paused_since(), command_at(*entry, state_.next_command())};
 }
 
 // ---- applying -----------------------------------------------------------------------------------
 
 // The functions in this section apply committed entries and pass the results to the proposers.
 
-void Group::fetch_ahead(int step) {
+void Group::prefetch(int step) {
   if (step == 0) {
     const auto* const begin = static_cast<const char*>(static_cast<const void*>(this));
     const auto* const end = static_cast<const char*>(static_cast<const void*>(&taker_));
-    return state::fetch_ahead(begin, static_cast<size_t>(end - begin));
+    return state::prefetch_address(begin, static_cast<size_t>(end - begin));
   }
   if (step == 1) {
     return raft().prefetch();
@@ -445,88 +448,89 @@ void Group::fetch_ahead(int step) {
   const raft::Entry* const entry = raft().entry_at(applied().next());
   std::string_view payload;
   if (step == kFetchToApply) {
-    state::fetch_ahead(entry);
+    state::prefetch_address(entry);
   } else if (entry != nullptr) {
     payload = entry->payload.view();
   }
   if (step == kFetchToApply + 1) {
-    state::fetch_ahead(payload.data(), std::min(payload.size(), kPayloadAheadBytes));
+    state::prefetch_address(payload.data(), std::min(payload.size(), kPayloadAheadBytes));
   }
-  if (state_.is_occupied()) {
-    fetch_hint_ = 0;
+  if (state_.has_paused_command()) {
+    prefetch_hint_ = 0;
   } else {
-    fetch_hint_ = machine().prefetch(step - kFetchToApply, payload, fetch_hint_);
+    prefetch_hint_ = machine().prefetch(step - kFetchToApply, payload, prefetch_hint_);
   }
 }
 
 // Applies committed entries for a limited time. Returns true if entries are left that can be
 // applied in the next iteration of the event loop.
 bool Group::apply(Instant now) {
-  const SpeculativeExecutor* const speculation = writes_.speculation();
+  const SpeculativeExecutor* const speculation = write_path_.speculation();
   if (state_.is_rebuilding() || state_.is_halted() ||
-      (speculation != nullptr && !speculation->is_over())) {
+      (speculation != nullptr && !speculation->is_finished())) {
     return false;
   }
-  const Index before = applied();
-  const Instant begun = context_.clock.now();
-  state_.slices().begin(begun);
+  const Index applied_before = applied();
+  const Instant started_at = context_.clock.now();
+  state_.time_slicer().begin(started_at);
   size_t bytes = 0;
   bool has_read = false;
   bool has_more = false;
   while (applied() < log_.commit() && !has_more) {
-    if (guard_.watches(applied().next()) && guard_.must_wait(applied().next())) {
+    if (guard_.is_guarded(applied().next()) && guard_.must_wait(applied().next())) {
       has_more = true;
       break;
     }
     const raft::Entry* entry = log_.find(applied().next());
     if (entry == nullptr) {
       has_more = std::exchange(has_read, true);  // at most one disk read per call
-      entry = has_more ? nullptr : log_.read_back(applied().next(), now);
+      entry = has_more ? nullptr : log_.read_for_apply(applied().next(), now);
       if (entry == nullptr) {
         break;
       }
     }
-    // Keep the payload alive in `held`: applying the entry runs callbacks that may change the log.
-    raft::Entry held = log_.extract_entry(*entry);
+    // Keep the payload alive in `current_entry`: applying the entry runs callbacks that may change
+    // the log.
+    raft::Entry current_entry = log_.extract_entry(*entry);
     // If applying this entry takes several iterations of the event loop, stop once it is done. That
     // lets waiting reads run, which can only be served between two entries.
-    const bool was_begun = !state_.is_between_entries();
-    if (!apply_entry(held)) {
+    const bool is_resuming = !state_.is_between_entries();
+    if (!apply_entry(current_entry)) {
       has_more = !state_.is_between_entries();
       if (has_more) {
         // Keep the entry in memory, because a paused command points into its payload.
-        log_.put_back(std::move(held));
+        log_.put_back(std::move(current_entry));
       }
       break;
     }
-    bytes += held.payload.size() + kEntryCost;
+    bytes += current_entry.payload.size() + kEntryCost;
     has_more =
-        applied() < log_.commit() &&
-        (was_begun || bytes >= context_.options.apply_step_bytes || !state_.slices().may_go_on());
+        applied() < log_.commit() && (is_resuming || bytes >= context_.options.apply_step_bytes ||
+                                      !state_.time_slicer().may_go_on());
   }
-  if (applied() != before || !state_.is_between_entries()) {
-    const Instant ended = context_.clock.now();
-    state_.add_replay_time(ended - begun);
-    writes_.flow_control().on_slice(begun, ended, has_more);
+  if (applied() != applied_before || !state_.is_between_entries()) {
+    const Instant ended_at = context_.clock.now();
+    state_.add_replay_time(ended_at - started_at);
+    write_path_.flow_control().on_slice(started_at, ended_at, has_more);
   }
-  if (applied() != before) {
+  if (applied() != applied_before) {
     expiry_.on_applied();
-    state_.learn_time(now);
+    state_.advance_clock(now);
     log_.raft().on_applied(applied());
     gate_->on_applied();
-    go_on();
+    retry_blocked_writes();
     // A client in a blocking call on a follower's node wakes up only when that follower applies the
     // entry. So send the commit index at once instead of with the next message.
     if (const uint64_t wake_count = machine().wake_count();
         std::exchange(wake_count_, wake_count) != wake_count) {
-      log_.raft().tell_commit(now);
+      log_.raft().broadcast_commit(now);
     }
   }
-  if (writes_.is_round_over()) {
-    writes_.leave_round();
+  if (write_path_.is_round_over()) {
+    write_path_.leave_round();
   }
   if (applied() == log_.commit()) {
-    log_.drop_replay();
+    log_.clear_replay_buffer();
   }
   return applied() < log_.commit() && has_more;
 }
@@ -535,16 +539,16 @@ bool Group::apply(Instant now) {
 // part of the entry is still to be applied.
 bool Group::apply_entry(const raft::Entry& entry) {
   ASSERT(entry.index <= log_.commit(), "only committed entries may be applied");
-  ASSERT(state_.is_whole());
-  const bool is_watched = guard_.watches(entry.index) && entry.kind == raft::EntryKind::kCommand;
-  if (is_watched && state_.is_between_entries() && halt_before(entry)) {
+  ASSERT(state_.is_usable());
+  const bool is_guarded = guard_.is_guarded(entry.index) && entry.kind == raft::EntryKind::kCommand;
+  if (is_guarded && state_.is_between_entries() && halt_if_unsafe(entry)) {
     return false;
   }
   const CrashLoopGuard::ApplyScope scope(guard_, entry.index);
   state_.begin_entry(entry);
-  state::AnswerSink* const proposers = writes_.begin_entry(entry);
+  state::AnswerSink* const answer_sink = write_path_.begin_entry(entry);
   const Status status =
-      is_watched ? apply_watched(entry, proposers) : state_.apply(entry, proposers);
+      is_guarded ? apply_guarded(entry, answer_sink) : state_.apply(entry, answer_sink);
   if (!status.ok()) {
     halt("entry " + std::to_string(entry.index.value()) + ": " + status.message());
     return false;
@@ -556,9 +560,9 @@ bool Group::apply_entry(const raft::Entry& entry) {
   guard_.on_applied(entry.index);
   ++context_.counters.entries_applied;
   expiry_.on_entry();
-  compare_state();
-  if (proposers != nullptr) {
-    writes_.end_entry();
+  check_divergence();
+  if (answer_sink != nullptr) {
+    write_path_.end_entry();
   }
   return true;
 }
@@ -567,24 +571,24 @@ bool Group::apply_entry(const raft::Entry& entry) {
 // running, so that another crash can be traced to it. Skipped commands are left out.
 // The entry's other commands must still be applied, because clients may already have been told that
 // they succeeded.
-Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* proposers) {
-  while (!state_.is_occupied() && guard_.skips(entry.index, state_.next_command())) {
+Status Group::apply_guarded(const raft::Entry& entry, state::AnswerSink* answer_sink) {
+  while (!state_.has_paused_command() && guard_.should_skip(entry.index, state_.next_command())) {
     RETURN_IF_ERROR(skip_command(entry));
   }
-  guard_.record(entry.index, state_.next_command());
-  state_.slices().set_stepping(guard_.must_step(entry.index));
-  const Status status = state_.apply(entry, proposers);
-  state_.slices().set_stepping(false);
+  guard_.record_applying(entry.index, state_.next_command());
+  state_.time_slicer().set_stepping(guard_.must_single_step(entry.index));
+  const Status status = state_.apply(entry, answer_sink);
+  state_.time_slicer().set_stepping(false);
   return status;
 }
 
 Status Group::skip_command(const raft::Entry& entry) {
   const state::BatchCommand command = command_at(entry, state_.next_command());
-  const Result<std::string> saved =
+  const Result<std::string> saved_file =
       context_.options.save_command({id(), entry.index, state_.next_command()}, command);
-  if (!saved.ok()) {
-    return saved.status().saying("cannot save the command before skipping it: " +
-                                 saved.status().message());
+  if (!saved_file.ok()) {
+    return saved_file.status().with_message("cannot save the command before skipping it: " +
+                                            saved_file.status().message());
   }
   state_.skip_command();
   taker_.request();  // a replica that lacks this entry can only get a snapshot
@@ -592,23 +596,26 @@ Status Group::skip_command(const raft::Entry& entry) {
 }
 
 Status Group::check_never_completed(const CommandId& command) const {
-  const auto refusal = [](const char* why) { return Status(Code::kPreconditionFailed, why); };
-  if (!guard_.mark().is_known()) {
-    return refusal(
+  const auto make_error = [](const char* reason) {
+    return Status(Code::kPreconditionFailed, reason);
+  };
+  if (!guard_.watermark().is_known()) {
+    return make_error(
         "may have completed the command before it was killed or lost power, or before its data "
         "was deleted or copied");
   }
   if (applied() >= command.index ||
-      guard_.mark().may_have_completed({command.index.value(), command.position})) {
-    return refusal("may have completed the command earlier");
+      guard_.watermark().may_have_completed({command.index.value(), command.position})) {
+    return make_error("may have completed the command earlier");
   }
   if (raft().config_index() > command.index) {
-    return refusal("cannot rule out that a former member of the group has completed the command");
+    return make_error(
+        "cannot rule out that a former member of the group has completed the command");
   }
   return Status::success();
 }
 
-bool Group::halt_before(const raft::Entry& entry) {
+bool Group::halt_if_unsafe(const raft::Entry& entry) {
   ASSERT(state_.is_between_entries(), "a retry needs a state without part of the entry");
   const std::optional<CommandId> skip = guard_.unconfirmed_skip(entry.index);
   if (skip.has_value()) {
@@ -623,26 +630,26 @@ bool Group::halt_before(const raft::Entry& entry) {
 }
 
 void Group::halt_after_crashes(const raft::Entry& entry) {
-  const CrashFile::CrashRecord& record = guard_.crashes();
-  const CommandId suspect = guard_.suspect().value();
+  const CrashFile::CrashRecord& record = guard_.crash_record();
+  const CommandId suspect = guard_.suspect_command().value();
   const state::BatchCommand command = command_at(entry, record.command);
-  std::string why = "the node crashed " + std::to_string(record.crashes) +
-                    " times while it applied command " + suspect.text();
+  std::string reason = "the node crashed " + std::to_string(record.crashes) +
+                       " times while it applied command " + suspect.text();
   if (context_.options.name_of_command != nullptr) {
-    why += " (" + context_.options.name_of_command(command) + ")";
+    reason += " (" + context_.options.name_of_command(command) + ")";
   }
-  const Result<std::string> saved = context_.options.save_command(suspect, command);
-  if (saved.ok()) {
-    why += "; the command is saved in the file " + *saved + " in the data directory";
+  const Result<std::string> saved_file = context_.options.save_command(suspect, command);
+  if (saved_file.ok()) {
+    reason += "; the command is saved in the file " + *saved_file + " in the data directory";
   } else {
-    why += "; cannot save the command: " + saved.status().message();
+    reason += "; cannot save the command: " + saved_file.status().message();
   }
   if (const Status status = check_never_completed(suspect); !status.ok()) {
-    why += ". It cannot be skipped, because this node " + status.message();
+    reason += ". It cannot be skipped, because this node " + status.message();
   } else {
-    why += ". Its skip file is named " + SkippedCommand::file_of(suspect);
+    reason += ". Its skip file is named " + SkippedCommand::file_name(suspect);
   }
-  halt(why);
+  halt(reason);
 }
 
 // Resumes a replica that halted because an entry crashed the node repeatedly. This is safe: the
@@ -652,132 +659,133 @@ bool Group::retry_after_crashes(Instant now) {
     return false;
   }
   state_.set_halted(false);
-  log_.raft().reinstate();
+  log_.raft().enable_campaigning();
   wake(now);
   return true;
 }
 
 // Stops this replica because it cannot apply an entry or a snapshot. Skipping that data would make
 // its state differ from the other replicas' for ever.
-void Group::halt(const std::string& why) {
-  stop_work();
+void Group::halt(const std::string& reason) {
+  abort_long_command();
   state_.set_halted(true);
   guard_.cancel_retry();
   ++context_.counters.halts;
-  writes_.proposals().finish();
-  log_.raft().retire(context_.clock.now());
-  for (WaitingRead& read : queries_.take_all_to_forward()) {
-    router_.hand_on(id(), std::move(read));
+  write_path_.proposals().end_apply();
+  log_.raft().disable_campaigning(context_.clock.now());
+  for (WaitingRead& read : read_path_.take_all_to_forward()) {
+    rerouter_.forward_read(id(), std::move(read));
   }
-  owner_.on_halted(id(), why);
+  delegate_.on_halted(id(), reason);
 }
 
 // ---- a snapshot replaces the machine ------------------------------------------------------------
 
-void Group::stop_work() {
+void Group::abort_long_command() {
   state_.stop();
   guard_.stop_recording();
-  writes_.forget_speculation();
-  log_.drop_replay();
+  write_path_.reset_speculation();
+  log_.clear_replay_buffer();
 }
 
-void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) {
+void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restore_status) {
   const Instant now = context_.clock.now();
-  state_.jump_to({meta.index, stamp}, now);
+  state_.set_applied_position({meta.index, stamp}, now);
   guard_.on_applied(meta.index);
-  state_.forget_replay_time();
+  state_.reset_replay_time();
   expiry_.on_restored();
   log_.raise_commit(meta.index);
-  writes_.proposals().jumped_over(meta.index);
+  write_path_.proposals().on_snapshot_restored(meta.index);
   storage_.wal().compact(id(), meta.index, meta.term);
   storage_.retention().forget(id());
   log_.raft().on_snapshot_installed(meta, now);
-  if (restored.ok()) {
+  if (restore_status.ok()) {
     ++context_.counters.snapshots_installed;
   } else {
-    halt("snapshot " + std::to_string(meta.index.value()) + ": " + restored.message());
+    halt("snapshot " + std::to_string(meta.index.value()) + ": " + restore_status.message());
   }
-  turns_.note_restored(*this);
+  scheduler_.note_restored(*this);
 }
 
 // ---- followers compare their machines with the leader's -----------------------------------------
 
-std::optional<StateDigest> Group::state_mark() {
-  if (!leads() || !state_.is_whole() || !state_.is_between_entries() ||
-      !state_check_.is_due(applied())) {
+std::optional<StateDigest> Group::take_state_digest() {
+  if (!is_leader() || !state_.is_usable() || !state_.is_between_entries() ||
+      !divergence_check_.is_due(applied())) {
     return std::nullopt;
   }
   return StateDigest{raft().term(), raft().last_index(), applied(), machine().digest()};
 }
 
-void Group::on_state_mark(const StateDigest& mark, NodeId from) {
-  if (leads() || mark.term != raft().term() || raft().leader() != from) {
+void Group::on_state_digest(const StateDigest& digest, NodeId from) {
+  if (is_leader() || digest.term != raft().term() || raft().leader() != from) {
     return;
   }
-  learn_completion_mark(context_.now);  // in case the first attempt has failed
-  if (!state_check_.expect(mark)) {
-    return owner_.on_diverged(*this);
+  init_completion_watermark(context_.now);  // in case the first attempt has failed
+  if (!divergence_check_.expect(digest)) {
+    return delegate_.on_diverged(*this);
   }
-  compare_state();
+  check_divergence();
 }
 
-void Group::compare_state() {
-  if (!state_check_.waits_for(applied()) || !state_.is_whole() || !state_.is_between_entries()) {
+void Group::check_divergence() {
+  if (!divergence_check_.waits_for(applied()) || !state_.is_usable() ||
+      !state_.is_between_entries()) {
     return;
   }
-  switch (state_check_.judge(machine().digest())) {
+  switch (divergence_check_.compare(machine().digest())) {
     case DivergenceCheck::Verdict::kEqual: break;
-    case DivergenceCheck::Verdict::kOtherHistory: owner_.on_diverged(*this); break;
+    case DivergenceCheck::Verdict::kOtherHistory: delegate_.on_diverged(*this); break;
     case DivergenceCheck::Verdict::kMismatch: ++context_.counters.checksum_mismatches; break;
   }
 }
 
 // ---- DivergenceCheck ----------------------------------------------------------------------------
 
-std::string encode(const StateDigest& mark) {
+std::string encode(const StateDigest& digest) {
   std::string bytes;
   Writer writer(bytes);
-  writer.id(mark.term);
-  writer.id(mark.last);
-  writer.id(mark.applied);
-  writer.u64(mark.digest);
+  writer.id(digest.term);
+  writer.id(digest.last);
+  writer.id(digest.applied);
+  writer.u64(digest.digest);
   return bytes;
 }
 
-bool decode(std::string_view bytes, StateDigest& mark) {
+bool decode(std::string_view bytes, StateDigest& digest) {
   Reader reader(bytes);
-  mark.term = reader.id<Term>();
-  mark.last = reader.id<Index>();
-  mark.applied = reader.id<Index>();
-  mark.digest = reader.u64();
-  return reader.done() && !mark.applied.none();
+  digest.term = reader.id<Term>();
+  digest.last = reader.id<Index>();
+  digest.applied = reader.id<Index>();
+  digest.digest = reader.u64();
+  return reader.done() && !digest.applied.none();
 }
 
 bool DivergenceCheck::is_due(Index applied) {
-  if (applied.none() || (applied == notified_index_ && repeats_ == 0)) {
+  if (applied.none() || (applied == notified_index_ && resends_left_ == 0)) {
     return false;
   }
   if (applied == notified_index_) {
-    --repeats_;
+    --resends_left_;
   }
   notified_index_ = applied;
   return true;
 }
 
-bool DivergenceCheck::expect(const StateDigest& mark) {
-  expected_ = mark;
-  return mark.last >= recovered_;
+bool DivergenceCheck::expect(const StateDigest& digest) {
+  expected_ = digest;
+  return digest.last >= recovered_commit_;
 }
 
-DivergenceCheck::Verdict DivergenceCheck::judge(uint64_t digest) {
+DivergenceCheck::Verdict DivergenceCheck::compare(uint64_t digest) {
   ASSERT(!expected_.applied.none());
   const bool is_equal = digest == expected_.digest;
   expected_ = {};
   if (is_equal) {
-    was_equal_ = true;
+    has_matched_ = true;
     return Verdict::kEqual;
   }
-  return was_equal_ ? Verdict::kMismatch : Verdict::kOtherHistory;
+  return has_matched_ ? Verdict::kMismatch : Verdict::kOtherHistory;
 }
 
 }  // namespace quorate::node

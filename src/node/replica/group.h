@@ -7,9 +7,10 @@
 //   messages ---------------+--> GroupLog --+---> entries (WAL) --> on_persisted() --> messages
 //   time --> ExpiryDriver -/                 \--> commit --> GroupState --> answers, ReadPath
 //
-// Everything runs on the node's event loop. Inputs only mark the group as dirty; work() then runs
-// once per iteration of the loop (a "turn") and does all pending work. A callback may re-enter with
-// a new proposal or query, so the group's state must be consistent before each callback.
+// Everything runs on the node's event loop. Inputs only mark the group as dirty; process_pending()
+// then runs once per iteration of the loop (a "turn") and does all pending work. A callback may
+// re-enter with a new proposal or query, so the group's state must be consistent before each
+// callback.
 #pragma once
 
 #include <cstdint>
@@ -52,7 +53,7 @@ struct GroupView {
   Index first;
   uint64_t digest = 0;  // zero while an entry is partly applied or a command is paused
   bool quiet = false;
-  bool holes = false;
+  bool has_holes = false;
   bool halted = false;  // the replica has stopped applying its log because of an error
   size_t pending = 0;
   size_t machine_bytes = 0;
@@ -89,43 +90,43 @@ struct StateDigest {
   uint64_t digest = 0;
 };
 
-[[nodiscard]] std::string encode(const StateDigest& mark);
-[[nodiscard]] bool decode(std::string_view bytes, StateDigest& mark);
+[[nodiscard]] std::string encode(const StateDigest& digest);
+[[nodiscard]] bool decode(std::string_view bytes, StateDigest& digest);
 
 class DivergenceCheck {
  public:
   enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
 
-  // `recovered` is the commit index that the replica found on disk at startup. The log of any later
-  // leader must be at least that long; expect() uses this to detect lost entries.
-  explicit DivergenceCheck(Index recovered) : recovered_(recovered) {}
+  // `recovered_commit` is the commit index that the replica found on disk at startup. The log of
+  // any later leader must be at least that long; expect() uses this to detect lost entries.
+  explicit DivergenceCheck(Index recovered_commit) : recovered_commit_(recovered_commit) {}
 
   // ---- leader -----------------------------------------------------------------------------------
   // Returns true if the leader should now send its digest (a StateDigest) to a follower, because
-  // the state has changed or because repeat() was called.
+  // the state has changed or because request_resend() was called.
   [[nodiscard]] bool is_due(Index applied);
   // Makes the leader send its digest a few more times even if the state is unchanged, because a
   // follower may have restarted.
-  void repeat() { repeats_ = kRepeats; }
+  void request_resend() { resends_left_ = kRepeats; }
 
   // ---- follower ---------------------------------------------------------------------------------
   // Saves the leader's digest, to be compared when this replica has applied the same index. Returns
   // false if the leader has lost committed entries: its log ends before the commit index that this
   // replica found on disk at startup.
-  [[nodiscard]] bool expect(const StateDigest& mark);
+  [[nodiscard]] bool expect(const StateDigest& digest);
   [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
   // Compares `digest` with the leader's digest that expect() has saved. REQUIRES: waits_for() is
   // true for the digest's index.
-  [[nodiscard]] Verdict judge(uint64_t digest);
+  [[nodiscard]] Verdict compare(uint64_t digest);
 
  private:
   static constexpr int kRepeats = 5;
 
-  const Index recovered_;
+  const Index recovered_commit_;
   Index notified_index_;
-  int repeats_ = kRepeats;
+  int resends_left_ = kRepeats;
   StateDigest expected_;  // `applied` is zero if no mark is pending
-  bool was_equal_ = false;
+  bool has_matched_ = false;
 };
 
 // The initial state of a replica: its recovered log, and the state machine and timestamp restored
@@ -147,7 +148,7 @@ class Group final : public Tickable,
     virtual void on_group_changed(Group& group) = 0;
     // Called if the group's leader lacks entries that this replica has committed.
     virtual void on_diverged(Group& group) = 0;
-    virtual void on_halted(GroupId id, const std::string& why) = 0;
+    virtual void on_halted(GroupId id, const std::string& reason) = 0;
 
    protected:
     ~Delegate() = default;
@@ -155,42 +156,43 @@ class Group final : public Tickable,
   // References to the rest of the node. Each component of the group receives only the references
   // that it needs.
   struct Dependencies {
-    Delegate& owner;
+    Delegate& delegate;
     GroupLog::Dependencies log;
-    TurnScheduler& turns;
+    TurnScheduler& scheduler;
     const Peers& peers;
-    RequestRerouter& router;
+    RequestRerouter& rerouter;
     UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
   };
 
-  Group(GroupId id, uint64_t birth, const raft::Options& options, InitialReplicaState state,
-        Dependencies wiring);
+  Group(GroupId id, uint64_t replica_serial, const raft::Options& options,
+        InitialReplicaState state, Dependencies dependencies);
   ~Group() override;
 
   // ---- inputs -----------------------------------------------------------------------------------
   void step(raft::Message&& message, Instant now);
   void step(const raft::SingleAppend& append, NodeId from, Instant now);
-  void step(const raft::AppendAck& answer, NodeId from, Instant now);
-  void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
+  void step(const raft::AppendAck& ack, NodeId from, Instant now);
+  void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after_persist,
                     Instant now);
   void query(WaitingRead read, state::ReadMode mode);
   // Clients send heartbeats to keep their leases alive, such as that of a lock owner. This renews
-  // the leases listed in a heartbeat, and answers it like a linearizable query. REQUIRES: leads().
-  void heartbeat(WaitingRead beat);
+  // the leases listed in a heartbeat, and answers it like a linearizable query. REQUIRES:
+  // is_leader().
+  void heartbeat(WaitingRead heartbeat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
-  // Both functions transfer the leadership. transfer() first saves the unsaved values of write-back
-  // caches, which no other node has; if the backing store does not respond, this node remains the
-  // leader. transfer_at_once() skips that step.
-  [[nodiscard]] Status transfer(NodeId target);
-  [[nodiscard]] Status transfer_at_once(NodeId target);
+  // Both functions transfer the leadership. transfer_leadership() first saves the unsaved values of
+  // write-back caches, which no other node has; if the backing store does not respond, this node
+  // remains the leader. transfer_without_flush() skips that step.
+  [[nodiscard]] Status transfer_leadership(NodeId target);
+  [[nodiscard]] Status transfer_without_flush(NodeId target);
   void wake(Instant now);
   // Retries a write that cannot be proposed until other nodes have dropped the affected values from
   // their caches (cache_gate.h). Called, for example, when a node acknowledges an invalidation.
-  void go_on();
+  void retry_blocked_writes();
   void on_link(NodeId peer, bool up, Instant now);
-  // Stops applying the log and serving requests; see GroupState::is_halted(). `why` is a message
+  // Stops applying the log and serving requests; see GroupState::is_halted(). `reason` is a message
   // for the operator.
-  void halt(const std::string& why);
+  void halt(const std::string& reason);
   // A replica halts at a log entry that has crashed the node, to avoid a crash loop. This resumes
   // the replica if its automatic retry is due or its skip is confirmed, and returns true if it did.
   [[nodiscard]] bool retry_after_crashes(Instant now);
@@ -201,15 +203,15 @@ class Group final : public Tickable,
   void request_snapshot();
   // Starts a snapshot now, if that is possible. Returns true if the group is writing one.
   [[nodiscard]] bool start_snapshot();
-  [[nodiscard]] bool is_snapshotting() const { return taker_.busy(); }
+  [[nodiscard]] bool is_snapshotting() const { return taker_.is_busy(); }
   // Fails all waiting requests. Called before the replica is destroyed.
-  void abandon();
+  void fail_pending_requests();
 
   // On a leader, returns the state digest that followers compare with their own (see
   // DivergenceCheck), or nothing if no comparison is due.
-  [[nodiscard]] std::optional<StateDigest> state_mark();
-  void repeat_state_mark() { state_check_.repeat(); }
-  void on_state_mark(const StateDigest& mark, NodeId from);
+  [[nodiscard]] std::optional<StateDigest> take_state_digest();
+  void resend_state_digest() { divergence_check_.request_resend(); }
+  void on_state_digest(const StateDigest& digest, NodeId from);
 
   // ---- time -------------------------------------------------------------------------------------
   void tick(Instant now) override;
@@ -218,27 +220,27 @@ class Group final : public Tickable,
 
   // ---- the turn ---------------------------------------------------------------------------------
   // Proposes the waiting batches and handles Raft's output, but applies nothing.
-  void work(Instant now);
+  void process_pending(Instant now);
   // True if apply_committed() would do anything.
-  [[nodiscard]] bool wants_settle(Instant now) const;
+  [[nodiscard]] bool has_apply_work(Instant now) const;
   // Applies committed entries and responds to callers. Returns true if work remains for the next
   // iteration of the event loop.
   [[nodiscard]] bool apply_committed(Instant now);
   // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
   // favour of work that other nodes wait for. It returns true at most twice in a row.
-  [[nodiscard]] bool may_settle_later();
-  // fetch_ahead() prefetches the memory that work() and apply_committed() will use. That memory is
-  // reached through chains of pointers, and a pointer must be fetched before its target can be. So
-  // the function is called with the steps 0 to 6, with other work in between.
+  [[nodiscard]] bool try_defer_apply();
+  // fetch_ahead() prefetches the memory that process_pending() and apply_committed() will use. That
+  // memory is reached through chains of pointers, and a pointer must be fetched before its target
+  // can be. So the function is called with the steps 0 to 6, with other work in between.
   static constexpr int kFetchSteps = 7;
   static constexpr int kFetchToApply = 2;  // the first step that prefetches for apply_committed()
-  void fetch_ahead(int step);
-  bool waits = false;  // set by TurnScheduler while the group's proposals are held back
+  void prefetch(int step);
+  bool is_held = false;  // set by TurnScheduler while the group's proposals are held back
 
   // ---- parts and views --------------------------------------------------------------------------
   [[nodiscard]] GroupLog& log() { return log_; }
-  [[nodiscard]] WritePath& writes() { return writes_; }
-  [[nodiscard]] ReadPath& queries() { return queries_; }
+  [[nodiscard]] WritePath& write_path() { return write_path_; }
+  [[nodiscard]] ReadPath& read_path() { return read_path_; }
   [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
   [[nodiscard]] const GroupState& state() const { return state_; }
   [[nodiscard]] const CrashLoopGuard& crash_guard() const { return guard_; }
@@ -248,56 +250,57 @@ class Group final : public Tickable,
   // Returns false if this replica knows that the request must not make its node unready
   // (timeouts.h). If the timeout may be self-inflicted, only the leader's `true` is final.
   [[nodiscard]] bool counts_timeout(const TimedOutRequest& request) const;
-  [[nodiscard]] bool leads() const { return log_.leads(); }
+  [[nodiscard]] bool is_leader() const { return log_.is_leader(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;
   [[nodiscard]] std::optional<PausedCommand> paused_command() const;
 
  private:
   // The implementation of GroupSchedulerHandle.
-  void mark_dirty() override { turns_.mark_dirty(*this); }
-  [[nodiscard]] bool hold() override { return turns_.hold(*this); }
-  [[nodiscard]] BatchingPolicy& rounds() override { return turns_.rounds(); }
+  void mark_dirty() override { scheduler_.mark_dirty(*this); }
+  [[nodiscard]] bool try_hold_proposals() override { return scheduler_.try_hold_proposals(*this); }
+  [[nodiscard]] BatchingPolicy& batching_policy() override { return scheduler_.batching_policy(); }
 
   void step_from(NodeId from, raft::Message message, Instant now);
   void after_step();
   [[nodiscard]] bool wants_compaction() const;
   void handle_readys(Instant now);
-  void handle(raft::Ready& ready, Instant now);
+  void handle_ready(raft::Ready& ready, Instant now);
   [[nodiscard]] bool apply(Instant now);
   [[nodiscard]] bool apply_entry(const raft::Entry& entry);
-  [[nodiscard]] Status apply_watched(const raft::Entry& entry, state::AnswerSink* proposers);
+  [[nodiscard]] Status apply_guarded(const raft::Entry& entry, state::AnswerSink* answer_sink);
   [[nodiscard]] Status skip_command(const raft::Entry& entry);
   // Halts the replica if the entry must not be applied now, and returns true if it did.
-  [[nodiscard]] bool halt_before(const raft::Entry& entry);
-  void learn_completion_mark(Instant now);
+  [[nodiscard]] bool halt_if_unsafe(const raft::Entry& entry);
+  void init_completion_watermark(Instant now);
   void halt_after_crashes(const raft::Entry& entry);
-  void compare_state();
-  void stop_work() override;
-  void on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) override;
+  void check_divergence();
+  void abort_long_command() override;
+  void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
+                   const Status& restore_status) override;
   [[nodiscard]] size_t pending() const {
-    return writes_.pending() + queries_.pending() + expiry_.heartbeats().size();
+    return write_path_.pending() + read_path_.pending() + expiry_.heartbeats().size();
   }
 
   Context& context_;
-  Delegate& owner_;
-  TurnScheduler& turns_;
+  Delegate& delegate_;
+  TurnScheduler& scheduler_;
   Storage& storage_;
-  RequestRerouter& router_;
+  RequestRerouter& rerouter_;
   GroupLog log_;
   GroupState state_;
   CrashLoopGuard guard_;
   const std::unique_ptr<CacheGate> gate_;
   ExpiryDriver expiry_;
-  ReadPath queries_;
-  WritePath writes_;
-  DivergenceCheck state_check_;
+  ReadPath read_path_;
+  WritePath write_path_;
+  DivergenceCheck divergence_check_;
   Instant ticked_at_;
   // The state machine's wake_count() when it was last checked. If the count has changed, an applied
   // entry may unblock clients that are waiting on other nodes.
   uint64_t wake_count_ = 0;
-  uint64_t fetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
-  int settle_waits_ = 0;     // how many times in a row apply_committed() has been postponed
+  uint64_t prefetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
+  int apply_deferrals_ = 0;     // how many times in a row apply_committed() has been postponed
 
   // The members from here on are rarely used, so fetch_ahead() does not prefetch them.
   SnapshotTaker taker_;
@@ -320,11 +323,12 @@ void prefetch_for_work(size_t count, size_t i, const At& at) {
   if (count < kWorthFetching) {
     return;
   }
-  if (Group* const far = i + kFar < count ? at(i + kFar) : nullptr; far != nullptr) {
-    far->fetch_ahead(0);
+  if (Group* const far_group = i + kFar < count ? at(i + kFar) : nullptr; far_group != nullptr) {
+    far_group->prefetch(0);
   }
-  if (Group* const near = i + kNear < count ? at(i + kNear) : nullptr; near != nullptr) {
-    near->fetch_ahead(1);
+  if (Group* const near_group = i + kNear < count ? at(i + kNear) : nullptr;
+      near_group != nullptr) {
+    near_group->prefetch(1);
   }
 }
 

@@ -31,9 +31,9 @@ TEST(listeners, the_size_is_reported_in_the_order_of_registration) {
   ApplyListeners listeners;
   const int owners[2] = {};
   std::vector<int> called;
-  listeners.on_size(&owners[1], [&] { called.push_back(1); });
-  listeners.on_size(&owners[0], [&] { called.push_back(0); });
-  listeners.notify_of_size();
+  listeners.add_size_listener(&owners[1], [&] { called.push_back(1); });
+  listeners.add_size_listener(&owners[0], [&] { called.push_back(0); });
+  listeners.notify_size_changed();
   EXPECT_EQ(called, (std::vector<int>{1, 0}));
 }
 

@@ -49,10 +49,10 @@ constexpr Duration kReplacedShown = Duration::seconds(10);
 
 }  // namespace
 
-void Replicas::create(std::span<const GroupId> wanted) {
+void Replicas::create(std::span<const GroupId> group_ids) {
   std::vector<GroupId> missing;
-  for (const GroupId id : wanted) {
-    make_room(id.value());
+  for (const GroupId id : group_ids) {
+    reserve_slots(id.value());
     if (slots_[id.value()].group == nullptr) {
       missing.push_back(id);
     }
@@ -67,7 +67,7 @@ void Replicas::create(std::span<const GroupId> wanted) {
   for (const GroupId id : missing) {
     raft::RestoredState empty;
     empty.tail_suspect = true;
-    deps_.turns.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
+    deps_.scheduler.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
   }
 }
 
@@ -76,14 +76,14 @@ void Replicas::destroy(GroupId id) {
   if (slot.group == nullptr) {
     return;
   }
-  Group* const gone = slot.group.get();
+  Group* const removed_group = slot.group.get();
   // Take the waiting reads out of the replica. on_destroyed() below forwards them to other nodes,
   // which must happen after the replica is gone.
-  std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
-  gone->abandon();
-  gone->cache_gate().close(context_.now);
-  deps_.turns.forget(*gone);
-  ASSERT(!gone->gets_ticks(), "Ticks must not keep a pointer to a destroyed group");
+  std::vector<WaitingRead> reads = removed_group->read_path().take_all_to_forward();
+  removed_group->fail_pending_requests();
+  removed_group->cache_gate().close(context_.now);
+  deps_.scheduler.remove_group(*removed_group);
+  ASSERT(!removed_group->is_active(), "Ticks must not keep a pointer to a destroyed group");
   slot.group.reset();
   leaderless_.erase(id);
   halted_.erase(id);
@@ -94,29 +94,30 @@ void Replicas::destroy(GroupId id) {
   deps_.storage.snapshots().remove_group(id);
   // The identity file may mark this replica as suspect (barred from voting). That mark must stay
   // until the removal is durable, because a crash before then would bring the replica back. So
-  // trust_recovered() clears the mark only after this flush. Clearing it late does no harm.
-  deps_.storage.wal().flush(lifetime_.guard([this, id, birth = slot.birth](const Status& status) {
+  // clear_recovered_suspects() clears the mark only after this flush. Clearing it late does no
+  // harm.
+  deps_.storage.wal().flush(lifetime_.guard([this, id, serial = slot.serial](const Status& status) {
     if (status.ok()) {
-      gone_.emplace_back(id, birth);
+      removed_replicas_.emplace_back(id, serial);
     }
   }));
-  deps_.turns.schedule();
+  deps_.scheduler.schedule();
 }
 
 Group& Replicas::add(GroupId id, InitialReplicaState state) {
   ReplicaSlot& slot = slots_[id.value()];
   ASSERT(slot.group == nullptr, "this node already has a replica of the group");
-  slot.birth = ++births_;
-  slot.group = deps_.host.make_group(id, slot.birth, raft_options(id), std::move(state));
+  slot.serial = ++last_serial_;
+  slot.group = deps_.host.make_group(id, slot.serial, raft_options(id), std::move(state));
   for (const NodeId peer : deps_.peers.all()) {
-    if (!deps_.peers.is_linked(peer)) {
+    if (!deps_.peers.is_connected(peer)) {
       slot.group->on_link(peer, false, context_.now);
     }
   }
-  retime(*slot.group);
+  update_timeouts(*slot.group);
   leaderless_[id] = Instant();
   replaying_[id] = slot.group->raft().last_index();
-  deps_.ticks.activate(*slot.group);
+  deps_.ticker.activate(*slot.group);
   return *slot.group;
 }
 
@@ -132,9 +133,9 @@ raft::Options Replicas::raft_options(GroupId id) const {
   result.seed =
       mix64(context_.options.seed ^ (uint64_t{id.value()} << 32) ^ context_.options.id.value());
   // A new or rebuilt replica has no skip file, so it would apply the command.
-  for (const SkippedCommand& skip : context_.skips) {
+  for (const SkippedCommand& skip : context_.skipped_commands) {
     if (skip.command.group == id) {
-      result.withheld.push_back(skip.command.index);
+      result.withheld_entries.push_back(skip.command.index);
     }
   }
   return result;
@@ -152,34 +153,34 @@ void Replicas::destroy_all() {
   }
 }
 
-bool Replicas::join() {
+bool Replicas::create_meta_replica() {
   create(GroupId(0));
-  deps_.turns.schedule();
+  deps_.scheduler.schedule();
   return find(GroupId(0)) != nullptr;
 }
 
 // Creates the groups of a new cluster. Each founding replica writes the same first entry, the
 // configuration of index 1 in term 1, as if a leader of term 1 had sent and committed it. So the
 // replicas agree without exchanging any message.
-void Replicas::found(bool is_late) {
+void Replicas::create_initial_replicas(bool is_late) {
   // The meta group's Bootstrap command computes the same placement from the same input, so the
   // replicas start out where the cluster map wants them.
-  meta::PlacementInput rules;
-  rules.seed = deps_.storage.identity().cluster_id;
-  rules.replication = context_.options.replication_factor;
-  for (const PeerAddresses& peer : context_.options.initial) {
-    rules.nodes.push_back({peer.id});
+  meta::PlacementInput input;
+  input.seed = deps_.storage.identity().cluster_id;
+  input.replication = context_.options.replication_factor;
+  for (const PeerAddresses& peer : context_.options.initial_members) {
+    input.nodes.push_back({peer.id});
   }
-  std::sort(rules.nodes.begin(), rules.nodes.end(),
+  std::sort(input.nodes.begin(), input.nodes.end(),
             [](const auto& a, const auto& b) { return a.node < b.node; });
   const std::vector<NodeId> meta_voters =
-      meta::place_meta(rules, meta::Settings().meta_voters_max, {});
-  found_group(GroupId(0), meta_voters, meta_voters.front());
+      meta::choose_meta_voters(input, meta::Settings().meta_voters_max, {});
+  create_initial_group(GroupId(0), meta_voters, meta_voters.front());
   const meta::Placement placement =
-      meta::place(rules, meta::Placement(deps_.storage.identity().groups));
-  const std::vector<NodeId> leaders = meta::spread_leaders(rules, placement, {});
+      meta::place_replicas(input, meta::Placement(deps_.storage.identity().groups));
+  const std::vector<NodeId> leaders = meta::spread_leaders(input, placement, {});
   for (uint32_t g = 1; g <= deps_.storage.identity().groups; ++g) {
-    found_group(GroupId(g), placement[g - 1], leaders[g - 1]);
+    create_initial_group(GroupId(g), placement[g - 1], leaders[g - 1]);
   }
   if (is_late) {
     for (const GroupId id : ids()) {
@@ -189,9 +190,10 @@ void Replicas::found(bool is_late) {
 }
 
 // The intended leader campaigns before the others, so that leaders are balanced from the start.
-void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader) {
-  const bool ours = std::find(voters.begin(), voters.end(), context_.options.id) != voters.end();
-  if (!ours || slots_[id.value()].group != nullptr) {
+void Replicas::create_initial_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader) {
+  const bool is_local =
+      std::find(voters.begin(), voters.end(), context_.options.id) != voters.end();
+  if (!is_local || slots_[id.value()].group != nullptr) {
     return;
   }
   raft::ConfigChange change;
@@ -201,8 +203,8 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
   const raft::Entry first{Index(1), Term(1), raft::EntryKind::kConfig, Stamp(),
                           Buffer::adopt(raft::encode(change))};
   const wal::StoredHardState state{Term(1), NodeId(), Index(1)};
-  const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
-                           first.payload};
+  const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind),
+                           first.timestamp, first.payload};
   deps_.storage.wal().append(id, &state, {&record, 1});
   raft::RestoredState restored;
   restored.hard_state = {Term(1), NodeId(), Index(1)};
@@ -214,7 +216,7 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
     restored.highest_priority = context_.options.raft.priority + kHeadStart;
   }
   Group& group = add(id, {std::move(restored), new_machine(id), Stamp()});
-  deps_.turns.mark_dirty(group);
+  deps_.scheduler.mark_dirty(group);
 }
 
 // ---- suspects and replacements ------------------------------------------------------------------
@@ -222,40 +224,40 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
 // The identity file lists the "suspect" replicas, which may have lost data and must not vote. This
 // function takes a replica off the list once a leader has brought it up to date, or once its
 // removal is durable.
-void Replicas::trust_recovered() {
-  std::vector<GroupId> clean;
-  for (const auto& [id, birth] : gone_) {
+void Replicas::clear_recovered_suspects() {
+  std::vector<GroupId> cleared;
+  for (const auto& [id, serial] : removed_replicas_) {
     // If a new replica of the group was created meanwhile, keep the group marked as suspect (barred
     // from voting), because the new replica has yet to catch up.
-    if (find(id) == nullptr && slots_[id.value()].birth == birth) {
-      clean.push_back(id);
+    if (find(id) == nullptr && slots_[id.value()].serial == serial) {
+      cleared.push_back(id);
     }
   }
   std::vector<std::pair<GroupId, uint64_t>> recovered;
-  for (const GroupId id : deps_.storage.identity().suspects) {
-    const Group* const here = find(id);
-    if (here != nullptr && !here->raft().suspect() && !here->raft().has_holes()) {
-      recovered.emplace_back(id, slots_[id.value()].birth);
-      clean.push_back(id);
+  for (const GroupId id : deps_.storage.identity().suspect_groups) {
+    const Group* const group = find(id);
+    if (group != nullptr && !group->raft().is_suspect() && !group->raft().has_holes()) {
+      recovered.emplace_back(id, slots_[id.value()].serial);
+      cleared.push_back(id);
     }
   }
-  if (!deps_.storage.set_suspects(clean, false).ok()) {
+  if (!deps_.storage.set_suspects(cleared, false).ok()) {
     return;  // retried in the next heartbeat interval
   }
-  gone_.clear();
+  removed_replicas_.clear();
   if (recovered.empty()) {
     return;
   }
-  for (const auto& [id, birth] : recovered) {
-    deps_.storage.wal().trust(id);
+  for (const auto& [id, serial] : recovered) {
+    deps_.storage.wal().clear_tail_suspect(id);
   }
   // Wait for this flush before the replicas tell their leaders that they can vote again. Until the
   // flush is complete, a restart would still find them marked as suspect (barred from voting).
   deps_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = lifetime_.observe()](const Status& status) {
-        for (const auto& [id, birth] : recovered) {
-          if (alive && status.ok() && find(id) != nullptr && slots_[id.value()].birth == birth) {
-            find(id)->log().raft().on_trusted();
+        for (const auto& [id, serial] : recovered) {
+          if (alive && status.ok() && find(id) != nullptr && slots_[id.value()].serial == serial) {
+            find(id)->log().raft().on_suspect_cleared();
           }
         }
       });
@@ -268,7 +270,7 @@ void Replicas::trust_recovered() {
 void Replicas::on_diverged(Group& group) {
   if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
     diverged_.push_back(group.id());
-    deps_.turns.schedule();
+    deps_.scheduler.schedule();
   }
 }
 
@@ -282,17 +284,17 @@ void Replicas::replace_diverged() {
     }
     ++context_.counters.replicas_diverged;
     replaced_[id] = context_.now;
-    const std::optional<raft::Message> farewell = find(id)->raft().farewell();
+    const std::optional<raft::Message> log_reset_message = find(id)->raft().log_reset_message();
     destroy(id);
     create(id);
-    if (farewell.has_value()) {
-      deps_.outboxes.send(id, *farewell);
+    if (log_reset_message.has_value()) {
+      deps_.outboxes.send(id, *log_reset_message);
     }
   }
 }
 
 void Replicas::confirm_skip(const CommandId& command) {
-  std::ranges::replace(context_.skips, SkippedCommand{command, false},
+  std::ranges::replace(context_.skipped_commands, SkippedCommand{command, false},
                        SkippedCommand{command, true});
 }
 
@@ -321,20 +323,20 @@ Status Replicas::check_not_halted(GroupId id) const {
 std::vector<GroupId> Replicas::replaced() const {
   std::vector<GroupId> recent;
   for (const auto& [id, when] : replaced_) {
-    const Group* const here = find(id);
-    if (here == nullptr || here->raft().suspect() || context_.now - when < kReplacedShown) {
+    const Group* const group = find(id);
+    if (group == nullptr || group->raft().is_suspect() || context_.now - when < kReplacedShown) {
       recent.push_back(id);
     }
   }
   return recent;
 }
 
-void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
-  StateDigest mark;
-  if (!decode(bytes, mark)) {
+void Replicas::on_state_digest(NodeId from, GroupId id, std::string_view bytes) {
+  StateDigest digest;
+  if (!decode(bytes, digest)) {
     ++context_.counters.messages_bad;
-  } else if (Group* const here = find(id); here != nullptr) {
-    here->on_state_mark(mark, from);
+  } else if (Group* const group = find(id); group != nullptr) {
+    group->on_state_digest(digest, from);
   }
 }
 
@@ -343,40 +345,40 @@ void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
 // entries that it covers. A follower whose state differs may discard its replica, and then cannot
 // vote until it has caught up. So only one follower is checked at a time, and none if the group
 // would lose its majority without it.
-void Replicas::send_state_marks() {
-  if (context_.now < marks_at_) {
+void Replicas::send_state_digests() {
+  if (context_.now < next_digest_at_) {
     return;
   }
-  marks_at_ = context_.now + kMarksEvery;
+  next_digest_at_ = context_.now + kMarksEvery;
   const auto round = static_cast<size_t>(context_.now.nanos() / kMarksEvery.nanos());
   for (ReplicaSlot& slot : slots_) {
-    std::optional<StateDigest> mark;
+    std::optional<StateDigest> digest;
     if (slot.group != nullptr) {
-      mark = slot.group->state_mark();
+      digest = slot.group->take_state_digest();
     }
     std::vector<raft::PeerView> peers;
-    if (mark.has_value()) {
+    if (digest.has_value()) {
       peers = slot.group->raft().peers();
     }
     if (peers.empty()) {
       continue;
     }
     const raft::PeerView& next = peers[round % peers.size()];
-    size_t voters = 1;  // including the leader
-    size_t others = 1;  // usable voters other than `next`, including the leader
+    size_t voters = 1;        // including the leader
+    size_t other_voters = 1;  // usable voters other than `next`, including the leader
     for (const raft::PeerView& peer : peers) {
       if (!peer.learner) {
         ++voters;
       }
-      if (!peer.learner && peer.active && !peer.doubted && peer.node != next.node) {
-        ++others;
+      if (!peer.learner && peer.active && !peer.vote_unreliable && peer.node != next.node) {
+        ++other_voters;
       }
     }
-    if (next.learner || others > voters / 2) {
+    if (next.learner || other_voters > voters / 2) {
       deps_.outboxes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState,
-                                   encode(*mark), {});
+                                   encode(*digest), {});
     } else {
-      slot.group->repeat_state_mark();
+      slot.group->resend_state_digest();
     }
   }
 }
@@ -384,20 +386,20 @@ void Replicas::send_state_marks() {
 // ---- events -------------------------------------------------------------------------------------
 
 void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
-  Group* const here = find(id);
-  if (here == nullptr || deps_.bootstrapper.awaits_founders()) {
+  Group* const group = find(id);
+  if (group == nullptr || deps_.bootstrapper.awaits_initial_members()) {
     return;  // placement has not created the replica yet, or has removed it
   }
   // Fast path: the two most frequent messages are decoded without building a raft::Message.
-  raft::AppendAck answer;
-  if (raft::decode(bytes.view(), answer)) {
+  raft::AppendAck ack;
+  if (raft::decode(bytes.view(), ack)) {
     ++context_.counters.messages_received;
-    return here->step(answer, from, context_.now);
+    return group->step(ack, from, context_.now);
   }
   raft::SingleAppend append;
   if (raft::decode(bytes.view(), bytes, append)) {
     ++context_.counters.messages_received;
-    return here->step(append, from, context_.now);
+    return group->step(append, from, context_.now);
   }
   Result<raft::Message> message = raft::decode_message(bytes);
   if (!message.ok()) {
@@ -407,24 +409,24 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
   message->from = from;
   message->to = context_.options.id;
   ++context_.counters.messages_received;
-  here->step(std::move(*message), context_.now);
+  group->step(std::move(*message), context_.now);
 }
 
 void Replicas::on_group_changed(Group& group) {
   // This function runs at every step of an election or membership change, so check that the leader
   // has really changed before counting a leader change.
   if (const NodeId leader = group.raft().leader(); !leader.none()) {
-    const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
-    if (!before.none() && before != leader) {
+    const NodeId previous_leader = std::exchange(slots_[group.id().value()].leader, leader);
+    if (!previous_leader.none() && previous_leader != leader) {
       ++context_.counters.leader_changes;
     }
   }
-  retime(group);
+  update_timeouts(group);
   deps_.host.on_role_changed(group.id());
   if (group.raft().leader().none()) {
     leaderless_.try_emplace(group.id(), context_.now);
   } else {
-    deps_.bootstrapper.note_election();
+    deps_.bootstrapper.on_election();
     leaderless_.erase(group.id());
   }
 }
@@ -438,24 +440,24 @@ void Replicas::on_link(NodeId peer, bool up) {
 // up each idle group whose leader is this node or the peer.
 void Replicas::on_peer_changed(NodeId peer) {
   for_each([&](Group& group) {
-    group.repeat_state_mark();
-    if (group.raft().quiet() && (group.leads() || group.raft().leader() == peer)) {
+    group.resend_state_digest();
+    if (group.raft().is_quiet() && (group.is_leader() || group.raft().leader() == peer)) {
       group.wake(context_.now);
     }
   });
 }
 
-void Replicas::retime(Group& group) {
-  group.log().raft().set_timing(deps_.peers.timing_of(group.raft().config(), group.leads()));
+void Replicas::update_timeouts(Group& group) {
+  group.log().raft().set_timing(deps_.peers.timing_of(group.raft().config(), group.is_leader()));
 }
 
 // Prefers the follower with the longest log, because it can take over the leadership soonest.
 template <class IsSuitable>
-NodeId Replicas::successor_in(const Group& group, const IsSuitable& is_suitable) const {
+NodeId Replicas::pick_transferee(const Group& group, const IsSuitable& is_suitable) const {
   std::optional<raft::PeerView> best;
   for (const raft::PeerView& peer : group.raft().peers()) {
-    const bool able = peer.active && !peer.learner && peer.node != context_.options.id;
-    if (able && is_suitable(peer) && (!best.has_value() || best->match < peer.match)) {
+    const bool is_eligible = peer.active && !peer.learner && peer.node != context_.options.id;
+    if (is_eligible && is_suitable(peer) && (!best.has_value() || best->match < peer.match)) {
       best = peer;
     }
   }
@@ -465,11 +467,11 @@ NodeId Replicas::successor_in(const Group& group, const IsSuitable& is_suitable)
   return best->node;
 }
 
-void Replicas::give_up_leadership() {
+void Replicas::transfer_all_leaderships() {
   for_each([this](Group& group) {
-    const NodeId successor = successor_in(group, [](const raft::PeerView&) { return true; });
-    if (!successor.none()) {
-      (void)group.transfer_at_once(successor);
+    const NodeId transferee = pick_transferee(group, [](const raft::PeerView&) { return true; });
+    if (!transferee.none()) {
+      (void)group.transfer_without_flush(transferee);
     }
   });
 }
@@ -479,32 +481,34 @@ void Replicas::give_up_leadership() {
 //   every write of its groups.
 // - It reaches more nodes. A node cannot serve a group whose leader it does not reach.
 // Both comparisons are relative: if all disks are slow, or a node is down for all, no leader moves.
-void Replicas::yield_to_better_leaders() {
-  const HeartbeatReport own = deps_.peers.report_of(context_.options.id);
+void Replicas::transfer_to_better_leaders() {
+  const HeartbeatReport own_report = deps_.peers.report_of(context_.options.id);
   const auto is_faster = [&](NodeId peer) {
     const HeartbeatReport other = deps_.peers.report_of(peer);
-    return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind &&
-           !other.reaches_fewer_than(own) && deps_.peers.is_alive(peer);
+    return own_report.is_slower_than(other, kSlowDiskFactor) && !other.is_behind &&
+           !other.reaches_fewer_than(own_report) && deps_.peers.is_alive(peer);
   };
   const auto is_better = [&](NodeId peer) {
     const HeartbeatReport other = deps_.peers.report_of(peer);
-    return is_faster(peer) ||
-           (own.reaches_fewer_than(other) && other.can_succeed(own) && deps_.peers.is_alive(peer));
+    return is_faster(peer) || (own_report.reaches_fewer_than(other) &&
+                               other.can_take_over_from(own_report) && deps_.peers.is_alive(peer));
   };
   if (std::ranges::none_of(deps_.peers.all(), is_better)) {
-    yield_at_ = Instant::never();
+    transfer_at_ = Instant::never();
     return;
   }
   const bool is_slow = std::ranges::any_of(deps_.peers.all(), is_faster);
-  yield_at_ = std::min(yield_at_, context_.now + (is_slow ? kSlowDiskLasts : kBrokenLinkLasts));
-  if (context_.now < yield_at_) {
+  transfer_at_ =
+      std::min(transfer_at_, context_.now + (is_slow ? kSlowDiskLasts : kBrokenLinkLasts));
+  if (context_.now < transfer_at_) {
     return;
   }
-  yield_at_ = Instant::never();
+  transfer_at_ = Instant::never();
   for_each([&](Group& group) {
-    const NodeId successor = successor_in(
-        group, [&](const raft::PeerView& peer) { return !peer.doubted && is_better(peer.node); });
-    if (!successor.none() && group.transfer(successor).ok() && is_faster(successor)) {
+    const NodeId transferee = pick_transferee(group, [&](const raft::PeerView& peer) {
+      return !peer.vote_unreliable && is_better(peer.node);
+    });
+    if (!transferee.none() && group.transfer_leadership(transferee).ok() && is_faster(transferee)) {
       ++context_.counters.slow_disk_transfers;
     }
   });
@@ -513,7 +517,7 @@ void Replicas::yield_to_better_leaders() {
 // A replica has finished its replay when it has applied the log that it had at startup. But a new
 // leader may truncate that log, so the replica might not reach that index. The replay therefore
 // also counts as finished once the replica knows a leader and has applied all committed entries.
-bool Replicas::check_behind() {
+bool Replicas::is_any_behind() {
   std::erase_if(replaying_, [this](const auto& replaying) {
     const Group& group = *find(replaying.first);
     return group.applied() >= replaying.second ||
@@ -537,10 +541,10 @@ std::vector<GroupId> Replicas::ids() const {
   return all;
 }
 
-size_t Replicas::led() const {
+size_t Replicas::leader_count() const {
   return static_cast<size_t>(std::count_if(
       slots_.begin(), slots_.end(),
-      [](const ReplicaSlot& slot) { return slot.group != nullptr && slot.group->leads(); }));
+      [](const ReplicaSlot& slot) { return slot.group != nullptr && slot.group->is_leader(); }));
 }
 
 void Replicas::check_invariants() const {
@@ -570,7 +574,7 @@ Term term_at(const wal::RecoveredGroup& log, Index index) {
   return term;
 }
 
-std::vector<raft::TermRun> runs_from(const wal::RecoveredGroup& log, Index index, Term term) {
+std::vector<raft::TermRun> term_runs_from(const wal::RecoveredGroup& log, Index index, Term term) {
   std::vector<raft::TermRun> runs = {{index, term}};
   for (const wal::TermRun& run : log.terms) {
     if (run.first > index && run.term != runs.back().term) {
@@ -582,10 +586,10 @@ std::vector<raft::TermRun> runs_from(const wal::RecoveredGroup& log, Index index
 
 std::vector<raft::Entry> configs_of(const wal::RecoveredGroup& log, Index after) {
   std::vector<raft::Entry> configs;
-  for (const wal::Record& record : log.marked) {
+  for (const wal::Record& record : log.preloaded) {
     if (record.index > after) {
       configs.push_back({record.index, record.term, static_cast<raft::EntryKind>(record.kind),
-                         record.at, record.payload});
+                         record.timestamp, record.payload});
     }
   }
   return configs;
@@ -601,7 +605,7 @@ std::vector<raft::LogHole> holes_of(const wal::RecoveredGroup& log, Index after)
   return holes;
 }
 
-bool is_lost(const wal::RecoveredGroup& log, Index index) {
+bool is_in_hole(const wal::RecoveredGroup& log, Index index) {
   return std::any_of(log.holes.begin(), log.holes.end(), [index](const wal::LogHole& hole) {
     return hole.first <= index && index <= hole.last;
   });
@@ -621,7 +625,7 @@ bool is_only_member(const Group* group, NodeId node) {
 // because learners may lag.
 bool is_only_voter(const raft::Config& config, const Options& options) {
   if (config.voters.empty()) {
-    return options.initial.size() == 1;
+    return options.initial_members.size() == 1;
   }
   return config.voters == std::vector<NodeId>{options.id} && !config.joint();
 }
@@ -636,7 +640,7 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
     return each.group == log.group;
   });
   if (!log.compacted.none() && info != all.end()) {
-    if (const Result<raft::SnapshotMeta> meta = meta_of(*info); meta.ok()) {
+    if (const Result<raft::SnapshotMeta> meta = to_snapshot_meta(*info); meta.ok()) {
       configs.reset(meta->index, meta->config);
     }
   }
@@ -648,10 +652,10 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
 
 // Replaces each damaged entry with an empty entry, in the groups where this node is the only voter.
 // The operator requests this by creating the file kLossAccepted. Returns the affected groups.
-std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storage& storage,
-                                   const Options& options) {
+std::vector<GroupId> accept_data_loss(std::span<wal::RecoveredGroup> groups, Storage& storage,
+                                      const Options& options) {
   wal::Wal& wal = storage.wal();
-  std::vector<GroupId> settled;
+  std::vector<GroupId> accepted_groups;
   for (wal::RecoveredGroup& log : groups) {
     if (!is_only_voter(log, storage.snapshots(), options)) {
       continue;
@@ -660,27 +664,29 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
     for (const wal::LogHole& hole : std::exchange(log.holes, {})) {
       std::vector<wal::Record> replacements;
       for (Index index = hole.first; index <= hole.last; ++index) {
-        wal::Record empty{.index = index, .term = term_at(log, index), .at = {}, .payload = {}};
+        wal::Record empty{
+            .index = index, .term = term_at(log, index), .timestamp = {}, .payload = {}};
         if (index == Index(1)) {  // entry 1 must name the members
-          const raft::ConfigChange bootstrapper{{{raft::ChangeKind::kAddVoter, options.id}}};
+          const raft::ConfigChange initial_change{{{raft::ChangeKind::kAddVoter, options.id}}};
           empty.kind = static_cast<uint8_t>(raft::EntryKind::kConfig);
-          empty.payload = Buffer::adopt(raft::encode(bootstrapper));
-          log.marked.insert(log.marked.begin(), empty);
+          empty.payload = Buffer::adopt(raft::encode(initial_change));
+          log.preloaded.insert(log.preloaded.begin(), empty);
         }
         replacements.push_back(std::move(empty));
       }
       wal.append(log.group, nullptr, replacements);
-      storage.note(name + " continues without its entries " + std::to_string(hole.first.value()) +
-                   " to " + std::to_string(hole.last.value()));
+      storage.add_startup_message(name + " continues without its entries " +
+                                  std::to_string(hole.first.value()) + " to " +
+                                  std::to_string(hole.last.value()));
     }
     if (std::exchange(log.tail_suspect, false)) {
-      wal.trust(log.group);
-      storage.note(name + " continues without any entries that followed entry " +
-                   std::to_string(log.last.value()));
+      wal.clear_tail_suspect(log.group);
+      storage.add_startup_message(name + " continues without any entries that followed entry " +
+                                  std::to_string(log.last.value()));
     }
-    settled.push_back(log.group);
+    accepted_groups.push_back(log.group);
   }
-  return settled;
+  return accepted_groups;
 }
 
 raft::HardState hard_state_of(const wal::StoredHardState& state) {
@@ -689,23 +695,25 @@ raft::HardState hard_state_of(const wal::StoredHardState& state) {
 
 // Adds advice for the operator to an error from loading a snapshot. The file's checksums were
 // correct, so if the state machine rejects it, another version of the program must have written it.
-Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::string& program) {
-  if (refused.ok() || refused.code() == Code::kPreconditionFailed) {
-    return refused;
+Status with_version_advice(const Status& error, GroupId id, env::Disk& disk,
+                           const std::string& program) {
+  if (error.ok() || error.code() == Code::kPreconditionFailed) {
+    return error;
   }
-  const std::string last = load_program(disk);
-  std::string writer;
+  const std::string last = load_program_version(disk);
+  std::string writer_version;
   if (last.empty()) {
-    writer = "another version";
+    writer_version = "another version";
   } else if (last == program) {
-    writer = "another build of version " + last;
+    writer_version = "another build of version " + last;
   } else {
-    writer = "version " + last;
+    writer_version = "version " + last;
   }
-  return refused.saying("the data of group " + std::to_string(id.value()) + " was written by " +
-                        writer + " and this version cannot read it (" + refused.message() +
-                        "). The file is not damaged, and nothing was changed: start the "
-                        "version that wrote it, make a backup, and restore it into a new cluster");
+  return error.with_message(
+      "the data of group " + std::to_string(id.value()) + " was written by " + writer_version +
+      " and this version cannot read it (" + error.message() +
+      "). The file is not damaged, and nothing was changed: start the "
+      "version that wrote it, make a backup, and restore it into a new cluster");
 }
 
 // Creates replicas from the recovered logs and snapshots.
@@ -717,7 +725,7 @@ class ReplicaLoader {
         storage_(parts.storage),
         replicas_(parts.replicas),
         bootstrapper_(parts.bootstrapper),
-        turns_(parts.turns) {}
+        scheduler_(parts.scheduler) {}
 
   [[nodiscard]] Status load_groups(std::vector<wal::RecoveredGroup> recovered);
 
@@ -732,7 +740,7 @@ class ReplicaLoader {
   Storage& storage_;
   Replicas& replicas_;
   Bootstrapper& bootstrapper_;
-  TurnScheduler& turns_;
+  TurnScheduler& scheduler_;
   uint64_t snapshot_bytes_ = 0;  // the total size of all groups' snapshots, for progress reports
   uint64_t restored_bytes_ = 0;
 };
@@ -747,7 +755,7 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   for (const wal::RecoveredGroup& log : recovered) {
     // Every group starts in term 1, so a higher term proves that the cluster is not new.
     if (log.state.term > Term(1)) {
-      bootstrapper_.note_election();
+      bootstrapper_.on_election();
     }
     const auto found = snapshots.find(log.group);
     RETURN_IF_ERROR(load_group(log, found == snapshots.end() ? nullptr : &found->second));
@@ -762,30 +770,33 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     wal::RecoveredGroup log;
     log.group = group;
     log.tail_suspect = true;
-    storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
+    storage_.add_startup_message("group " + std::to_string(group.value()) +
+                                 " has a snapshot but no log");
     RETURN_IF_ERROR(load_group(log, &info));
   }
   // Raft may have found that a replica lacks entries (see raft::made_consistent()). Such a replica
   // is "suspect" and must not vote. Record that in the identity file, so that it survives a
   // restart.
   std::vector<GroupId> suspects;
-  std::string stuck;
+  std::string damaged_group_list;
   for (const GroupId id : replicas_.ids()) {
     const raft::Node& replica = replicas_.find(id)->raft();
-    if (replica.suspect()) {
+    if (replica.is_suspect()) {
       suspects.push_back(id);
     }
-    if ((replica.suspect() || replica.has_holes()) && is_only_voter(replica.config(), options_)) {
-      if (!stuck.empty()) {
-        stuck += ", ";
+    if ((replica.is_suspect() || replica.has_holes()) &&
+        is_only_voter(replica.config(), options_)) {
+      if (!damaged_group_list.empty()) {
+        damaged_group_list += ", ";
       }
-      stuck += std::to_string(id.value());
+      damaged_group_list += std::to_string(id.value());
     }
   }
-  if (!stuck.empty()) {
-    storage_.note(
+  if (!damaged_group_list.empty()) {
+    storage_.add_startup_message(
         "a part of the log is damaged, and no other node has it. These groups are unavailable: " +
-        stuck + ". Restore a backup; or, to continue without that part, create an empty file \"" +
+        damaged_group_list +
+        ". Restore a backup; or, to continue without that part, create an empty file \"" +
         kLossAccepted +
         "\" in the data directory and restart the "
         "node");
@@ -802,13 +813,13 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
   raft::RestoredState restored;
   restored.hard_state = hard_state_of(log.state);
   restored.tail_suspect =
-      log.tail_suspect || std::ranges::binary_search(storage_.identity().suspects, log.group);
+      log.tail_suspect || std::ranges::binary_search(storage_.identity().suspect_groups, log.group);
   restored.last = log.last;
   if (snapshot != nullptr && snapshot->index >= log.compacted) {
-    Result<raft::SnapshotMeta> meta = meta_of(*snapshot);
+    Result<raft::SnapshotMeta> meta = to_snapshot_meta(*snapshot);
     RETURN_IF_ERROR(meta);
     restored.snapshot = *meta;
-    restored.terms = runs_from(log, meta->index, meta->term);
+    restored.terms = term_runs_from(log, meta->index, meta->term);
     // If the log ends before the snapshot or has another term at its index, the snapshot came from
     // a leader and replaces the whole log.
     if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
@@ -817,7 +828,7 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
       // If the log entry at the snapshot's index was lost on disk, its term is only a guess. So the
       // later entries, which were just dropped, may have been valid and acknowledged. The replica
       // must then not vote until it has caught up.
-      restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
+      restored.tail_suspect |= meta->index < log.last && is_in_hole(log, meta->index);
     }
     const bool continues_log = meta->index <= log.last && term_at(log, meta->index) == meta->term;
     if (meta->index > log.compacted && continues_log) {
@@ -848,18 +859,19 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
   std::unique_ptr<state::GroupMachine> machine = replicas_.new_machine(log.group);
   Stamp stamp;
   const Index index = restored.snapshot.index;
-  const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
+  const Status restore_status =
+      index.none() ? Status() : restore_machine(log.group, *machine, stamp);
   // kPreconditionFailed means that a newer release wrote the snapshot. The node then starts with
   // this replica halted. Any other error keeps the node from starting.
-  if (!known.ok() && known.code() != Code::kPreconditionFailed) {
-    return known;
+  if (!restore_status.ok() && restore_status.code() != Code::kPreconditionFailed) {
+    return restore_status;
   }
   Group& group = replicas_.add(log.group, {std::move(restored), std::move(machine), stamp});
-  if (!known.ok()) {
-    group.halt("snapshot " + std::to_string(index.value()) + ": " + known.message());
+  if (!restore_status.ok()) {
+    group.halt("snapshot " + std::to_string(index.value()) + ": " + restore_status.message());
   }
   if (group.raft().has_ready()) {
-    turns_.mark_dirty(group);  // a sole voter campaigns at once
+    scheduler_.mark_dirty(group);  // a sole voter campaigns at once
   }
   return Status::success();
 }
@@ -867,14 +879,14 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
 // Removes what is left of a replica whose snapshot is lost, so that the leader sends a new
 // snapshot.
 void ReplicaLoader::discard_group(const wal::RecoveredGroup& log) {
-  storage_.note("group " + std::to_string(log.group.value()) +
-                " lost its snapshot and will be brought up to date by its leader");
+  storage_.add_startup_message("group " + std::to_string(log.group.value()) +
+                               " lost its snapshot and will be brought up to date by its leader");
   storage_.wal().remove_group(log.group);
   // Remove old snapshot files, which could otherwise seem newer than the leader's snapshot.
   storage_.snapshots().remove_group(log.group);
   // Keep the term and the vote, so that the replica never votes twice in one term.
-  const wal::StoredHardState kept = log.state;
-  storage_.wal().append(log.group, &kept, {});
+  const wal::StoredHardState hard_state = log.state;
+  storage_.wal().append(log.group, &hard_state, {});
 }
 
 Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp) {
@@ -889,7 +901,7 @@ Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, 
     const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
     RETURN_IF_ERROR(piece);
     if (piece->empty()) {
-      return explained(machine.restore_end(), id, disk_, options_.program);
+      return with_version_advice(machine.restore_end(), id, disk_, options_.program_version);
     }
     std::string_view rest = *piece;
     if (offset == 0) {
@@ -899,7 +911,8 @@ Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, 
       stamp = Reader(rest).stamp();
       rest.remove_prefix(kStampBytes);
     }
-    RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, options_.program));
+    RETURN_IF_ERROR(
+        with_version_advice(machine.restore_piece(rest), id, disk_, options_.program_version));
     offset += piece->size();
     restored_bytes_ += piece->size();
   }
@@ -907,35 +920,38 @@ Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, 
 
 }  // namespace
 
-Status recover(const Environment& world, const RecoveryDependencies& parts) {
+Status recover(const Environment& environment, const RecoveryDependencies& parts) {
   Storage& storage = parts.storage;
   RETURN_IF_ERROR(storage.open_identity());
   parts.context.active_level = storage.identity().level;
-  if (parts.context.active_level > world.registry.level()) {
+  if (parts.context.active_level > environment.registry.level()) {
     return Status(Code::kCorrupted,
                   "the cluster has been upgraded to format level " +
                       std::to_string(parts.context.active_level) +
-                      ", and this release knows level " + std::to_string(world.registry.level()) +
+                      ", and this release knows level " +
+                      std::to_string(environment.registry.level()) +
                       "; the data is unchanged: start the release that the other nodes run");
   }
   wal::Options wal_options = parts.context.options.wal;
-  wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
+  wal_options.preloaded_kinds = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
   // After a read error, at any time, the WAL asks whether this node has the only copy of the log.
-  wal_options.is_alone = [parts](GroupId id, const wal::RecoveredGroup* found) {
+  wal_options.is_sole_replica = [parts](GroupId id, const wal::RecoveredGroup* found) {
     if (found != nullptr) {
       return is_only_voter(*found, parts.storage.snapshots(), parts.context.options);
     }
     Group* const replica = parts.replicas.find(id);
-    const bool is_alone =
+    const bool is_sole_replica =
         replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
-    if (is_alone) {
+    if (is_sole_replica) {
       // No peer can supply the unreadable entry, so take a snapshot, after which the entry is no
       // longer needed. The group's next tick starts that snapshot.
-      parts.ticks.activate(*replica);
+      parts.ticker.activate(*replica);
     }
-    return is_alone;
+    return is_sole_replica;
   };
-  wal_options.on_postponed = [&storage](const Status& why) { storage.on_flush_postponed(why); };
+  wal_options.on_postponed = [&storage](const Status& status) {
+    storage.on_flush_postponed(status);
+  };
   const Options::Progress& on_progress = parts.context.options.on_progress;
   wal_options.on_progress = [&on_progress](size_t done, size_t segments) {
     on_progress("reading the log", done, segments);
@@ -943,18 +959,18 @@ Status recover(const Environment& world, const RecoveryDependencies& parts) {
   if (storage.identity().established) {
     on_progress("checking snapshots", 0, 1);
   }
-  Result<wal::Wal::OpenResult> opened = storage.open_log(world.clock, wal_options);
+  Result<wal::Wal::OpenResult> opened = storage.open_log(environment.clock, wal_options);
   RETURN_IF_ERROR(opened);
-  parts.replicas.make_room(storage.identity().groups);
-  if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
-    const std::vector<GroupId> settled =
-        accept_losses(opened->groups, storage, parts.context.options);
+  parts.replicas.reserve_slots(storage.identity().groups);
+  if (environment.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
+    const std::vector<GroupId> accepted_groups =
+        accept_data_loss(opened->groups, storage, parts.context.options);
     // A replica with a damaged log must not vote. The operator has accepted the loss, so lift that
     // bar.
-    RETURN_IF_ERROR(storage.set_suspects(settled, false));
-    RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
+    RETURN_IF_ERROR(storage.set_suspects(accepted_groups, false));
+    RETURN_IF_ERROR(environment.disk.remove(kLossAccepted));
   }
-  RETURN_IF_ERROR(ReplicaLoader(world.disk, parts).load_groups(std::move(opened->groups)));
+  RETURN_IF_ERROR(ReplicaLoader(environment.disk, parts).load_groups(std::move(opened->groups)));
   if (!storage.identity().established) {
     return parts.bootstrapper.begin(opened->groups_unknown, parts.context.clock.now());
   }
@@ -962,17 +978,19 @@ Status recover(const Environment& world, const RecoveryDependencies& parts) {
   // longer exists. Normally the process crashed between removing the replica and updating the list,
   // so finish that update now. But if log damage may have erased whole groups, keep the list as it
   // is, because it may be the only record of that loss.
-  for (const GroupId id : storage.identity().suspects) {
+  for (const GroupId id : storage.identity().suspect_groups) {
     if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
-      parts.replicas.note_gone(id);
+      parts.replicas.on_removal_durable(id);
     }
   }
   return Status::success();
 }
 
-void Replicas::make_room(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
+void Replicas::reserve_slots(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
 
-void Replicas::note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
+void Replicas::on_removal_durable(GroupId id) {
+  removed_replicas_.emplace_back(id, slots_[id.value()].serial);
+}
 
 std::unique_ptr<state::GroupMachine> Replicas::new_machine(GroupId id) const {
   return std::make_unique<state::GroupMachine>(deps_.registry, id);

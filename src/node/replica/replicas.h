@@ -3,7 +3,7 @@
 // the node's events to them. recover() creates them from the data directory at startup.
 //
 // A replica may be destroyed, and another one of the same group created, while a flush is in
-// progress. So each replica has a `birth` number that is unique in the process. A callback checks
+// progress. So each replica has a `serial` number that is unique in the process. A callback checks
 // it to make sure that it still addresses the same replica.
 #pragma once
 
@@ -31,7 +31,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   // The interface to the node, which creates Group objects and is notified of their changes.
   class Delegate {
    public:
-    [[nodiscard]] virtual std::unique_ptr<Group> make_group(GroupId id, uint64_t birth,
+    [[nodiscard]] virtual std::unique_ptr<Group> make_group(GroupId id, uint64_t serial,
                                                             const raft::Options& options,
                                                             InitialReplicaState state) = 0;
     // Called when the role, leader, term or configuration of the group has changed.
@@ -53,8 +53,8 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
     Bootstrapper& bootstrapper;
     const Peers& peers;
     PeerOutboxes& outboxes;
-    TurnScheduler& turns;
-    Ticker& ticks;
+    TurnScheduler& scheduler;
+    Ticker& ticker;
   };
 
   Replicas(Context& context, const Dependencies& deps) : context_(context), deps_(deps) {}
@@ -64,44 +64,45 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   // ---- for placement ----------------------------------------------------------------------------
   // Creates empty replicas that wait for a leader to send them the log. Existing ones are left
   // alone. Each call blocks on a disk sync, so create many groups in one call.
-  void create(std::span<const GroupId> wanted);
+  void create(std::span<const GroupId> group_ids);
   void create(GroupId id) { create({&id, 1}); }
   // Removes the replica and all of its files.
   void destroy(GroupId id);
   // Transfers the leadership of every group that this node leads to a live peer, if there is one.
-  void give_up_leadership();
+  void transfer_all_leaderships();
 
   // ---- for recovery -----------------------------------------------------------------------------
   // Makes find() and add() accept the group ids from 0 to `last`.
-  void make_room(size_t last);
+  void reserve_slots(size_t last);
   Group& add(GroupId id, InitialReplicaState state);
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const;
   // Records that the removal of this group's replica is durable. If the node's identity file bars
-  // the replica from voting because it may have lost data, trust_recovered() can now lift that bar.
-  void note_gone(GroupId id);
+  // the replica from voting because it may have lost data, clear_recovered_suspects() can now lift
+  // that bar.
+  void on_removal_durable(GroupId id);
 
   // ---- events of the node -----------------------------------------------------------------------
   void on_raft_message(NodeId from, GroupId id, const Buffer& bytes);
-  void on_state_mark(NodeId from, GroupId id, std::string_view bytes);
+  void on_state_digest(NodeId from, GroupId id, std::string_view bytes);
   void on_link(NodeId peer, bool up);
   void on_peer_changed(NodeId peer);
   // Adapts the group's timeouts to the round-trip times to its members.
-  void retime(Group& group);
+  void update_timeouts(Group& group);
   // Replaces the replicas that have diverged from their leader with empty ones. It is called at the
   // start of an iteration of the event loop, when no group's code is on the stack.
   void replace_diverged();
   // Lets the replica skip a command of Options::skips. REQUIRES: all replicas have agreed to that.
   void confirm_skip(const CommandId& command);
   // Replaces the message of a halted replica.
-  void set_halt_reason(GroupId id, const std::string& why) { halted_.at(id) = why; }
-  // The functions from here to trust_recovered() are called once per heartbeat interval.
+  void set_halt_reason(GroupId id, const std::string& reason) { halted_.at(id) = reason; }
+  // The functions from here to clear_recovered_suspects() are called once per heartbeat interval.
   void retry_halted();
-  void yield_to_better_leaders();
+  void transfer_to_better_leaders();
   // Returns true if a local replica is halted, or is still replaying the log that it had at
   // startup.
-  [[nodiscard]] bool check_behind();
-  void send_state_marks();
-  void trust_recovered();
+  [[nodiscard]] bool is_any_behind();
+  void send_state_digests();
+  void clear_recovered_suspects();
 
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] Group* find(GroupId id) const {
@@ -110,11 +111,11 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
     }
     return slots_[id.value()].group.get();
   }
-  // Like find() above, but only for the replica with the unique number `birth`. Returns null if
+  // Like find() above, but only for the replica with the unique number `serial`. Returns null if
   // that replica was destroyed, even if the group has a newer replica here.
-  [[nodiscard]] Group* find(GroupId id, uint64_t birth) const {
+  [[nodiscard]] Group* find(GroupId id, uint64_t serial) const {
     const ReplicaSlot& slot = slots_[id.value()];
-    if (slot.birth != birth) {
+    if (slot.serial != serial) {
       return nullptr;
     }
     return slot.group.get();
@@ -129,18 +130,20 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   }
   [[nodiscard]] std::vector<GroupId> ids() const;
   // The number of groups that this node leads.
-  [[nodiscard]] size_t led() const;
+  [[nodiscard]] size_t leader_count() const;
   // The term in which this node leads the group, or zero if it does not.
-  [[nodiscard]] Term term_led(GroupId id) const {
-    const Group* const here = find(id);
-    if (here == nullptr || !here->leads()) {
+  [[nodiscard]] Term leader_term(GroupId id) const {
+    const Group* const group = find(id);
+    if (group == nullptr || !group->is_leader()) {
       return Term();
     }
-    return here->raft().term();
+    return group->raft().term();
   }
   // The groups whose local replica has stopped applying its log after an error, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
-  [[nodiscard]] const std::vector<SkippedCommand>& skips() const { return context_.skips; }
+  [[nodiscard]] const std::vector<SkippedCommand>& skips() const {
+    return context_.skipped_commands;
+  }
   // Returns an error for the group's clients if the local replica is halted because a log entry
   // crashes the node, and no other replica has become the leader in time.
   [[nodiscard]] Status check_not_halted(GroupId id) const;
@@ -156,43 +159,43 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
  private:
   struct ReplicaSlot {
     std::unique_ptr<Group> group;
-    uint64_t birth = 0;  // identifies the group's latest replica, even after it is destroyed
-    NodeId leader = {};  // the last known leader
+    uint64_t serial = 0;  // identifies the group's latest replica, even after it is destroyed
+    NodeId leader = {};   // the last known leader
   };
 
   // The implementation of Group::Delegate.
   void on_group_changed(Group& group) override;
   void on_diverged(Group& group) override;
-  void on_halted(GroupId id, const std::string& why) override { halted_[id] = why; }
+  void on_halted(GroupId id, const std::string& reason) override { halted_[id] = reason; }
 
   // The implementation of Bootstrapper::ReplicaHost.
   [[nodiscard]] bool has_replicas() const override;
   void destroy_all() override;
-  void found(bool is_late) override;
-  [[nodiscard]] bool join() override;
+  void create_initial_replicas(bool is_late) override;
+  [[nodiscard]] bool create_meta_replica() override;
 
-  void found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
+  void create_initial_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
   // Returns the active voter with the longest log among those that `is_suitable` accepts, or zero.
   template <class IsSuitable>
-  [[nodiscard]] NodeId successor_in(const Group& group, const IsSuitable& is_suitable) const;
+  [[nodiscard]] NodeId pick_transferee(const Group& group, const IsSuitable& is_suitable) const;
   [[nodiscard]] raft::Options raft_options(GroupId id) const;
 
   Context& context_;
   const Dependencies deps_;
   std::vector<ReplicaSlot> slots_;  // by group number
-  uint64_t births_ = 0;
-  // Replicas whose removal is durable, each as its group and its unique number (`birth`).
-  // trust_recovered() takes them off the stored list of replicas that may have lost data.
-  std::vector<std::pair<GroupId, uint64_t>> gone_;
+  uint64_t last_serial_ = 0;
+  // Replicas whose removal is durable, each as its group and its unique number (`serial`).
+  // clear_recovered_suspects() takes them off the stored list of replicas that may have lost data.
+  std::vector<std::pair<GroupId, uint64_t>> removed_replicas_;
   std::vector<GroupId> diverged_;  // waiting for replace_diverged()
   std::map<GroupId, Instant> leaderless_;
   std::map<GroupId, Instant> replaced_;  // the time of the last replacement
   std::map<GroupId, std::string> halted_;
-  Instant marks_at_;  // when the leaders next send their state digests
+  Instant next_digest_at_;  // when the leaders next send their state digests
   // The replicas that are still replaying their logs, each with its last log index at startup.
   std::map<GroupId, Index> replaying_;
   // When this node will transfer its leaderships; never() while no peer would be a better leader.
-  Instant yield_at_ = Instant::never();
+  Instant transfer_at_ = Instant::never();
   ObjectLifetime lifetime_;
 };
 
@@ -215,12 +218,12 @@ struct RecoveryDependencies {
   Storage& storage;
   Replicas& replicas;
   Bootstrapper& bootstrapper;
-  TurnScheduler& turns;
-  Ticker& ticks;
+  TurnScheduler& scheduler;
+  Ticker& ticker;
 };
 
 // Opens the storage, and adds a replica for each stored group. Blocks until all their state
 // machines are rebuilt.
-[[nodiscard]] Status recover(const Environment& world, const RecoveryDependencies& parts);
+[[nodiscard]] Status recover(const Environment& environment, const RecoveryDependencies& parts);
 
 }  // namespace quorate::node

@@ -15,7 +15,7 @@ TEST_F(OneLeader, a_recreated_replica_is_a_new_instance_and_is_flagged_for_possi
   replicas.destroy(kGroup);
   replicas.create(kGroup);
   EXPECT_EQ(replicas.find(kGroup, birth), nullptr);
-  EXPECT_TRUE(group().raft().suspect());
+  EXPECT_TRUE(group().raft().is_suspect());
   EXPECT_TRUE(replicas.leaderless().contains(kGroup));
 }
 

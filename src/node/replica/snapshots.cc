@@ -35,14 +35,14 @@ constexpr Duration kHurriedStepMax = Duration::millis(5);
 
 }  // namespace
 
-wal::SnapshotInfo info_of(GroupId group, const raft::SnapshotMeta& meta) {
+wal::SnapshotInfo to_snapshot_info(GroupId group, const raft::SnapshotMeta& meta) {
   std::string header;
   Writer writer(header);
   raft::encode(meta.config, writer);
   return {group, meta.index, meta.term, std::move(header), 0};
 }
 
-Result<raft::SnapshotMeta> meta_of(const wal::SnapshotInfo& info) {
+Result<raft::SnapshotMeta> to_snapshot_meta(const wal::SnapshotInfo& info) {
   Reader reader(info.header);
   raft::Config config = raft::decode_config(reader);
   if (!reader.done()) {
@@ -61,15 +61,16 @@ SnapshotTaker::~SnapshotTaker() {
 }
 
 void SnapshotTaker::tick(Instant now) {
-  release_log();
+  compact_log();
   check_backlog();
-  if (busy() || state_.is_rebuilding() || state_.is_halted() || state_.applied() < log_.commit()) {
+  if (is_busy() || state_.is_rebuilding() || state_.is_halted() ||
+      state_.applied() < log_.commit()) {
     return;
   }
   if (is_requested_ && state_.applied() < log_.raft().first_index()) {
     is_requested_ = false;  // the newest snapshot has the current state
   }
-  if (hole_stays(now) || (is_requested_ && !releasable_.has_value())) {
+  if (is_hole_overdue(now) || (is_requested_ && !pending_compaction_.has_value())) {
     start();
     return;
   }
@@ -87,7 +88,7 @@ void SnapshotTaker::tick(Instant now) {
   const bool is_slow = excess >= Duration() && context_.excess_replay_time >= kSharedReplayTime;
   // Take no new snapshot while a lagging follower keeps the log from being compacted up to the
   // previous snapshot: a new snapshot would free nothing.
-  if (!releasable_.has_value() && (is_long || is_slow)) {
+  if (!pending_compaction_.has_value() && (is_long || is_slow)) {
     start();
   }
 }
@@ -104,31 +105,31 @@ void SnapshotTaker::check_backlog() {
   const Options& options = context_.options;
   const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
   const uint64_t percent = std::max<uint64_t>(options.snapshot_machine_percent, 100);
-  if (bytes == UINT64_MAX && !releasable_.has_value() && state_.is_whole()) {
+  if (bytes == UINT64_MAX && !pending_compaction_.has_value() && state_.is_usable()) {
     return;  // the WAL reports no size while an entry is unreadable, so keep the last result
   }
-  set_behind(bytes / 2 >= options.snapshot_log_bytes && !releasable_.has_value() &&
-             state_.is_whole() && !state_.machine().is_staging() &&
+  set_behind(bytes / 2 >= options.snapshot_log_bytes && !pending_compaction_.has_value() &&
+             state_.is_usable() && !state_.machine().is_staging() &&
              bytes / 2 >= state_bytes() / 100 * percent);
 }
 
 void SnapshotTaker::set_behind(bool is_behind) {
   if (std::exchange(is_behind_, is_behind) != is_behind) {
-    storage_.backlog().set_behind(log_.id(), is_behind);
+    storage_.snapshot_throttle().set_behind(log_.id(), is_behind);
   }
 }
 
 // Returns true if an applied entry has been unreadable on disk (a hole) for kRepairTimeout. Its
 // effects are still in the state machine, so a snapshot can replace the log up to it. Fetching the
 // entry from a peer is cheaper, so that is tried first.
-bool SnapshotTaker::hole_stays(Instant now) {
+bool SnapshotTaker::is_hole_overdue(Instant now) {
   const Index hole = log_.raft().first_hole();
   if (hole.none() || hole > state_.applied()) {
-    hole_seen_ = Instant::never();
+    hole_seen_at_ = Instant::never();
     return false;
   }
-  hole_seen_ = std::min(hole_seen_, now);
-  return now - hole_seen_ >= kRepairTimeout;
+  hole_seen_at_ = std::min(hole_seen_at_, now);
+  return now - hole_seen_at_ >= kRepairTimeout;
 }
 
 // Estimates the size of the state as the larger of its memory usage and its last snapshot. Memory
@@ -146,7 +147,7 @@ uint64_t SnapshotTaker::state_bytes() const {
 void SnapshotTaker::start() {
   // No snapshot starts while an entry is partly applied, because the state would then match no log
   // index.
-  if (busy() || !state_.is_between_entries() || state_.applied().none() ||
+  if (is_busy() || !state_.is_between_entries() || state_.applied().none() ||
       state_.machine().is_staging() || !storage_.begin_snapshot()) {
     return;
   }
@@ -156,9 +157,9 @@ void SnapshotTaker::start() {
   }
   meta_ = {last, log_.raft().term_at(last), log_.raft().config_at(last)};
   Result<std::unique_ptr<wal::SnapshotWriter>> writer =
-      storage_.snapshots().create(info_of(log_.id(), meta_));
+      storage_.snapshots().create(to_snapshot_info(log_.id(), meta_));
   if (!writer.ok()) {
-    failed(writer.status());
+    on_failed(writer.status());
     storage_.end_snapshot();
     return;
   }
@@ -166,9 +167,9 @@ void SnapshotTaker::start() {
   is_requested_ = false;
   writer_ = std::move(*writer);
   source_ = state_.machine().freeze();
-  state_.forget_replay_time();
+  state_.reset_replay_time();
   set_excess_replay_time(Duration());
-  storage_.backlog().on_snapshot_begun(context_.clock.now());
+  storage_.snapshot_throttle().on_snapshot_begun(context_.clock.now());
   chunk_.clear();
   Writer(chunk_).stamp(state_.stamp());
   step();
@@ -189,60 +190,61 @@ bool SnapshotTaker::fill_chunk() {
 // Writes the next chunk of the snapshot. To leave CPU and disk time to clients, it then pauses for
 // as long as the chunk took, unless the snapshot is awaited or cannot keep up with the log.
 void SnapshotTaker::step() {
-  ASSERT(busy() && storage_.is_snapshotting());
+  ASSERT(is_busy() && storage_.is_snapshotting());
   const Instant begin = context_.clock.now();
-  const bool more = fill_chunk();
-  writer_->write(chunk_, lifetime_.guard([this, run = run_, more, begin](Status status) {
-    if (run != run_) {
-      return;
-    }
-    if (!status.ok()) {
-      failed(status);
-      return stop();
-    }
-    const Instant now = context_.clock.now();
-    storage_.backlog().on_snapshot_written(chunk_.size(), now);
-    chunk_.clear();
-    if (more) {
-      Duration pause;
-      if (!storage_.is_snapshot_awaited() && !storage_.backlog().is_any_behind()) {
-        pause = now - begin;
-      }
-      context_.timer.start(now + pause, lifetime_.guard([this, run] {
-        if (run == run_) {
-          step();
+  const bool has_more = fill_chunk();
+  writer_->write(
+      chunk_, lifetime_.guard([this, attempt_id = attempt_id_, has_more, begin](Status status) {
+        if (attempt_id != attempt_id_) {
+          return;
+        }
+        if (!status.ok()) {
+          on_failed(status);
+          return stop();
+        }
+        const Instant now = context_.clock.now();
+        storage_.snapshot_throttle().on_snapshot_written(chunk_.size(), now);
+        chunk_.clear();
+        if (has_more) {
+          Duration pause;
+          if (!storage_.is_snapshot_awaited() && !storage_.snapshot_throttle().is_any_behind()) {
+            pause = now - begin;
+          }
+          context_.timer.start(now + pause, lifetime_.guard([this, attempt_id] {
+            if (attempt_id == attempt_id_) {
+              step();
+            }
+          }));
+        } else {
+          writer_->finish(lifetime_.guard([this, attempt_id](Status finish_status) {
+            if (attempt_id == attempt_id_) {
+              on_finished(finish_status);
+            }
+          }));
         }
       }));
-    } else {
-      writer_->finish(lifetime_.guard([this, run](Status finish_status) {
-        if (run == run_) {
-          finished(finish_status);
-        }
-      }));
-    }
-  }));
 }
 
-void SnapshotTaker::finished(Status status) {
-  ASSERT(busy());
+void SnapshotTaker::on_finished(Status status) {
+  ASSERT(is_busy());
   const raft::SnapshotMeta meta = meta_;
   stop();
   if (!status.ok()) {
-    return failed(status);
+    return on_failed(status);
   }
   ++context_.counters.snapshots_taken;
-  releasable_ = meta;
+  pending_compaction_ = meta;
   state_bytes_ = state_bytes();
   sender_.drop_idle();
   storage_.snapshots().prune(log_.id());
-  turn_.mark_dirty();
+  scheduler_.mark_dirty();
 }
 
 // Called when a snapshot could not be written. The log is kept, and a later tick tries again. The
 // disk may be full, so free the preallocated, unused WAL segments.
-void SnapshotTaker::failed(const Status& status) {
-  context_.retries.note("snapshot", status);
-  storage_.wal().give_back_spares();
+void SnapshotTaker::on_failed(const Status& status) {
+  context_.background_failures.record("snapshot", status);
+  storage_.wal().remove_excess_spares();
 }
 
 void SnapshotTaker::stop() {
@@ -252,22 +254,22 @@ void SnapshotTaker::stop() {
   source_.reset();
   writer_.reset();
   std::string().swap(chunk_);
-  ++run_;
+  ++attempt_id_;
   storage_.end_snapshot();
 }
 
-void SnapshotTaker::release_log() {
-  if (!releasable_.has_value()) {
+void SnapshotTaker::compact_log() {
+  if (!pending_compaction_.has_value()) {
     return;
   }
-  if (log_.leads() && is_log_needed()) {
+  if (log_.is_leader() && is_log_needed()) {
     return;
   }
-  if (releasable_->index >= log_.raft().first_index()) {
-    storage_.retention().release(log_.id(), releasable_->index, releasable_->term);
-    log_.raft().on_compacted(*releasable_);
+  if (pending_compaction_->index >= log_.raft().first_index()) {
+    storage_.retention().release(log_.id(), pending_compaction_->index, pending_compaction_->term);
+    log_.raft().on_compacted(*pending_compaction_);
   }
-  releasable_.reset();
+  pending_compaction_.reset();
 }
 
 // Returns true if the leader should not yet compact its log up to the new snapshot, because a
@@ -281,7 +283,7 @@ void SnapshotTaker::release_log() {
 bool SnapshotTaker::is_log_needed() const {
   constexpr uint64_t kStatesKept = 3;
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
-    return peer.active && peer.match < releasable_->index;
+    return peer.active && peer.match < pending_compaction_->index;
   });
   return is_behind && storage_.retention().live_bytes_of(log_.id()) <
                           kStatesKept * std::max(context_.options.snapshot_log_bytes, state_bytes_);
@@ -291,8 +293,9 @@ bool SnapshotTaker::is_log_needed() const {
 
 void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
   std::unique_ptr<wal::SnapshotReader>& reader = readers_[read.peer];
-  const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
-  if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
+  const bool is_other_snapshot =
+      reader != nullptr && !read.index.none() && reader->info().index != read.index;
+  if (reader == nullptr || is_other_snapshot || (read.index.none() && read.offset == 0)) {
     Result<std::unique_ptr<wal::SnapshotReader>> newest = storage_.snapshots().newest(log_.id());
     const bool needs_new = newest.ok() ? precedes_skip((*newest)->info().index)
                                        : newest.status().reason() != Reason::kOutOfDescriptors;
@@ -302,7 +305,7 @@ void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
       readers_.erase(read.peer);
       if (needs_new) {
         taker_.start();
-        storage_.hurry_snapshot();
+        storage_.expedite_snapshot();
       }
       log_.raft().on_snapshot_read_failed(read.peer, now);
       return;
@@ -310,10 +313,11 @@ void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
     reader = std::move(*newest);
     ++context_.counters.snapshots_sent;
   }
-  const Result<raft::SnapshotMeta> meta = meta_of(reader->info());
+  const Result<raft::SnapshotMeta> meta = to_snapshot_meta(reader->info());
   Result<std::string> piece = reader->read(read.offset, read.bytes_max);
   if (!meta.ok() || !piece.ok()) {
-    context_.retries.note("snapshot_read", meta.ok() ? piece.status() : meta.status());
+    context_.background_failures.record("snapshot_read",
+                                        meta.ok() ? piece.status() : meta.status());
     readers_.erase(read.peer);
     log_.raft().on_snapshot_read_failed(read.peer, now);
     return;
@@ -331,7 +335,7 @@ void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
 // Returns true if this replica has skipped a command since the snapshot. Raft withholds that entry
 // from followers, so the snapshot is of no use to them.
 bool SnapshotSender::precedes_skip(Index snapshot) const {
-  return std::ranges::any_of(context_.skips, [&](const SkippedCommand& skip) {
+  return std::ranges::any_of(context_.skipped_commands, [&](const SkippedCommand& skip) {
     const Index index = skip.command.index;
     return skip.command.group == log_.id() && snapshot < index && index <= state_.applied();
   });
@@ -351,51 +355,52 @@ void SnapshotSender::drop_idle() {
 SnapshotInstaller::~SnapshotInstaller() = default;
 
 void SnapshotInstaller::store(raft::SnapshotWriteRequest&& write) {
-  if (busy()) {
+  if (is_busy()) {
     return;  // a complete snapshot is being installed; the leader will retry
   }
-  if (goes_on(write)) {
+  if (try_resume_transfer(write)) {
     return;
   }
   set_finishing(write.last);
   storing_ = true;
-  const wal::SnapshotInfo info = info_of(log_.id(), write.snapshot);
+  const wal::SnapshotInfo info = to_snapshot_info(log_.id(), write.snapshot);
   const Buffer data = write.data;
   storage_.snapshots().receive(
       info, write.offset, data.view(),
       lifetime_.guard(
-          [this, write = std::move(write)](const Status& status) { stored(write, status); }));
+          [this, write = std::move(write)](const Status& status) { on_stored(write, status); }));
 }
 
 void SnapshotInstaller::set_finishing(bool finishing) {
   finishing_ = finishing;
-  state_.set_rebuilding(busy());
+  state_.set_rebuilding(is_busy());
 }
 
 // Resumes an interrupted transfer: if part of this snapshot is already on disk, tells the leader to
 // continue after it, and returns true.
-bool SnapshotInstaller::goes_on(const raft::SnapshotWriteRequest& first) {
+bool SnapshotInstaller::try_resume_transfer(const raft::SnapshotWriteRequest& first) {
   const raft::SnapshotMeta& meta = first.snapshot;
   if (first.offset != 0 || first.last || storing_) {
     return false;
   }
-  const uint64_t there = storage_.snapshots().received(log_.id(), meta.index, meta.term);
-  if (there <= first.data.size()) {
+  const uint64_t received_bytes =
+      storage_.snapshots().received_bytes(log_.id(), meta.index, meta.term);
+  if (received_bytes <= first.data.size()) {
     return false;
   }
-  log_.raft().on_snapshot_written(meta, there, context_.clock.now());
+  log_.raft().on_snapshot_written(meta, received_bytes, context_.clock.now());
   return true;
 }
 
-void SnapshotInstaller::stored(const raft::SnapshotWriteRequest& write, const Status& status) {
+void SnapshotInstaller::on_stored(const raft::SnapshotWriteRequest& write, const Status& status) {
   storing_ = false;
   const raft::SnapshotMeta& meta = write.snapshot;
   if (!status.ok()) {
-    storage_.wal().give_back_spares();
+    storage_.wal().remove_excess_spares();
   }
-  const uint64_t next = storage_.snapshots().received(log_.id(), meta.index, meta.term);
-  const bool whole = write.last && status.ok();
-  if (whole) {
+  const uint64_t next = storage_.snapshots().received_bytes(log_.id(), meta.index, meta.term);
+  const bool is_complete = write.last && status.ok();
+  if (is_complete) {
     finish_store(write);
     return;
   }
@@ -406,11 +411,11 @@ void SnapshotInstaller::stored(const raft::SnapshotWriteRequest& write, const St
   } else {
     log_.raft().on_snapshot_written(meta, next, now);
   }
-  turn_.mark_dirty();
+  scheduler_.mark_dirty();
 }
 
 void SnapshotInstaller::finish_store(const raft::SnapshotWriteRequest& last) {
-  wal::SnapshotInfo info = info_of(log_.id(), last.snapshot);
+  wal::SnapshotInfo info = to_snapshot_info(log_.id(), last.snapshot);
   info.crc = last.checksum;
   storage_.snapshots().receive_finish(
       info, lifetime_.guard([this, meta = last.snapshot](const Status& status) {
@@ -419,7 +424,7 @@ void SnapshotInstaller::finish_store(const raft::SnapshotWriteRequest& last) {
         } else {
           set_finishing(false);
           log_.raft().on_snapshot_failed(meta, context_.clock.now());
-          turn_.mark_dirty();
+          scheduler_.mark_dirty();
         }
       }));
 }
@@ -428,15 +433,15 @@ void SnapshotInstaller::finish_store(const raft::SnapshotWriteRequest& last) {
 // instead of having the leader send the whole snapshot again.
 void SnapshotInstaller::install(const raft::SnapshotMeta& meta) {
   set_finishing(false);
-  const Status begun = begin_restore(meta);
-  if (begun.reason() == Reason::kOutOfDescriptors) {
+  const Status begin_status = begin_restore(meta);
+  if (begin_status.reason() == Reason::kOutOfDescriptors) {
     set_finishing(true);
-    context_.retries.note("snapshot_read", begun);
+    context_.background_failures.record("snapshot_read", begin_status);
     context_.timer.start(context_.clock.now() + env::kOpenRetryPause,
                          lifetime_.guard([this, meta] { install(meta); }));
-  } else if (!begun.ok()) {
+  } else if (!begin_status.ok()) {
     log_.raft().on_snapshot_failed(meta, context_.clock.now());
-    turn_.mark_dirty();
+    scheduler_.mark_dirty();
   }
 }
 
@@ -446,14 +451,14 @@ Status SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
   if ((*reader)->info().index != meta.index) {
     return Status(Code::kNotFound, "the received snapshot is not the newest one");
   }
-  owner_.stop_work();
-  taker_.abandon();
+  delegate_.abort_long_command();
+  taker_.abort();
   meta_ = meta;
   reader_ = std::move(*reader);
   state_.set_rebuilding(true);
   offset_ = 0;
   stamp_bytes_.clear();
-  ASSERT(!state_.is_occupied() && !taker_.busy(), "nothing may still use the old state");
+  ASSERT(!state_.has_paused_command() && !taker_.is_busy(), "nothing may still use the old state");
   state_.machine().restore_begin();
   step();
   return Status::success();
@@ -472,21 +477,21 @@ void SnapshotInstaller::step() {
     // If the same snapshot was received again, the new copy has replaced the file that is being
     // read. So reopen the file and start over.
     if (++attempts_ < kRestoreAttempts) {
-      const Status begun = begin_restore(meta_);
-      if (begun.ok()) {
+      const Status begin_status = begin_restore(meta_);
+      if (begin_status.ok()) {
         return;
       }
-      if (begun.reason() == Reason::kOutOfDescriptors) {
+      if (begin_status.reason() == Reason::kOutOfDescriptors) {
         --attempts_;  // the file has not been reopened
-        context_.retries.note("snapshot_read", begun);
+        context_.background_failures.record("snapshot_read", begin_status);
         context_.timer.start(context_.clock.now() + env::kOpenRetryPause, std::move(next_step));
         return;
       }
     }
     storage_.fail(
-        piece.status().saying("a snapshot that is being installed cannot be "
-                              "read: " +
-                              piece.status().message()));
+        piece.status().with_message("a snapshot that is being installed cannot be "
+                                    "read: " +
+                                    piece.status().message()));
     return;
   }
   if (piece->empty()) {
@@ -496,29 +501,29 @@ void SnapshotInstaller::step() {
   offset_ += piece->size();
   std::string_view rest = *piece;
   if (stamp_bytes_.size() < kStampBytes) {
-    const size_t take = std::min(kStampBytes - stamp_bytes_.size(), rest.size());
-    stamp_bytes_.append(rest.substr(0, take));
-    rest.remove_prefix(take);
+    const size_t stamp_part_bytes = std::min(kStampBytes - stamp_bytes_.size(), rest.size());
+    stamp_bytes_.append(rest.substr(0, stamp_part_bytes));
+    rest.remove_prefix(stamp_part_bytes);
   }
-  const Status taken = state_.machine().restore_piece(rest);
-  if (!taken.ok()) {
-    finish(taken);
+  const Status piece_status = state_.machine().restore_piece(rest);
+  if (!piece_status.ok()) {
+    finish(piece_status);
     return;
   }
   context_.timer.defer(std::move(next_step));
 }
 
-// Completes the installation of a snapshot. If `restored` is an error, the snapshot must come from
-// a newer release, because its checksum was correct. In that case the replica halts, but still
+// Completes the installation of a snapshot. If `restore_status` is an error, the snapshot must come
+// from a newer release, because its checksum was correct. In that case the replica halts, but still
 // stores the log after the snapshot.
-void SnapshotInstaller::finish(const Status& restored) {
+void SnapshotInstaller::finish(const Status& restore_status) {
   // A snapshot that ends within its timestamp has no state, so the machine has rejected it.
   const Stamp stamp = stamp_bytes_.size() == kStampBytes ? Reader(stamp_bytes_).stamp() : Stamp();
   reader_.reset();
-  state_.set_rebuilding(busy());
+  state_.set_rebuilding(is_busy());
   storage_.snapshots().prune(log_.id());
   attempts_ = 0;
-  owner_.on_restored(meta_, stamp, restored);
+  delegate_.on_restored(meta_, stamp, restore_status);
 }
 
 }  // namespace quorate::node

@@ -32,27 +32,27 @@ class Storage;
 // to the node and the group.
 class SnapshotJob {
  public:
-  SnapshotJob(Context& context, Storage& storage, GroupSchedulerHandle& turn, GroupLog& log,
+  SnapshotJob(Context& context, Storage& storage, GroupSchedulerHandle& scheduler, GroupLog& log,
               GroupState& state)
-      : context_(context), storage_(storage), turn_(turn), log_(log), state_(state) {}
+      : context_(context), storage_(storage), scheduler_(scheduler), log_(log), state_(state) {}
 
  protected:
   Context& context_;
   Storage& storage_;
-  GroupSchedulerHandle& turn_;
+  GroupSchedulerHandle& scheduler_;
   GroupLog& log_;
   GroupState& state_;
 };
 
-[[nodiscard]] wal::SnapshotInfo info_of(GroupId group, const raft::SnapshotMeta& meta);
-[[nodiscard]] Result<raft::SnapshotMeta> meta_of(const wal::SnapshotInfo& info);
+[[nodiscard]] wal::SnapshotInfo to_snapshot_info(GroupId group, const raft::SnapshotMeta& meta);
+[[nodiscard]] Result<raft::SnapshotMeta> to_snapshot_meta(const wal::SnapshotInfo& info);
 
 class SnapshotTaker : private SnapshotJob {
  public:
   SnapshotTaker(const SnapshotJob& job, SnapshotSender& sender)
       : SnapshotJob(job), sender_(sender) {}
   ~SnapshotTaker();
-  [[nodiscard]] bool busy() const { return source_ != nullptr; }
+  [[nodiscard]] bool is_busy() const { return source_ != nullptr; }
   // Starts a snapshot, unless this node is already writing one for any group.
   void start();
   // Makes tick() take a snapshot as soon as it can, however short the log is.
@@ -62,27 +62,27 @@ class SnapshotTaker : private SnapshotJob {
   // snapshot. Writes are then throttled (SnapshotWriteThrottle).
   [[nodiscard]] bool is_behind() const { return is_behind_; }
   // Aborts the snapshot in progress, because the state machine is about to be replaced.
-  void abandon() { stop(); }
+  void abort() { stop(); }
   // Compacts the log if possible, and starts a snapshot if one is due.
   void tick(Instant now);
 
  private:
   void step();
   [[nodiscard]] bool fill_chunk();
-  void finished(Status status);
-  void failed(const Status& status);
+  void on_finished(Status status);
+  void on_failed(const Status& status);
   void stop();
   void check_backlog();
   void set_behind(bool is_behind);
   void set_excess_replay_time(Duration excess);
   [[nodiscard]] bool is_log_needed() const;
   // Drops the log before the newest snapshot, unless a follower still needs some of it.
-  void release_log();
-  [[nodiscard]] bool hole_stays(Instant now);
+  void compact_log();
+  [[nodiscard]] bool is_hole_overdue(Instant now);
   // The size of the state, in memory or as a snapshot, whichever is larger.
   [[nodiscard]] uint64_t state_bytes() const;
 
-  Instant hole_seen_ = Instant::never();  // when an applied entry was found unreadable
+  Instant hole_seen_at_ = Instant::never();  // when an applied entry was found unreadable
   bool is_requested_ = false;
   bool is_behind_ = false;
   Duration excess_replay_time_;  // this group's part of Context::excess_replay_time
@@ -91,9 +91,9 @@ class SnapshotTaker : private SnapshotJob {
   std::unique_ptr<state::SnapshotSource> source_;
   std::unique_ptr<wal::SnapshotWriter> writer_;
   std::string chunk_;
-  uint64_t run_ = 0;  // identifies the attempt, so that stale callbacks are ignored
+  uint64_t attempt_id_ = 0;  // identifies the attempt, so that stale callbacks are ignored
   // The snapshot up to which the log still has to be compacted; empty if no compaction is pending.
-  std::optional<raft::SnapshotMeta> releasable_;
+  std::optional<raft::SnapshotMeta> pending_compaction_;
   uint64_t state_bytes_ = 0;  // the size of the state at the last snapshot
   ObjectLifetime lifetime_;
 };
@@ -121,18 +121,18 @@ class SnapshotInstaller : private SnapshotJob {
    public:
     // Must abort any long command that has yielded to the event loop midway. Called before the
     // snapshot replaces the state machine.
-    virtual void stop_work() = 0;
-    // Called when the restore ends. `restored` is an error if the state machine could not load the
-    // snapshot.
+    virtual void abort_long_command() = 0;
+    // Called when the restore ends. `restore_status` is an error if the state machine could not
+    // load the snapshot.
     virtual void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
-                             const Status& restored) = 0;
+                             const Status& restore_status) = 0;
 
    protected:
     ~Delegate() = default;
   };
 
-  SnapshotInstaller(const SnapshotJob& job, SnapshotTaker& taker, Delegate& owner)
-      : SnapshotJob(job), taker_(taker), owner_(owner) {}
+  SnapshotInstaller(const SnapshotJob& job, SnapshotTaker& taker, Delegate& delegate)
+      : SnapshotJob(job), taker_(taker), delegate_(delegate) {}
   ~SnapshotInstaller();
   void store(raft::SnapshotWriteRequest&& write);
 
@@ -140,20 +140,21 @@ class SnapshotInstaller : private SnapshotJob {
   // Returns true while the snapshot's last piece is being written or the state machine is being
   // restored. GroupState::is_rebuilding() has the same value. If the snapshot cannot be read, the
   // value stays true and the node stops.
-  [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
+  [[nodiscard]] bool is_busy() const { return finishing_ || reader_ != nullptr; }
   void set_finishing(bool finishing);
-  [[nodiscard]] bool goes_on(const raft::SnapshotWriteRequest& first);
-  void stored(const raft::SnapshotWriteRequest& write, const Status& status);
+  [[nodiscard]] bool try_resume_transfer(const raft::SnapshotWriteRequest& first);
+  void on_stored(const raft::SnapshotWriteRequest& write, const Status& status);
   void finish_store(const raft::SnapshotWriteRequest& last);
   void install(const raft::SnapshotMeta& meta);
   // Fails, and changes nothing, if the snapshot cannot be opened or is not the newest one.
   [[nodiscard]] Status begin_restore(const raft::SnapshotMeta& meta);
   void step();
-  // Ends the restore. `restored` is an error if the state machine could not load the snapshot.
-  void finish(const Status& restored);
+  // Ends the restore. `restore_status` is an error if the state machine could not load the
+  // snapshot.
+  void finish(const Status& restore_status);
 
   SnapshotTaker& taker_;
-  Delegate& owner_;
+  Delegate& delegate_;
   std::unique_ptr<wal::SnapshotReader> reader_;
   bool storing_ = false;    // a piece is being written
   bool finishing_ = false;  // the last piece is being written

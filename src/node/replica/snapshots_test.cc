@@ -88,7 +88,7 @@ TEST_F(LoadedNode, the_log_is_kept_for_a_reader_up_to_a_limit) {
 
 TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
   // Each write takes 10 ms. A snapshot is written in small pieces, and the log in large batches.
-  image_.set_model({.write_min = Duration::millis(10), .write_max = Duration::millis(10)});
+  image_.set_parameters({.write_min = Duration::millis(10), .write_max = Duration::millis(10)});
   options_.snapshot_step_bytes = 16 * 1024;
   options_.wal.segment_bytes = 8 * 1024 * 1024;
   start_and_lead();
@@ -124,7 +124,7 @@ TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
 }
 
 TEST_F(LoadedNode, only_an_awaited_snapshot_is_written_at_full_speed) {
-  image_.set_model({.write_min = Duration::millis(1), .write_max = Duration::millis(1)});
+  image_.set_parameters({.write_min = Duration::millis(1), .write_max = Duration::millis(1)});
   options_.snapshot_log_bytes = 64 * 1024 * 1024;
   options_.snapshot_step_bytes = 4 * 1024;
   start_and_lead();
@@ -138,7 +138,7 @@ TEST_F(LoadedNode, only_an_awaited_snapshot_is_written_at_full_speed) {
     const Instant begin = world_.now();
     EXPECT_TRUE(node_->group(kGroup)->start_snapshot());
     if (is_awaited) {
-      node_->storage().hurry_snapshot();
+      node_->storage().expedite_snapshot();
     }
     EXPECT_TRUE(
         run_until(Duration::seconds(5), [this] { return !node_->storage().is_snapshotting(); }));

@@ -43,7 +43,7 @@ TEST(state_check, a_leader_sends_its_digest_after_new_entries_and_repeats_it_for
   EXPECT_EQ(digest_at(Index(7)), 6);
   EXPECT_EQ(digest_at(Index(7)), 0);
   EXPECT_EQ(digest_at(Index(8)), 1);
-  check.repeat();
+  check.request_resend();
   EXPECT_EQ(digest_at(Index(8)), 5);
 }
 
@@ -53,12 +53,12 @@ TEST(state_check, a_wrong_state_digest_means_a_diverged_log_unless_an_earlier_di
   ASSERT_TRUE(check.expect(mark(5, 55)));
   EXPECT_FALSE(check.waits_for(Index(4)));
   ASSERT_TRUE(check.waits_for(Index(5)));
-  EXPECT_EQ(check.judge(54), Verdict::kOtherHistory);
+  EXPECT_EQ(check.compare(54), Verdict::kOtherHistory);
   EXPECT_FALSE(check.waits_for(Index(5)));
   ASSERT_TRUE(check.expect(mark(6, 66)));
-  EXPECT_EQ(check.judge(66), Verdict::kEqual);
+  EXPECT_EQ(check.compare(66), Verdict::kEqual);
   ASSERT_TRUE(check.expect(mark(7, 77)));
-  EXPECT_EQ(check.judge(70), Verdict::kMismatch);
+  EXPECT_EQ(check.compare(70), Verdict::kMismatch);
 }
 
 TEST(state_check, a_leader_whose_log_ends_before_the_local_commit_index_has_lost_entries) {

@@ -24,7 +24,7 @@ void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
   for (int step = Group::kFetchToApply + 1; step < Group::kFetchSteps; ++step) {
     const size_t at = i + static_cast<size_t>(Group::kFetchSteps - step);
     if (at < groups.size() && groups[at] != nullptr) {
-      groups[at]->fetch_ahead(step);
+      groups[at]->prefetch(step);
     }
   }
 }
@@ -41,14 +41,14 @@ void TurnScheduler::schedule() {
     is_scheduled_ = true;
     context_.timer.defer(lifetime_.guard([this] {
       is_scheduled_ = false;
-      deps_.owner.turn();
+      deps_.delegate.turn();
     }));
   }
 }
 
 void TurnScheduler::mark_dirty(Group& group) {
-  if (!group.gets_ticks()) {
-    deps_.ticks.activate(group);
+  if (!group.is_active()) {
+    deps_.ticker.activate(group);
   }
   if (!group.dirty) {
     group.dirty = true;
@@ -62,61 +62,63 @@ void TurnScheduler::note_restored(Group& group) {
   mark_dirty(group);
 }
 
-// A loop may be iterating over turning_, settling_ or again_. So the group is replaced by null in
-// these lists instead of being erased.
-void TurnScheduler::forget(Group& group) {
+// A loop may be iterating over working_, applying_ or redirtied_. So the group is replaced by null
+// in these lists instead of being erased.
+void TurnScheduler::remove_group(Group& group) {
   std::erase(dirty_, &group);
-  deps_.ticks.deactivate(group);
+  deps_.ticker.deactivate(group);
   std::erase(held_, &group);
-  for (std::vector<Group*>* const list : {&turning_, &settling_, &again_}) {
+  for (std::vector<Group*>* const list : {&working_, &applying_, &redirtied_}) {
     std::replace(list->begin(), list->end(), &group, static_cast<Group*>(nullptr));
   }
 }
 
-// `crowded` means that the busy groups do not all fit into the CPU caches. They are then processed
-// a few at a time (a block), and each block is finished while it is still cached. Otherwise all
-// groups first do their replication work, which peers are waiting for, and only then apply entries.
-void TurnScheduler::advance(bool crowded) {
-  ASSERT(turning_.empty() && settling_.empty() && again_.empty(), "turns must not nest");
-  crowded_ = crowded;
-  turning_.swap(dirty_);
-  for (size_t begin = 0; begin < turning_.size() && deps_.failure.ok();) {
-    const size_t end =
-        crowded ? std::min(begin + context_.options.block, turning_.size()) : turning_.size();
-    work(begin, end);
+// `is_crowded` means that the busy groups do not all fit into the CPU caches. They are then
+// processed a few at a time (a block), and each block is finished while it is still cached.
+// Otherwise all groups first do their replication work, which peers are waiting for, and only then
+// apply entries.
+void TurnScheduler::run_dirty_groups(bool is_crowded) {
+  ASSERT(working_.empty() && applying_.empty() && redirtied_.empty(), "turns must not nest");
+  crowded_ = is_crowded;
+  working_.swap(dirty_);
+  for (size_t begin = 0; begin < working_.size() && deps_.failure.ok();) {
+    const size_t end = is_crowded
+                           ? std::min(begin + context_.options.groups_per_block, working_.size())
+                           : working_.size();
+    process_groups(begin, end);
     apply_committed();
-    if (crowded) {
-      go_on();
+    if (is_crowded) {
+      process_redirtied();
     }
     begin = end;
   }
-  turning_.clear();
+  working_.clear();
   crowded_ = false;
 }
 
-void TurnScheduler::work(size_t begin, size_t end) {
+void TurnScheduler::process_groups(size_t begin, size_t end) {
   for (size_t i = begin; i < end && deps_.failure.ok(); ++i) {
-    prefetch_for_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
-    Group* const group = turning_[i];
+    prefetch_for_work(working_.size(), i, [this](size_t n) { return working_[n]; });
+    Group* const group = working_[i];
     if (group == nullptr) {
       continue;  // destroyed by another group's callback
     }
     ASSERT(group->dirty, "a group must be scheduled only once");
     group->dirty = false;
-    group->work(context_.now);
-    if (turning_[i] != nullptr && std::exchange(group->tick_due, false)) {
+    group->process_pending(context_.now);
+    if (working_[i] != nullptr && std::exchange(group->tick_due, false)) {
       group->tick(context_.now);
     }
-    if (turning_[i] == nullptr) {
+    if (working_[i] == nullptr) {
       continue;
     }
-    if (group->wants_settle(context_.now)) {
-      settling_.push_back(group);
-      if (turning_.size() >= kWorthFetching) {
-        group->fetch_ahead(Group::kFetchToApply);
+    if (group->has_apply_work(context_.now)) {
+      applying_.push_back(group);
+      if (working_.size() >= kWorthFetching) {
+        group->prefetch(Group::kFetchToApply);
       }
     } else {
-      deps_.ticks.await(*group);
+      deps_.ticker.schedule_tick(*group);
     }
   }
 }
@@ -124,69 +126,70 @@ void TurnScheduler::work(size_t begin, size_t end) {
 void TurnScheduler::apply_committed() {
   // Send messages and start the WAL flush first, because other nodes are waiting for them. Only
   // local callers wait for entries to be applied.
-  const bool awaited = !crowded_ && deps_.owner.send_and_flush();
+  const bool has_sent = !crowded_ && deps_.delegate.send_and_flush();
   // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
-  // of the event loop, and the loop polls the sockets and the disk in between. `followed` counts
-  // how many more followers may apply in this iteration.
-  size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
-  for (size_t i = 0; i < settling_.size() && deps_.failure.ok(); ++i) {
-    Group* const group = settling_[i];
-    prefetch_for_apply(settling_, i);
+  // of the event loop, and the loop polls the sockets and the disk in between. `follower_budget`
+  // counts how many more followers may apply in this iteration.
+  size_t follower_budget = crowded_ ? applying_.size() : 1 + applying_.size() / kTurnsToFollow;
+  for (size_t i = 0; i < applying_.size() && deps_.failure.ok(); ++i) {
+    Group* const group = applying_[i];
+    prefetch_for_apply(applying_, i);
     if (group == nullptr) {
       continue;  // destroyed by another group's callback
     }
-    if ((awaited && group->may_settle_later()) || (followed == 0 && !group->leads())) {
+    if ((has_sent && group->try_defer_apply()) || (follower_budget == 0 && !group->is_leader())) {
       mark_dirty(*group);
       continue;
     }
-    if (!group->leads()) {
-      --followed;
+    if (!group->is_leader()) {
+      --follower_budget;
     }
     const Index applied = group->applied();
     if (group->apply_committed(context_.now)) {
       mark_dirty(*group);
-    } else if (settling_[i] != nullptr) {
-      deps_.ticks.await(*group);
+    } else if (applying_[i] != nullptr) {
+      deps_.ticker.schedule_tick(*group);
     }
-    if (settling_[i] != nullptr && group->applied() != applied) {
+    if (applying_[i] != nullptr && group->applied() != applied) {
       deps_.listeners.note_applied(group->id());
     }
   }
-  if (followed == 0 && !settling_.empty()) {
-    context_.timer.give_way();
+  if (follower_budget == 0 && !applying_.empty()) {
+    context_.timer.request_yield();
   }
-  settling_.clear();
+  applying_.clear();
 }
 
 // When many groups are busy, they are processed a few at a time. Called after such a block has
 // applied its entries. Their callbacks may have submitted new requests, which are proposed now,
 // while the groups are still in the CPU caches.
-void TurnScheduler::go_on() {
-  again_.swap(dirty_);
-  for (size_t i = 0; i < again_.size() && deps_.failure.ok(); ++i) {
-    Group* const group = again_[i];
+void TurnScheduler::process_redirtied() {
+  redirtied_.swap(dirty_);
+  for (size_t i = 0; i < redirtied_.size() && deps_.failure.ok(); ++i) {
+    Group* const group = redirtied_[i];
     if (group == nullptr) {
       continue;
     }
     ASSERT(group->dirty, "a group must be scheduled only once");
     group->dirty = false;
-    group->work(context_.now);
-    if (again_[i] != nullptr) {
-      if (group->wants_settle(context_.now)) {
+    group->process_pending(context_.now);
+    if (redirtied_[i] != nullptr) {
+      if (group->has_apply_work(context_.now)) {
         mark_dirty(*group);
       } else {
-        deps_.ticks.await(*group);
+        deps_.ticker.schedule_tick(*group);
       }
     }
   }
-  again_.clear();
+  redirtied_.clear();
 }
 
-bool TurnScheduler::hold(Group& group) {
-  if (crowded_ || (!deps_.flushes.is_worth_waiting_for(context_.now) && !rounds_.holds())) {
+bool TurnScheduler::try_hold_proposals(Group& group) {
+  if (crowded_ ||
+      (!deps_.flushes.is_worth_waiting_for(context_.now) && !batching_policy_.should_hold())) {
     return false;
   }
-  if (!std::exchange(group.waits, true)) {
+  if (!std::exchange(group.is_held, true)) {
     held_.push_back(&group);
   }
   return true;
@@ -200,10 +203,10 @@ void TurnScheduler::release_held() {
   if (deps_.flushes.is_worth_waiting_for(now)) {
     return;  // this function is called again after the flush, or with the next heartbeat
   }
-  if (!rounds_.will_hold(now)) {
+  if (!batching_policy_.will_hold(now)) {
     for (Group* const group : held_) {
-      ASSERT(group->waits);
-      group->waits = false;
+      ASSERT(group->is_held);
+      group->is_held = false;
       mark_dirty(*group);
     }
     held_.clear();
@@ -218,11 +221,11 @@ void TurnScheduler::release_held() {
   }
 }
 
-void ApplyListeners::on_size(const void* owner, UniqueFunction<void()> changed) {
-  size_listeners_.emplace_back(owner, std::move(changed));
+void ApplyListeners::add_size_listener(const void* owner, UniqueFunction<void()> callback) {
+  size_listeners_.emplace_back(owner, std::move(callback));
 }
 
-void ApplyListeners::forget_size(const void* owner) {
+void ApplyListeners::remove_size_listener(const void* owner) {
   std::erase_if(size_listeners_, [owner](const auto& each) { return each.first == owner; });
 }
 

@@ -3,7 +3,8 @@
 // event loop (a "turn"), and in which order.
 //
 //   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> next tick
-//                      ^          \--> hold(): its proposals wait for a flush or a round to end
+//                      ^          \--> try_hold_proposals(): its proposals wait for a flush or a
+//                      round to end
 //                      +------------------/
 //
 // If hundreds of groups have something to do at once, they are handled in blocks that fit into the
@@ -15,7 +16,8 @@
 // BatchingPolicy).
 //
 // A callback that runs during a turn may destroy any group. The code that destroys a group must
-// call forget(). The loops over groups in this class therefore recheck their list after a callback.
+// call remove_group(). The loops over groups in this class therefore recheck their list after a
+// callback.
 #pragma once
 
 #include <utility>
@@ -50,9 +52,10 @@ class ApplyListeners {
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
   // A node that starts with an empty data directory learns from its peers how many groups and
   // partitions the cluster has. This registers a function to be called then. The functions are
-  // called in the order of registration. To unregister, pass the same `owner` to forget_size().
-  void on_size(const void* owner, UniqueFunction<void()> changed);
-  void forget_size(const void* owner);
+  // called in the order of registration. To unregister, pass the same `owner` to
+  // remove_size_listener().
+  void add_size_listener(const void* owner, UniqueFunction<void()> callback);
+  void remove_size_listener(const void* owner);
 
   void note_applied(GroupId id) {
     if (!listeners_.empty()) {
@@ -84,9 +87,9 @@ class ApplyListeners {
       }
     }
   }
-  void notify_of_size() {
-    for (auto& [owner, changed] : size_listeners_) {
-      changed();
+  void notify_size_changed() {
+    for (auto& [owner, callback] : size_listeners_) {
+      callback();
     }
   }
 
@@ -116,8 +119,8 @@ class TurnScheduler {
     ~Delegate() = default;
   };
   struct Dependencies {
-    Delegate& owner;
-    Ticker& ticks;
+    Delegate& delegate;
+    Ticker& ticker;
     ApplyListeners& listeners;
     const FlushWaitQueue& flushes;
     const Status& failure;  // the node's fatal disk error; no group runs once it is set
@@ -130,48 +133,49 @@ class TurnScheduler {
 
   // Asks the event loop to call Delegate::turn(), unless that is already scheduled.
   void schedule();
-  // Schedules a call of the group's work() in the next advance().
+  // Schedules a call of the group's work() in the next run_dirty_groups().
   void mark_dirty(Group& group);
   // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
   void note_restored(Group& group);
   // Drops all pointers to the group. Must be called when a group is destroyed.
-  void forget(Group& group);
+  void remove_group(Group& group);
   // Calls work() and apply_committed() of all groups that mark_dirty() has scheduled. If there are
-  // many (`crowded`), they are processed in blocks that fit into the CPU caches.
-  void advance(bool crowded);
+  // many (`is_crowded`), they are processed in blocks that fit into the CPU caches.
+  void run_dirty_groups(bool is_crowded);
 
   // Returns true if the group should hold back its proposals until the current WAL flush or
   // replication round ends, to collect a larger batch. The group is then marked dirty again when
   // the wait is over.
-  [[nodiscard]] bool hold(Group& group);
-  // Reschedules the groups that hold() has delayed, if the flush or replication round no longer
-  // holds them back. Called after each event loop iteration, flush and heartbeat interval.
+  [[nodiscard]] bool try_hold_proposals(Group& group);
+  // Reschedules the groups that try_hold_proposals() has delayed, if the flush or replication round
+  // no longer holds them back. Called after each event loop iteration, flush and heartbeat
+  // interval.
   void release_held();
-  [[nodiscard]] BatchingPolicy& rounds() { return rounds_; }
+  [[nodiscard]] BatchingPolicy& batching_policy() { return batching_policy_; }
 
-  // True if the groups with pending work, plus `more` additional groups, are too many to fit into
-  // the CPU caches.
-  [[nodiscard]] bool is_crowded(size_t more = 0) const {
-    return dirty_.size() + more >= context_.options.crowd;
+  // True if the groups with pending work, plus `extra_groups` additional groups, are too many to
+  // fit into the CPU caches.
+  [[nodiscard]] bool is_crowded(size_t extra_groups = 0) const {
+    return dirty_.size() + extra_groups >= context_.options.crowded_group_count;
   }
 
  private:
-  void work(size_t begin, size_t end);
+  void process_groups(size_t begin, size_t end);
   void apply_committed();
-  void go_on();
+  void process_redirtied();
 
   Context& context_;
   const Dependencies deps_;
-  std::vector<Group*> dirty_;  // the groups whose work() the next advance() calls
-  // The groups that advance(), apply_committed() and go_on() are iterating over. An element becomes
-  // null if its group is destroyed meanwhile.
-  std::vector<Group*> turning_;
-  std::vector<Group*> settling_;
-  std::vector<Group*> again_;
+  std::vector<Group*> dirty_;  // the groups whose work() the next run_dirty_groups() calls
+  // The groups that run_dirty_groups(), apply_committed() and process_redirtied() are iterating
+  // over. An element becomes null if its group is destroyed meanwhile.
+  std::vector<Group*> working_;
+  std::vector<Group*> applying_;
+  std::vector<Group*> redirtied_;
   std::vector<Group*> held_;  // groups whose proposals wait for a flush or replication round
-  BatchingPolicy rounds_;
+  BatchingPolicy batching_policy_;
   bool is_scheduled_ = false;
-  bool crowded_ = false;  // advance() is working in blocks
+  bool crowded_ = false;  // run_dirty_groups() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;
   ObjectLifetime lifetime_;
 };

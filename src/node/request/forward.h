@@ -17,7 +17,7 @@
 //   start()       the group has no queue  send
 //                 the group has a queue   append to the queue
 //                 an outcome is open      append; the queue waits for the outcome
-//   take_back()   command is in no log    enqueue, and send the head of the queue
+//   requeue()   command is in no log    enqueue, and send the head of the queue
 //   rejected      no leader, link down    enqueue, and retry after a pause
 //
 // An outcome is "open" if this node was the leader and does not know yet whether its last proposals
@@ -80,23 +80,23 @@ struct ForwardedRequest {
   // A message to another node carries the deadline as the remaining time, because nodes do not
   // share a monotonic clock.
   Instant deadline;
-  NodeId asked_by;  // the node that forwarded the request; zero if it comes from this node
+  NodeId origin_node;  // the node that forwarded the request; zero if it comes from this node
   state::Done done;
   uint32_t attempts = 0;
   Instant sent_at;  // when it was last sent to another node
   // While the leader is uncertain, only the first queued command of a group is sent, as a "probe".
   // This field is the id of that probe, or zero if the request is not a probe.
-  uint64_t probe = 0;
+  uint64_t probe_id = 0;
   bool is_internal = false;  // see state::Command::is_internal; not sent to other nodes
-  bool in_doubt = false;     // an earlier attempt may have been applied; see put_in_doubt()
+  bool in_doubt = false;     // an earlier attempt may have been applied; see mark_in_doubt()
 };
 
 // These build a ForwardedRequest that owns a copy of the command's or query's body.
-[[nodiscard]] std::unique_ptr<ForwardedRequest> to_forward(const state::Command& command,
-                                                           Instant deadline, state::Done done);
-[[nodiscard]] std::unique_ptr<ForwardedRequest> to_forward(ForwardKind kind,
-                                                           const state::Query& query,
-                                                           Instant deadline, state::Done done);
+[[nodiscard]] std::unique_ptr<ForwardedRequest> make_forwarded(const state::Command& command,
+                                                               Instant deadline, state::Done done);
+[[nodiscard]] std::unique_ptr<ForwardedRequest> make_forwarded(ForwardKind kind,
+                                                               const state::Query& query,
+                                                               Instant deadline, state::Done done);
 // Converts a request back into a Command, whose body points into `request`.
 [[nodiscard]] state::Command command_of(const ForwardedRequest& request, Instant now);
 
@@ -107,17 +107,17 @@ struct ForwardAnswer {
   std::string_view answer;  // points into the bytes that were passed to decode_answer()
 };
 
-[[nodiscard]] std::string encode_request(const ForwardedRequest& request, Duration left);
+[[nodiscard]] std::string encode_request(const ForwardedRequest& request, Duration remaining);
 [[nodiscard]] Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now);
 [[nodiscard]] std::string encode_answer(const ForwardAnswer& answer);
 [[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
 
 // Encodes a request that is addressed to a node itself and not to one of its groups; see
 // Requests::ask().
-[[nodiscard]] std::string encode_question(std::string_view question);
+[[nodiscard]] std::string encode_node_query(std::string_view query);
 // Decodes a request that is addressed to the node itself. Returns nullopt if the bytes are
 // malformed, or if the request is addressed to a group.
-[[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
+[[nodiscard]] std::optional<std::string_view> decode_node_query(std::string_view bytes);
 
 // The interface through which Forwarder and Retrier call back into the local node.
 class ForwarderDelegate {
@@ -125,24 +125,24 @@ class ForwarderDelegate {
   virtual ~ForwarderDelegate() = default;
   // Serves the request on this node if possible. If not, returns false and does not modify
   // `request`.
-  [[nodiscard]] virtual bool serve_here(ForwardedRequest& request) = 0;
+  [[nodiscard]] virtual bool try_serve_locally(ForwardedRequest& request) = 0;
   // Returns an error if the request must fail instead of being sent or served now.
   [[nodiscard]] virtual Status check_attempt(const ForwardedRequest&) const { return {}; }
-  // outcome_open() returns true if this node has lost the group's leadership and does not yet know
-  // whether its last proposals were committed. Those proposals may need a retry, so later commands
-  // should wait to keep the order. If a later command is forwarded anyway, overtake() is called,
-  // and the earlier proposals are then no longer retried.
-  [[nodiscard]] virtual bool outcome_open(GroupId group) = 0;
-  virtual void overtake(GroupId group) = 0;
+  // has_unresolved_proposals() returns true if this node has lost the group's leadership and does
+  // not yet know whether its last proposals were committed. Those proposals may need a retry, so
+  // later commands should wait to keep the order. If a later command is forwarded anyway,
+  // mark_overtaken() is called, and the earlier proposals are then no longer retried.
+  [[nodiscard]] virtual bool has_unresolved_proposals(GroupId group) = 0;
+  virtual void mark_overtaken(GroupId group) = 0;
   // The node that probably leads the group; zero if none is known.
   [[nodiscard]] virtual NodeId leader_of(GroupId group) = 0;
   [[nodiscard]] virtual bool peer_alive(NodeId) const { return true; }
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
   // Returns a live node that has a replica of the group and a much shorter round trip from here
   // than the leader. Returns zero if there is no such node.
-  [[nodiscard]] virtual NodeId nearer_holder_of(GroupId) { return {}; }
+  [[nodiscard]] virtual NodeId nearer_replica_of(GroupId) { return {}; }
   // The nodes with a replica of the group. Used when no leader is known.
-  [[nodiscard]] virtual std::vector<NodeId> holders_of(GroupId group) = 0;
+  [[nodiscard]] virtual std::vector<NodeId> replicas_of(GroupId group) = 0;
   // Sends the request and calls `done` once: with the encoded response, with kUnavailable if the
   // request was never sent, or with kUnknownOutcome if it was sent and no response arrived.
   virtual void call(NodeId target, std::string request, Duration timeout,
@@ -153,50 +153,50 @@ class ForwarderDelegate {
 // Chooses the node to which a request goes.
 class TargetSelector {
  public:
-  TargetSelector(ForwarderDelegate& routes, NodeId self) : routes_(routes), self_(self) {}
+  TargetSelector(ForwarderDelegate& delegate, NodeId self) : delegate_(delegate), self_(self) {}
 
   // Returns the node to try next: the group's leader if it is known, and otherwise a different
   // replica for each attempt. Returns zero if there is no other node to try.
-  [[nodiscard]] NodeId of(const ForwardedRequest& request);
-  // Records that the node `asked` is not the leader and has named `leader` instead. `leader` is
+  [[nodiscard]] NodeId pick_target(const ForwardedRequest& request);
+  // Records that the node `target` is not the leader and has named `leader` instead. `leader` is
   // zero if that node knows no leader.
-  void learn(GroupId group, NodeId asked, NodeId leader);
-  void forget(GroupId group) { hints_.erase(group); }
+  void record_leader_hint(GroupId group, NodeId target, NodeId leader);
+  void clear_leader_hint(GroupId group) { leader_hints_.erase(group); }
 
  private:
-  ForwarderDelegate& routes_;
+  ForwarderDelegate& delegate_;
   const NodeId self_;
   // Leader hints from kNotLeader responses, for groups without a replica on this node.
-  std::unordered_map<GroupId, NodeId> hints_;
+  std::unordered_map<GroupId, NodeId> leader_hints_;
 };
 
 class Forwarder {
  public:
-  Forwarder(ForwarderDelegate& routes, NodeId self)
-      : routes_(routes), self_(self), targets_(routes, self) {}
+  Forwarder(ForwarderDelegate& delegate, NodeId self)
+      : delegate_(delegate), self_(self), targets_(delegate, self) {}
   Forwarder(const Forwarder&) = delete;
   Forwarder& operator=(const Forwarder&) = delete;
 
   void start(std::unique_ptr<ForwardedRequest> request);
   // Queues a command that this node accepted as the leader but can no longer commit. The command is
   // in no Raft log, so a retry is safe. It will be sent before the group's later commands. With
-  // `first`, it is put at the head of the queue, and sending waits for go_on() or the next tick.
+  // `first`, it is put at the head of the queue, and sending waits for resume() or the next tick.
   // Without `first`, it is appended, and sending may start at once.
-  void take_back(std::unique_ptr<ForwardedRequest> request, bool first);
+  void requeue(std::unique_ptr<ForwardedRequest> request, bool first);
   // Resumes sending the group's queued commands. A former leader calls this once it knows whether
   // its last proposals were committed.
-  void go_on(GroupId group) { try_first(group); }
+  void resume(GroupId group) { send_probe(group); }
   // True while commands of the group are queued here, so that a new one must queue behind them.
-  [[nodiscard]] bool has_line(GroupId group) const { return lines_.contains(group); }
+  [[nodiscard]] bool has_retry_queue(GroupId group) const { return retry_queues_.contains(group); }
   // Called when a group has elected or lost a leader, so that the next tick retries the waiting
   // requests.
-  void leader_changed() { retry_at_ = Instant(); }
+  void on_leader_changed() { retry_at_ = Instant(); }
   // Fails all waiting requests with `status`.
-  void refuse_all(const Status& status);
+  void fail_all(const Status& status);
   // Retries the requests that wait for a leader, and fails those whose deadline has passed.
   void tick(Instant now);
-  [[nodiscard]] size_t parked() const { return parked_.size() + in_lines_; }
-  [[nodiscard]] uint64_t sent() const { return sent_; }
+  [[nodiscard]] size_t waiting_count() const { return parked_.size() + queued_count_; }
+  [[nodiscard]] uint64_t sent_count() const { return sent_count_; }
 
  private:
   using Requests = std::deque<std::unique_ptr<ForwardedRequest>>;
@@ -205,12 +205,12 @@ class Forwarder {
   // cannot overtake it.
   struct RetryQueue {
     Requests waiting;
-    uint64_t probe = 0;  // the id of the probe in flight, or zero
-    NodeId guessed;      // the probe's target, if it was not the known leader
+    uint64_t probe_id = 0;  // the id of the probe in flight, or zero
+    NodeId guessed_leader;  // the probe's target, if it was not the known leader
     Instant probed_at;
     // The time at which the queue was paused. A former leader pauses the queue until it knows
-    // whether its last proposals were committed; see outcome_open().
-    Instant held_since = Instant::never();
+    // whether its last proposals were committed; see has_unresolved_proposals().
+    Instant paused_since = Instant::never();
   };
   enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
 
@@ -218,36 +218,36 @@ class Forwarder {
   // leaves `request` with the caller, if there is no node to send it to.
   [[nodiscard]] AttemptResult attempt_once(std::unique_ptr<ForwardedRequest>& request);
   void attempt(std::unique_ptr<ForwardedRequest> request);
-  void answered(std::unique_ptr<ForwardedRequest> request, NodeId target, const Status& status,
-                std::string_view bytes);
+  void on_answer(std::unique_ptr<ForwardedRequest> request, NodeId target, const Status& status,
+                 std::string_view bytes);
   void park(std::unique_ptr<ForwardedRequest> request);
-  void stand_in_line(std::unique_ptr<ForwardedRequest> request, bool first);
-  void try_first(GroupId group);
-  [[nodiscard]] bool holds(GroupId group, RetryQueue& line);
-  void follow(GroupId group);
-  void end_late(Requests& requests, Instant now);
-  void maintain_line(GroupId group, Instant now);
+  void enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, bool first);
+  void send_probe(GroupId group);
+  [[nodiscard]] bool should_pause(GroupId group, RetryQueue& retry_queue);
+  void drain_retry_queue(GroupId group);
+  void fail_expired(Requests& requests, Instant now);
+  void tick_retry_queue(GroupId group, Instant now);
   // Returns the timeout for the probe, the queued command that is sent alone to find the leader.
   // After this timeout, the next queued command becomes the probe.
-  [[nodiscard]] Duration retry_timeout(GroupId group, const RetryQueue& line);
+  [[nodiscard]] Duration retry_timeout(GroupId group, const RetryQueue& retry_queue);
   [[nodiscard]] bool is_probe(const ForwardedRequest& request) const;
   // Returns true if `request` is its group's probe, the command that was sent alone to find the
   // leader. In that case, also records that no probe is in flight any more.
   [[nodiscard]] bool end_probe(const ForwardedRequest& request);
-  void end(ForwardedRequest& request, const Status& status);
+  void finish(ForwardedRequest& request, const Status& status);
 
-  ForwarderDelegate& routes_;
+  ForwarderDelegate& delegate_;
   const NodeId self_;
   TargetSelector targets_;
   Requests parked_;  // waiting requests other than commands, whose order does not matter
-  std::map<GroupId, RetryQueue> lines_;  // waiting commands, in order, for each group
-  size_t in_lines_ = 0;
-  uint64_t probes_ = 0;
+  std::map<GroupId, RetryQueue> retry_queues_;  // waiting commands, in order, for each group
+  size_t queued_count_ = 0;
+  uint64_t last_probe_id_ = 0;
   // The ids of commands that were sent to find the leader (probes) and timed out. Later commands
   // have overtaken them, so they must not be retried.
-  std::set<uint64_t> passed_;
+  std::set<uint64_t> timed_out_probes_;
   Instant retry_at_;
-  uint64_t sent_ = 0;
+  uint64_t sent_count_ = 0;
   ObjectLifetime lifetime_;
 };
 
@@ -277,32 +277,32 @@ class Retrier {
   };
 
   // The references must outlive the Retrier.
-  Retrier(ForwarderDelegate& routes, const state::Registry& registry, Counters& counters,
+  Retrier(ForwarderDelegate& delegate, const state::Registry& registry, Counters& counters,
           SessionIdentity self)
-      : routes_(routes),
+      : delegate_(delegate),
         registry_(registry),
         counters_(counters),
         self_(self),
-        targets_(routes, self.node) {}
+        targets_(delegate, self.node) {}
   Retrier(const Retrier&) = delete;
   Retrier& operator=(const Retrier&) = delete;
 
   void start(std::unique_ptr<ForwardedRequest> request);
   // Called when a group has elected or lost a leader, so that the next tick checks which commands
   // must be sent again.
-  void leader_changed() { next_check_at_ = Instant(); }
+  void on_leader_changed() { next_check_at_ = Instant(); }
   void tick(Instant now);
   // Fails the commands that wait to be sent.
-  void refuse_waiting(const Status& status);
+  void fail_waiting(const Status& status);
 
-  [[nodiscard]] bool is_idle() const { return free_.size() == slots_.size(); }
+  [[nodiscard]] bool is_idle() const { return free_slots_.size() == slots_.size(); }
 
  private:
   struct RetrySlot {
     std::unique_ptr<ForwardedRequest> request;  // null: the slot is free
     state::Done done;
     uint64_t generation = 0;
-    uint64_t attempt = 0;  // the id of the attempt in flight; zero while waiting for a retry
+    uint64_t attempt_id = 0;  // the id of the attempt in flight; zero while waiting for a retry
     NodeId target;
     uint32_t leaders_lost = 0;
   };
@@ -312,11 +312,11 @@ class Retrier {
   void on_answer(uint32_t number, const ForwardAnswer& answer);
   // Stops waiting for a response to the command in slots_[number], and records that the command may
   // have been applied.
-  void doubt(uint32_t number, bool is_target_lost);
-  void refuse(uint32_t number, const Status& status);
-  void end(uint32_t number, const ForwardAnswer& answer);
+  void abandon_attempt(uint32_t number, bool is_target_lost);
+  void on_refused(uint32_t number, const Status& status);
+  void finish(uint32_t number, const ForwardAnswer& answer);
 
-  ForwarderDelegate& routes_;
+  ForwarderDelegate& delegate_;
   const state::Registry& registry_;
   Counters& counters_;
   const SessionIdentity self_;
@@ -325,8 +325,8 @@ class Retrier {
   // Each command in flight occupies a numbered slot, and groups store deduplication state for each
   // slot (state/slots.h). These are the free slots. The most recently freed one is reused first,
   // which keeps the number of slots small.
-  std::vector<uint32_t> free_;
-  uint64_t attempts_ = 0;
+  std::vector<uint32_t> free_slots_;
+  uint64_t last_attempt_id_ = 0;
   Instant next_check_at_;
   ObjectLifetime lifetime_;
 };

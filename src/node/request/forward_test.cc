@@ -38,7 +38,7 @@ TEST(forward_codec, a_request_round_trips) {
   EXPECT_EQ(back->user, 0xdeadbeef);
   EXPECT_EQ(back->key, state::IdempotencyKey::of("key"));
   EXPECT_EQ(back->mode.consistency, state::Consistency::kBounded);
-  EXPECT_EQ(back->mode.bound, Duration::millis(5));
+  EXPECT_EQ(back->mode.staleness_bound, Duration::millis(5));
   EXPECT_EQ(back->body, "body");
   EXPECT_EQ(back->deadline, Instant() + Duration::millis(70));
 }
@@ -59,7 +59,7 @@ TEST(forward_codec, a_timeout_of_more_than_a_day_is_sent_as_a_day) {
   const Result<ForwardedRequest> back =
       decode_request(encode_request(request, kDay + kDay), Instant());
   ASSERT_TRUE(back.ok());
-  EXPECT_EQ(back->mode.bound, kDay);
+  EXPECT_EQ(back->mode.staleness_bound, kDay);
   EXPECT_EQ(back->deadline, Instant() + kDay);
 }
 
@@ -78,11 +78,11 @@ TEST(forward_codec, a_response_round_trips) {
 }
 
 TEST(forward_codec, a_node_query_is_not_decoded_as_a_group_request) {
-  const std::string question = encode_question("how are you");
-  EXPECT_EQ(decode_question(question), "how are you");
+  const std::string question = encode_node_query("how are you");
+  EXPECT_EQ(decode_node_query(question), "how are you");
   EXPECT_FALSE(decode_request(question, Instant()).ok());
-  EXPECT_EQ(decode_question(encode_request(sample(), Duration::millis(70))), std::nullopt);
-  EXPECT_EQ(decode_question(""), std::nullopt);
+  EXPECT_EQ(decode_node_query(encode_request(sample(), Duration::millis(70))), std::nullopt);
+  EXPECT_EQ(decode_node_query(""), std::nullopt);
 }
 
 TEST(forward_codec, damaged_bytes_are_refused) {
@@ -118,7 +118,7 @@ class ForwarderTest : public ::testing::Test, protected ForwarderDelegate {
     UniqueFunction<void(const Status&, std::string_view)> done;
   };
 
-  bool serve_here(ForwardedRequest& request) override {
+  bool try_serve_locally(ForwardedRequest& request) override {
     if (!lead_here) {
       return false;
     }
@@ -126,10 +126,10 @@ class ForwarderTest : public ::testing::Test, protected ForwarderDelegate {
     request.done(Status::success(), "here", {});
     return true;
   }
-  bool outcome_open(GroupId) override { return in_flight && !overtaken; }
-  void overtake(GroupId) override { overtaken = true; }
+  bool has_unresolved_proposals(GroupId) override { return in_flight && !overtaken; }
+  void mark_overtaken(GroupId) override { overtaken = true; }
   NodeId leader_of(GroupId) override { return leader; }
-  std::vector<NodeId> holders_of(GroupId) override { return holders; }
+  std::vector<NodeId> replicas_of(GroupId) override { return holders; }
   void call(NodeId target, std::string request, Duration,
             UniqueFunction<void(const Status&, std::string_view)> done) override {
     Result<ForwardedRequest> sent = decode_request(request, time);
@@ -146,7 +146,7 @@ class ForwarderTest : public ::testing::Test, protected ForwarderDelegate {
     request->done = [this, name](const Status& status, std::string_view answer,
                                  const state::AnswerOrigin&) {
       heard += name + (name.empty() ? "" : "=");
-      heard += status.ok() ? std::string(answer) : std::string(row_of(status.code()).name);
+      heard += status.ok() ? std::string(answer) : std::string(info_of(status.code()).name);
       heard += " ";
     };
     return request;
@@ -229,7 +229,7 @@ TEST_F(ForwarderTest, a_request_waits_for_a_leader_and_runs_locally_if_this_node
   holders = {};
   start(ForwardKind::kCommand);
   EXPECT_TRUE(calls.empty());
-  EXPECT_EQ(forwarder.parked(), 1u);
+  EXPECT_EQ(forwarder.waiting_count(), 1u);
   lead_here = true;
   advance(20);
   EXPECT_EQ(heard, "here ");
@@ -271,7 +271,7 @@ TEST_F(ForwarderTest, a_resent_command_is_marked_as_a_retry) {
   EXPECT_EQ(calls[0].key, key);
   fail(Code::kUnknownOutcome);
   advance(20);
-  EXPECT_EQ(calls[0].key, state::repeated(key, Duration::millis(400)));
+  EXPECT_EQ(calls[0].key, state::key_for_retry(key, Duration::millis(400)));
 }
 
 // An idempotency key makes a retry safe. It must not turn a definite failure into an unknown
@@ -342,15 +342,15 @@ TEST_F(ForwarderTest, a_new_command_queues_behind_the_waiting_commands_of_its_gr
   leader = NodeId(2);
   command("c");
   EXPECT_EQ(sent(), "") << "c may not pass those before it";
-  EXPECT_EQ(forwarder.parked(), 3u);
+  EXPECT_EQ(forwarder.waiting_count(), 3u);
   advance(20);
   EXPECT_EQ(sent(), "a") << "the first is tried alone";
   command("d");
   EXPECT_EQ(sent(), "a");
   answer(Status::success());
   EXPECT_EQ(sent(), "bcd");
-  EXPECT_FALSE(forwarder.has_line(GroupId(1)));
-  EXPECT_EQ(forwarder.parked(), 0u);
+  EXPECT_FALSE(forwarder.has_retry_queue(GroupId(1)));
+  EXPECT_EQ(forwarder.waiting_count(), 0u);
   command("e");
   EXPECT_EQ(sent(), "bcde");
 }
@@ -371,7 +371,7 @@ TEST_F(ForwarderTest, the_head_of_the_queue_keeps_its_place_when_it_is_refused) 
   EXPECT_EQ(sent(), "b") << "nobody is known to lead: the next is tried alone";
   answer(Status::success());
   EXPECT_EQ(heard, "a=unknown_outcome b=yes ");
-  EXPECT_FALSE(forwarder.has_line(GroupId(1)));
+  EXPECT_FALSE(forwarder.has_retry_queue(GroupId(1)));
 }
 
 TEST_F(ForwarderTest, a_redirected_command_does_not_overtake_a_queue_that_formed_meanwhile) {
@@ -407,7 +407,7 @@ TEST_F(ForwarderTest, queued_commands_fail_at_their_deadline) {
   EXPECT_EQ(heard, "a=unavailable ");
   advance(100);
   EXPECT_EQ(heard, "a=unavailable b=unavailable ");
-  EXPECT_FALSE(forwarder.has_line(GroupId(1)));
+  EXPECT_FALSE(forwarder.has_retry_queue(GroupId(1)));
 }
 
 TEST_F(ForwarderTest, an_unresponsive_leader_does_not_block_the_queue_for_long) {
@@ -431,7 +431,7 @@ TEST_F(ForwarderTest, an_unresponsive_leader_does_not_block_the_queue_for_long) 
   answer(Status::success());
   EXPECT_EQ(heard, "b=unavailable c=unavailable a=yes ") << "late, and true all the same";
   answer(Status::success());
-  EXPECT_FALSE(forwarder.has_line(GroupId(1)));
+  EXPECT_FALSE(forwarder.has_retry_queue(GroupId(1)));
 }
 
 // Regression test for seed 402554 of the plan lock_deadlocks: a frame was lost while there was no
@@ -453,13 +453,13 @@ TEST_F(ForwarderTest, an_unresponsive_node_wrongly_guessed_as_leader_does_not_bl
   lead_here = true;
   advance(20);
   EXPECT_EQ(served, "b");
-  EXPECT_FALSE(forwarder.has_line(GroupId(1)));
+  EXPECT_FALSE(forwarder.has_retry_queue(GroupId(1)));
 }
 
 TEST_F(ForwarderTest, an_undelivered_command_is_not_resent_after_a_later_one_overtook_it) {
   for (const bool is_late : {false, true}) {
     leader = NodeId();
-    forwarder.take_back(make(ForwardKind::kCommand, "a"), false);
+    forwarder.requeue(make(ForwardKind::kCommand, "a"), false);
     EXPECT_EQ(sent(), "a") << "on a guess";
     leader = calls.front().target == NodeId(2) ? NodeId(3) : NodeId(2);
     advance(is_late ? 100 : 0);
@@ -477,7 +477,7 @@ TEST_F(ForwarderTest, an_undelivered_command_is_not_resent_after_a_later_one_ove
     advance(60);
     EXPECT_EQ(sent(), "");
     EXPECT_EQ(std::exchange(heard, ""), "a=unavailable b=yes ");
-    EXPECT_FALSE(forwarder.has_line(GroupId(1)));
+    EXPECT_FALSE(forwarder.has_retry_queue(GroupId(1)));
   }
 }
 
@@ -486,7 +486,7 @@ TEST_F(ForwarderTest, an_overtaken_command_with_an_unknown_outcome_is_not_retrie
   leader = NodeId();
   auto request = make(ForwardKind::kCommand, "a");
   request->key = state::IdempotencyKey::of("once");
-  forwarder.take_back(std::move(request), false);
+  forwarder.requeue(std::move(request), false);
   leader = calls.front().target == NodeId(2) ? NodeId(3) : NodeId(2);
   command("b");
   advance(60);
@@ -499,8 +499,8 @@ TEST_F(ForwarderTest, an_overtaken_command_with_an_unknown_outcome_is_not_retrie
 }
 
 TEST_F(ForwarderTest, a_requeued_command_reaches_the_leader_before_later_commands) {
-  forwarder.take_back(make(ForwardKind::kCommand, "a"), false);
-  forwarder.take_back(make(ForwardKind::kCommand, "b"), false);
+  forwarder.requeue(make(ForwardKind::kCommand, "a"), false);
+  forwarder.requeue(make(ForwardKind::kCommand, "b"), false);
   command("c");
   EXPECT_EQ(sent(), "a");
   answer(Status::success());
@@ -514,13 +514,13 @@ TEST_F(ForwarderTest, a_requeued_command_reaches_the_leader_before_later_command
 TEST_F(ForwarderTest, commands_of_overwritten_entries_go_before_those_queued_meanwhile) {
   in_flight = true;
   command("d");
-  forwarder.take_back(make(ForwardKind::kCommand, "c"), false);
+  forwarder.requeue(make(ForwardKind::kCommand, "c"), false);
   advance(20);
   EXPECT_EQ(sent(), "") << "the leader is known, and yet they would overtake";
-  forwarder.take_back(make(ForwardKind::kCommand, "b"), true);
-  forwarder.take_back(make(ForwardKind::kCommand, "a"), true);
+  forwarder.requeue(make(ForwardKind::kCommand, "b"), true);
+  forwarder.requeue(make(ForwardKind::kCommand, "a"), true);
   in_flight = false;
-  forwarder.go_on(GroupId(1));
+  forwarder.resume(GroupId(1));
   EXPECT_EQ(sent(), "a");
   answer(Status::success());
   EXPECT_EQ(sent(), "bdc");
@@ -531,7 +531,7 @@ TEST_F(ForwarderTest, queued_commands_are_sent_as_soon_as_an_earlier_outcome_is_
   in_flight = true;
   command("a");
   in_flight = false;
-  forwarder.go_on(GroupId(1));
+  forwarder.resume(GroupId(1));
   EXPECT_EQ(sent(), "a");
 }
 
@@ -558,7 +558,7 @@ TEST_F(ForwarderTest, commands_queued_behind_an_undecided_command_fail_at_their_
   advance(500);
   EXPECT_EQ(heard, "a=unavailable ");
   EXPECT_EQ(sent(), "");
-  EXPECT_EQ(forwarder.parked(), 0u);
+  EXPECT_EQ(forwarder.waiting_count(), 0u);
 }
 
 }  // namespace

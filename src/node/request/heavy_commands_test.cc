@@ -15,11 +15,11 @@ class HeavyCommandQueueTest : public ::testing::Test {
   void add(const std::string& name, uint64_t work, uint64_t key, uint64_t size = 10) {
     commands_.add({.group = GroupId(1),
                    .touched = {.lines = {coherence::LineId(key)}},
-                   .work = work,
+                   .cost_bytes = work,
                    .size = size,
                    .user = user_,
-                   .latest = now_ + Duration::seconds(10),
-                   .go = [this, name](const Status& status, uint64_t number) {
+                   .deadline = now_ + Duration::seconds(10),
+                   .on_release = [this, name](const Status& status, uint64_t number) {
                      log_ += status.ok() ? name + " " : "no " + name + " ";
                      last_ = number;
                    }});
@@ -43,11 +43,11 @@ TEST_F(HeavyCommandQueueTest, a_command_is_assumed_to_conflict_if_it_has_too_man
     return TouchedKeys{.lines = std::vector(count, coherence::LineId(key))};
   };
   for (int count = 0; count < 10; ++count) {
-    commands_.add({.group = GroupId(1), .touched = keys(10'000, 1), .work = 8 * kMebibyte});
+    commands_.add({.group = GroupId(1), .touched = keys(10'000, 1), .cost_bytes = 8 * kMebibyte});
   }
-  EXPECT_FALSE(commands_.holds(GroupId(1), keys(10, 2)));
-  EXPECT_TRUE(commands_.holds(GroupId(1), keys(100, 2)));
-  EXPECT_FALSE(commands_.holds(GroupId(2), keys(100, 2)));
+  EXPECT_FALSE(commands_.has_conflict(GroupId(1), keys(10, 2)));
+  EXPECT_TRUE(commands_.has_conflict(GroupId(1), keys(100, 2)));
+  EXPECT_FALSE(commands_.has_conflict(GroupId(2), keys(100, 2)));
 }
 
 TEST_F(HeavyCommandQueueTest, large_commands_go_one_after_the_other_with_pauses) {
@@ -55,10 +55,10 @@ TEST_F(HeavyCommandQueueTest, large_commands_go_one_after_the_other_with_pauses)
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
   EXPECT_EQ(after(Duration::millis(40)), "") << "a has no outcome yet";
-  commands_.ended(last_, now_);
+  commands_.on_finished(last_, now_);
   EXPECT_EQ(after(Duration::millis(39)), "") << "where a took long, b would delay others";
   EXPECT_EQ(after(Duration::millis(1)), "b ");
-  commands_.ended(last_, now_);
+  commands_.on_finished(last_, now_);
   add("c", 8 * kMebibyte, 3);
   EXPECT_EQ(after(Duration::millis(20)), "") << "others need the time";
   EXPECT_EQ(after(Duration::millis(20)), "c ");
@@ -68,7 +68,7 @@ TEST_F(HeavyCommandQueueTest, an_oversized_command_is_refused_and_does_not_block
   add("a", 5'000 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
-  commands_.ended(last_, now_);
+  commands_.on_finished(last_, now_);
   EXPECT_EQ(after(Duration::millis(500)), "b ");
 }
 
@@ -83,7 +83,7 @@ TEST_F(HeavyCommandQueueTest, users_take_turns_and_an_idle_user_accumulates_no_c
   const auto release = [&](int count) {
     for (; count > 0; --count) {
       order += after(Duration::millis(100));
-      commands_.ended(last_, now_);
+      commands_.on_finished(last_, now_);
     }
   };
   add_all(1, "abcdefg");
@@ -110,11 +110,11 @@ TEST_F(HeavyCommandQueueTest, the_pause_after_a_command_grows_with_its_work_up_t
   }
   EXPECT_EQ(after({}), "0 ");
   now_ = now_ + Duration::millis(40);
-  commands_.ended(last_, now_);
+  commands_.on_finished(last_, now_);
   EXPECT_EQ(after(Duration::millis(9)), "");
   EXPECT_EQ(after(Duration::millis(1)), "1 ");
   now_ = now_ + Duration::millis(900);
-  commands_.ended(last_, now_);
+  commands_.on_finished(last_, now_);
   EXPECT_EQ(after(HeavyCommandQueue::kPauseMax), "2 ");
 }
 
@@ -123,7 +123,7 @@ TEST_F(HeavyCommandQueueTest, a_large_command_can_delay_the_next_one_by_half_of_
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
   now_ = now_ + Duration::millis(40);
-  commands_.ended(last_, now_, HeavyCommandQueue::PauseLength::kHalf);
+  commands_.on_finished(last_, now_, HeavyCommandQueue::PauseLength::kHalf);
   EXPECT_EQ(after(Duration::millis(19)), "");
   EXPECT_EQ(after(Duration::millis(1)), "b ");
 }
@@ -131,16 +131,16 @@ TEST_F(HeavyCommandQueueTest, a_large_command_can_delay_the_next_one_by_half_of_
 TEST_F(HeavyCommandQueueTest, commands_on_the_same_key_keep_their_order) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(after({}), "a ");
-  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(1)}}))
+  EXPECT_FALSE(commands_.has_conflict(GroupId(1), {.lines = {coherence::LineId(1)}}))
       << "it is on its way";
   add("b", 8 * kMebibyte, 2);
-  EXPECT_TRUE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(2)}}));
-  EXPECT_TRUE(commands_.holds(GroupId(1), {.everything = true}));
-  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(3)}}));
-  EXPECT_FALSE(commands_.holds(GroupId(2), {.lines = {coherence::LineId(2)}}));
+  EXPECT_TRUE(commands_.has_conflict(GroupId(1), {.lines = {coherence::LineId(2)}}));
+  EXPECT_TRUE(commands_.has_conflict(GroupId(1), {.all_lines = true}));
+  EXPECT_FALSE(commands_.has_conflict(GroupId(1), {.lines = {coherence::LineId(3)}}));
+  EXPECT_FALSE(commands_.has_conflict(GroupId(2), {.lines = {coherence::LineId(2)}}));
   add("small", 5, 2);
   EXPECT_EQ(after({}), "");
-  commands_.ended(last_, now_);
+  commands_.on_finished(last_, now_);
   EXPECT_EQ(after(Duration::millis(40)), "b small ");
 }
 
@@ -154,15 +154,15 @@ TEST_F(HeavyCommandQueueTest, a_group_without_a_majority_does_not_delay_others_f
 TEST_F(HeavyCommandQueueTest,
        the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wakeup) {
   add("a", 8 * kMebibyte, 1);
-  EXPECT_EQ(commands_.next_change(now_), now_);
+  EXPECT_EQ(commands_.next_wakeup(now_), now_);
   EXPECT_EQ(after({}), "a ");
-  EXPECT_EQ(commands_.next_change(now_), Instant::never()) << "nothing waits";
+  EXPECT_EQ(commands_.next_wakeup(now_), Instant::never()) << "nothing waits";
   add("b", 8 * kMebibyte, 2);
   const Instant expires_at = now_ + HeavyCommandQueue::kTimeout;
-  EXPECT_EQ(after(commands_.next_change(now_) - now_), "") << "a has no outcome";
-  EXPECT_EQ(commands_.next_change(now_), expires_at);
-  commands_.ended(last_, now_);
-  EXPECT_EQ(after(commands_.next_change(now_) - now_ - Duration::nanos(1)), "");
+  EXPECT_EQ(after(commands_.next_wakeup(now_) - now_), "") << "a has no outcome";
+  EXPECT_EQ(commands_.next_wakeup(now_), expires_at);
+  commands_.on_finished(last_, now_);
+  EXPECT_EQ(after(commands_.next_wakeup(now_) - now_ - Duration::nanos(1)), "");
   EXPECT_EQ(after(Duration::nanos(1)), "b ");
 }
 

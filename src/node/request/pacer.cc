@@ -16,7 +16,7 @@ namespace {
 // Returns the command's body as its service decodes it. Strips two optional prefixes: the version
 // of the routing settings, and the hash of a script that was replaced by its effects.
 std::string_view without_prefixes(const state::Command& command) {
-  return state::without_stand_in(state::without_routing(command.body));
+  return state::without_substitute_prefix(state::without_routing(command.body));
 }
 
 // A throttled request is released from its queue only if at least this much time remains until its
@@ -28,7 +28,7 @@ std::string_view without_prefixes(const state::Command& command) {
 constexpr Duration kTimeToEnd = Duration::seconds(3);
 constexpr Duration kTimeToCommit = Duration::seconds(2);
 
-bool is_heavy(uint64_t work) { return work >= HeavyCommandQueue::kHeavyBytes; }
+bool is_heavy(uint64_t cost_bytes) { return cost_bytes >= HeavyCommandQueue::kHeavyBytes; }
 
 // After a command that writes or copies megabytes, the next such command is delayed. The delay is
 // proportional to those bytes, counted in units of this size.
@@ -39,18 +39,18 @@ const Status kFull(Code::kResourceExhausted, "too many large commands are queued
 const Status kLate(Code::kTimeout, "waited too long behind other large commands; nothing changed",
                    Reason::kOverloaded);
 
-bool share_a_line(const TouchedKeys& one, const TouchedKeys& other) {
-  if (one.everything || other.everything) {
-    return !one.none() && !other.none();
+bool keys_overlap(const TouchedKeys& keys, const TouchedKeys& other) {
+  if (keys.all_lines || other.all_lines) {
+    return !keys.empty() && !other.empty();
   }
-  return std::any_of(one.lines.begin(), one.lines.end(), [&other](auto line) {
+  return std::any_of(keys.lines.begin(), keys.lines.end(), [&other](auto line) {
     return std::find(other.lines.begin(), other.lines.end(), line) != other.lines.end();
   });
 }
 
-Duration time_for(uint64_t work) {
+Duration duration_at_rate(uint64_t cost_bytes) {
   return Duration::micros(
-      static_cast<int64_t>(work * 1'000'000 / HeavyCommandQueue::kBytesPerSecond));
+      static_cast<int64_t>(cost_bytes * 1'000'000 / HeavyCommandQueue::kBytesPerSecond));
 }
 
 }  // namespace
@@ -61,39 +61,40 @@ LargeRequestPacer::~LargeRequestPacer() {
 }
 
 bool LargeRequestPacer::try_defer(const state::Command& command, state::Done& done) {
-  const uint64_t work = work_of(command);
-  const bool waits = is_heavy(work) || holds(kClients, command);
-  if (!waits && !holds(kLog, command)) {
+  const uint64_t cost_bytes = cost_of(command);
+  const bool waits = is_heavy(cost_bytes) || has_conflict(kClients, command);
+  if (!waits && !has_conflict(kLog, command)) {
     return false;
   }
-  auto request = to_forward(command, context_.clock.now() + command.timeout, std::move(done));
+  auto request = make_forwarded(command, context_.clock.now() + command.timeout, std::move(done));
   if (waits) {
-    wait(kClients, std::move(request), work);
+    enqueue(kClients, std::move(request), cost_bytes);
   } else {
-    enter(std::move(request));
+    submit_to_log(std::move(request));
   }
   return true;
 }
 
 bool LargeRequestPacer::try_defer(const state::Query& query, state::Done& done) {
-  const uint64_t work = work_of(query, done);
-  if (!is_heavy(work)) {
+  const uint64_t cost_bytes = cost_of(query, done);
+  if (!is_heavy(cost_bytes)) {
     return false;
   }
   const Instant deadline = context_.clock.now() + query.timeout;
-  wait(kReads, to_forward(ForwardKind::kQuery, query, deadline, std::move(done)), work);
+  enqueue(kReads, make_forwarded(ForwardKind::kQuery, query, deadline, std::move(done)),
+          cost_bytes);
   return true;
 }
 
 bool LargeRequestPacer::try_defer(ForwardedRequest& command) {
-  if (!must_enter(command_of(command, context_.now))) {
+  if (!needs_log_pacing(command_of(command, context_.now))) {
     return false;
   }
-  enter(std::make_unique<ForwardedRequest>(std::move(command)));
+  submit_to_log(std::make_unique<ForwardedRequest>(std::move(command)));
   return true;
 }
 
-uint64_t LargeRequestPacer::work_of(const state::Command& command) {
+uint64_t LargeRequestPacer::cost_of(const state::Command& command) {
   const std::optional<CostEstimators>& costs = context_.options.costs;
   const uint64_t size = command.body.size();
   if (is_heavy(size) || !costs || command.service != costs->service ||
@@ -103,39 +104,39 @@ uint64_t LargeRequestPacer::work_of(const state::Command& command) {
   // A short command such as APPEND may copy a large stored value, so look at the state machine. Do
   // so even while a long command has yielded midway, or commands that arrive then would escape
   // throttling.
-  const state::LocalReadView here = host_.peek(command.group, command.service, false);
+  const state::LocalReadView view = delegate_.peek(command.group, command.service, false);
   return size +
-         (here.machine ? costs->copied_by(without_prefixes(command), *here.machine, here.now) : 0);
+         (view.machine ? costs->copy_bytes(without_prefixes(command), *view.machine, view.now) : 0);
 }
 
-uint64_t LargeRequestPacer::work_of(const state::Query& query, state::Done& done) {
+uint64_t LargeRequestPacer::cost_of(const state::Query& query, state::Done& done) {
   const std::optional<CostEstimators>& costs = context_.options.costs;
   if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
     return 0;
   }
   // Estimating the result size of a range scan is itself expensive. A single scan needs no
   // throttling, so the estimate is made only if another scan is in flight.
-  const bool is_search = costs->is_search(query.body);
-  if (is_search) {
-    uint32_t& searches = searches_[query.group.value() % searches_.size()];
-    done = [&searches, alive = lifetime_.observe(), wanted = std::move(done)](
+  const bool is_scan = costs->is_scan(query.body);
+  if (is_scan) {
+    uint32_t& scans = inflight_scans_[query.group.value() % inflight_scans_.size()];
+    done = [&scans, alive = lifetime_.observe(), wanted = std::move(done)](
                const Status& status, std::string_view answer,
                const state::AnswerOrigin& from) mutable {
       if (alive) {
-        ASSERT(searches > 0);
-        --searches;
+        ASSERT(scans > 0);
+        --scans;
       }
       wanted(status, answer, from);
     };
-    if (searches++ == 0) {
+    if (scans++ == 0) {
       return 0;
     }
   }
-  const state::LocalReadView here = host_.peek(query.group, query.service, is_search);
-  if (!here.machine) {
+  const state::LocalReadView view = delegate_.peek(query.group, query.service, is_scan);
+  if (!view.machine) {
     return 0;
   }
-  return costs->read_by(query.body, *here.machine, here.now);
+  return costs->read_bytes(query.body, *view.machine, view.now);
 }
 
 // Returns the keys that the command touches, so that it does not overtake a throttled command on
@@ -145,38 +146,41 @@ TouchedKeys LargeRequestPacer::touched_by(const state::Command& command) const {
   return context_.options.cache.touched_by(command.service, without_prefixes(command));
 }
 
-bool LargeRequestPacer::holds(QueueKind queue, const state::Command& command) const {
-  return !queues_[queue].is_idle() && queues_[queue].holds(command.group, touched_by(command));
+bool LargeRequestPacer::has_conflict(QueueKind queue, const state::Command& command) const {
+  return !queues_[queue].is_idle() &&
+         queues_[queue].has_conflict(command.group, touched_by(command));
 }
 
 // Returns true if the command must wait in kLog, the queue with which a leader throttles large log
 // writes. Only the command's encoded size counts. The cost of applying the command is ignored.
-bool LargeRequestPacer::must_enter(const state::Command& command) const {
-  return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
+bool LargeRequestPacer::needs_log_pacing(const state::Command& command) const {
+  return (is_heavy(command.body.size()) && delegate_.is_leader(command.group)) ||
+         has_conflict(kLog, command);
 }
 
-void LargeRequestPacer::enter(std::unique_ptr<ForwardedRequest> command) {
+void LargeRequestPacer::submit_to_log(std::unique_ptr<ForwardedRequest> command) {
   const uint64_t size = command->body.size();
-  if (must_enter(command_of(*command, context_.now))) {
-    wait(kLog, std::move(command), size);
+  if (needs_log_pacing(command_of(*command, context_.now))) {
+    enqueue(kLog, std::move(command), size);
   } else {
-    host_.pass(std::move(command));
+    delegate_.resume_request(std::move(command));
   }
 }
 
-void LargeRequestPacer::wait(QueueKind queue, std::unique_ptr<ForwardedRequest> request,
-                             uint64_t work) {
+void LargeRequestPacer::enqueue(QueueKind queue, std::unique_ptr<ForwardedRequest> request,
+                                uint64_t cost_bytes) {
   const Instant now = context_.clock.now();
   const state::Command view = command_of(*request, now);
-  const Duration needed = std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
+  const Duration time_reserve =
+      std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
   HeavyCommandQueue::Command waiting{.group = view.group,
                                      .touched = queue == kReads ? TouchedKeys() : touched_by(view),
-                                     .work = work,
+                                     .cost_bytes = cost_bytes,
                                      .size = view.body.size(),
                                      .user = request->user,
-                                     .latest = request->deadline - needed};
-  waiting.go = [this, queue, held = std::move(request)](const Status& status,
-                                                        uint64_t number) mutable {
+                                     .deadline = request->deadline - time_reserve};
+  waiting.on_release = [this, queue, held = std::move(request)](const Status& status,
+                                                                uint64_t number) mutable {
     if (status.ok()) {
       release(queue, std::move(held), number);
     } else {
@@ -185,7 +189,7 @@ void LargeRequestPacer::wait(QueueKind queue, std::unique_ptr<ForwardedRequest> 
   };
   queues_[queue].add(std::move(waiting));
   queues_[queue].advance(now);
-  arm();
+  arm_timer();
 }
 
 void LargeRequestPacer::release(QueueKind queue, std::unique_ptr<ForwardedRequest> request,
@@ -198,26 +202,26 @@ void LargeRequestPacer::release(QueueKind queue, std::unique_ptr<ForwardedReques
                                                     const state::AnswerOrigin& origin) mutable {
     if (alive) {
       using PauseLength = HeavyCommandQueue::PauseLength;
-      queues_[queue].ended(number, context_.clock.now(),
-                           queue == kLog ? PauseLength::kHalf : PauseLength::kWhole);
-      arm();
+      queues_[queue].on_finished(number, context_.clock.now(),
+                                 queue == kLog ? PauseLength::kHalf : PauseLength::kWhole);
+      arm_timer();
     }
     done(status, answer, origin);
   };
   if (queue == kClients) {
-    enter(std::move(request));
+    submit_to_log(std::move(request));
   } else {
-    host_.pass(std::move(request));
+    delegate_.resume_request(std::move(request));
   }
 }
 
 // Sets the timer for the next time at which a queue needs attention. A timer that is already set
 // for an earlier time is left alone: it fires, finds nothing to do, and is set again.
-void LargeRequestPacer::arm() {
+void LargeRequestPacer::arm_timer() {
   const Instant now = context_.clock.now();
   Instant at = Instant::never();
   for (const HeavyCommandQueue& queue : queues_) {
-    at = std::min(at, queue.next_change(now));
+    at = std::min(at, queue.next_wakeup(now));
   }
   if (at >= timer_at_) {
     return;
@@ -229,13 +233,13 @@ void LargeRequestPacer::arm() {
     for (HeavyCommandQueue& queue : queues_) {
       queue.advance(context_.clock.now());
     }
-    arm();
+    arm_timer();
   });
 }
 
 // ---- HeavyCommandQueue --------------------------------------------------------------------------
 
-bool HeavyCommandQueue::holds(GroupId group, const TouchedKeys& touched) const {
+bool HeavyCommandQueue::has_conflict(GroupId group, const TouchedKeys& touched) const {
   // Comparing two commands with many keys takes quadratic time. Waiting is always safe, so the
   // search gives up after about a millisecond.
   constexpr uint64_t kComparisonsMax = 4'000'000;
@@ -245,110 +249,115 @@ bool HeavyCommandQueue::holds(GroupId group, const TouchedKeys& touched) const {
       return false;
     }
     comparisons += command.touched.lines.size() * touched.lines.size();
-    return comparisons > kComparisonsMax || share_a_line(command.touched, touched);
+    return comparisons > kComparisonsMax || keys_overlap(command.touched, touched);
   });
 }
 
 void HeavyCommandQueue::add(Command command) {
   if (waiting_bytes_ + command.size > kWaitingBytesMax && !waiting_.empty()) {
-    command.go(kFull, 0);
+    command.on_release(kFull, 0);
     return;
   }
   waiting_bytes_ += command.size;
-  const auto own =
+  const auto last_of_user =
       std::ranges::find(waiting_.rbegin(), waiting_.rend(), command.user, &Command::user);
   // Commands that have timed out leave empty rounds, so the first round need not follow round_.
   const uint64_t first = waiting_.empty() ? 0 : waiting_.front().round;
-  const uint64_t round = own == waiting_.rend() ? std::max(round_ + 1, first) : own->round + 1;
+  const uint64_t round =
+      last_of_user == waiting_.rend() ? std::max(round_ + 1, first) : last_of_user->round + 1;
   waiting_.insert(std::ranges::upper_bound(waiting_, round, {}, &WaitingCommand::round),
                   {std::move(command), round});
 }
 
-bool HeavyCommandQueue::may_go(uint64_t work, Instant now) const {
-  if (work < kHeavyBytes) {
+bool HeavyCommandQueue::can_release(uint64_t cost_bytes, Instant now) const {
+  if (cost_bytes < kHeavyBytes) {
     return true;  // a small command is only queued to stay behind others on the same keys
   }
-  uint64_t sum = work;
-  for (const SentCommand& sent : under_way_) {
-    sum += sent.work;
+  uint64_t sum = cost_bytes;
+  for (const SentCommand& sent : inflight_) {
+    sum += sent.cost_bytes;
   }
-  return now >= free_at_ && (under_way_.empty() || sum <= kUnderWayMax);
+  return now >= next_release_at_ && (inflight_.empty() || sum <= kUnderWayMax);
 }
 
-uint64_t HeavyCommandQueue::send(uint64_t work, Instant now) {
+uint64_t HeavyCommandQueue::mark_sent(uint64_t cost_bytes, Instant now) {
   ++last_number_;
-  if (work >= kHeavyBytes) {
-    under_way_.push_back({last_number_, work, now});
-    // Delay the next heavy command in proportion to `work`. At most kKvWorkBytesMax bytes count,
-    // because the state machine rejects a larger command without doing its work.
-    free_at_ = now + time_for(std::min(work, limits::kKvWorkBytesMax));
+  if (cost_bytes >= kHeavyBytes) {
+    inflight_.push_back({last_number_, cost_bytes, now});
+    // Delay the next heavy command in proportion to `cost_bytes`. At most kKvWorkBytesMax bytes
+    // count, because the state machine rejects a larger command without doing its work.
+    next_release_at_ = now + duration_at_rate(std::min(cost_bytes, limits::kKvWorkBytesMax));
   }
   return last_number_;
 }
 
-Instant HeavyCommandQueue::next_change(Instant now) const {
+Instant HeavyCommandQueue::next_wakeup(Instant now) const {
   if (waiting_.empty()) {
     return Instant::never();
   }
-  if (may_go(waiting_.front().work, now)) {
+  if (can_release(waiting_.front().cost_bytes, now)) {
     return now;
   }
-  ASSERT(now < free_at_ || !under_way_.empty());
+  ASSERT(now < next_release_at_ || !inflight_.empty());
   // The first waiting command is blocked either by the delay after the previous heavy command
-  // (until free_at_), or because too much work is in flight. In the second case, check again when
-  // the oldest command in flight reaches kTimeout and no longer counts towards the limit.
-  Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kTimeout;
+  // (until next_release_at_), or because too much work is in flight. In the second case, check
+  // again when the oldest command in flight reaches kTimeout and no longer counts towards the
+  // limit.
+  Instant at = now < next_release_at_ ? next_release_at_ : inflight_.front().sent_at + kTimeout;
   for (const Command& command : waiting_) {
-    at = std::min(at, command.latest);
+    at = std::min(at, command.deadline);
   }
   return at;
 }
 
 void HeavyCommandQueue::advance(Instant now) {
-  end_late(now);
-  forget_silent(now);
-  while (!waiting_.empty() && may_go(waiting_.front().work, now)) {
+  fail_expired(now);
+  expire_inflight(now);
+  while (!waiting_.empty() && can_release(waiting_.front().cost_bytes, now)) {
     round_ = waiting_.front().round;
     Command command = std::move(waiting_.front());
     waiting_.pop_front();
     ASSERT(waiting_bytes_ >= command.size);
     waiting_bytes_ -= command.size;
-    command.go(Status::success(), send(command.work, now));  // may re-enter add()
+    command.on_release(Status::success(),
+                       mark_sent(command.cost_bytes, now));  // may re-enter add()
   }
 }
 
-void HeavyCommandQueue::forget_silent(Instant now) {
-  std::erase_if(under_way_, [now](const SentCommand& sent) { return now - sent.at >= kTimeout; });
+void HeavyCommandQueue::expire_inflight(Instant now) {
+  std::erase_if(inflight_,
+                [now](const SentCommand& sent) { return now - sent.sent_at >= kTimeout; });
 }
 
-void HeavyCommandQueue::end_late(Instant now) {
-  std::vector<Command> late;
+void HeavyCommandQueue::fail_expired(Instant now) {
+  std::vector<Command> expired;
   for (auto at = waiting_.begin(); at != waiting_.end();) {
-    if (at->latest > now) {
+    if (at->deadline > now) {
       ++at;
       continue;
     }
     ASSERT(waiting_bytes_ >= at->size);
     waiting_bytes_ -= at->size;
-    late.push_back(std::move(*at));
+    expired.push_back(std::move(*at));
     at = waiting_.erase(at);
   }
-  for (Command& command : late) {
-    command.go(kLate, 0);
+  for (Command& command : expired) {
+    command.on_release(kLate, 0);
   }
 }
 
-void HeavyCommandQueue::ended(uint64_t number, Instant now, PauseLength length) {
+void HeavyCommandQueue::on_finished(uint64_t number, Instant now, PauseLength length) {
   const auto sent =
-      std::find_if(under_way_.begin(), under_way_.end(),
+      std::find_if(inflight_.begin(), inflight_.end(),
                    [number](const SentCommand& each) { return each.number == number; });
-  if (sent == under_way_.end()) {
+  if (sent == inflight_.end()) {
     return;
   }
-  const auto parts = static_cast<int64_t>(std::min(sent->work, kUnderWayMax) / kPartBytes);
-  const Duration pause = (now - sent->at) * parts / (kUnderWayMax / kPartBytes);
-  free_at_ = std::max(free_at_, now + std::min(pause, kPauseMax) / static_cast<int64_t>(length));
-  under_way_.erase(sent);
+  const auto parts = static_cast<int64_t>(std::min(sent->cost_bytes, kUnderWayMax) / kPartBytes);
+  const Duration pause = (now - sent->sent_at) * parts / (kUnderWayMax / kPartBytes);
+  next_release_at_ =
+      std::max(next_release_at_, now + std::min(pause, kPauseMax) / static_cast<int64_t>(length));
+  inflight_.erase(sent);
 }
 
 }  // namespace quorate::node

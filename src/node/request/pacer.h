@@ -80,27 +80,27 @@ class HeavyCommandQueue {
   struct Command {
     GroupId group = {};
     TouchedKeys touched = {};  // the keys that it may change
-    uint64_t work = 0;         // the bytes that each replica writes and copies
+    uint64_t cost_bytes = 0;   // the bytes that each replica writes and copies
     uint64_t size = 0;         // the memory that it needs while it waits
     uint32_t user = 0;         // see Query::user; zero for all writes, which must stay in order
-    Instant latest = {};       // it is rejected if it cannot be sent before this time
+    Instant deadline = {};     // it is rejected if it cannot be sent before this time
     // Called exactly once: with success when the command may be sent, or with an error if it is
-    // rejected. After a success, pass `number` to ended() when the command has finished.
-    UniqueFunction<void(const Status&, uint64_t number)> go = {};
+    // rejected. After a success, pass `number` to on_finished() when the command has finished.
+    UniqueFunction<void(const Status&, uint64_t number)> on_release = {};
   };
 
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
   // True if a waiting command may change one of these keys, or if there are too many to compare.
-  [[nodiscard]] bool holds(GroupId group, const TouchedKeys& touched) const;
+  [[nodiscard]] bool has_conflict(GroupId group, const TouchedKeys& touched) const;
   // Queues the command until advance() releases it, or rejects it if the queue is full. Users take
   // turns, and the commands of one user keep their order.
   void add(Command command);
   // Releases the commands that may be sent now, and fails those that have waited too long.
   void advance(Instant now);
-  // Returns when advance() should be called next. add() and ended() may change that time.
-  [[nodiscard]] Instant next_change(Instant now) const;
+  // Returns when advance() should be called next. add() and on_finished() may change that time.
+  [[nodiscard]] Instant next_wakeup(Instant now) const;
   // Reports that the command with this number has finished.
-  void ended(uint64_t number, Instant now, PauseLength length = PauseLength::kWhole);
+  void on_finished(uint64_t number, Instant now, PauseLength length = PauseLength::kWhole);
 
  private:
   struct WaitingCommand : Command {
@@ -108,49 +108,50 @@ class HeavyCommandQueue {
   };
   struct SentCommand {
     uint64_t number;
-    uint64_t work;
-    Instant at;
+    uint64_t cost_bytes;
+    Instant sent_at;
   };
 
-  void end_late(Instant now);
-  void forget_silent(Instant now);
-  [[nodiscard]] bool may_go(uint64_t work, Instant now) const;
-  [[nodiscard]] uint64_t send(uint64_t work, Instant now);
+  void fail_expired(Instant now);
+  void expire_inflight(Instant now);
+  [[nodiscard]] bool can_release(uint64_t cost_bytes, Instant now) const;
+  [[nodiscard]] uint64_t mark_sent(uint64_t cost_bytes, Instant now);
 
   std::deque<WaitingCommand> waiting_;  // sorted by round
   uint64_t round_ = 0;                  // the round of the command that was released last
   uint64_t waiting_bytes_ = 0;
-  std::vector<SentCommand> under_way_;
+  std::vector<SentCommand> inflight_;
   uint64_t last_number_ = 0;
-  Instant free_at_;  // the earliest time for the next heavy command
+  Instant next_release_at_;  // the earliest time for the next heavy command
 };
 
 class LargeRequestPacer {
  public:
   class Delegate {
    public:
-    [[nodiscard]] virtual bool leads(GroupId group) const = 0;
+    [[nodiscard]] virtual bool is_leader(GroupId group) const = 0;
     // Returns the local replica's state machine, which may be stale, for estimating costs. The
-    // result is empty if this node has no replica. With `must_rest`, it is also empty while a
+    // result is empty if this node has no replica. With `require_idle`, it is also empty while a
     // long-running command is only partly applied.
     [[nodiscard]] virtual state::LocalReadView peek(GroupId group, state::ServiceId service,
-                                                    bool must_rest) = 0;
+                                                    bool require_idle) = 0;
     // Resumes a request that has finished waiting. The host must eventually call `request->done`.
-    virtual void pass(std::unique_ptr<ForwardedRequest> request) = 0;
+    virtual void resume_request(std::unique_ptr<ForwardedRequest> request) = 0;
 
    protected:
     ~Delegate() = default;
   };
 
-  LargeRequestPacer(Context& context, Delegate& host) : context_(context), host_(host) {}
+  LargeRequestPacer(Context& context, Delegate& delegate)
+      : context_(context), delegate_(delegate) {}
   ~LargeRequestPacer();
   LargeRequestPacer(const LargeRequestPacer&) = delete;
   LargeRequestPacer& operator=(const LargeRequestPacer&) = delete;
 
   // try_defer() returns false if the request need not wait; the caller then runs the request and
   // keeps `done`. If the result is true, the LargeRequestPacer has taken over the request and
-  // `done`. The LargeRequestPacer calls Delegate::pass() when the request may proceed, possibly
-  // before try_defer() returns.
+  // `done`. The LargeRequestPacer calls Delegate::resume_request() when the request may proceed,
+  // possibly before try_defer() returns.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
   // The overload of try_defer() for a command that another node has forwarded.
@@ -159,25 +160,25 @@ class LargeRequestPacer {
  private:
   enum QueueKind : uint8_t { kClients, kLog, kReads, kQueues };
 
-  [[nodiscard]] uint64_t work_of(const state::Command& command);
-  [[nodiscard]] uint64_t work_of(const state::Query& query, state::Done& done);
+  [[nodiscard]] uint64_t cost_of(const state::Command& command);
+  [[nodiscard]] uint64_t cost_of(const state::Query& query, state::Done& done);
   [[nodiscard]] TouchedKeys touched_by(const state::Command& command) const;
   // True if `command` must not overtake `queue`, because a command there may change one of its
   // keys.
-  [[nodiscard]] bool holds(QueueKind queue, const state::Command& command) const;
-  [[nodiscard]] bool must_enter(const state::Command& command) const;
-  void enter(std::unique_ptr<ForwardedRequest> command);
-  void wait(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t work);
+  [[nodiscard]] bool has_conflict(QueueKind queue, const state::Command& command) const;
+  [[nodiscard]] bool needs_log_pacing(const state::Command& command) const;
+  void submit_to_log(std::unique_ptr<ForwardedRequest> command);
+  void enqueue(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t cost_bytes);
   void release(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t number);
   // Sets the timer for the next time at which a request can be released or times out.
-  void arm();
+  void arm_timer();
 
   Context& context_;
-  Delegate& host_;
+  Delegate& delegate_;
   std::array<HeavyCommandQueue, kQueues> queues_;
   // The number of range scans in flight, indexed by group id modulo 64. A scan is throttled only if
   // another one is in flight.
-  std::array<uint32_t, 64> searches_ = {};
+  std::array<uint32_t, 64> inflight_scans_ = {};
   env::TimerId timer_ = env::TimerId::kNone;
   Instant timer_at_ = Instant::never();
   ObjectLifetime lifetime_;

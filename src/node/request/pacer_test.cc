@@ -16,7 +16,7 @@ class PacerTest : public OneNode {
  protected:
   PacerTest() {
     options_.groups = 1;
-    options_.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
+    options_.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
   }
 
   void lead() {
@@ -54,12 +54,12 @@ class PacerTest : public OneNode {
   }
   // Returns the first letter of each key's value, or "." if the key does not exist.
   std::string values(const std::string& keys) {
-    const state::LocalReadView here =
+    const state::LocalReadView view =
         node_->read_here(kGroup, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
-    const auto* const state = state::typed<kv::State>(here.machine);
+    const auto* const state = state::machine_cast<kv::State>(view.machine);
     std::string all;
     for (const char key : keys) {
-      const std::string_view value = state->get({}, std::string(1, key), here.now).value;
+      const std::string_view value = state->get({}, std::string(1, key), view.now).value;
       all += value.empty() ? '.' : value.front();
     }
     return all;

@@ -13,25 +13,25 @@
 
 namespace quorate::node {
 
-RequestDispatcher::RequestDispatcher(const Environment& world, Context& context,
+RequestDispatcher::RequestDispatcher(const Environment& environment, Context& context,
                                      const Dependencies& deps, uint64_t incarnation)
     : context_(context),
-      registry_(world.registry),
+      registry_(environment.registry),
       replicas_(deps.replicas),
       peers_(deps.peers),
-      turns_(deps.turns),
+      scheduler_(deps.scheduler),
       failure_(deps.failure),
       bootstrapper_(deps.bootstrapper),
       outbox_(deps.outboxes.ordered()),
-      calls_(world.clock, world.timer, outbox_),
+      rpc_(environment.clock, environment.timer, outbox_),
       forwarder_(*this, context.options.id),
-      retrier_(*this, world.registry, context.counters,
+      retrier_(*this, environment.registry, context.counters,
                {context.options.id,
                 state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
       pacer_(context, *this),
-      notifications_(deps.listeners,
-                     [this](NodeId peer, GroupId id) { send_notification(peer, id); }) {
-  calls_.set_handler(
+      apply_notifier_(deps.listeners,
+                      [this](NodeId peer, GroupId id) { send_notification(peer, id); }) {
+  rpc_.set_handler(
       [this](NodeId from, std::string_view request, rpc::RpcEndpoint::ResponseHandle answer) {
         on_call(from, request, std::move(answer));
       });
@@ -44,20 +44,20 @@ void RequestDispatcher::propose(const state::Command& command, state::Done&& don
   if (pacer_.try_defer(command, done)) {
     return;
   }
-  if (Group* const here = taker_of(command); here != nullptr) {
-    return here->writes().add(command, std::move(done), context_.now + command.timeout);
+  if (Group* const group = local_proposer_for(command); group != nullptr) {
+    return group->write_path().add(command, std::move(done), context_.now + command.timeout);
   }
-  forward(to_forward(command, now() + command.timeout, std::move(done)));
+  forward(make_forwarded(command, now() + command.timeout, std::move(done)));
 }
 
 void RequestDispatcher::query(const state::Query& query, state::Done done) {
   if (query.mode.wants_notification) {
-    notifications_.expect(query.group);
+    apply_notifier_.expect_notification(query.group);
   }
   recheck_on_completion(query, done);
   if (query.is_internal || refuses_clients() || !pacer_.try_defer(query, done)) {
     forwarder_.start(
-        to_forward(ForwardKind::kQuery, query, now() + query.timeout, std::move(done)));
+        make_forwarded(ForwardKind::kQuery, query, now() + query.timeout, std::move(done)));
   }
 }
 
@@ -68,13 +68,13 @@ bool RequestDispatcher::refuses_read(GroupId id, state::ReadMode mode) const {
   if (!refuses_clients()) {
     return false;
   }
-  const Group* const here = replicas_.find(id);
-  if (mode.consistency != state::Consistency::kEventual || here == nullptr ||
-      !here->state().is_whole()) {
+  const Group* const group = replicas_.find(id);
+  if (mode.consistency != state::Consistency::kEventual || group == nullptr ||
+      !group->state().is_usable()) {
     return true;
   }
   const auto since = replicas_.leaderless().find(id);
-  const bool is_cut_off = here->raft().leader().none() && since != replicas_.leaderless().end() &&
+  const bool is_cut_off = group->raft().leader().none() && since != replicas_.leaderless().end() &&
                           since->second <= serves_clients_until_;
   return !is_cut_off && id != meta::kMetaGroup;
 }
@@ -82,7 +82,8 @@ bool RequestDispatcher::refuses_read(GroupId id, state::ReadMode mode) const {
 Status RequestDispatcher::check_attempt(const ForwardedRequest& request) const {
   if (!refuses_clients() || request.is_internal ||
       (request.kind == ForwardKind::kQuery &&
-       !refuses_read(request.group, mode_of(request.group, request.service, request.mode)))) {
+       !refuses_read(request.group,
+                     effective_read_mode(request.group, request.service, request.mode)))) {
     return Status::success();
   }
   return Status(Code::kUnavailable, kRightsUnconfirmed);
@@ -94,16 +95,16 @@ void RequestDispatcher::refuse_client(GroupId id, state::Done& done) const {
 
 // Routes a request that was delayed by throttling (LargeRequestPacer). Routing comes after the
 // delay, because the leader may change in the meantime.
-void RequestDispatcher::pass(std::unique_ptr<ForwardedRequest> request) {
-  if (request->asked_by.none() && !check_attempt(*request).ok()) {
+void RequestDispatcher::resume_request(std::unique_ptr<ForwardedRequest> request) {
+  if (request->origin_node.none() && !check_attempt(*request).ok()) {
     return refuse_client(request->group, request->done);
   }
   if (request->kind != ForwardKind::kCommand) {
     return forwarder_.start(std::move(request));
   }
   const state::Command command = command_of(*request, context_.now);
-  if (Group* const here = taker_of(command); here != nullptr) {
-    return here->writes().add(command, std::move(request->done), request->deadline);
+  if (Group* const group = local_proposer_for(command); group != nullptr) {
+    return group->write_path().add(command, std::move(request->done), request->deadline);
   }
   forward(std::move(request));
 }
@@ -112,16 +113,17 @@ void RequestDispatcher::pass(std::unique_ptr<ForwardedRequest> request) {
 // command must not overtake earlier commands of its group that wait in the forwarder for a retry.
 // Commands that the node retries automatically (kOwnSession) are exempt, because they may be
 // applied in any order.
-Group* RequestDispatcher::taker_of(const state::Command& command) const {
-  Group* const here = replicas_.find(command.group);
-  const bool takes = here != nullptr && here->leads() && failure_.ok() &&
-                     (command.session == state::kOwnSession || !forwarder_.has_line(command.group));
-  return takes ? here : nullptr;
+Group* RequestDispatcher::local_proposer_for(const state::Command& command) const {
+  Group* const group = replicas_.find(command.group);
+  const bool can_propose =
+      group != nullptr && group->is_leader() && failure_.ok() &&
+      (command.session == state::kOwnSession || !forwarder_.has_retry_queue(command.group));
+  return can_propose ? group : nullptr;
 }
 
 void RequestDispatcher::forward(std::unique_ptr<ForwardedRequest> command) {
   ASSERT(command->kind == ForwardKind::kCommand);
-  if (command->asked_by.none()) {
+  if (command->origin_node.none()) {
     ++context_.counters.forwarded;
   }
   watch_for_timeout(*command);
@@ -134,30 +136,31 @@ void RequestDispatcher::forward(std::unique_ptr<ForwardedRequest> command) {
 
 // Makes a forwarded write report its timeout.
 void RequestDispatcher::watch_for_timeout(ForwardedRequest& command) {
-  const std::string_view body = state::without_stand_in(state::without_routing(command.body));
-  if (registry_.has(command.service) &&
-      registry_.empty(command.service).effort_of(body) == state::ExecutionMode::kSpeculative) {
+  const std::string_view body =
+      state::without_substitute_prefix(state::without_routing(command.body));
+  if (registry_.has(command.service) && registry_.empty_machine(command.service).effort_of(body) ==
+                                            state::ExecutionMode::kSpeculative) {
     return;
   }
-  command.done = [this, group = command.group, begun = now(), done = std::move(command.done)](
+  command.done = [this, group = command.group, started_at = now(), done = std::move(command.done)](
                      const Status& status, std::string_view answer,
                      const state::AnswerOrigin& origin) mutable {
     if (!status.ok()) {
-      note_timeout(group, {begun});
+      report_timeout(group, {started_at});
     }
     done(status, answer, origin);
   };
 }
 
-void RequestDispatcher::note_timeout(GroupId id, const TimedOutRequest& request) {
+void RequestDispatcher::report_timeout(GroupId id, const TimedOutRequest& request) {
   constexpr Duration kTimeout = Duration::seconds(2);
-  const Group* const here = replicas_.find(id);
-  if (now() - request.begun < LastTimedOutRequest::kWaitMin ||
-      (here != nullptr && !here->counts_timeout(request))) {
+  const Group* const group = replicas_.find(id);
+  if (now() - request.started_at < LastTimedOutRequest::kWaitMin ||
+      (group != nullptr && !group->counts_timeout(request))) {
     return;
   }
-  if (here != nullptr && !request.may_be_self_inflicted) {
-    context_.request_timeout = {id, now()};
+  if (group != nullptr && !request.may_be_self_inflicted) {
+    context_.last_timed_out_request = {id, now()};
     return;
   }
   const std::string query = encode_timeout_query(request, now());
@@ -167,20 +170,20 @@ void RequestDispatcher::note_timeout(GroupId id, const TimedOutRequest& request)
          const bool is_leaderless =
              status.code() == Code::kUnavailable && replicas_.find(id) == nullptr;
          if (is_leaderless || (status.ok() && state::code_of(answer) == Code::kOk)) {
-           context_.request_timeout = {id, now()};
+           context_.last_timed_out_request = {id, now()};
          }
        });
 }
 
-Term RequestDispatcher::term_led(GroupId id) const { return replicas_.term_led(id); }
+Term RequestDispatcher::leader_term(GroupId id) const { return replicas_.leader_term(id); }
 
-bool RequestDispatcher::leads(GroupId id) const { return !term_led(id).none(); }
+bool RequestDispatcher::is_leader(GroupId id) const { return !leader_term(id).none(); }
 
 void RequestDispatcher::read(ForwardKind kind, const state::Query& query, state::Done done) {
   if (kind != ForwardKind::kChange) {
     recheck_on_completion(query, done);
   }
-  forwarder_.start(to_forward(kind, query, now() + query.timeout, std::move(done)));
+  forwarder_.start(make_forwarded(kind, query, now() + query.timeout, std::move(done)));
 }
 
 // A read can wait in the local replica until the node has reconnected, and then return new data.
@@ -191,82 +194,83 @@ void RequestDispatcher::recheck_on_completion(const state::Query& query, state::
   done = [this, id = query.group, service = query.service, mode = query.mode,
           done = std::move(done)](const Status& status, std::string_view answer,
                                   const state::AnswerOrigin& origin) mutable {
-    if (status.ok() && refuses_read(id, mode_of(id, service, mode))) {
+    if (status.ok() && refuses_read(id, effective_read_mode(id, service, mode))) {
       return refuse_client(id, done);
     }
     done(status, answer, origin);
   };
 }
 
-void RequestDispatcher::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
-                                  ReroutedCommand how) {
-  const bool is_own = command.session == state::kOwnSession;
+void RequestDispatcher::reroute_command(GroupId id, const state::BatchCommand& command,
+                                        state::Done done, ReroutedCommand options) {
+  const bool is_own_session = command.session == state::kOwnSession;
   // This node accepted the command but is no longer the leader. A session deduplicates the retries
   // of the node that sent the command, and only that node may retry (Retrier in forward.h). So a
   // command with a session id is rejected instead of forwarded.
-  if (!is_own && !command.session.none()) {
+  if (!is_own_session && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
          {id, {}, {}, context_.options.id});
     return;
   }
   ++context_.counters.forwarded;
-  auto request = to_forward({id,
-                             command.service,
-                             command.session,
-                             command.sequence,
-                             command.body,
-                             {},
-                             command.key,
-                             command.level},
-                            how.deadline, std::move(done));
-  if (is_own) {
+  auto request = make_forwarded({id,
+                                 command.service,
+                                 command.session,
+                                 command.sequence,
+                                 command.body,
+                                 {},
+                                 command.key,
+                                 command.level},
+                                options.deadline, std::move(done));
+  if (is_own_session) {
     retrier_.start(std::move(request));
   } else {
-    forwarder_.take_back(std::move(request), how.first);
+    forwarder_.requeue(std::move(request), options.to_front);
   }
 }
 
 // The read counts as internal, because the callback of a client's read already includes
 // recheck_on_completion().
-void RequestDispatcher::hand_on(GroupId id, WaitingRead waiting) {
-  const Duration left = waiting.deadline - context_.clock.now();
+void RequestDispatcher::forward_read(GroupId id, WaitingRead waiting) {
+  const Duration remaining = waiting.deadline - context_.clock.now();
   read(ForwardKind::kQuery,
-       {id, waiting.service, {}, waiting.body, left, waiting.user, /*is_internal=*/true},
+       {id, waiting.service, {}, waiting.body, remaining, waiting.user, /*is_internal=*/true},
        std::move(waiting.done));
 }
 
 state::LocalReadView RequestDispatcher::read_here(GroupId id, state::ServiceId service,
                                                   state::ReadMode mode) {
-  Group* const here = replicas_.find(id);
-  if (here == nullptr) {
+  Group* const group = replicas_.find(id);
+  if (group == nullptr) {
     return {};
   }
-  mode = mode_of(id, service, mode);
+  mode = effective_read_mode(id, service, mode);
   state::LocalReadView read = !failure_.ok() || refuses_read(id, mode)
                                   ? state::LocalReadView{}
-                                  : here->queries().read_here(service, mode);
+                                  : group->read_path().local_read_view(service, mode);
   if (read.machine == nullptr) {
-    read.now = here->state().time_at(context_.now);
+    read.now = group->state().time_at(context_.now);
   }
   return read;
 }
 
-state::LocalReadView RequestDispatcher::peek(GroupId id, state::ServiceId service, bool must_rest) {
-  Group* const here = replicas_.find(id);
-  if (here == nullptr) {
+state::LocalReadView RequestDispatcher::peek(GroupId id, state::ServiceId service,
+                                             bool require_idle) {
+  Group* const group = replicas_.find(id);
+  if (group == nullptr) {
     return state::LocalReadView{};
   }
-  return here->state().peek(service, must_rest);
+  return group->state().peek(service, require_idle);
 }
 
-// Downgrades a read to eventual consistency if Options::minority_reads allows it and the group has
-// had no leader for a few seconds. The exception is a replica that has not seen any leader since
-// startup, because that replica may not have replayed its log yet.
-state::ReadMode RequestDispatcher::mode_of(GroupId id, state::ServiceId service,
-                                           state::ReadMode asked) const {
+// Downgrades a read to eventual consistency if Options::minority_read_service allows it and the
+// group has had no leader for a few seconds. The exception is a replica that has not seen any
+// leader since startup, because that replica may not have replayed its log yet.
+state::ReadMode RequestDispatcher::effective_read_mode(GroupId id, state::ServiceId service,
+                                                       state::ReadMode requested_mode) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
-  if (context_.options.minority_reads != service || !asked.allows_minority) {
-    return asked;
+  if (context_.options.minority_read_service != service || !requested_mode.allows_minority) {
+    return requested_mode;
   }
   const auto since = replicas_.leaderless().find(id);
   const bool is_cut_off = since != replicas_.leaderless().end() && since->second != Instant() &&
@@ -274,18 +278,18 @@ state::ReadMode RequestDispatcher::mode_of(GroupId id, state::ServiceId service,
   if (is_cut_off) {
     return state::ReadMode{state::Consistency::kEventual, {}};
   }
-  return asked;
+  return requested_mode;
 }
 
-bool RequestDispatcher::serve_here(ForwardedRequest& request) {
-  Group* const here = replicas_.find(request.group);
-  if (here == nullptr || !failure_.ok() || bootstrapper_.awaits_founders()) {
+bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
+  Group* const group = replicas_.find(request.group);
+  if (group == nullptr || !failure_.ok() || bootstrapper_.awaits_initial_members()) {
     return false;
   }
   // A replica halts if it cannot apply a committed entry or a snapshot. Its state is then stale, so
   // the request must go to the leader. If the group has had no leader for several election timeouts
   // since the halt, the request fails at once.
-  if (here->state().is_halted()) {
+  if (group->state().is_halted()) {
     const Status status = replicas_.check_not_halted(request.group);
     if (!status.ok()) {
       std::exchange(request.done, {})(status, {}, {request.group, {}, {}, context_.options.id});
@@ -293,28 +297,28 @@ bool RequestDispatcher::serve_here(ForwardedRequest& request) {
     return !status.ok();
   }
   if (request.kind == ForwardKind::kHomeRead || request.kind == ForwardKind::kChange) {
-    return here->leads() && serve_from_memory(here->cache_gate(), request);
+    return group->is_leader() && serve_unlogged(group->cache_gate(), request);
   }
   if (request.kind == ForwardKind::kCommand) {
-    if (!here->leads()) {
+    if (!group->is_leader()) {
       return false;
     }
-    here->writes().add(command_of(request, context_.now), std::move(request.done),
-                       request.deadline);
+    group->write_path().add(command_of(request, context_.now), std::move(request.done),
+                            request.deadline);
     return true;
   }
   // Only this node's own clients may fall back to stale reads while there is no leader.
-  if (request.kind == ForwardKind::kQuery && request.asked_by.none()) {
-    request.mode = mode_of(request.group, request.service, request.mode);
+  if (request.kind == ForwardKind::kQuery && request.origin_node.none()) {
+    request.mode = effective_read_mode(request.group, request.service, request.mode);
   }
   // A linearizable read on a follower would need a round trip to the leader anyway, so forward it.
   const bool is_heartbeat = request.kind == ForwardKind::kHeartbeat;
   if ((is_heartbeat || request.mode.consistency == state::Consistency::kLinearizable) &&
-      !here->leads()) {
+      !group->is_leader()) {
     return false;
   }
-  if (request.mode.wants_notification && !request.asked_by.none()) {
-    notifications_.promise(request.group, request.asked_by);
+  if (request.mode.wants_notification && !request.origin_node.none()) {
+    apply_notifier_.add_subscriber(request.group, request.origin_node);
   }
   WaitingRead read;
   read.service = request.service;
@@ -322,86 +326,86 @@ bool RequestDispatcher::serve_here(ForwardedRequest& request) {
   read.done = std::move(request.done);
   read.deadline = request.deadline;
   read.user = request.user;
-  read.asked_by = request.asked_by;
+  read.origin_node = request.origin_node;
   if (request.kind == ForwardKind::kFetch) {
-    read.keeper = request.asked_by.none() ? context_.options.id : request.asked_by;
+    read.caching_node = request.origin_node.none() ? context_.options.id : request.origin_node;
   }
   if (is_heartbeat) {
-    here->heartbeat(std::move(read));
+    group->heartbeat(std::move(read));
   } else {
-    here->query(std::move(read), request.mode);
+    group->query(std::move(read), request.mode);
   }
   return true;
 }
 
-bool RequestDispatcher::serve_from_memory(CacheGate& gate, ForwardedRequest& request) const {
-  if (!gate.is_caching_on()) {
+bool RequestDispatcher::serve_unlogged(CacheGate& gate, ForwardedRequest& request) const {
+  if (!gate.is_caching_enabled()) {
     return false;
   }
-  gate.serve_from_memory({request.group, std::move(request.body),
-                          request.kind == ForwardKind::kChange, request.deadline,
-                          request.asked_by.none() ? context_.options.id : request.asked_by,
-                          std::move(request.done)});
+  gate.serve_unlogged({request.group, std::move(request.body), request.kind == ForwardKind::kChange,
+                       request.deadline,
+                       request.origin_node.none() ? context_.options.id : request.origin_node,
+                       std::move(request.done)});
   return true;
 }
 
-bool RequestDispatcher::outcome_open(GroupId id) {
-  Group* const here = replicas_.find(id);
-  return here != nullptr && here->writes().outcome_open();
+bool RequestDispatcher::has_unresolved_proposals(GroupId id) {
+  Group* const group = replicas_.find(id);
+  return group != nullptr && group->write_path().has_unresolved_proposals();
 }
 
-void RequestDispatcher::overtake(GroupId id) {
-  if (Group* const here = replicas_.find(id); here != nullptr) {
-    here->writes().proposals().overtake();
+void RequestDispatcher::mark_overtaken(GroupId id) {
+  if (Group* const group = replicas_.find(id); group != nullptr) {
+    group->write_path().proposals().mark_overtaken();
   }
 }
 
 NodeId RequestDispatcher::leader_of(GroupId id) {
-  const Group* const here = replicas_.find(id);
-  if (here == nullptr) {
+  const Group* const group = replicas_.find(id);
+  if (group == nullptr) {
     return NodeId();
   }
-  return here->raft().leader();
+  return group->raft().leader();
 }
 
-std::vector<NodeId> RequestDispatcher::holders_of(GroupId id) {
+std::vector<NodeId> RequestDispatcher::replicas_of(GroupId id) {
   // Collect the nodes that may have a replica, because any of them can name the leader. The local
   // replica's list of voters may be empty or stale, so add the nodes from the cluster map. If
   // neither source names a node and the cluster is already founded, fall back to all peers.
-  const Group* const here = replicas_.find(id);
-  std::vector<NodeId> holders;
-  if (here != nullptr) {
-    holders = here->raft().config().voters;
+  const Group* const group = replicas_.find(id);
+  std::vector<NodeId> replicas;
+  if (group != nullptr) {
+    replicas = group->raft().config().voters;
   }
-  for (const NodeId node : routes_ ? routes_(id) : std::vector<NodeId>()) {
-    if (std::find(holders.begin(), holders.end(), node) == holders.end()) {
-      holders.push_back(node);
+  for (const NodeId node : replica_lookup_ ? replica_lookup_(id) : std::vector<NodeId>()) {
+    if (std::find(replicas.begin(), replicas.end(), node) == replicas.end()) {
+      replicas.push_back(node);
     }
   }
-  if (holders.empty() && !bootstrapper_.is_pending()) {
+  if (replicas.empty() && !bootstrapper_.is_pending()) {
     return peers_.all();
   }
-  return holders;
+  return replicas;
 }
 
 // Chooses a node for a read that accepts stale data. Returns the nearest live peer that has a
 // replica of the group and less than half the leader's round trip time, or zero if there is none.
-// Assumes that holders_of() lists the leader first.
-NodeId RequestDispatcher::nearer_holder_of(GroupId id) {
-  std::vector<NodeId> holders;
+// Assumes that replicas_of() lists the leader first.
+NodeId RequestDispatcher::nearer_replica_of(GroupId id) {
+  std::vector<NodeId> replicas;
   if (round_trip() > Duration()) {
-    holders = holders_of(id);
+    replicas = replicas_of(id);
   }
   NodeId nearest;
   Duration limit;
-  if (!holders.empty()) {
-    limit = peers_.distances().followed(holders.front()) / 2;
+  if (!replicas.empty()) {
+    limit = peers_.round_trip_times().effective_rtt(replicas.front()) / 2;
   }
-  for (const NodeId holder : holders) {
-    if (holder != context_.options.id && peer_alive(holder) &&
-        peers_.distances().followed(holder) < limit) {
-      nearest = holder;
-      limit = peers_.distances().followed(holder);
+  for (const NodeId replica : replicas) {
+    if (replica != context_.options.id && peer_alive(replica) &&
+        peers_.round_trip_times().effective_rtt(replica) < limit) {
+      nearest = replica;
+      limit = peers_.round_trip_times().effective_rtt(replica);
     }
   }
   return nearest;
@@ -409,12 +413,12 @@ NodeId RequestDispatcher::nearer_holder_of(GroupId id) {
 
 bool RequestDispatcher::peer_alive(NodeId peer) const { return peers_.is_alive(peer); }
 
-Duration RequestDispatcher::round_trip() const { return peers_.distances().farthest(); }
+Duration RequestDispatcher::round_trip() const { return peers_.round_trip_times().max_rtt(); }
 
 void RequestDispatcher::call(NodeId target, std::string request, Duration timeout,
                              UniqueFunction<void(const Status&, std::string_view)> done) {
-  calls_.call(target, request, timeout, std::move(done));
-  turns_.schedule();
+  rpc_.call(target, request, timeout, std::move(done));
+  scheduler_.schedule();
 }
 
 void RequestDispatcher::send_notification(NodeId peer, GroupId id) {
@@ -428,15 +432,16 @@ void RequestDispatcher::send_notification(NodeId peer, GroupId id) {
 
 void RequestDispatcher::on_link(NodeId peer, bool up) {
   if (up) {
-    return calls_.on_link_up(peer);
+    return rpc_.on_link_up(peer);
   }
-  calls_.on_link_down(peer);
-  notifications_.on_link_down();
-  turns_.schedule();
+  rpc_.on_link_down(peer);
+  apply_notifier_.on_link_down();
+  scheduler_.schedule();
 }
 
-void RequestDispatcher::ask(NodeId peer, std::string_view question, Duration timeout, Told done) {
-  call(peer, encode_question(question), timeout,
+void RequestDispatcher::query_node(NodeId peer, std::string_view node_query, Duration timeout,
+                                   Told done) {
+  call(peer, encode_node_query(node_query), timeout,
        [done = std::move(done)](const Status& status, std::string_view bytes) mutable {
          const Result<ForwardAnswer> answer =
              status.ok() ? decode_answer(bytes) : Result<ForwardAnswer>(status);
@@ -446,12 +451,12 @@ void RequestDispatcher::ask(NodeId peer, std::string_view question, Duration tim
 
 void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
                                 rpc::RpcEndpoint::ResponseHandle answer) {
-  if (const std::optional<std::string_view> question = decode_question(bytes)) {
+  if (const std::optional<std::string_view> node_query = decode_node_query(bytes)) {
     Status status;
     if (!query_handler_) {
       status = Status(Code::kUnavailable, "this node has no handler for the request");
     }
-    const std::string handler_reply = query_handler_ ? query_handler_(*question) : "";
+    const std::string handler_reply = query_handler_ ? query_handler_(*node_query) : "";
     answer(encode_answer({status, {}, {}, handler_reply}));
     return;
   }
@@ -462,14 +467,14 @@ void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
     return;
   }
   if (decoded->kind == ForwardKind::kNotification) {
-    notifications_.on_notification(decoded->group);
-    turns_.schedule();
+    apply_notifier_.on_notification(decoded->group);
+    scheduler_.schedule();
     answer(encode_answer({}));
     return;
   }
-  peers_.note_partner(from);
+  peers_.mark_active(from);
   ForwardedRequest& request = *decoded;
-  request.asked_by = from;
+  request.origin_node = from;
   // Either request.done or the kNotLeader response below uses `reply`, never both.
   auto reply = std::make_shared<rpc::RpcEndpoint::ResponseHandle>(std::move(answer));
   const GroupId id = request.group;
@@ -482,7 +487,7 @@ void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
   }
   // A forwarded request is never forwarded again. If this node cannot serve it, the response names
   // the leader, and the sender retries there.
-  if (!serve_here(request)) {
+  if (!try_serve_locally(request)) {
     const state::AnswerOrigin origin{id, {}, {}, context_.options.id};
     (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),
                             leader_of(id),
@@ -491,13 +496,13 @@ void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
   }
 }
 
-void RemoteApplyNotifier::promise(GroupId group, NodeId peer) {
+void RemoteApplyNotifier::add_subscriber(GroupId group, NodeId peer) {
   if (!std::exchange(is_listening_, true)) {
     listeners_.add(*this);
   }
-  promised_[group].insert(peer);
+  subscribers_[group].insert(peer);
 }
 
-void RemoteApplyNotifier::expect(GroupId group) { expected_.insert(group); }
+void RemoteApplyNotifier::expect_notification(GroupId group) { subscribed_groups_.insert(group); }
 
 }  // namespace quorate::node

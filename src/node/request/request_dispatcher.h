@@ -42,7 +42,7 @@ namespace quorate::node {
 //   expect(group)           ------- query ------->  promise(group, sender)
 //   on_notification(group)  <--- notification ----  on_applied(group)
 //
-// The serving node calls promise() before it runs the query, so that it cannot miss an entry
+// The serving node calls add_subscriber() before it runs the query, so that it cannot miss an entry
 // applied in between. Promises are kept only in memory, and a crash loses them. So when the
 // connection to a peer breaks, the querying node acts as if it had received a notification for
 // every group.
@@ -55,24 +55,24 @@ class RemoteApplyNotifier final : private state::AppliedListener {
   RemoteApplyNotifier(ApplyListeners& listeners, Send send)
       : listeners_(listeners), send_(std::move(send)) {}
 
-  void promise(GroupId group, NodeId peer);
+  void add_subscriber(GroupId group, NodeId peer);
 
-  void expect(GroupId group);
+  void expect_notification(GroupId group);
   void on_notification(GroupId group) {
-    if (expected_.contains(group)) {
+    if (subscribed_groups_.contains(group)) {
       listeners_.note_applied(group);
     }
   }
   void on_link_down() {
-    for (const GroupId group : expected_) {
+    for (const GroupId group : subscribed_groups_) {
       listeners_.note_applied(group);
     }
   }
 
  private:
   void on_applied(GroupId group) override {
-    if (const auto due = promised_.extract(group); !due.empty()) {
-      for (const NodeId peer : due.mapped()) {
+    if (const auto subscribers = subscribers_.extract(group); !subscribers.empty()) {
+      for (const NodeId peer : subscribers.mapped()) {
         send_(peer, group);
       }
     }
@@ -80,10 +80,10 @@ class RemoteApplyNotifier final : private state::AppliedListener {
 
   ApplyListeners& listeners_;
   Send send_;
-  std::map<GroupId, std::set<NodeId>> promised_;
+  std::map<GroupId, std::set<NodeId>> subscribers_;
   // The groups about whose next entry this node has asked a peer to notify it. A group is never
   // removed, because several queries and notifications for it may be in flight.
-  std::set<GroupId> expected_;
+  std::set<GroupId> subscribed_groups_;
   bool is_listening_ = false;
 };
 
@@ -100,7 +100,7 @@ class RequestDispatcher final : public RequestRerouter,
   struct Dependencies {
     Replicas& replicas;
     Peers& peers;
-    TurnScheduler& turns;
+    TurnScheduler& scheduler;
     const Bootstrapper& bootstrapper;
     const Status& failure;  // the node's fatal disk error; no replica serves once it is set
     // These two references are only passed on, to rpc::RpcEndpoint and RemoteApplyNotifier.
@@ -108,7 +108,7 @@ class RequestDispatcher final : public RequestRerouter,
     ApplyListeners& listeners;
   };
 
-  RequestDispatcher(const Environment& world, Context& context, const Dependencies& deps,
+  RequestDispatcher(const Environment& environment, Context& context, const Dependencies& deps,
                     uint64_t incarnation);
 
   // ---- from the clients of this node; see state::Proposer -------------------------------------
@@ -131,14 +131,14 @@ class RequestDispatcher final : public RequestRerouter,
   }
   // Reports a request that has waited for the group and then failed. If that counts (timeouts.h),
   // a LastTimedOutRequest is recorded, possibly after a round trip to the leader.
-  void note_timeout(GroupId id, const TimedOutRequest& request);
+  void report_timeout(GroupId id, const TimedOutRequest& request);
 
   // ---- from its groups; see RequestRerouter -----------------------------------------------------
-  void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
-                 ReroutedCommand how) override;
-  void hand_on(GroupId id, WaitingRead waiting) override;
-  void outcome_known(GroupId id) override { forwarder_.go_on(id); }
-  [[nodiscard]] Term term_led(GroupId id) const override;
+  void reroute_command(GroupId id, const state::BatchCommand& command, state::Done done,
+                       ReroutedCommand options) override;
+  void forward_read(GroupId id, WaitingRead waiting) override;
+  void on_proposals_resolved(GroupId id) override { forwarder_.resume(id); }
+  [[nodiscard]] Term leader_term(GroupId id) const override;
   [[nodiscard]] ResponseWindows::Link link_to(NodeId peer) override {
     return outbox_.progress(peer);
   }
@@ -149,58 +149,60 @@ class RequestDispatcher final : public RequestRerouter,
   // bytes to the handler from set_query_handler(). `done` is called once and asynchronously, with
   // kUnavailable if the peer has no handler.
   using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
-  void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
-  void set_query_handler(UniqueFunction<std::string(std::string_view question)> query_handler) {
+  void query_node(NodeId peer, std::string_view node_query, Duration timeout, Told done);
+  void set_query_handler(UniqueFunction<std::string(std::string_view node_query)> query_handler) {
     query_handler_ = std::move(query_handler);
   }
 
   // ---- for the node -----------------------------------------------------------------------------
   // Sets the callback that looks up, in the cluster map, which nodes have a replica of a group.
-  void set_routes(UniqueFunction<std::vector<NodeId>(GroupId)> routes) {
-    routes_ = std::move(routes);
+  void set_replica_lookup(UniqueFunction<std::vector<NodeId>(GroupId)> replica_lookup) {
+    replica_lookup_ = std::move(replica_lookup);
   }
-  [[nodiscard]] rpc::RpcEndpoint& calls() { return calls_; }
+  [[nodiscard]] rpc::RpcEndpoint& rpc_endpoint() { return rpc_; }
   void on_link(NodeId peer, bool up);
-  void leader_changed() {
-    forwarder_.leader_changed();
-    retrier_.leader_changed();
+  void on_leader_changed() {
+    forwarder_.on_leader_changed();
+    retrier_.on_leader_changed();
   }
   void tick() {
     forwarder_.tick(context_.now);
     retrier_.tick(context_.now);
   }
   // Fails the requests that wait for a leader.
-  void refuse_waiting(const Status& status) {
-    forwarder_.refuse_all(status);
-    retrier_.refuse_waiting(status);
+  void fail_waiting(const Status& status) {
+    forwarder_.fail_all(status);
+    retrier_.fail_waiting(status);
   }
   // True if no request is waiting, so that tick() has nothing to do.
-  [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && retrier_.is_idle(); }
+  [[nodiscard]] bool is_idle() const {
+    return forwarder_.waiting_count() == 0 && retrier_.is_idle();
+  }
 
  private:
   // The implementation of ForwarderDelegate.
-  [[nodiscard]] bool serve_here(ForwardedRequest& request) override;
-  [[nodiscard]] bool outcome_open(GroupId id) override;
-  void overtake(GroupId id) override;
+  [[nodiscard]] bool try_serve_locally(ForwardedRequest& request) override;
+  [[nodiscard]] bool has_unresolved_proposals(GroupId id) override;
+  void mark_overtaken(GroupId id) override;
   [[nodiscard]] NodeId leader_of(GroupId id) override;
   [[nodiscard]] bool peer_alive(NodeId peer) const override;
   [[nodiscard]] Duration round_trip() const override;
-  [[nodiscard]] std::vector<NodeId> holders_of(GroupId id) override;
-  [[nodiscard]] NodeId nearer_holder_of(GroupId id) override;
+  [[nodiscard]] std::vector<NodeId> replicas_of(GroupId id) override;
+  [[nodiscard]] NodeId nearer_replica_of(GroupId id) override;
   void call(NodeId target, std::string request, Duration timeout, Told done) override;
   [[nodiscard]] Instant now() const override { return context_.clock.now(); }
 
   // The implementation of LargeRequestPacer::Delegate.
-  [[nodiscard]] bool leads(GroupId id) const override;
+  [[nodiscard]] bool is_leader(GroupId id) const override;
   [[nodiscard]] state::LocalReadView peek(GroupId id, state::ServiceId service,
-                                          bool must_rest) override;
-  void pass(std::unique_ptr<ForwardedRequest> request) override;
+                                          bool require_idle) override;
+  void resume_request(std::unique_ptr<ForwardedRequest> request) override;
 
   // Returns the local replica if it can propose the command now, or null if the command must be
   // forwarded.
-  [[nodiscard]] Group* taker_of(const state::Command& command) const;
-  // Like serve_here(), for a cache value that exists only in the leader's memory.
-  [[nodiscard]] bool serve_from_memory(CacheGate& gate, ForwardedRequest& request) const;
+  [[nodiscard]] Group* local_proposer_for(const state::Command& command) const;
+  // Like try_serve_locally(), for a cache value that exists only in the leader's memory.
+  [[nodiscard]] bool serve_unlogged(CacheGate& gate, ForwardedRequest& request) const;
   void on_call(NodeId from, std::string_view bytes, rpc::RpcEndpoint::ResponseHandle answer);
   void forward(std::unique_ptr<ForwardedRequest> command);
   // True if refuses_clients() applies to a read, because the group may have newer data than this
@@ -211,27 +213,27 @@ class RequestDispatcher final : public RequestRerouter,
   void refuse_client(GroupId id, state::Done& done) const;
   void watch_for_timeout(ForwardedRequest& command);
   void send_notification(NodeId peer, GroupId id);
-  // Returns the consistency for a local read: normally `asked`, but eventual if the group has had
-  // no leader for a while and Options::minority_reads allows stale reads.
-  [[nodiscard]] state::ReadMode mode_of(GroupId id, state::ServiceId service,
-                                        state::ReadMode asked) const;
+  // Returns the consistency for a local read: normally `requested_mode`, but eventual if the group
+  // has had no leader for a while and Options::minority_read_service allows stale reads.
+  [[nodiscard]] state::ReadMode effective_read_mode(GroupId id, state::ServiceId service,
+                                                    state::ReadMode requested_mode) const;
 
   Context& context_;
   const state::Registry& registry_;
   Replicas& replicas_;
   Peers& peers_;
-  TurnScheduler& turns_;
+  TurnScheduler& scheduler_;
   const Status& failure_;
   const Bootstrapper& bootstrapper_;
   rpc::Outbox& outbox_;
   ResponseWindows windows_{ResponseWindows::kNodeBytes};
-  rpc::RpcEndpoint calls_;
+  rpc::RpcEndpoint rpc_;
   Forwarder forwarder_;
   Retrier retrier_;
   LargeRequestPacer pacer_;
-  RemoteApplyNotifier notifications_;
+  RemoteApplyNotifier apply_notifier_;
   Instant serves_clients_until_ = Instant::never();
-  UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
+  UniqueFunction<std::vector<NodeId>(GroupId)> replica_lookup_;
   UniqueFunction<std::string(std::string_view)> query_handler_;
 };
 

@@ -10,8 +10,8 @@
 namespace quorate::node {
 namespace {
 
-bool is_far(Duration off) {
-  return off > ClusterClock::kAgreed || off < Duration() - ClusterClock::kAgreed;
+bool exceeds_tolerance(Duration offset) {
+  return offset > ClusterClock::kAgreed || offset < Duration() - ClusterClock::kAgreed;
 }
 
 // Heartbeats carry the sender's clock reading, and a delayed heartbeat makes that clock seem
@@ -27,69 +27,73 @@ constexpr Duration kLeadMax = Duration::millis(30);
 constexpr Duration kWaitForPeer = Duration::millis(250);
 
 // Returns true if this node is more than kLeadMax ahead of a peer in correcting its clock.
-// `own_way` is the correction that this node still has to make, and `other_way` is the peer's.
-bool has_lead(Duration own_way, Duration other_way) {
-  return is_far(own_way) &&
-         (own_way > Duration() ? other_way > own_way + kLeadMax : other_way < own_way - kLeadMax);
+// `own_remaining` is the correction that this node still has to make, and `peer_remaining` is the
+// peer's.
+bool is_ahead_of_peer(Duration own_remaining, Duration peer_remaining) {
+  return exceeds_tolerance(own_remaining) &&
+         (own_remaining > Duration() ? peer_remaining > own_remaining + kLeadMax
+                                     : peer_remaining < own_remaining - kLeadMax);
 }
 
 }  // namespace
 
 bool ClusterClock::is_skewed() const {
-  const Duration skew = behind() + correction();
-  return settled_ && (skew > kSkewMax || skew < Duration() - kSkewMax);
+  const Duration skew = system_clock_lead() + correction();
+  return is_initialized_ && (skew > kSkewMax || skew < Duration() - kSkewMax);
 }
 
 void ClusterClock::write_reading(std::string& out) const {
   Writer writer(out);
-  writer.stamp(machine_.wall());
-  writer.stamp(settled_ ? wall() : Stamp());
-  writer.u64(settled_ ? static_cast<uint64_t>((behind() + correction()).nanos()) : 0);
+  writer.stamp(system_clock_.wall());
+  writer.stamp(is_initialized_ ? wall() : Stamp());
+  writer.u64(is_initialized_ ? static_cast<uint64_t>((system_clock_lead() + correction()).nanos())
+                             : 0);
 }
 
 void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) {
   Reader in(bytes);
-  const Stamp machine = in.stamp();
+  const Stamp system_time = in.stamp();
   const Stamp time = in.stamp();
-  const Duration way = Duration::nanos(static_cast<int64_t>(in.u64()));
-  if (!in.ok() || machine <= Stamp() || MUTANT(clocks_are_not_compared)) {
+  const Duration peer_remaining = Duration::nanos(static_cast<int64_t>(in.u64()));
+  if (!in.ok() || system_time <= Stamp() || MUTANT(clocks_are_not_compared)) {
     return;
   }
-  machines_[peer].add(offset_of(machine, now));
+  peer_offsets_[peer].add(offset_of(system_time, now));
   // A node that has not yet timestamped a log entry need not correct its time gradually, so it
-  // jumps to the peer's cluster time. Once it has an initial time (settled_), it only jumps
+  // jumps to the peer's cluster time. Once it has an initial time (is_initialized_), it only jumps
   // forward.
-  if (!is_relied_on_ && time > Stamp()) {
-    const Duration off = time - wall_at(now);
-    if (settled_ ? off > kAgreed : is_far(off)) {
-      steady_.jump_by(off);
+  if (!is_in_use_ && time > Stamp()) {
+    const Duration offset = time - wall_at(now);
+    if (is_initialized_ ? offset > kAgreed : exceeds_tolerance(offset)) {
+      slewing_clock_.jump_by(offset);
     }
-    settled_ = true;
+    is_initialized_ = true;
   }
-  const Duration wanted = correction();
-  if (has_lead(behind() + wanted, way)) {
-    waits_until_ = now + kWaitForPeer;
+  const Duration target_correction = correction();
+  if (is_ahead_of_peer(system_clock_lead() + target_correction, peer_remaining)) {
+    slew_paused_until_ = now + kWaitForPeer;
   }
-  steady_.follow(now < waits_until_ ? Duration() - behind() : wanted);
+  slewing_clock_.set_correction(now < slew_paused_until_ ? Duration() - system_clock_lead()
+                                                         : target_correction);
 }
 
-void ClusterClock::decide() {
-  settled_ = true;
-  if (const Duration off = correction(); off != Duration()) {
-    steady_.jump_by(behind() + off);
+void ClusterClock::initialize() {
+  is_initialized_ = true;
+  if (const Duration offset = correction(); offset != Duration()) {
+    slewing_clock_.jump_by(system_clock_lead() + offset);
   }
 }
 
 void ClusterClock::OffsetEstimator::add(Duration reading) {
   if (reading < value_) {
-    lately_ = less_ == 0 ? reading : std::max(lately_, reading);
-    if (++less_ < kEnough) {
+    recent_max_ = lower_count_ == 0 ? reading : std::max(recent_max_, reading);
+    if (++lower_count_ < kEnough) {
       return;
     }
-    reading = lately_;
+    reading = recent_max_;
   }
   value_ = reading;
-  less_ = 0;
+  lower_count_ = 0;
 }
 
 Duration ClusterClock::offset_of(Stamp wall, Instant now) const {
@@ -100,14 +104,14 @@ Duration ClusterClock::offset_of(Stamp wall, Instant now) const {
 // zero if the offset is small. With an even number of clocks, the lower median is used: a key that
 // expires a little late does less harm than one that expires early.
 Duration ClusterClock::correction() const {
-  const Duration own = offset_of(machine_.wall(), machine_.now());
-  std::vector<Duration> off = {Duration()};
-  for (const auto& [peer, offset] : machines_) {
-    off.push_back(offset.value() - own);
+  const Duration own_offset = offset_of(system_clock_.wall(), system_clock_.now());
+  std::vector<Duration> offsets = {Duration()};
+  for (const auto& [peer, offset] : peer_offsets_) {
+    offsets.push_back(offset.value() - own_offset);
   }
-  const auto middle = off.begin() + static_cast<ptrdiff_t>((off.size() - 1) / 2);
-  std::nth_element(off.begin(), middle, off.end());
-  return is_far(*middle) ? *middle : Duration();
+  const auto median = offsets.begin() + static_cast<ptrdiff_t>((offsets.size() - 1) / 2);
+  std::nth_element(offsets.begin(), median, offsets.end());
+  return exceeds_tolerance(*median) ? *median : Duration();
 }
 
 }  // namespace quorate::node

@@ -39,40 +39,41 @@ class ClusterClock final : public env::Clock {
   static constexpr Duration kSkewMax = Duration::seconds(5);
   static constexpr size_t kReadingBytes = 3 * sizeof(uint64_t);
 
-  explicit ClusterClock(const env::Clock& machine) : machine_(machine), steady_(machine) {}
+  explicit ClusterClock(const env::Clock& system_clock)
+      : system_clock_(system_clock), slewing_clock_(system_clock) {}
 
-  [[nodiscard]] Instant now() const override { return machine_.now(); }
-  [[nodiscard]] Stamp wall() const override { return steady_.wall(); }
+  [[nodiscard]] Instant now() const override { return system_clock_.now(); }
+  [[nodiscard]] Stamp wall() const override { return slewing_clock_.wall(); }
   // Like wall(), but saves a clock read if the caller has just called now().
-  [[nodiscard]] Stamp wall_at(Instant now) const { return steady_.wall_at(now); }
+  [[nodiscard]] Stamp wall_at(Instant now) const { return slewing_clock_.wall_at(now); }
   // Returns how far this machine's system clock is ahead of the cluster time. The value is reported
   // to the operator.
-  [[nodiscard]] Duration behind() const { return steady_.behind(); }
+  [[nodiscard]] Duration system_clock_lead() const { return slewing_clock_.system_clock_lead(); }
   // True if wall() differs from the median of the system clocks by more than kSkewMax.
   [[nodiscard]] bool is_skewed() const;
 
   // Called when this node, as the leader of a group, relies on this clock for a timestamp. From
   // then on the clock never jumps, and other nodes may adopt its time.
-  void establish() {
-    if (!settled_) {
-      decide();
+  void mark_in_use() {
+    if (!is_initialized_) {
+      initialize();
     }
-    is_relied_on_ = true;
+    is_in_use_ = true;
   }
 
   // Returns the offset to save for a restart: the cluster time minus the monotonic time. Returns
   // nothing if the node has no cluster time yet.
-  [[nodiscard]] std::optional<Duration> kept() const {
-    if (!settled_) {
+  [[nodiscard]] std::optional<Duration> offset_to_save() const {
+    if (!is_initialized_) {
       return std::nullopt;
     }
-    return steady_.offset();
+    return slewing_clock_.offset();
   }
-  // Continues the cluster time after a restart, from the saved result of kept(). Must be called
-  // before wall().
-  void go_on(Duration kept) {
-    settled_ = true;
-    steady_.jump_by(kept - steady_.offset());
+  // Continues the cluster time after a restart, from the saved result of offset_to_save(). Must be
+  // called before wall().
+  void restore_offset(Duration saved_offset) {
+    is_initialized_ = true;
+    slewing_clock_.jump_by(saved_offset - slewing_clock_.offset());
   }
 
   // Appends three values to a heartbeat: this machine's system clock, the cluster time (0 if there
@@ -80,10 +81,10 @@ class ClusterClock final : public env::Clock {
   void write_reading(std::string& out) const;
   // Processes the output of a peer's write_reading(). Bytes that cannot be decoded are ignored.
   void on_reading(NodeId peer, std::string_view bytes, Instant now);
-  void forget(NodeId peer) { machines_.erase(peer); }
+  void remove_peer(NodeId peer) { peer_offsets_.erase(peer); }
 
  private:
-  void decide();
+  void initialize();
   [[nodiscard]] Duration offset_of(Stamp wall, Instant now) const;
   // Returns the median of all nodes' system clocks minus this node's system clock, or zero if they
   // differ by at most kAgreed.
@@ -99,17 +100,18 @@ class ClusterClock final : public env::Clock {
 
    private:
     Duration value_ = Duration::nanos(INT64_MIN);
-    Duration lately_;  // the largest of the recent readings below value_
-    int less_ = 0;     // number of consecutive readings below value_
+    Duration recent_max_;  // the largest of the recent readings below value_
+    int lower_count_ = 0;  // number of consecutive readings below value_
   };
 
-  const env::Clock& machine_;
-  env::SlewingClock steady_;
-  bool settled_ = false;
+  const env::Clock& system_clock_;
+  env::SlewingClock slewing_clock_;
+  bool is_initialized_ = false;
   // True once log entries may carry this clock's time. The clock must not jump after that.
-  bool is_relied_on_ = false;
-  std::map<NodeId, OffsetEstimator> machines_;
-  Instant waits_until_;  // until then, the time is not adjusted, so that a slower peer can catch up
+  bool is_in_use_ = false;
+  std::map<NodeId, OffsetEstimator> peer_offsets_;
+  Instant slew_paused_until_;  // until then, the time is not adjusted, so that a slower peer can
+                               // catch up
 };
 
 }  // namespace quorate::node

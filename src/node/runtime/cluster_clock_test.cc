@@ -53,12 +53,12 @@ bool about(Duration is, Duration wanted) {
 TEST(cluster_clock, a_starting_node_adopts_the_cluster_time_of_a_peer) {
   for (const Duration off : {kHour, Duration() - kHour * 24, Duration()}) {
     Member leader{Duration()};
-    leader.clock.establish();
+    leader.clock.mark_in_use();
     Member late{off};
     EXPECT_TRUE(about(late.wrong(), off));
     late.record_heartbeat(NodeId(1), leader);
     EXPECT_TRUE(about(late.wrong(), Duration()));
-    late.clock.establish();
+    late.clock.mark_in_use();
     EXPECT_TRUE(about(late.wrong(), Duration()));
   }
 }
@@ -70,7 +70,7 @@ TEST(cluster_clock, one_wrong_clock_is_outvoted_if_no_node_has_a_cluster_time_ye
     Member third{Duration()};
     wrong.record_heartbeat(NodeId(2), second);
     wrong.record_heartbeat(NodeId(3), third);
-    wrong.clock.establish();
+    wrong.clock.mark_in_use();
     EXPECT_LE(wrong.wrong(), Duration::millis(21));
     EXPECT_GE(wrong.wrong(), Duration::millis(-1));
   }
@@ -80,10 +80,10 @@ TEST(cluster_clock, nodes_stay_close_together_while_they_slew_towards_the_median
   for (const Duration off : {kHour, Duration() - kHour}) {
     Member early{off};
     Member late{off};
-    early.clock.establish();
-    late.clock.establish();
-    early.clock.go_on(*early.clock.kept() - off + off / 3'600);
-    late.clock.go_on(*late.clock.kept() - off);
+    early.clock.mark_in_use();
+    late.clock.mark_in_use();
+    early.clock.restore_offset(*early.clock.offset_to_save() - off + off / 3'600);
+    late.clock.restore_offset(*late.clock.offset_to_save() - off);
     for (int beat = 0; beat < 200; ++beat) {
       SkewedMachine::passed = SkewedMachine::passed + Duration::millis(100);
       early.record_heartbeat(NodeId(2), late);
@@ -97,9 +97,9 @@ TEST(cluster_clock, nodes_stay_close_together_while_they_slew_towards_the_median
 
 TEST(cluster_clock, an_established_cluster_time_never_jumps) {
   Member leader{Duration()};
-  leader.clock.establish();
+  leader.clock.mark_in_use();
   Member other{kHour};
-  other.clock.establish();
+  other.clock.mark_in_use();
   leader.record_heartbeat(NodeId(2), other);
   EXPECT_TRUE(about(leader.wrong(), Duration()));
   other.record_heartbeat(NodeId(1), leader);
@@ -120,14 +120,14 @@ TEST(cluster_clock, follows_the_system_clock_while_the_clocks_agree) {
   Member three{Duration()};
   one.record_heartbeat(NodeId(2), two);
   one.record_heartbeat(NodeId(3), three);
-  one.clock.establish();
+  one.clock.mark_in_use();
   EXPECT_TRUE(about(one.wrong(), Duration::millis(90)));
 }
 
 // The readings arrive late, as if this process had been suspended meanwhile.
 TEST(cluster_clock, a_delayed_clock_sample_does_not_set_the_clock_back) {
   Member leader{Duration()};
-  leader.clock.establish();
+  leader.clock.mark_in_use();
   Member one{Duration()};
   std::string late;
   leader.clock.write_reading(late);
@@ -135,7 +135,7 @@ TEST(cluster_clock, a_delayed_clock_sample_does_not_set_the_clock_back) {
   one.clock.on_reading(NodeId(1), late, one.machine.now());
   one.record_heartbeat(NodeId(1), leader);
   EXPECT_TRUE(about(one.wrong(), Duration()));
-  one.clock.establish();
+  one.clock.mark_in_use();
   leader.clock.write_reading(late = "");
   SkewedMachine::passed = SkewedMachine::passed + Duration::seconds(2);
   one.clock.on_reading(NodeId(1), late, one.machine.now());
@@ -150,17 +150,17 @@ TEST(cluster_clock, ignores_a_peer_that_sends_no_clock_sample) {
   for (const std::string& bytes : {std::string(), std::string(7, 'x'), std::string(16, '\0')}) {
     one.clock.on_reading(NodeId(2), bytes, one.machine.now());
   }
-  one.clock.establish();
+  one.clock.mark_in_use();
   EXPECT_TRUE(about(one.wrong(), kHour));
 }
 
 TEST(group_time, continues_from_the_newest_log_timestamp_until_the_clock_has_caught_up) {
   const Instant begin = Instant::from_nanos(5'000'000'000);
   GroupClock time;
-  time.learn(kTruth + kHour, begin);
-  EXPECT_EQ(time.at(kTruth, begin), kTruth + kHour);
+  time.observe(kTruth + kHour, begin);
+  EXPECT_EQ(time.time_at(kTruth, begin), kTruth + kHour);
   const auto after = [&](Duration passed) {
-    return time.at(kTruth + passed, begin + passed) - kTruth;
+    return time.time_at(kTruth + passed, begin + passed) - kTruth;
   };
   EXPECT_EQ(after(Duration::seconds(80)), kHour + Duration::seconds(70));
   EXPECT_EQ(after(kHour * 8), kHour * 8);
@@ -171,13 +171,13 @@ TEST(group_time, continues_from_the_newest_log_timestamp_until_the_clock_has_cau
 TEST(group_time, does_not_drift_by_applying_its_own_timestamps) {
   Instant now = Instant::from_nanos(5'000'000'000);
   GroupClock time;
-  time.learn(kTruth + kHour, now);
+  time.observe(kTruth + kHour, now);
   for (int i = 0; i < 8'000; ++i) {
-    const Stamp stamp = time.at(kTruth, now);
+    const Stamp stamp = time.time_at(kTruth, now);
     now = now + Duration::millis(1);
-    time.learn(stamp, now);
+    time.observe(stamp, now);
   }
-  EXPECT_EQ(time.at(kTruth, now), kTruth + kHour + Duration::seconds(7));
+  EXPECT_EQ(time.time_at(kTruth, now), kTruth + kHour + Duration::seconds(7));
 }
 
 }  // namespace

@@ -34,8 +34,8 @@ class CompletionWatermark {
 
   // Makes an unknown mark known. REQUIRES: all entries that this node may have begun to apply, in
   // any process, are at or below `last`.
-  void learn(Index last) {
-    if (wants_to_learn()) {
+  void initialize(Index last) {
+    if (needs_initialization()) {
       mark_ = {last.value() + 1, 0};
     }
   }
@@ -69,7 +69,7 @@ class CompletionWatermark {
   }
 
   [[nodiscard]] bool is_known() const { return mark_.entry != 0; }
-  [[nodiscard]] bool wants_to_learn() const { return saved_ != nullptr && !is_known(); }
+  [[nodiscard]] bool needs_initialization() const { return saved_ != nullptr && !is_known(); }
   [[nodiscard]] bool may_have_completed(Position command) const {
     return !is_known() || command < mark_;
   }

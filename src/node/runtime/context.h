@@ -41,9 +41,10 @@ struct Counters {
   uint64_t reads_local = 0;
   uint64_t quorum_reads = 0;
   uint64_t forwarded = 0;
-  uint64_t displaced = 0;  // commands retried because their entry was overwritten
-  uint64_t repeated = 0;   // commands sent again although they may have been applied
-  uint64_t pauses = 0;     // how often a long command or script paused to let the event loop run
+  uint64_t commands_displaced = 0;  // commands retried because their entry was overwritten
+  uint64_t commands_resent = 0;     // commands sent again although they may have been applied
+  uint64_t command_yields =
+      0;  // how often a long command or script paused to let the event loop run
   uint64_t speculations = 0;
   uint64_t speculation_micros = 0;  // total time for which speculative execution blocked its group
   // Speculative commands, such as scripts, that were aborted by their time limit, by a client, or
@@ -59,9 +60,9 @@ struct Counters {
   uint64_t snapshots_installed = 0;
   uint64_t log_reads = 0;
   uint64_t holes_found = 0;
-  uint64_t halts = 0;              // how often a replica stopped because it could not apply its log
-  uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
-  uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
+  uint64_t halts = 0;  // how often a replica stopped because it could not apply its log
+  uint64_t startup_corruptions = 0;  // places in log and snapshots that recovery found damaged
+  uint64_t replicas_diverged = 0;    // replaced because the leader lacked committed entries
   // How often a replica's state stopped matching the leader's, according to their digests.
   uint64_t checksum_mismatches = 0;
   uint64_t flush_failures = 0;
@@ -76,10 +77,10 @@ struct BackgroundFailures {
     uint64_t count = 0;
     Status last = {};
   };
-  // Counts a failure. `work` names the kind of work and must be a string literal, because only a
-  // view of it is stored.
-  void note(std::string_view work, const Status& status) {
-    FailureTally& kind = kinds[work];
+  // Counts a failure. `task_name` names the kind of work and must be a string literal, because only
+  // a view of it is stored.
+  void record(std::string_view task_name, const Status& status) {
+    FailureTally& kind = kinds[task_name];
     kind = {kind.count + 1, status};
   }
 
@@ -90,7 +91,7 @@ struct BackgroundFailures {
 // unready.
 //
 // The node itself records only ordinary writes. The frontends report the other requests to
-// RequestDispatcher::note_timeout(), because only they know the rights of the user (timeouts.h).
+// RequestDispatcher::report_timeout(), because only they know the rights of the user (timeouts.h).
 struct LastTimedOutRequest {
   // A shorter wait does not count, because clients can choose very short timeouts.
   static constexpr Duration kWaitMin = Duration::seconds(5);
@@ -123,8 +124,8 @@ struct Context {
   uint8_t active_level = 0;  // see Proposer::active_level(); 0 until the node has learned it
   Counters counters;
   WriteStalls write_stalls;
-  BackgroundFailures retries;
-  std::optional<LastTimedOutRequest> request_timeout;
+  BackgroundFailures background_failures;
+  std::optional<LastTimedOutRequest> last_timed_out_request;
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
   // own.
   raft::Ready ready;
@@ -133,13 +134,14 @@ struct Context {
   // The group, if any, that is retrying a log entry during which the previous process crashed. Only
   // one group may do so at a time, so that another crash can be blamed on the right entry; see
   // crash_loop_guard.h.
-  std::optional<GroupId> applies_suspect;
-  std::set<CompletionWatermark*> completion_marks;    // one for each replica
-  std::vector<SkippedCommand> skips = options.skips;  // including the confirmations since the start
+  std::optional<GroupId> group_retrying_crash;
+  std::set<CompletionWatermark*> completion_watermarks;  // one for each replica
+  std::vector<SkippedCommand> skipped_commands =
+      options.skipped_commands;  // including the confirmations since the start
   // The time spent so far, in this iteration of the event loop, on serving reads immediately. Once
   // it exceeds a limit, further reads are queued for later iterations, so that a client with many
   // reads cannot block the node.
-  Duration reads_took;
+  Duration inline_read_time;
   // The time by which replaying the logs would exceed the groups' own allowances (SnapshotTaker).
   Duration excess_replay_time;
 };

@@ -7,10 +7,10 @@ namespace quorate::node {
 namespace {
 
 constexpr uint32_t kCrashesToHalt = 2;
-// This is added to the boot ID in CrashFile::valid_for. A release with another layout thus ignores
+// This is added to the boot ID in CrashFile::boot_tag. A release with another layout thus ignores
 // the file, and also invalidates it, which is necessary because it does not maintain our marks.
 constexpr uint64_t kCrashFileLayout = 1;
-// The value of CrashFile::valid_for after a clean stop. The file is then valid after a reboot too.
+// The value of CrashFile::boot_tag after a clean stop. The file is then valid after a reboot too.
 constexpr uint64_t kValidForAnyBoot = UINT64_MAX - kCrashFileLayout;
 
 // The guard with which the signal handler notes a crash while an entry is being applied (see
@@ -32,8 +32,8 @@ CrashFile::CrashRecord* crash_record_of(GroupId id, CrashFile* file) {
 
 void CrashFile::bind_to(uint64_t file_identity) {
   for (CrashRecord& record : groups) {
-    if (identity != 0 && identity != file_identity && record.mark.entry != 0) {
-      record.mark = {};
+    if (identity != 0 && identity != file_identity && record.watermark.entry != 0) {
+      record.watermark = {};
     }
   }
   identity = file_identity;
@@ -43,28 +43,28 @@ void CrashFile::bind_to(uint64_t file_identity) {
 // is memory-mapped. Unused records are left untouched, so that their pages stay clean and the
 // kernel need not write them to disk.
 void CrashFile::on_start(uint64_t current_boot) {
-  const bool is_synced = valid_for == kValidForAnyBoot;
-  const bool is_valid = is_synced || valid_for == current_boot + kCrashFileLayout;
+  const bool is_synced = boot_tag == kValidForAnyBoot;
+  const bool is_valid = is_synced || boot_tag == current_boot + kCrashFileLayout;
   for (CrashRecord& record : groups) {
-    if (record.running == 0 && record.suspect == 0 && record.mark.entry == 0) {
+    if (record.applying_index == 0 && record.suspect_index == 0 && record.watermark.entry == 0) {
       continue;
     }
     if (current_boot == 0 && !is_synced) {
-      record.mark = {};  // a reboot cannot be ruled out
+      record.watermark = {};  // a reboot cannot be ruled out
     }
     if (!is_valid) {
       record = {};
-    } else if (record.running != 0) {
-      if (record.running != record.suspect) {
-        record.suspect = record.running;
+    } else if (record.applying_index != 0) {
+      if (record.applying_index != record.suspect_index) {
+        record.suspect_index = record.applying_index;
         record.command = 0;
         record.crashes = 0;
       }
-      record.running = 0;
+      record.applying_index = 0;
       ++record.crashes;
     }
   }
-  valid_for = current_boot + kCrashFileLayout;
+  boot_tag = current_boot + kCrashFileLayout;
 }
 
 void CrashFile::on_clean_stop(const Options::Sync& sync) {
@@ -74,7 +74,7 @@ void CrashFile::on_clean_stop(const Options::Sync& sync) {
     }
   }
   if (sync().ok()) {
-    valid_for = kValidForAnyBoot;
+    boot_tag = kValidForAnyBoot;
     (void)sync();
   }
 }
@@ -88,18 +88,18 @@ CrashLoopGuard::ApplyScope::~ApplyScope() { guard_in_scope = nullptr; }
 
 void CrashLoopGuard::on_fatal_signal() {
   if (const CrashLoopGuard* const guard = guard_in_scope; guard != nullptr && guard->record_) {
-    guard->record_->running = index_in_scope;
+    guard->record_->applying_index = index_in_scope;
   }
   // If a command uses up the memory and yields, any other allocation may be the one that fails. The
   // marks must survive that crash too, or the command could never be skipped.
   if (const Context* const context = context_of_thread; context != nullptr) {
-    save_marks(*context);
+    save_watermarks(*context);
   }
 }
 
-void CrashLoopGuard::save_marks(const Context& context) {
-  for (CompletionWatermark* const mark : context.completion_marks) {
-    mark->save();
+void CrashLoopGuard::save_watermarks(const Context& context) {
+  for (CompletionWatermark* const watermark : context.completion_watermarks) {
+    watermark->save();
   }
 }
 
@@ -107,52 +107,52 @@ CrashLoopGuard::CrashLoopGuard(GroupId id, Context& context, Index last)
     : id_(id),
       context_(context),
       record_(crash_record_of(id, context.options.crash_file)),
-      mark_(record_ == nullptr ? nullptr : &record_->mark) {
-  context.completion_marks.insert(&mark_);
+      watermark_(record_ == nullptr ? nullptr : &record_->watermark) {
+  context.completion_watermarks.insert(&watermark_);
   context_of_thread = &context;
   if (record_ != nullptr) {
     // SIGKILL runs no signal handler, so during log replay each entry is noted in the crash file
     // before it is applied. Continue that at least up to the entry suspected of the last crash.
     // That entry may lie beyond the end of the log, because a follower can apply an entry before it
     // is durable.
-    watched_until_ = std::max(last, Index(record_->suspect));
+    guarded_through_ = std::max(last, Index(record_->suspect_index));
   }
-  for (const SkippedCommand& skip : context.skips) {
+  for (const SkippedCommand& skip : context.skipped_commands) {
     if (skip.command.group == id) {
-      watched_until_ = std::max(watched_until_, skip.command.index);
+      guarded_through_ = std::max(guarded_through_, skip.command.index);
     }
   }
-  if (!watches(mark_.entry())) {
-    mark_.erase_saved();  // otherwise the first new entry would have to write to the file
+  if (!is_guarded(watermark_.entry())) {
+    watermark_.erase_saved();  // otherwise the first new entry would have to write to the file
   }
 }
 
 CrashLoopGuard::~CrashLoopGuard() {
   stop_recording();
-  context_.completion_marks.erase(&mark_);
-  if (context_.completion_marks.empty()) {
+  context_.completion_watermarks.erase(&watermark_);
+  if (context_.completion_watermarks.empty()) {
     context_of_thread = nullptr;
   }
 }
 
-std::optional<CommandId> CrashLoopGuard::suspect() const {
-  if (record_ == nullptr || record_->suspect == 0) {
+std::optional<CommandId> CrashLoopGuard::suspect_command() const {
+  if (record_ == nullptr || record_->suspect_index == 0) {
     return std::nullopt;
   }
-  return CommandId{id_, Index(record_->suspect), record_->command};
+  return CommandId{id_, Index(record_->suspect_index), record_->command};
 }
 
 bool CrashLoopGuard::must_wait(Index index) const {
-  return is_suspect(index) && context_.applies_suspect.value_or(id_) != id_;
+  return is_suspect(index) && context_.group_retrying_crash.value_or(id_) != id_;
 }
 
 bool CrashLoopGuard::must_halt(Index index) const {
   return is_suspect(index) && record_->crashes >= kCrashesToHalt && !is_retrying_ &&
-         !skips(index, record_->command);
+         !should_skip(index, record_->command);
 }
 
 std::optional<CommandId> CrashLoopGuard::unconfirmed_skip(Index index) const {
-  for (const SkippedCommand& skip : context_.skips) {
+  for (const SkippedCommand& skip : context_.skipped_commands) {
     if (!skip.is_confirmed && skip.command.group == id_ && skip.command.index == index) {
       return skip.command;
     }
@@ -160,28 +160,30 @@ std::optional<CommandId> CrashLoopGuard::unconfirmed_skip(Index index) const {
   return std::nullopt;
 }
 
-bool CrashLoopGuard::skips(Index index, uint32_t command) const {
-  return std::ranges::count(context_.skips, SkippedCommand{{id_, index, command}, true}) != 0;
+bool CrashLoopGuard::should_skip(Index index, uint32_t command) const {
+  return std::ranges::count(context_.skipped_commands,
+                            SkippedCommand{{id_, index, command}, true}) != 0;
 }
 
-bool CrashLoopGuard::must_step(Index index) const {
-  return is_suspect(index) || std::ranges::any_of(context_.skips, [&](const SkippedCommand& skip) {
+bool CrashLoopGuard::must_single_step(Index index) const {
+  return is_suspect(index) ||
+         std::ranges::any_of(context_.skipped_commands, [&](const SkippedCommand& skip) {
            return skip.command.group == id_ && skip.command.index == index;
          });
 }
 
-void CrashLoopGuard::record(Index index, uint32_t command) {
+void CrashLoopGuard::record_applying(Index index, uint32_t command) {
   if (record_ == nullptr) {
     return;
   }
   progress_ = ApplyProgress::kRecorded;
-  record_->running = index.value();
-  if (index >= mark_.entry()) {
-    mark_.save();
+  record_->applying_index = index.value();
+  if (index >= watermark_.entry()) {
+    watermark_.save();
   }
   if (is_suspect(index)) {
     record_->command = command;
-    context_.applies_suspect = id_;
+    context_.group_retrying_crash = id_;
   }
 }
 
@@ -190,13 +192,13 @@ void CrashLoopGuard::on_pause(Index index, Instant now) {
     progress_ = ApplyProgress::kPaused;
     paused_at_ = now;
   } else if (progress_ == ApplyProgress::kPaused && now - paused_at_ >= kLongEntry) {
-    record(index, 0);
+    record_applying(index, 0);
   }
 }
 
 void CrashLoopGuard::end_entry() {
-  if (progress_ == ApplyProgress::kRecorded && record_->running == record_->suspect) {
-    record_->suspect = 0;
+  if (progress_ == ApplyProgress::kRecorded && record_->applying_index == record_->suspect_index) {
+    record_->suspect_index = 0;
     record_->crashes = 0;
     is_retrying_ = false;
   }
@@ -205,23 +207,23 @@ void CrashLoopGuard::end_entry() {
 
 void CrashLoopGuard::stop_recording() {
   if (progress_ == ApplyProgress::kRecorded) {
-    record_->running = 0;
+    record_->applying_index = 0;
   }
   progress_ = ApplyProgress::kNone;
-  if (context_.applies_suspect == id_) {
-    context_.applies_suspect.reset();
+  if (context_.group_retrying_crash == id_) {
+    context_.group_retrying_crash.reset();
   }
 }
 
 void CrashLoopGuard::on_halt(Instant now, std::optional<CommandId> awaited_skip) {
   halted_at_ = now;
   awaited_skip_ = awaited_skip;
-  mark_.save();
+  watermark_.save();
 }
 
 bool CrashLoopGuard::begin_retry(Instant now) {
   if (awaited_skip_.has_value()) {
-    const bool is_confirmed = skips(awaited_skip_->index, awaited_skip_->position);
+    const bool is_confirmed = should_skip(awaited_skip_->index, awaited_skip_->position);
     if (is_confirmed) {
       cancel_retry();
     }

@@ -38,11 +38,12 @@ namespace quorate::node {
 // state. See docs/formats/directory.md.
 struct CrashFile {
   struct CrashRecord {
-    uint64_t running;  // the index of the entry that is being applied, or zero
-    uint64_t suspect;  // the index of the entry that was being applied at the last crash, or zero
+    uint64_t applying_index;  // the index of the entry that is being applied, or zero
+    uint64_t
+        suspect_index;  // the index of the entry that was being applied at the last crash, or zero
     uint32_t command;  // the position, within entry `suspect`, of the command that was started last
     uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
-    CompletionWatermark::Position mark;
+    CompletionWatermark::Position watermark;
   };
 
   // Forgets the completion marks if this file is a copy, because the original data directory may
@@ -54,7 +55,7 @@ struct CrashFile {
   void on_start(uint64_t current_boot);
   void on_clean_stop(const Options::Sync& sync);
 
-  uint64_t valid_for;  // derived from the boot ID, or a constant after a clean stop
+  uint64_t boot_tag;  // derived from the boot ID, or a constant after a clean stop
   std::array<CrashRecord, kSlots + 1> groups;
   uint64_t identity;  // see bind_to(); zero until its first call
 };
@@ -76,7 +77,7 @@ class CrashLoopGuard {
   // completion marks of the node that runs on this thread. It is async-signal-safe.
   static void on_fatal_signal();
   // Saves the completion marks of all groups. It is async-signal-safe.
-  static void save_marks(const Context& context);
+  static void save_watermarks(const Context& context);
 
   // `last` is the last index of the replica's log. Any entry up to `last` may have crashed the
   // previous process, so it is recorded in the crash file while it is being applied.
@@ -87,8 +88,8 @@ class CrashLoopGuard {
 
   // Returns true if the entry may have crashed the previous process, or may contain a command that
   // the operator wants skipped. Before applying such an entry, the caller must call must_wait(),
-  // unconfirmed_skip(), must_halt(), skips(), must_step() and record().
-  [[nodiscard]] bool watches(Index index) const { return index <= watched_until_; }
+  // unconfirmed_skip(), must_halt(), skips(), must_single_step() and record_applying().
+  [[nodiscard]] bool is_guarded(Index index) const { return index <= guarded_through_; }
 
   // ---- before each part of a watched entry ------------------------------------------------------
   // Returns true if this entry is suspected of having crashed the node, and another group is
@@ -100,18 +101,18 @@ class CrashLoopGuard {
   // have not agreed yet.
   [[nodiscard]] std::optional<CommandId> unconfirmed_skip(Index index) const;
   // True if the replicas have agreed to skip this command.
-  [[nodiscard]] bool skips(Index index, uint32_t command) const;
+  [[nodiscard]] bool should_skip(Index index, uint32_t command) const;
   // True if the entry must be applied one command at a time, either to find out which command
   // crashes the node, or to leave out a command that the operator wants skipped.
-  [[nodiscard]] bool must_step(Index index) const;
-  void record(Index index, uint32_t command);
+  [[nodiscard]] bool must_single_step(Index index) const;
+  void record_applying(Index index, uint32_t command);
 
   // ---- after each part of any entry -------------------------------------------------------------
   void on_pause(Index index, Instant now);
   void on_applied(Index index) {
-    mark_.advance({index.value() + 1, 0});
-    if (index >= watched_until_) {
-      mark_.erase_saved();
+    watermark_.advance({index.value() + 1, 0});
+    if (index >= guarded_through_) {
+      watermark_.erase_saved();
     }
     if (progress_ != ApplyProgress::kNone) [[unlikely]] {
       end_entry();
@@ -138,29 +139,29 @@ class CrashLoopGuard {
   // never() if it is not halted for these reasons.
   [[nodiscard]] Instant halted_at() const { return halted_at_; }
   // Returns the command at which the node has last crashed, unless it has applied that entry since.
-  [[nodiscard]] std::optional<CommandId> suspect() const;
+  [[nodiscard]] std::optional<CommandId> suspect_command() const;
   // Returns which entry and command crashed the node, and how often. REQUIRES: must_halt() has
   // returned true.
-  [[nodiscard]] const CrashFile::CrashRecord& crashes() const { return *record_; }
+  [[nodiscard]] const CrashFile::CrashRecord& crash_record() const { return *record_; }
 
-  [[nodiscard]] CompletionWatermark& mark() { return mark_; }
-  [[nodiscard]] const CompletionWatermark& mark() const { return mark_; }
+  [[nodiscard]] CompletionWatermark& watermark() { return watermark_; }
+  [[nodiscard]] const CompletionWatermark& watermark() const { return watermark_; }
 
  private:
   enum class ApplyProgress : uint8_t { kNone, kPaused, kRecorded };
 
   [[nodiscard]] bool is_suspect(Index index) const {
-    return record_ != nullptr && record_->suspect == index.value();
+    return record_ != nullptr && record_->suspect_index == index.value();
   }
   void end_entry();
 
-  Index watched_until_;
+  Index guarded_through_;
   ApplyProgress progress_ = ApplyProgress::kNone;  // the state of the entry that is being applied
   bool is_retrying_ = false;
   const GroupId id_;
   Context& context_;
   CrashFile::CrashRecord* const record_;  // null if the node has no CrashFile
-  CompletionWatermark mark_;
+  CompletionWatermark watermark_;
   Instant paused_at_;  // when the current entry first yielded to the event loop
   Instant halted_at_ = Instant::never();
   std::optional<CommandId> awaited_skip_;

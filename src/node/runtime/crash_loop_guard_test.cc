@@ -14,7 +14,7 @@ class CrashLoopGuardTest : public OneNode {
  protected:
   CrashLoopGuardTest() {
     options_.groups = 1;
-    options_.boot = 7;
+    options_.boot_id = 7;
     options_.crash_file = file_.get();
   }
 
@@ -38,7 +38,7 @@ class CrashLoopGuardTest : public OneNode {
   // Restarts the node with the file that a process leaves behind if it dies in this entry.
   void crash_in(Index index) {
     kill();
-    file_->groups[kGroup.value()].running = index.value();
+    file_->groups[kGroup.value()].applying_index = index.value();
     ASSERT_TRUE(start().ok());
   }
   [[nodiscard]] bool may_skip(Index index, uint32_t position = 0) const {
@@ -60,10 +60,10 @@ class CrashLoopGuardTest : public OneNode {
 };
 
 TEST_F(CrashLoopGuardTest, applying_a_plain_write_does_not_update_the_crash_tracking_file) {
-  file_->groups[kGroup.value()].running = 12'345;
+  file_->groups[kGroup.value()].applying_index = 12'345;
   ASSERT_TRUE(put("d", "set").ok());
-  EXPECT_EQ(file_->groups[kGroup.value()].mark.entry, 0u);
-  EXPECT_EQ(file_->groups[kGroup.value()].running, 12'345u);
+  EXPECT_EQ(file_->groups[kGroup.value()].watermark.entry, 0u);
+  EXPECT_EQ(file_->groups[kGroup.value()].applying_index, 12'345u);
 }
 
 TEST_F(CrashLoopGuardTest, crashes_in_different_entries_do_not_add_up) {
@@ -82,7 +82,7 @@ TEST_F(CrashLoopGuardTest, applying_an_entry_resets_its_crash_count) {
 
 TEST_F(CrashLoopGuardTest, a_power_loss_does_not_count_towards_the_crash_loop_limit) {
   crash_in(entry_);
-  ++options_.boot;
+  ++options_.boot_id;
   crash_in(entry_);
   EXPECT_FALSE(halts());
 }
@@ -106,7 +106,7 @@ TEST_F(CrashLoopGuardTest, the_crash_loop_error_says_when_the_crashing_command_c
 
 TEST_F(CrashLoopGuardTest, applied_commands_cannot_be_skipped_after_a_clean_stop_and_a_reboot) {
   stop();
-  ++options_.boot;
+  ++options_.boot_id;
   ASSERT_TRUE(start().ok());
   EXPECT_FALSE(may_skip(entry_, 2));
   EXPECT_TRUE(may_skip(entry_.next()));
@@ -117,7 +117,7 @@ TEST_F(CrashLoopGuardTest, the_applied_index_in_a_copied_crash_tracking_file_is_
   for (const bool is_copy : {false, true}) {
     stop();
     file_->bind_to(is_copy ? 2 : 1);
-    EXPECT_EQ(file_->groups[kGroup.value()].mark.entry == 0, is_copy);
+    EXPECT_EQ(file_->groups[kGroup.value()].watermark.entry == 0, is_copy);
     ASSERT_TRUE(start().ok());
   }
 }
@@ -135,7 +135,7 @@ TEST_F(CrashLoopGuardTest, an_acknowledged_write_cannot_be_skipped_after_a_kill_
     const Index written = node_->group(kGroup)->applied();
     if (is_power_cut) {
       *file_ = *durable;
-      ++options_.boot;
+      ++options_.boot_id;
     }
     kill();
     ASSERT_TRUE(start().ok());
@@ -146,10 +146,10 @@ TEST_F(CrashLoopGuardTest, an_acknowledged_write_cannot_be_skipped_after_a_kill_
 
 TEST_F(CrashLoopGuardTest,
        an_outdated_crash_tracking_file_does_not_allow_skipping_applied_entries) {
-  for (const uint64_t valid_for : {options_.boot + 100, options_.boot}) {
+  for (const uint64_t valid_for : {options_.boot_id + 100, options_.boot_id}) {
     stop();
-    file_->valid_for = valid_for;
-    file_->groups[kGroup.value()].mark = {entry_.value(), 0};
+    file_->boot_tag = valid_for;
+    file_->groups[kGroup.value()].watermark = {entry_.value(), 0};
     ASSERT_TRUE(start().ok());
     EXPECT_FALSE(may_skip(entry_));
   }
@@ -189,7 +189,7 @@ TEST_F(CrashLoopGuardTest, commands_answered_before_a_crash_in_their_log_entry_c
 TEST_F(CrashLoopGuardTest, a_command_followed_by_a_membership_change_cannot_be_skipped) {
   kv_->write(kv::Put{.key = "d", .value = "set"}, {}, [](const auto&, const auto&) {});
   Group& group = *node_->group(kGroup);
-  group.work(clock_->now());
+  group.process_pending(clock_->now());
   ASSERT_EQ(group.raft().last_index(), entry_.next());
   EXPECT_TRUE(may_skip(entry_.next()));
   ASSERT_TRUE(group.propose_config({{{raft::ChangeKind::kAddLearner, NodeId(2)}}}).ok());
@@ -197,7 +197,7 @@ TEST_F(CrashLoopGuardTest, a_command_followed_by_a_membership_change_cannot_be_s
 }
 
 TEST_F(CrashLoopGuardTest, a_replica_stays_halted_until_skipping_a_command_is_confirmed) {
-  options_.skips = {{{kGroup, entry_, 1}, false}};
+  options_.skipped_commands = {{{kGroup, entry_, 1}, false}};
   stop();
   ASSERT_TRUE(start().ok());
   run_for(CrashLoopGuard::kRetryAfter);
@@ -209,7 +209,7 @@ TEST_F(CrashLoopGuardTest, a_replica_stays_halted_until_skipping_a_command_is_co
 }
 
 TEST_F(CrashLoopGuardTest, a_command_is_not_skipped_unless_a_copy_is_saved) {
-  options_.skips = {{{kGroup, entry_, 1}, true}};
+  options_.skipped_commands = {{{kGroup, entry_, 1}, true}};
   options_.save_command = [](const CommandId&, const state::BatchCommand&) {
     return Status(Code::kResourceExhausted, "the disk is full");
   };
@@ -217,7 +217,7 @@ TEST_F(CrashLoopGuardTest, a_command_is_not_skipped_unless_a_copy_is_saved) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(halts());
   EXPECT_TRUE(says("the disk is full"));
-  options_.skips.clear();
+  options_.skipped_commands.clear();
   stop();
   ASSERT_TRUE(start().ok());
   EXPECT_FALSE(halts());
@@ -237,7 +237,7 @@ TEST_F(CrashLoopGuardTest, three_crashes_halt_the_group_until_a_clean_restart) {
 }
 
 TEST_F(CrashLoopGuardTest, skipping_a_command_is_durable_and_the_rest_of_its_log_entry_is_applied) {
-  options_.skips = {{{kGroup, entry_, 1}, true}};
+  options_.skipped_commands = {{{kGroup, entry_, 1}, true}};
   for (int starts = 0; starts < 2; ++starts) {
     stop();
     ASSERT_TRUE(start().ok());
@@ -245,16 +245,16 @@ TEST_F(CrashLoopGuardTest, skipping_a_command_is_durable_and_the_rest_of_its_log
     EXPECT_EQ(get("a"), "set");
     EXPECT_NE(get("b"), "set");
     EXPECT_EQ(get("c"), "set");
-    options_.skips.clear();
+    options_.skipped_commands.clear();
   }
 }
 
 TEST_F(CrashLoopGuardTest, groups_apply_entries_suspected_of_a_crash_one_at_a_time) {
   Context context(*clock_, *timer_, options_);
-  file_->groups[2].suspect = file_->groups[3].suspect = 5;
+  file_->groups[2].suspect_index = file_->groups[3].suspect_index = 5;
   CrashLoopGuard first(GroupId(2), context, Index());
   CrashLoopGuard second(GroupId(3), context, Index());
-  first.record(Index(5), 0);
+  first.record_applying(Index(5), 0);
   EXPECT_FALSE(first.must_wait(Index(5)));
   EXPECT_FALSE(second.must_wait(Index(4)));
   EXPECT_TRUE(second.must_wait(Index(5)));

@@ -40,11 +40,11 @@ struct ExceptionGlobals {
 };
 
 ExceptionGlobals exchange_exceptions(const ExceptionGlobals& next) {
-  ExceptionGlobals before;
-  void* const of_thread = abi::__cxa_get_globals();
-  std::memcpy(&before, of_thread, sizeof(before));
-  std::memcpy(of_thread, &next, sizeof(next));
-  return before;
+  ExceptionGlobals previous;
+  void* const thread_globals = abi::__cxa_get_globals();
+  std::memcpy(&previous, thread_globals, sizeof(previous));
+  std::memcpy(thread_globals, &next, sizeof(next));
+  return previous;
 }
 
 }  // namespace
@@ -64,7 +64,7 @@ std::unique_ptr<Fiber> Fiber::make() {
 
 Fiber::Fiber(char* memory) : memory_(memory) {
   const auto enter = [](fcontext::transfer_t from) {
-    static_cast<Fiber*>(from.data)->serve(from.fctx);
+    static_cast<Fiber*>(from.data)->run_jobs(from.fctx);
   };
   own_.context = fcontext::make_fcontext(memory + kGuardBytes + kStackBytes, kStackBytes, enter);
   own_.bottom = memory + kGuardBytes;
@@ -100,12 +100,12 @@ bool Fiber::resume() {
 // So the thread's exception state is saved and restored around the switch.
 void Fiber::pause() {
   ASSERT(job_ != nullptr);
-  const ExceptionGlobals own = exchange_exceptions({});
+  const ExceptionGlobals saved_globals = exchange_exceptions({});
   switch_to(caller_, own_);
-  exchange_exceptions(own);
+  exchange_exceptions(saved_globals);
 }
 
-void Fiber::serve(void* caller) noexcept {
+void Fiber::run_jobs(void* caller) noexcept {
   caller_.context = caller;
 #ifdef QUORATE_FOLLOWS_STACKS
   __sanitizer_finish_switch_fiber(nullptr, &caller_.bottom, &caller_.bytes);
@@ -141,7 +141,7 @@ std::unique_ptr<Fiber> FiberPool::acquire() {
   return fiber;
 }
 
-void FiberPool::give_back(std::unique_ptr<Fiber> fiber) {
+void FiberPool::release(std::unique_ptr<Fiber> fiber) {
   if (idle_.size() < kIdleFibersMax) {
     idle_.push_back(std::move(fiber));
   }

@@ -47,7 +47,7 @@ class Fiber {
   };
 
   explicit Fiber(char* memory);
-  [[noreturn]] void serve(void* caller) noexcept;
+  [[noreturn]] void run_jobs(void* caller) noexcept;
   void switch_to(StackContext& target, StackContext& source);
 
   char* const memory_;
@@ -62,7 +62,7 @@ class FiberPool {
  public:
   // Returns null if there is no memory for a new stack.
   [[nodiscard]] std::unique_ptr<Fiber> acquire();
-  void give_back(std::unique_ptr<Fiber> fiber);
+  void release(std::unique_ptr<Fiber> fiber);
 
  private:
   std::vector<std::unique_ptr<Fiber>> idle_;

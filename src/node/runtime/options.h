@@ -32,11 +32,11 @@ struct CacheOptions {
   // The lock for this node's cache, or null if only the node's thread reads it. The threads of an
   // embedding application can read the cache, but not the state machines. So if the lock is set,
   // the node caches data for them even from the groups that it leads.
-  coherence::CacheMutex* shared = nullptr;
+  coherence::CacheMutex* mutex = nullptr;
 
   // Returns the cached keys that a command may make stale. Without rules, it assumes all keys.
   [[nodiscard]] TouchedKeys touched_by(state::ServiceId service, std::string_view body) const {
-    TouchedKeys touched{.everything = rules.empty()};
+    TouchedKeys touched{.all_lines = rules.empty()};
     rules.add_touched(service, body, touched);
     return touched;
   }
@@ -55,7 +55,7 @@ struct PeerAddresses {
 //
 // The functions of type Test are called for every request, so they must be fast. Those of type
 // Estimate read the state machine, possibly while a long command is paused halfway. Only lookups of
-// single records are safe then, so an estimate that needs a range scan (`is_search`) is never made
+// single records are safe then, so an estimate that needs a range scan (`is_scan`) is never made
 // during such a pause.
 struct CostEstimators {
   using Test = bool (*)(std::string_view request);
@@ -64,10 +64,10 @@ struct CostEstimators {
 
   state::ServiceId service;
   Test may_copy;
-  Estimate copied_by;  // size of the existing values that a command copies
+  Estimate copy_bytes;  // size of the existing values that a command copies
   Test may_read_much;
-  Test is_search;    // true if read_by() has to scan a range
-  Estimate read_by;  // size of the values in a query's response
+  Test is_scan;         // true if read_bytes() has to scan a range
+  Estimate read_bytes;  // size of the values in a query's response
 };
 
 // Identifies the source of a speculative command, for fair scheduling (fair_queue.h).
@@ -86,7 +86,7 @@ struct SkippedCommand {
   // because a mistyped number could name a future log entry, and stop a healthy group much later.
   // The checksum for a confirmed skip is different and never printed, so only a node can create
   // that file.
-  [[nodiscard]] static std::string file_of(const CommandId& command, bool is_confirmed = false) {
+  [[nodiscard]] static std::string file_name(const CommandId& command, bool is_confirmed = false) {
     const std::string stem = (is_confirmed ? "skipped-" : "skip-") + command.text();
     return stem + "." + std::to_string(crc32c(stem));
   }
@@ -100,12 +100,12 @@ struct Options {
   NodeId id;
   // The initial members (founders) of a new cluster, including this node. Ignored if the data
   // directory already belongs to a cluster.
-  std::vector<PeerAddresses> initial;
-  // If `initial` lists only this node, the node waits this long before it creates the cluster. The
-  // wait detects a lost data directory: if another node connects meanwhile, the cluster already
-  // exists.
+  std::vector<PeerAddresses> initial_members;
+  // If `initial_members` lists only this node, the node waits this long before it creates the
+  // cluster. The wait detects a lost data directory: if another node connects meanwhile, the
+  // cluster already exists.
   Duration lone_bootstrap_delay;
-  // Addresses of nodes of an existing cluster to join, as an alternative to `initial`.
+  // Addresses of nodes of an existing cluster to join, as an alternative to `initial_members`.
   std::vector<std::string> seeds;
   uint64_t cluster_id = 1;
   uint32_t groups = 12;
@@ -114,7 +114,7 @@ struct Options {
   uint32_t partitions = 0;
   uint32_t replication_factor = 3;
   // The version of this program. If set, it is recorded in the data directory.
-  std::string program;
+  std::string program_version;
   raft::Options raft;  // id, priority and seed are set per group
   wal::Options wal;
   std::string snapshot_directory = "snapshots";
@@ -135,17 +135,16 @@ struct Options {
   // A long command pauses after this many calls of maybe_yield(), even if its time slice is not
   // over. The simulator needs this, because its clock stands still while a command runs.
   uint32_t yield_points_per_turn = UINT32_MAX;
-  // If at least `crowd` groups have work at once, they are processed in blocks of `block` groups,
-  // so that the data of a block fits into the L2 cache.
-  size_t crowd = 128;
-  size_t block = 64;
+  // If at least `crowded_group_count` groups have work at once, they are processed in blocks of
+  // `groups_per_block` groups, so that the data of a block fits into the L2 cache.
+  size_t crowded_group_count = 128;
+  size_t groups_per_block = 64;
   CacheOptions cache;
   // Estimates the cost of requests for throttling. If not set, only a request's size counts.
   std::optional<CostEstimators> costs;
   // Finds out who has sent a speculative command. By default, all have the same sender.
-  FairnessKey (*sender_of)(const state::BatchCommand& command) = [](const state::BatchCommand&) {
-    return FairnessKey();
-  };
+  FairnessKey (*fairness_key_of)(const state::BatchCommand& command) =
+      [](const state::BatchCommand&) { return FairnessKey(); };
   // Returns a hash that identifies the kind of a query whose user is unknown. If reads queue up,
   // each such flow gets the same share of the time as a user.
   uint32_t (*flow_of_query)(state::ServiceId service, std::string_view query) =
@@ -153,12 +152,12 @@ struct Options {
   // The service, if any, whose reads stay available without a quorum. A replica that has had no
   // leader for a few seconds serves them from its own, possibly stale, state. This applies only to
   // reads with ReadMode::allows_minority.
-  std::optional<state::ServiceId> minority_reads;
-  Duration tick = Duration::millis(5);
+  std::optional<state::ServiceId> minority_read_service;
+  Duration tick_interval = Duration::millis(5);
   uint64_t seed = 1;
   // Identifies the current boot of the machine, and so the epoch of its monotonic clock. 0 if
   // unknown.
-  uint64_t boot = 0;
+  uint64_t boot_id = 0;
   // The file that counts how often applying a log entry has crashed the node (crash_loop_guard.h).
   // It must outlive the node. Null turns the counting off.
   CrashFile* crash_file = nullptr;
@@ -166,7 +165,7 @@ struct Options {
   using Sync = std::function<Status()>;
   Sync sync_crash_file = [] { return Status::success(); };
   // The node never applies these commands. Each must be listed only once.
-  std::vector<SkippedCommand> skips;
+  std::vector<SkippedCommand> skipped_commands;
   // Names a command in messages for the operator. May be null.
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
   // Durably saves a command that has halted its group or is about to be skipped, and returns the

@@ -8,7 +8,7 @@ namespace quorate::node {
 namespace {
 
 // Peers that this node rarely talks to get a heartbeat only every kStrangersPause. Each call of
-// note_partner() switches a peer to frequent heartbeats for the duration kPartnerLasts.
+// mark_active() switches a peer to frequent heartbeats for the duration kPartnerLasts.
 constexpr Duration kStrangersPause = Duration::seconds(1);
 constexpr Duration kPartnerLasts = Duration::seconds(3);
 
@@ -23,23 +23,23 @@ bool Peers::add(NodeId peer) {
 }
 
 bool Peers::remove(NodeId peer) {
-  if (has(former_, peer)) {
+  if (has(removed_peers_, peer)) {
     return false;
   }
-  former_.push_back(peer);
+  removed_peers_.push_back(peer);
   std::erase(peers_, peer);
-  liveness_.forget(peer);
-  distances_.forget(peer);
-  partners_.erase(peer);
+  liveness_.remove_peer(peer);
+  round_trip_times_.remove_peer(peer);
+  active_peers_.erase(peer);
   reports_.erase(peer);
-  context_.clock.forget(peer);
+  context_.clock.remove_peer(peer);
   return true;
 }
 
 void Peers::set_link(NodeId peer, bool up) {
-  std::erase(linked_, peer);
+  std::erase(connected_, peer);
   if (up) {
-    linked_.push_back(peer);
+    connected_.push_back(peer);
   }
 }
 
@@ -50,15 +50,15 @@ void Peers::send_heartbeats(std::string_view stage, bool has_seen_election) {
       });
   own_report_.live_peers = static_cast<uint64_t>(
       std::ranges::count_if(peers_, [this](NodeId peer) { return is_alive(peer); }));
-  const bool greets_all = context_.now >= greet_all_at_;
-  if (greets_all) {
-    greet_all_at_ = context_.now + kStrangersPause;
+  const bool sends_to_all = context_.now >= heartbeat_all_at_;
+  if (sends_to_all) {
+    heartbeat_all_at_ = context_.now + kStrangersPause;
   }
   for (const NodeId peer : peers_) {
     // Peers that this node works with (partners) get frequent heartbeats. A former partner still
     // expects the next one soon, so it gets one more, which announces the longer interval.
-    if (greets_all || is_partner(peer, has_seen_election) || partners_.erase(peer) != 0) {
-      rpc::Outbox& outbox = outboxes_.fastest_to(peer);
+    if (sends_to_all || is_active_peer(peer, has_seen_election) || active_peers_.erase(peer) != 0) {
+      rpc::Outbox& outbox = outboxes_.outbox_for_control(peer);
       add_heartbeat(outbox, peer, has_seen_election);
       outbox.add(peer, GroupId(), rpc::ItemKind::kBootstrap,
                  [stage](std::string& out) { out.append(stage); });
@@ -76,42 +76,43 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
     writer.boolean(own_report_.is_behind);
     writer.boolean(own_report_.is_short_of_disk);
     writer.varint(own_report_.write_rate_max);
-    writer.varint(own_report_.memory.short_services);
+    writer.varint(own_report_.memory.low_memory_services);
     writer.boolean(own_report_.memory.has_reserve);
-    writer.u8(static_cast<uint8_t>(own_report_.timestamps));
+    writer.u8(static_cast<uint8_t>(own_report_.timestamp_skew));
     writer.varint(own_report_.live_peers);
   });
-  const bool is_frequent = is_partner(peer, has_seen_election);
+  const bool is_frequent = is_active_peer(peer, has_seen_election);
   if (is_frequent) {
     // Each heartbeat announces when the next is due, and this one announces the short interval. An
-    // entry in partners_ makes send_heartbeats() keep that promise, even if the peer no longer
+    // entry in active_peers_ makes send_heartbeats() keep that promise, even if the peer no longer
     // needs frequent heartbeats by then.
-    partners_.try_emplace(peer);
+    active_peers_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
   const rpc::RoundTripTimes::PeerSettings peer_settings{
       is_frequent ? options.heartbeat_interval : kStrangersPause, options.election_timeout_min};
   outbox.add(peer, GroupId(), rpc::ItemKind::kTiming, [&](std::string& out) {
-    distances_.write(peer, peer_settings, context_.clock.now(), out);
+    round_trip_times_.write(peer, peer_settings, context_.clock.now(), out);
   });
 }
 
 bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_seen_election) {
   // A peer that was removed from the cluster while it was down may not know that, so notify it.
   // Send a heartbeat too: the peer transfers its leaderships only to nodes that it considers alive.
-  if (has(former_, from)) {
+  if (has(removed_peers_, from)) {
     outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
-    greet(from, has_seen_election);
+    send_ordered_heartbeat(from, has_seen_election);
   } else if (bytes.size() > rpc::LivenessTracker::kHeartbeatBytes && contains(from)) {
     context_.clock.on_reading(from, bytes.substr(rpc::LivenessTracker::kHeartbeatBytes),
                               context_.now);
     on_report(from, bytes);
   }
-  const rpc::LivenessChange heard = liveness_.on_heartbeat(from, bytes, context_.now);
-  if (heard == rpc::LivenessChange::kMalformed) {
+  const rpc::LivenessChange liveness_change = liveness_.on_heartbeat(from, bytes, context_.now);
+  if (liveness_change == rpc::LivenessChange::kMalformed) {
     ++context_.counters.messages_bad;
   }
-  return heard == rpc::LivenessChange::kReturned || heard == rpc::LivenessChange::kRestarted;
+  return liveness_change == rpc::LivenessChange::kReturned ||
+         liveness_change == rpc::LivenessChange::kRestarted;
 }
 
 void Peers::on_report(NodeId from, std::string_view heartbeat) {
@@ -121,14 +122,14 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   report.flush_time = Duration::micros(reader.u32());
   report.is_behind = reader.boolean();
   report.is_short_of_disk = reader.boolean();
-  if (reader.left() > 0) {
+  if (reader.remaining() > 0) {
     report.write_rate_max = reader.varint();
     report.memory = {reader.varint(), reader.boolean()};
   }
-  if (reader.left() > 0) {
-    report.timestamps = static_cast<HeartbeatReport::TimestampSkew>(reader.u8());
+  if (reader.remaining() > 0) {
+    report.timestamp_skew = static_cast<HeartbeatReport::TimestampSkew>(reader.u8());
   }
-  if (reader.left() > 0) {
+  if (reader.remaining() > 0) {
     report.live_peers = reader.varint();
   }
   if (reader.ok()) {
@@ -147,9 +148,9 @@ HeartbeatReport Peers::report_of(NodeId node) const {
   return found->second;
 }
 
-bool Peers::has_live_peer_with(HeartbeatReport::TimestampSkew timestamps) const {
+bool Peers::has_live_peer_with_skew(HeartbeatReport::TimestampSkew skew) const {
   return std::ranges::any_of(reports_, [&](const auto& each) {
-    return each.second.timestamps == timestamps && is_alive(each.first);
+    return each.second.timestamp_skew == skew && is_alive(each.first);
   });
 }
 
@@ -165,7 +166,8 @@ uint64_t Peers::lowest_write_rate(const raft::Config& members) const {
 }
 
 bool Peers::on_timing(NodeId from, std::string_view bytes) {
-  const rpc::RoundTripTimes::UpdateResult change = distances_.on_item(from, bytes, context_.now);
+  const rpc::RoundTripTimes::UpdateResult change =
+      round_trip_times_.on_item(from, bytes, context_.now);
   if (change == rpc::RoundTripTimes::UpdateResult::kMalformed) {
     ++context_.counters.messages_bad;
   }
@@ -173,41 +175,42 @@ bool Peers::on_timing(NodeId from, std::string_view bytes) {
     return false;
   }
   // Set the peer's failure timeout so that it tolerates one lost heartbeat, followed by a slow one.
-  liveness_.allow(from, distances_.peer_settings(from)->pause * 2 + distances_.followed(from) * 3);
+  liveness_.extend_timeout(from, round_trip_times_.peer_settings(from)->heartbeat_interval * 2 +
+                                     round_trip_times_.effective_rtt(from) * 3);
   return true;
 }
 
-bool Peers::take_partner_search() {
-  if (peers_.size() <= kFew || context_.now < search_at_) {
+bool Peers::take_active_refresh() {
+  if (peers_.size() <= kFew || context_.now < active_refresh_at_) {
     return false;
   }
-  search_at_ = context_.now + kStrangersPause;
+  active_refresh_at_ = context_.now + kStrangersPause;
   return true;
 }
 
 // Enables frequent heartbeats to the group members that this replica exchanges messages with.
 // Learners talk only to the leader. This saves many heartbeats in the metadata group, where every
 // node of the cluster is a member, but most are learners.
-void Peers::note_partners(const raft::Config& members, NodeId leader, bool leads) {
-  note_partner(leader);
+void Peers::mark_members_active(const raft::Config& members, NodeId leader, bool is_leader) {
+  mark_active(leader);
   for (const NodeId member : raft::members(members)) {
-    if (leads ||
+    if (is_leader ||
         (raft::is_voter(members, member) && raft::is_voter(members, context_.options.id))) {
-      note_partner(member);
+      mark_active(member);
     }
   }
 }
 
-void Peers::note_partner(NodeId peer) {
+void Peers::mark_active(NodeId peer) {
   if (peers_.size() > kFew) {
-    partners_[peer] = context_.now + kPartnerLasts;
+    active_peers_[peer] = context_.now + kPartnerLasts;
   }
 }
 
-bool Peers::is_partner(NodeId peer, bool has_seen_election) const {
-  const auto partner = partners_.find(peer);
+bool Peers::is_active_peer(NodeId peer, bool has_seen_election) const {
+  const auto active_peer = active_peers_.find(peer);
   return peers_.size() <= kFew || !has_seen_election ||
-         (partner != partners_.end() && context_.now < partner->second);
+         (active_peer != active_peers_.end() && context_.now < active_peer->second);
 }
 
 // Returns the longest round trip to the group's members, and the shortest "loyalty" of its voters.
@@ -216,15 +219,15 @@ bool Peers::is_partner(NodeId peer, bool has_seen_election) const {
 //
 // Nodes may have different settings, as in a rolling restart. That is safe: each peer reports its
 // loyalty before its first Raft response, and thus before a lease can rely on that peer.
-raft::PeerTiming Peers::timing_of(const raft::Config& members, bool leads) const {
+raft::PeerTiming Peers::timing_of(const raft::Config& members, bool is_leader) const {
   raft::PeerTiming timing;
   for (const NodeId member : raft::members(members)) {
-    const bool votes = raft::is_voter(members, member);
-    if (votes || leads) {
-      timing.round_trip = std::max(timing.round_trip, distances_.followed(member));
+    const bool is_voter = raft::is_voter(members, member);
+    if (is_voter || is_leader) {
+      timing.round_trip = std::max(timing.round_trip, round_trip_times_.effective_rtt(member));
     }
-    if (const auto peer_settings = distances_.peer_settings(member);
-        votes && peer_settings.has_value()) {
+    if (const auto peer_settings = round_trip_times_.peer_settings(member);
+        is_voter && peer_settings.has_value()) {
       timing.leader_stickiness =
           std::min(timing.leader_stickiness, peer_settings->leader_stickiness);
     }

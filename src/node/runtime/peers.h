@@ -42,7 +42,7 @@ class PeerOutboxes {
   [[nodiscard]] rpc::Outbox& ordered() { return ordered_; }
   // Returns the outbox for a short message whose order does not matter. If much data is queued for
   // the peer, that is the express outbox, which overtakes this data.
-  [[nodiscard]] rpc::Outbox& fastest_to(NodeId peer) {
+  [[nodiscard]] rpc::Outbox& outbox_for_control(NodeId peer) {
     if (net_.queued_bytes(peer) > limits::kFrameBytesTarget) {
       return express_;
     }
@@ -53,10 +53,10 @@ class PeerOutboxes {
   // together.
   void send(GroupId group, const raft::Message& message) {
     ++counters_.messages_sent;
-    const bool carries = message.as<raft::Append>() != nullptr ||
-                         message.as<raft::InstallSnapshot>() != nullptr ||
-                         message.as<raft::RepairAnswer>() != nullptr;
-    rpc::Outbox& outbox = carries ? ordered_ : fastest_to(message.to);
+    const bool has_payload = message.as<raft::Append>() != nullptr ||
+                             message.as<raft::InstallSnapshot>() != nullptr ||
+                             message.as<raft::RepairAnswer>() != nullptr;
+    rpc::Outbox& outbox = has_payload ? ordered_ : outbox_for_control(message.to);
     outbox.add(message.to, group, rpc::ItemKind::kRaft,
                [&message](std::string& out) { raft::encode(message, out); });
   }
@@ -69,11 +69,11 @@ class PeerOutboxes {
       ordered_.add(follower, group, rpc::ItemKind::kRaft, head.view(), append.payload.view());
     }
   }
-  void send(GroupId group, const raft::AppendAck& answer, NodeId leader) {
+  void send(GroupId group, const raft::AppendAck& ack, NodeId leader) {
     ++counters_.messages_sent;
     raft::MessageHeaderBuffer bytes;
-    raft::encode(answer, bytes);
-    fastest_to(leader).add(leader, group, rpc::ItemKind::kRaft, bytes.view(), {});
+    raft::encode(ack, bytes);
+    outbox_for_control(leader).add(leader, group, rpc::ItemKind::kRaft, bytes.view(), {});
   }
   void flush() {
     express_.flush();
@@ -92,8 +92,8 @@ class PeerOutboxes {
 // A node reports these facts about itself in each heartbeat.
 struct HeartbeatReport {
   struct MemoryPressure {
-    uint64_t short_services = 0;  // one bit for each service that lacks the memory to grow
-    bool has_reserve = true;      // see Proposer::has_memory_reserve()
+    uint64_t low_memory_services = 0;  // one bit for each service that lacks the memory to grow
+    bool has_reserve = true;           // see Proposer::has_memory_reserve()
   };
   // Says whether the log timestamps of this node's replicas are far ahead of the cluster's clock.
   enum class TimestampSkew : uint8_t {
@@ -109,7 +109,7 @@ struct HeartbeatReport {
   // (SnapshotWriteThrottle). Zero if there is no limit.
   uint64_t write_rate_max = 0;
   MemoryPressure memory = {};
-  TimestampSkew timestamps = TimestampSkew::kCurrent;
+  TimestampSkew timestamp_skew = TimestampSkew::kCurrent;
   uint64_t live_peers = 0;  // how many other nodes this node hears from; zero if unknown
 
   [[nodiscard]] bool reaches_fewer_than(const HeartbeatReport& other) const {
@@ -117,7 +117,7 @@ struct HeartbeatReport {
   }
   // True if this node can take a leadership from `leader` without handing it straight back. The
   // limit on the disk is stricter than the one at which a node gives its leaderships away.
-  [[nodiscard]] bool can_succeed(const HeartbeatReport& leader) const {
+  [[nodiscard]] bool can_take_over_from(const HeartbeatReport& leader) const {
     return !is_behind && !is_slower_than(leader, 2) && !reaches_fewer_than(leader);
   }
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
@@ -157,7 +157,7 @@ class Peers {
   [[nodiscard]] HeartbeatReport& own_report() { return own_report_; }
   // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
   // queued after it.
-  void greet(NodeId peer, bool has_seen_election) {
+  void send_ordered_heartbeat(NodeId peer, bool has_seen_election) {
     add_heartbeat(outboxes_.ordered(), peer, has_seen_election);
   }
   // Handles a peer's heartbeat. Returns true if the peer was considered dead until now, or has
@@ -167,28 +167,30 @@ class Peers {
   // changed.
   [[nodiscard]] bool on_timing(NodeId from, std::string_view bytes);
   // Returns the peers that have become silent since the last call.
-  [[nodiscard]] std::vector<NodeId> take_lost() { return liveness_.take_lost(context_.now); }
+  [[nodiscard]] std::vector<NodeId> take_timed_out() {
+    return liveness_.take_timed_out(context_.now);
+  }
 
   // ---- partners ---------------------------------------------------------------------------------
   // In a large cluster, only the peers that this node works with ("partners") get frequent
   // heartbeats. Returns true, about once a second, if that set must be recomputed. The caller must
-  // then call note_partners() for each group.
-  [[nodiscard]] bool take_partner_search();
-  void search_partners_soon() { search_at_ = Instant(); }
-  void note_partners(const raft::Config& members, NodeId leader, bool leads);
-  void note_partner(NodeId peer);
+  // then call mark_members_active() for each group.
+  [[nodiscard]] bool take_active_refresh();
+  void refresh_active_soon() { active_refresh_at_ = Instant(); }
+  void mark_members_active(const raft::Config& members, NodeId leader, bool is_leader);
+  void mark_active(NodeId peer);
 
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] const std::vector<NodeId>& all() const { return peers_; }
   [[nodiscard]] bool contains(NodeId peer) const { return has(peers_, peer); }
   // The network reports only changes of a link, so a link counts as down until it first comes up.
-  [[nodiscard]] bool is_linked(NodeId peer) const { return has(linked_, peer); }
+  [[nodiscard]] bool is_connected(NodeId peer) const { return has(connected_, peer); }
   [[nodiscard]] bool is_alive(NodeId node) const {
-    return node == context_.options.id || liveness_.alive(node, context_.clock.now());
+    return node == context_.options.id || liveness_.is_alive(node, context_.clock.now());
   }
   // True if this node was removed from the cluster.
   [[nodiscard]] bool is_removed() const { return is_removed_; }
-  [[nodiscard]] const rpc::RoundTripTimes& distances() const { return distances_; }
+  [[nodiscard]] const rpc::RoundTripTimes& round_trip_times() const { return round_trip_times_; }
   // Returns the status from a node's last heartbeat, however old that heartbeat is.
   [[nodiscard]] HeartbeatReport report_of(NodeId node) const;
   // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
@@ -199,7 +201,7 @@ class Peers {
     }
     return lowest_write_rate(members);
   }
-  [[nodiscard]] bool has_live_peer_with(HeartbeatReport::TimestampSkew timestamps) const;
+  [[nodiscard]] bool has_live_peer_with_skew(HeartbeatReport::TimestampSkew skew) const;
   // Returns the newest data format (format level) that a node supports, according to its last
   // heartbeat, or 0 if no heartbeat has arrived.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
@@ -208,14 +210,14 @@ class Peers {
     }
     return liveness_.level_of(node);
   }
-  [[nodiscard]] raft::PeerTiming timing_of(const raft::Config& members, bool leads) const;
+  [[nodiscard]] raft::PeerTiming timing_of(const raft::Config& members, bool is_leader) const;
 
  private:
   [[nodiscard]] static bool has(const std::vector<NodeId>& nodes, NodeId node) {
     return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
   }
   [[nodiscard]] uint64_t lowest_write_rate(const raft::Config& members) const;
-  [[nodiscard]] bool is_partner(NodeId peer, bool has_seen_election) const;
+  [[nodiscard]] bool is_active_peer(NodeId peer, bool has_seen_election) const;
   void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_election);
   void on_report(NodeId from, std::string_view heartbeat);
 
@@ -223,19 +225,20 @@ class Peers {
   PeerOutboxes& outboxes_;
   const uint8_t level_;
   std::vector<NodeId> peers_;
-  std::vector<NodeId> linked_;
-  std::vector<NodeId> former_;  // the peers that were removed from the cluster
+  std::vector<NodeId> connected_;
+  std::vector<NodeId> removed_peers_;  // the peers that were removed from the cluster
   bool is_removed_ = false;
   rpc::LivenessTracker liveness_;
-  rpc::RoundTripTimes distances_;
+  rpc::RoundTripTimes round_trip_times_;
   HeartbeatReport own_report_ = {.flush_time = {},
-                                 .timestamps = HeartbeatReport::TimestampSkew::kUnknown};
+                                 .timestamp_skew = HeartbeatReport::TimestampSkew::kUnknown};
   std::map<NodeId, HeartbeatReport> reports_;
   // True if any node reported a write rate limit at the time of the last send_heartbeats().
   bool is_any_rate_limited_ = false;
-  std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when
-  Instant greet_all_at_;  // when all peers next get a heartbeat, including those not in partners_
-  Instant search_at_;
+  std::map<NodeId, Instant> active_peers_;  // peers that get frequent heartbeats, and until when
+  Instant heartbeat_all_at_;  // when all peers next get a heartbeat, including those not in
+                              // active_peers_
+  Instant active_refresh_at_;
 };
 
 }  // namespace quorate::node

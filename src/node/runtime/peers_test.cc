@@ -16,7 +16,7 @@ struct CountingNet final : env::Net {
     last_frame = std::move(frame);
     return ++in_order > 0;
   }
-  bool send_first(NodeId, std::string) override { return ++first > 0; }
+  bool send_urgent(NodeId, std::string) override { return ++first > 0; }
   [[nodiscard]] size_t queued_bytes(NodeId) const override { return queued; }
   std::string last_frame;
   size_t in_order = 0;
@@ -51,15 +51,15 @@ TEST_F(PeersTest, a_peer_that_appears_restarts_or_falls_silent_is_reported_once)
   EXPECT_EQ(peers_.level_of(peer), 1);
   EXPECT_EQ(peers_.level_of(NodeId(1)), 2);
   pass(options_.raft.election_timeout_max * 2);
-  EXPECT_EQ(peers_.take_lost(), std::vector{peer});
-  EXPECT_TRUE(peers_.take_lost().empty());
+  EXPECT_EQ(peers_.take_timed_out(), std::vector{peer});
+  EXPECT_TRUE(peers_.take_timed_out().empty());
 }
 
 TEST_F(PeersTest, in_a_large_cluster_only_closely_related_peers_get_every_heartbeat) {
   for (uint32_t id = 2; id < 22; ++id) {
     EXPECT_TRUE(peers_.add(NodeId(id)));
   }
-  peers_.note_partner(NodeId(5));
+  peers_.mark_active(NodeId(5));
   EXPECT_EQ(beat(), 20u);
   EXPECT_EQ(beat(), 1u);
   pass(Duration::seconds(1));

@@ -8,15 +8,15 @@
 namespace quorate::node {
 
 void Ticker::activate(Tickable& group) {
-  if (group.gets_ticks()) {
-    active_[group.place_].next = Instant();
+  if (group.is_active()) {
+    active_[group.active_index_].next = Instant();
     return;
   }
-  group.place_ = static_cast<uint32_t>(active_.size());
+  group.active_index_ = static_cast<uint32_t>(active_.size());
   active_.push_back({&group, Instant()});
   // On an idle node, the timer does not fire until the next node-level heartbeat. This group needs
   // a tick sooner, so restart the timer.
-  if (timer_ != env::TimerId::kNone && tick_at_ > context_.now + context_.options.tick) {
+  if (timer_ != env::TimerId::kNone && tick_at_ > context_.now + context_.options.tick_interval) {
     context_.timer.cancel(timer_);
     ticked_at_ = context_.now;
     arm(false);
@@ -24,34 +24,34 @@ void Ticker::activate(Tickable& group) {
 }
 
 void Ticker::deactivate(Tickable& group) {
-  if (!group.gets_ticks()) {
+  if (!group.is_active()) {
     return;
   }
-  ASSERT(active_[group.place_].group == &group);
-  active_[group.place_] = active_.back();
-  active_[group.place_].group->place_ = group.place_;
+  ASSERT(active_[group.active_index_].group == &group);
+  active_[group.active_index_] = active_.back();
+  active_[group.active_index_].group->active_index_ = group.active_index_;
   active_.pop_back();
-  group.place_ = Tickable::kNoPlace;
+  group.active_index_ = Tickable::kNoPlace;
 }
 
-void Ticker::await(Tickable& group) {
-  if (!group.dirty && group.gets_ticks()) {
-    ASSERT(active_[group.place_].group == &group);
-    active_[group.place_].next = group.next_tick(context_.now);
+void Ticker::schedule_tick(Tickable& group) {
+  if (!group.dirty && group.is_active()) {
+    ASSERT(active_[group.active_index_].group == &group);
+    active_[group.active_index_].next = group.next_tick(context_.now);
   }
 }
 
 void Ticker::arm(bool is_idle) {
-  tick_at_ = context_.clock.now() + context_.options.tick;
+  tick_at_ = context_.clock.now() + context_.options.tick_interval;
   if (active_.empty() && is_idle) {
     tick_at_ = std::max(tick_at_, heartbeat_at_);
-    // begin() treats a long gap since ticked_at_ as a stall of the process. This long sleep is
+    // begin_tick() treats a long gap since ticked_at_ as a stall of the process. This long sleep is
     // intended, so move ticked_at_ forward to one tick interval before the wake-up.
-    ticked_at_ = tick_at_ - context_.options.tick;
+    ticked_at_ = tick_at_ - context_.options.tick_interval;
   }
   timer_ = context_.timer.start(tick_at_, [this] {
     timer_ = env::TimerId::kNone;
-    fired_();
+    on_tick_();
   });
 }
 
@@ -59,7 +59,7 @@ void Ticker::arm(bool is_idle) {
 // buffers. Checking timeouts first would depose healthy leaders, in thousands of groups at once. So
 // one tick is skipped, to read the input first. The tick after a skipped one always runs, so that a
 // node that stalls constantly still gets ticks.
-bool Ticker::begin() {
+bool Ticker::begin_tick() {
   stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
   ticked_at_ = context_.now;
   if (stall_seen_) {
@@ -75,7 +75,7 @@ void Ticker::tick_groups() {
       continue;
     }
     Tickable& group = *active_[i].group;
-    ASSERT(group.place_ == i);
+    ASSERT(group.active_index_ == i);
     // A dirty group has pending work, so tick it after that work. If the work sends log entries to
     // the followers, the tick may no longer need to send a heartbeat or the commit index.
     if (group.dirty) {
@@ -95,7 +95,7 @@ void Ticker::tick_groups() {
   }
 }
 
-bool Ticker::take_heartbeat() {
+bool Ticker::take_heartbeat_due() {
   if (context_.now < heartbeat_at_) {
     return false;
   }

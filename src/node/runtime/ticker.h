@@ -25,7 +25,7 @@ class Tickable {
   // Returns when tick() must be called next, assuming that the group gets no input until then.
   [[nodiscard]] virtual Instant next_tick(Instant now) const = 0;
 
-  [[nodiscard]] bool gets_ticks() const { return place_ != kNoPlace; }
+  [[nodiscard]] bool is_active() const { return active_index_ != kNoPlace; }
 
   bool dirty = false;     // set by TurnScheduler while the group is scheduled for work()
   bool tick_due = false;  // a tick was postponed; TurnScheduler delivers it after work()
@@ -33,7 +33,7 @@ class Tickable {
  private:
   friend class Ticker;
   static constexpr uint32_t kNoPlace = UINT32_MAX;
-  uint32_t place_ = kNoPlace;  // its index in Ticker::active_
+  uint32_t active_index_ = kNoPlace;  // its index in Ticker::active_
 };
 
 class Ticker {
@@ -41,9 +41,9 @@ class Ticker {
   // A tick that comes this late shows that the process was suspended or starved.
   static constexpr Duration kStall = Duration::millis(50);
 
-  // `fired` is called when the timer expires. It must call arm() before it returns.
-  Ticker(Context& context, UniqueFunction<void()> fired)
-      : context_(context), fired_(std::move(fired)) {}
+  // `on_tick` is called when the timer expires. It must call arm() before it returns.
+  Ticker(Context& context, UniqueFunction<void()> on_tick)
+      : context_(context), on_tick_(std::move(on_tick)) {}
   ~Ticker() { context_.timer.cancel(timer_); }
   Ticker(const Ticker&) = delete;
   Ticker& operator=(const Ticker&) = delete;
@@ -52,7 +52,7 @@ class Ticker {
   void activate(Tickable& group);
   void deactivate(Tickable& group);
   // Schedules the group's next tick. Call it when the group has finished its pending work.
-  void await(Tickable& group);
+  void schedule_tick(Tickable& group);
 
   // Sets the timer for the next tick. `is_idle` says that the node has no periodic work of its own.
   // If the node is idle and no group needs ticks, the timer waits for the next heartbeat between
@@ -60,10 +60,10 @@ class Ticker {
   void arm(bool is_idle);
   // Begins a tick. Returns false if the tick must be skipped because the process has stalled:
   // heartbeats may be waiting unread, so timeouts could fire falsely.
-  [[nodiscard]] bool begin();
+  [[nodiscard]] bool begin_tick();
   void tick_groups();
   // Returns true once per heartbeat interval, when the heartbeats between nodes are due.
-  [[nodiscard]] bool take_heartbeat();
+  [[nodiscard]] bool take_heartbeat_due();
 
  private:
   struct ActiveGroup {
@@ -72,7 +72,7 @@ class Ticker {
   };
 
   Context& context_;
-  UniqueFunction<void()> fired_;
+  UniqueFunction<void()> on_tick_;
   std::vector<ActiveGroup> active_;
   Instant heartbeat_at_;
   Instant ticked_at_;

@@ -29,7 +29,7 @@ TEST_F(ComponentTest, a_group_is_ticked_on_demand_and_only_after_its_pending_wor
     pass(Duration::millis(15));
   }
   EXPECT_EQ(quiet.ticks, 1);
-  EXPECT_FALSE(quiet.gets_ticks());
+  EXPECT_FALSE(quiet.is_active());
   EXPECT_EQ(busy.ticks, 2);
   EXPECT_EQ(dirty.ticks, 0);
   EXPECT_TRUE(dirty.tick_due);
@@ -38,9 +38,9 @@ TEST_F(ComponentTest, a_group_is_ticked_on_demand_and_only_after_its_pending_wor
 TEST_F(ComponentTest, a_process_stall_skips_one_raft_tick_but_never_two_in_a_row) {
   Ticker ticker(context_, [] {});
   pass(Ticker::kStall * 2);
-  EXPECT_FALSE(ticker.begin());
+  EXPECT_FALSE(ticker.begin_tick());
   pass(Ticker::kStall * 2);
-  EXPECT_TRUE(ticker.begin());
+  EXPECT_TRUE(ticker.begin_tick());
   EXPECT_EQ(context_.counters.stalls, 1u);
 }
 
@@ -48,13 +48,13 @@ TEST_F(ComponentTest, an_idle_node_sleeps_until_its_heartbeat_or_until_a_group_i
   options_.raft.heartbeat_interval = Duration::seconds(1);
   int fired = 0;
   Ticker ticker(context_, [&fired] { ++fired; });
-  EXPECT_TRUE(ticker.take_heartbeat());
+  EXPECT_TRUE(ticker.take_heartbeat_due());
   ticker.arm(true);
-  pass(options_.tick * 4);
+  pass(options_.tick_interval * 4);
   EXPECT_EQ(fired, 0);
   CountedTicks group;
   ticker.activate(group);
-  pass(options_.tick * 2);
+  pass(options_.tick_interval * 2);
   EXPECT_EQ(fired, 1);
 }
 

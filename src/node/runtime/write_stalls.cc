@@ -22,7 +22,7 @@ void WriteStalls::Stopwatch::set(WriteStallReason reason, Instant now) {
 
 const WriteStallName* WriteStalls::main_reason(Instant now) const {
   const auto slow_time = [&](const WriteStallName& name) {
-    return times_[static_cast<size_t>(name.reason)].slow_at(now);
+    return times_[static_cast<size_t>(name.reason)].slow_time_at(now);
   };
   const WriteStallName& worst = *std::ranges::max_element(kWriteStallNames, {}, slow_time);
   return slow_time(worst) >= kSlowTimeMin ? &worst : nullptr;
@@ -31,15 +31,16 @@ const WriteStallName* WriteStalls::main_reason(Instant now) const {
 // Overlapping waits count once. Otherwise one slow sync that delays a thousand groups would look
 // like a lasting problem.
 void WriteStalls::StallDurations::add_slow(Instant begin, Instant end) {
-  if (end > slow_until) {
-    slow = slow_at(end) + (end - std::max(begin, slow_until));
-    slow_until = end;
+  if (end > slow_time_as_of) {
+    slow_time = slow_time_at(end) + (end - std::max(begin, slow_time_as_of));
+    slow_time_as_of = end;
   }
 }
 
-Duration WriteStalls::StallDurations::slow_at(Instant now) const {
-  const int64_t halvings = now.nanos() / kHalfLife.nanos() - slow_until.nanos() / kHalfLife.nanos();
-  return Duration::nanos(slow.nanos() >> std::clamp<int64_t>(halvings, 0, 63));
+Duration WriteStalls::StallDurations::slow_time_at(Instant now) const {
+  const int64_t halvings =
+      now.nanos() / kHalfLife.nanos() - slow_time_as_of.nanos() / kHalfLife.nanos();
+  return Duration::nanos(slow_time.nanos() >> std::clamp<int64_t>(halvings, 0, 63));
 }
 
 }  // namespace quorate::node

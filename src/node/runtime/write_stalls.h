@@ -25,8 +25,8 @@ enum class WriteStallReason : uint8_t {
 
 struct WriteStallName {
   WriteStallReason reason;
-  std::string_view label;    // in the metric
-  std::string_view awaited;  // completes the sentence "Writes wait for"
+  std::string_view label;        // in the metric
+  std::string_view description;  // completes the sentence "Writes wait for"
 };
 
 inline constexpr auto kWriteStallNames = std::to_array<WriteStallName>({
@@ -79,11 +79,11 @@ class WriteStalls {
  private:
   struct StallDurations {
     void add_slow(Instant begin, Instant end);
-    [[nodiscard]] Duration slow_at(Instant now) const;
+    [[nodiscard]] Duration slow_time_at(Instant now) const;
 
     Duration total;
-    Duration slow;  // as of slow_until
-    Instant slow_until;
+    Duration slow_time;  // as of slow_time_as_of
+    Instant slow_time_as_of;
   };
 
   std::array<StallDurations, kWriteStallNames.size()> times_;

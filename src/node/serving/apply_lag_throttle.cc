@@ -6,9 +6,9 @@
 
 namespace quorate::node {
 
-void ApplyLagThrottle::on_slice(Instant begun, Instant ended, bool has_more) {
-  apply_time_ = apply_time_ + (ended - std::min(begun, busy_since_));
-  busy_since_ = has_more ? ended : Instant::never();
+void ApplyLagThrottle::on_slice(Instant started_at, Instant ended_at, bool has_more) {
+  apply_time_ = apply_time_ + (ended_at - std::min(started_at, busy_since_));
+  busy_since_ = has_more ? ended_at : Instant::never();
 }
 
 void ApplyLagThrottle::on_caught_up(Index applied) {

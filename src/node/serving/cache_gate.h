@@ -4,7 +4,7 @@
 // no node can still serve the old value from its cache. Only then is the log entry proposed.
 // node_cache.cc implements it.
 //
-//   may_pass(), until it is true  ->  the entry is proposed  ->  passed()  ->  on_applied()
+//   may_propose(), until it is true  ->  the entry is proposed  ->  on_proposed()  ->  on_applied()
 #pragma once
 
 #include <cstdint>
@@ -23,9 +23,9 @@ namespace quorate::node {
 struct HomeCall {
   GroupId group;
   std::string body;
-  bool changes = false;  // false for a read, whose response starts with a coherence::FillHeader
+  bool is_write = false;  // false for a read, whose response starts with a coherence::FillHeader
   Instant deadline;
-  NodeId keeper;  // for a read: the node that may cache the response
+  NodeId caching_node;  // for a read: the node that may cache the response
   state::Done done;
 };
 
@@ -38,37 +38,37 @@ class CacheGate {
   virtual ~CacheGate() = default;
 
   // ---- writes -----------------------------------------------------------------------------------
-  // Returns true if the caller must ask may_pass() before it proposes an entry. It is false for
+  // Returns true if the caller must ask may_propose() before it proposes an entry. It is false for
   // most groups, because none of their values are cached.
   [[nodiscard]] virtual bool is_guarded() const = 0;
   // Returns true if the log entry `payload` may be proposed now. Starts to invalidate the cached
   // values that the entry may change, and returns false until that is complete. REQUIRES: repeated
-  // calls for one `source` use the same payload, until passed() is called for that source.
-  [[nodiscard]] virtual bool may_pass(EntrySource source, std::string_view payload,
-                                      Instant now) = 0;
-  // Tells the gate what happened to the entry that may_pass() was asked about: `index` is its log
-  // index, or an error if it will not be proposed.
-  virtual void passed(EntrySource source, const Result<Index>& index) = 0;
+  // calls for one `source` use the same payload, until on_proposed() is called for that source.
+  [[nodiscard]] virtual bool may_propose(EntrySource source, std::string_view payload,
+                                         Instant now) = 0;
+  // Tells the gate what happened to the entry that may_propose() was asked about: `index` is its
+  // log index, or an error if it will not be proposed.
+  virtual void on_proposed(EntrySource source, const Result<Index>& index) = 0;
   virtual void on_applied() = 0;
-  // Returns true if may_pass() has blocked an entry since the last take_waiting(). The group should
-  // then try again to propose that entry.
-  [[nodiscard]] virtual bool take_waiting() = 0;
+  // Returns true if may_propose() has blocked an entry since the last take_blocked(). The group
+  // should then try again to propose that entry.
+  [[nodiscard]] virtual bool take_blocked() = 0;
 
   // ---- requests from other caches ---------------------------------------------------------------
   // Appends a header (coherence::FillHeader) to `answer`. The header tells the requesting node,
   // `read.keeper`, whether it may cache the response, and for how long. `time` is the time of the
   // read.
-  virtual void write_fill(const WaitingRead& read, Stamp time, std::string& answer) = 0;
+  virtual void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) = 0;
   // Called if this replica cannot serve `read` and forwards it. The response will tell the
   // requesting node not to cache the value.
   virtual void forbid_caching(WaitingRead& read) = 0;
-  [[nodiscard]] virtual bool is_caching_on() const = 0;
-  // REQUIRES: is_caching_on(), and this replica is the leader.
-  virtual void serve_from_memory(HomeCall call) = 0;
+  [[nodiscard]] virtual bool is_caching_enabled() const = 0;
+  // REQUIRES: is_caching_enabled(), and this replica is the leader.
+  virtual void serve_unlogged(HomeCall call) = 0;
 
   // ---- leadership -------------------------------------------------------------------------------
   // Called when the replica has gained or lost the leadership.
-  virtual void restart(Instant now) = 0;
+  virtual void on_leadership_changed(Instant now) = 0;
   // The replica is about to be destroyed.
   virtual void close(Instant now) = 0;
   // Returns true if the leadership may be transferred now. Returns false while a write-back cache

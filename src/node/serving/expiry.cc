@@ -30,12 +30,12 @@ class HeartbeatViewAtTime final : public state::HeartbeatView {
 
 }  // namespace
 
-bool ExpiryDriver::check(Stamp time, Instant now) {
-  if (!std::exchange(is_known_, true)) {
-    next_ = state_.machine().next_due();
+bool ExpiryDriver::check_expired(Stamp time, Instant now) {
+  if (!std::exchange(is_next_expiry_known_, true)) {
+    next_expiry_ = state_.machine().next_due();
   }
-  leases_.listen(now);  // detects a process stall, which must not count as client silence
-  return command_.empty() && next_ <= time;
+  leases_.tick(now);  // detects a process stall, which must not count as client silence
+  return command_.empty() && next_expiry_ <= time;
 }
 
 void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
@@ -44,9 +44,9 @@ void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
   const Duration pause =
       state_.machine().add_due_commands(time, HeartbeatViewAtTime(leases_, now), batch);
   if (batch.level() > level) {  // the upgrade has not been finalized
-    again_ = now + kUpgradePause;
+    next_check_at_ = now + kUpgradePause;
   } else if (batch.empty()) {
-    again_ = now + pause;
+    next_check_at_ = now + pause;
   } else {
     command_ = Buffer::adopt(batch.build());
   }
@@ -54,7 +54,7 @@ void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
 
 void ExpiryDriver::drop_command() {
   index_ = Index();
-  again_ = Instant();
+  next_check_at_ = Instant();
   command_ = Buffer();
 }
 
@@ -70,7 +70,7 @@ void ExpiryDriver::record_heartbeat(const WaitingRead& heartbeat, Instant now) {
   }
 }
 
-void ExpiryDriver::keep(WaitingRead heartbeat) {
+void ExpiryDriver::queue_heartbeat(WaitingRead heartbeat) {
   ASSERT(must_heartbeats_wait());
   if (heartbeats_.size() >= limits::kPendingRequestsMax) {
     heartbeat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"),
@@ -88,15 +88,15 @@ void ExpiryDriver::refuse_heartbeats() {
   }
 }
 
-Instant ExpiryDriver::next_check(Instant now, Duration within) const {
-  if (!has_next() || !index_.none()) {
+Instant ExpiryDriver::next_check(Instant now, Duration horizon) const {
+  if (!has_next_expiry() || !index_.none()) {
     return Instant::never();
   }
   const Stamp time = state_.time_at(now);
-  if (next_ >= time + within) {
+  if (next_expiry_ >= time + horizon) {
     return Instant::never();
   }
-  return std::max(again_, now + (next_ - time));
+  return std::max(next_check_at_, now + (next_expiry_ - time));
 }
 
 }  // namespace quorate::node

@@ -2,7 +2,7 @@
 // ExpiryDriver: finds what has expired in a leader's state machine, such as a TTL or a lease, and
 // creates the command that removes it. At most one expiry command is in flight.
 //
-//   check() --> make_command() --> caches are invalidated --> proposed() --> on_entry()
+//   check_expired() --> make_command() --> caches are invalidated --> on_proposed() --> on_entry()
 //
 // Clients renew leases with heartbeats, which are not logged (state/lease_heartbeats.h). An expiry
 // command in flight may end the very lease that a heartbeat wants to renew. So the leader delays
@@ -24,15 +24,15 @@ namespace quorate::node {
 class ExpiryDriver {
  public:
   explicit ExpiryDriver(const GroupState& state)
-      : state_(state), next_(state.machine().next_due()) {}
+      : state_(state), next_expiry_(state.machine().next_due()) {}
 
   // ---- the command ------------------------------------------------------------------------------
   // Returns true if the leader may look for expired data now: the previous expiry command has been
   // applied, and any delay set by make_command() has passed.
-  [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= again_; }
+  [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= next_check_at_; }
   // Returns true if a TTL or lease has run out at the leader's `time`, and no expiry command is
   // waiting to be proposed.
-  [[nodiscard]] bool check(Stamp time, Instant now);
+  [[nodiscard]] bool check_expired(Stamp time, Instant now);
   // Creates the command that removes expired data. If client heartbeats have renewed all leases
   // that were about to expire, it creates no command and only schedules the next check. `level` is
   // the newest data format that the cluster has enabled (see state::kFormatLevel).
@@ -40,7 +40,7 @@ class ExpiryDriver {
   // Returns the expiry command that waits to be proposed, or an empty buffer.
   [[nodiscard]] const Buffer& command() const { return command_; }
   [[nodiscard]] Buffer take_command() { return std::exchange(command_, Buffer()); }
-  void proposed(const Result<Index>& index) {
+  void on_proposed(const Result<Index>& index) {
     ASSERT(index_.none() && command_.empty());
     index_ = index.ok() ? *index : Index();
   }
@@ -56,10 +56,10 @@ class ExpiryDriver {
   // Called after the group has applied one or more entries, which may have changed its next
   // deadline.
   void on_applied() {
-    is_known_ = false;
-    again_ = Instant();
+    is_next_expiry_known_ = false;
+    next_check_at_ = Instant();
   }
-  void on_restored() { is_known_ = false; }
+  void on_restored() { is_next_expiry_known_ = false; }
   // Forgets the pending expiry command. Called when the replica's role changes, because the command
   // may then never be applied.
   void drop_command();
@@ -67,7 +67,7 @@ class ExpiryDriver {
   // ---- heartbeats -------------------------------------------------------------------------------
   [[nodiscard]] state::LeaseHeartbeats& leases() { return leases_; }
   [[nodiscard]] bool must_heartbeats_wait() const {
-    return !index_.none() || !command_.empty() || state_.is_occupied();
+    return !index_.none() || !command_.empty() || state_.has_paused_command();
   }
   // Renews the leases listed in a client's heartbeat. The client must not be told so while
   // must_heartbeats_wait() is true.
@@ -75,7 +75,7 @@ class ExpiryDriver {
   // A client's heartbeat must wait while an expiry command is pending, because that command may end
   // its lease (see must_heartbeats_wait()). This queues the heartbeat, or rejects it if the queue
   // is full.
-  void keep(WaitingRead heartbeat);
+  void queue_heartbeat(WaitingRead heartbeat);
   [[nodiscard]] std::vector<WaitingRead> take_heartbeats() {
     return std::exchange(heartbeats_, {});
   }
@@ -83,27 +83,27 @@ class ExpiryDriver {
   [[nodiscard]] const std::vector<WaitingRead>& heartbeats() const { return heartbeats_; }
 
   // ---- time, for a leader -----------------------------------------------------------------------
-  [[nodiscard]] bool has_next() const { return next_ != Stamp::never(); }
+  [[nodiscard]] bool has_next_expiry() const { return next_expiry_ != Stamp::never(); }
   [[nodiscard]] bool is_due(Instant now) const {
-    return has_next() && may_check(now) && next_ <= state_.time_at(now);
+    return has_next_expiry() && may_check(now) && next_expiry_ <= state_.time_at(now);
   }
   // True if the leader should look for expired data now: either the next deadline has passed, or
   // the state machine has changed, so that the next deadline is unknown.
-  [[nodiscard]] bool wants_check(Instant now) const {
-    if (is_known_) {
+  [[nodiscard]] bool needs_check(Instant now) const {
+    if (is_next_expiry_known_) {
       return is_due(now);
     }
     return may_check(now);
   }
-  // Returns the time of the next expiry check, or never() if nothing expires by now + `within`.
-  [[nodiscard]] Instant next_check(Instant now, Duration within) const;
+  // Returns the time of the next expiry check, or never() if nothing expires by now + `horizon`.
+  [[nodiscard]] Instant next_check(Instant now, Duration horizon) const;
 
  private:
   const GroupState& state_;
-  Stamp next_;            // the earliest expiry time in the state machine, as of the last check
-  bool is_known_ = true;  // next_ is up to date
-  Instant again_;         // no check is needed before this time
-  Index index_;           // the expiry command in flight; zero if there is none
+  Stamp next_expiry_;  // the earliest expiry time in the state machine, as of the last check
+  bool is_next_expiry_known_ = true;  // next_expiry_ is up to date
+  Instant next_check_at_;             // no check is needed before this time
+  Index index_;                       // the expiry command in flight; zero if there is none
   Buffer command_;
   state::LeaseHeartbeats leases_;
   std::vector<WaitingRead> heartbeats_;

@@ -25,20 +25,21 @@ void FairQueue::charge(FairnessKey sender, Duration time) {
 void FairQueue::Flows::charge(uint32_t flow, Duration time) {
   if (flows_.size() == kFlowsMax && !flows_.contains(flow)) {
     flows_.erase(
-        std::ranges::min_element(flows_, {}, [](const auto& it) { return it.second.finish; }));
+        std::ranges::min_element(flows_, {}, [](const auto& it) { return it.second.finish_time; }));
   }
   Flow& charged = flows_[flow];
-  const Duration start = std::max(charged.finish, clock_ - charged.estimate);
-  clock_ = std::max(clock_, start);
+  const Duration start = std::max(charged.finish_time, virtual_time_ - charged.estimate);
+  virtual_time_ = std::max(virtual_time_, start);
   charged = {start + time, std::min(time, kEstimateMax)};
 }
 
-Duration FairQueue::Flows::ahead(uint32_t flow) const {
+Duration FairQueue::Flows::lead_of(uint32_t flow) const {
   const auto found = flows_.find(flow);
   if (found == flows_.end()) {
     return Duration();
   }
-  return std::max(found->second.finish + found->second.estimate, clock_) - clock_;
+  return std::max(found->second.finish_time + found->second.estimate, virtual_time_) -
+         virtual_time_;
 }
 
 }  // namespace quorate::node

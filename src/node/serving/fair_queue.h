@@ -36,22 +36,22 @@ class FairQueue {
   // Records that a command of this sender has run for `time`.
   void charge(FairnessKey sender, Duration time);
   [[nodiscard]] FairShareRank rank_of(FairnessKey sender) const {
-    return {users_.ahead(sender.user), scripts_.ahead(sender.script)};
+    return {users_.lead_of(sender.user), scripts_.lead_of(sender.script)};
   }
 
  private:
   class Flows {
    public:
     void charge(uint32_t flow, Duration time);
-    [[nodiscard]] Duration ahead(uint32_t flow) const;
+    [[nodiscard]] Duration lead_of(uint32_t flow) const;
 
    private:
     struct Flow {
-      Duration finish;
+      Duration finish_time;
       Duration estimate;  // for its next command
     };
 
-    Duration clock_;
+    Duration virtual_time_;
     std::map<uint32_t, Flow> flows_;
   };
 

@@ -37,58 +37,59 @@ constexpr size_t kSplitBytesMax = 32 * 1024 * 1024;
 void Proposals::add(const state::Command& command, state::Done&& done, Instant deadline,
                     std::optional<FairnessKey> sender) {
   const bool is_speculative = sender.has_value();
-  const bool is_own = command.session == state::kOwnSession;
+  const bool is_own_session = command.session == state::kOwnSession;
   if (!has_batch()) {
-    endless_script_.reset();  // no other call was waiting for it
+    timed_out_script_.reset();  // no other call was waiting for it
   }
-  append({command.service, is_own ? SessionId() : command.session, command.sequence, command.key,
-          command.body, command.level},
+  append({command.service, is_own_session ? SessionId() : command.session, command.sequence,
+          command.key, command.body, command.level},
          is_speculative);
-  open_.emplace_back(std::move(done), deadline, is_speculative ? Duration() : command.timeout,
-                     sender, is_own);
+  open_commands_.emplace_back(std::move(done), deadline,
+                              is_speculative ? Duration() : command.timeout, sender,
+                              is_own_session);
   ++pending_;
 }
 
 inline void Proposals::append(const state::BatchCommand& command, bool is_speculative) {
   const size_t bytes = state::BatchWriter::kHeaderBytesMax + command.body.size();
-  if (!open_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
-    full_.push_back(close_batch());
+  if (!open_commands_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
+    closed_batches_.push_back(close_batch());
   }
   batch_.add(command);
-  if (open_.capacity() == 0 && !spare_.empty()) {
-    open_ = std::move(spare_.back());
-    spare_.pop_back();
+  if (open_commands_.capacity() == 0 && !spare_vectors_.empty()) {
+    open_commands_ = std::move(spare_vectors_.back());
+    spare_vectors_.pop_back();
   }
   open_is_speculative_ = open_is_speculative_ || is_speculative;
 }
 
 void Proposals::reopen_batch() {
-  ASSERT(open_.empty() && !full_.empty());
-  Batch batch = std::move(full_.back());
-  full_.pop_back();
+  ASSERT(open_commands_.empty() && !closed_batches_.empty());
+  Batch batch = std::move(closed_batches_.back());
+  closed_batches_.pop_back();
   state::BatchReader reader(batch.payload.view());
   state::BatchCommand command;
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
     append(command, batch.commands[ordinal].is_speculative());
-    open_.push_back(std::move(batch.commands[ordinal]));
+    open_commands_.push_back(std::move(batch.commands[ordinal]));
   }
 }
 
 Proposals::Batch Proposals::close_batch() {
-  ASSERT(!open_.empty(), "a batch must not be empty");
-  ASSERT(batch_.count() == open_.size(), "responses are matched to callers by position");
-  Batch batch{Buffer::adopt(batch_.build()), std::move(open_),
+  ASSERT(!open_commands_.empty(), "a batch must not be empty");
+  ASSERT(batch_.count() == open_commands_.size(), "responses are matched to callers by position");
+  Batch batch{Buffer::adopt(batch_.build()), std::move(open_commands_),
               std::exchange(open_is_speculative_, false)};
-  open_.clear();
+  open_commands_.clear();
   return batch;
 }
 
 const Buffer& Proposals::next_batch() {
   ASSERT(has_batch());
-  if (full_.empty()) {
-    full_.push_back(close_batch());
+  if (closed_batches_.empty()) {
+    closed_batches_.push_back(close_batch());
   }
-  return full_.front().payload;
+  return closed_batches_.front().payload;
 }
 
 template <class Key, class KeyOf>
@@ -118,26 +119,26 @@ Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
   return std::move(parts[true]);
 }
 
-void Proposals::cut_next(size_t count) {
-  ASSERT(!full_.empty());
+void Proposals::split_next_batch(size_t count) {
+  ASSERT(!closed_batches_.empty());
   ASSERT(count > 0);
-  if (count < full_.front().commands.size()) {
-    Batch rest = split(full_.front(),
+  if (count < closed_batches_.front().commands.size()) {
+    Batch rest = split(closed_batches_.front(),
                        [count](size_t ordinal, const PendingCommand&) { return ordinal >= count; });
-    full_.insert(full_.begin() + 1, std::move(rest));
+    closed_batches_.insert(closed_batches_.begin() + 1, std::move(rest));
   }
 }
 
-void Proposals::charge_next(std::span<const Duration> times) {
-  ASSERT(!full_.empty());
-  const std::vector<PendingCommand>& commands = full_.front().commands;
+void Proposals::charge_next_batch(std::span<const Duration> times) {
+  ASSERT(!closed_batches_.empty());
+  const std::vector<PendingCommand>& commands = closed_batches_.front().commands;
   ASSERT(times.size() <= commands.size());
   for (size_t ordinal = 0; ordinal < times.size(); ++ordinal) {
     if (const std::optional<FairnessKey>& sender = commands[ordinal].sender) {
       fair_queue_.charge(*sender, times[ordinal]);
       const bool is_identified = sender->script != FairnessKey().script;
       if (is_identified && times[ordinal] >= Duration::millis(limits::kSpeculationMillisMax)) {
-        endless_script_ = sender->script;
+        timed_out_script_ = sender->script;
       }
     }
   }
@@ -146,16 +147,16 @@ void Proposals::charge_next(std::span<const Duration> times) {
 // A batch that remains mixed has the lowest rank of its commands, so the commands that are not
 // speculative keep their order.
 bool Proposals::reorder(CommandQueueKind first) {
-  if (!open_is_speculative_ && std::ranges::none_of(full_, &Batch::is_speculative)) {
-    endless_script_.reset();
+  if (!open_is_speculative_ && std::ranges::none_of(closed_batches_, &Batch::is_speculative)) {
+    timed_out_script_.reset();
     return true;
   }
-  if (!open_.empty()) {
-    full_.push_back(close_batch());
+  if (!open_commands_.empty()) {
+    closed_batches_.push_back(close_batch());
   }
   std::multimap<Rank, Batch> sorted;  // equal ranks stay in the order of insertion
   size_t split_bytes = 0;
-  for (Batch& batch : std::exchange(full_, {})) {
+  for (Batch& batch : std::exchange(closed_batches_, {})) {
     const auto [lowest, highest] = ranks_of(batch);
     if (lowest == highest || (split_bytes += batch.payload.size()) > kSplitBytesMax) {
       sorted.emplace(lowest, std::move(batch));
@@ -165,7 +166,7 @@ bool Proposals::reorder(CommandQueueKind first) {
     sorted.merge(partition<Rank>(std::move(batch), by_rank));
   }
   for (auto& [rank, batch] : sorted) {
-    full_.push_back(std::move(batch));
+    closed_batches_.push_back(std::move(batch));
   }
   ++batches_taken_;
   if (split_bytes > kSplitBytesMax) {
@@ -174,32 +175,33 @@ bool Proposals::reorder(CommandQueueKind first) {
   if (first == CommandQueueKind::kScripts) {
     move_writes_to_back();
   }
-  if (endless_script_.has_value()) {
-    refuse_calls_of(*std::exchange(endless_script_, {}));
+  if (timed_out_script_.has_value()) {
+    refuse_script_calls(*std::exchange(timed_out_script_, {}));
   }
   return true;
 }
 
 // Later commands join the last batch of writes, so that all share one entry and its work limit.
 void Proposals::move_writes_to_back() {
-  std::ranges::rotate(full_, std::ranges::find_if(full_, &Batch::is_speculative));
-  if (!full_.back().is_speculative) {
+  std::ranges::rotate(closed_batches_,
+                      std::ranges::find_if(closed_batches_, &Batch::is_speculative));
+  if (!closed_batches_.back().is_speculative) {
     reopen_batch();
   }
 }
 
 // A slow script has a rank of its own, so after sorting it shares no batch with other commands.
-void Proposals::refuse_calls_of(uint32_t script) {
-  const auto calls_it = [script](const PendingCommand& pending) {
+void Proposals::refuse_script_calls(uint32_t script) {
+  const auto calls_script = [script](const PendingCommand& pending) {
     return pending.is_speculative() && pending.sender->script == script;
   };
   std::vector<PendingCommand> refused;
-  for (Batch& batch : full_) {
-    if (std::ranges::all_of(batch.commands, calls_it)) {
+  for (Batch& batch : closed_batches_) {
+    if (std::ranges::all_of(batch.commands, calls_script)) {
       std::ranges::move(std::exchange(batch.commands, {}), std::back_inserter(refused));
     }
   }
-  std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
+  std::erase_if(closed_batches_, [](const Batch& batch) { return batch.commands.empty(); });
   fail(refused, kEndless);
 }
 
@@ -222,147 +224,146 @@ std::pair<Proposals::Rank, Proposals::Rank> Proposals::ranks_of(const Batch& bat
 }
 
 Buffer Proposals::take_batch() {
-  ASSERT(has_batch() && taken_.empty());
+  ASSERT(has_batch() && taken_commands_.empty());
   ++batches_taken_;
   Batch batch;
-  if (full_.empty()) {
+  if (closed_batches_.empty()) {
     batch = close_batch();
   } else {
-    batch = std::move(full_.front());
-    full_.erase(full_.begin());
+    batch = std::move(closed_batches_.front());
+    closed_batches_.erase(closed_batches_.begin());
   }
-  taken_ = std::move(batch.commands);
+  taken_commands_ = std::move(batch.commands);
   taken_payload_ = std::move(batch.payload);
   return taken_payload_;
 }
 
-void Proposals::proposed(Index index, Term term) {
-  ASSERT(!taken_.empty());
-  InflightBatch flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
-  taken_.clear();
+void Proposals::on_proposed(Index index, Term term) {
+  ASSERT(!taken_commands_.empty());
+  InflightBatch batch{index, term, std::exchange(taken_payload_, {}), std::move(taken_commands_)};
+  taken_commands_.clear();
   // A proposal is normally retried if another leader overwrites its entry. Disable that for pending
   // proposals of earlier terms: a retry would be logged after this entry, out of order.
-  if (!flights_.empty() && flights_.front().term < term) {
-    overtake();
+  if (!inflight_.empty() && inflight_.front().term < term) {
+    mark_overtaken();
   }
-  for (const PendingCommand& pending : flight.commands) {
-    flight.earliest = std::min(flight.earliest, pending.deadline);
+  for (const PendingCommand& pending : batch.commands) {
+    batch.earliest_deadline = std::min(batch.earliest_deadline, pending.deadline);
   }
   // If earlier proposals of this node are at or after `index`, another leader has truncated them,
   // and this node has since been elected again. They may survive in a third node's log and still be
   // committed (Figure 8 of the Raft paper), so their outcome is unknown.
   std::vector<PendingCommand> cut_off;
-  while (!flights_.empty() && flights_.back().index >= index) {
-    ASSERT(flights_.back().term < term, "a leader must not reuse a log index within its term");
-    std::vector<PendingCommand>& commands = flights_.back().commands;
+  while (!inflight_.empty() && inflight_.back().index >= index) {
+    ASSERT(inflight_.back().term < term, "a leader must not reuse a log index within its term");
+    std::vector<PendingCommand>& commands = inflight_.back().commands;
     std::move(commands.begin(), commands.end(), std::back_inserter(cut_off));
-    flights_.pop_back();
+    inflight_.pop_back();
   }
-  flights_.push_back(std::move(flight));
+  inflight_.push_back(std::move(batch));
   fail(cut_off, kCutOff);
 }
 
-void Proposals::refused(const Status& status) {
-  ASSERT(!taken_.empty() && !status.ok());
-  std::vector<PendingCommand> commands = std::move(taken_);
-  taken_.clear();
+void Proposals::on_refused(const Status& status) {
+  ASSERT(!taken_commands_.empty() && !status.ok());
+  std::vector<PendingCommand> commands = std::move(taken_commands_);
+  taken_commands_.clear();
   taken_payload_ = Buffer();
   fail(commands, status);
 }
 
-void Proposals::give_back(Reroute take_back) {
-  std::vector<Batch> batches = std::exchange(full_, {});
-  if (!open_.empty()) {
+void Proposals::reroute(Reroute on_reroute) {
+  std::vector<Batch> batches = std::exchange(closed_batches_, {});
+  if (!open_commands_.empty()) {
     batches.push_back(close_batch());
   }
   for (Batch& batch : batches) {
-    give_back(std::move(batch), take_back);
+    reroute(std::move(batch), on_reroute);
   }
 }
 
-void Proposals::give_back_next(Reroute take_back) {
-  ASSERT(!full_.empty());
-  Batch batch = std::move(full_.front());
-  full_.erase(full_.begin());
-  give_back(std::move(batch), take_back);
+void Proposals::reroute_next_batch(Reroute on_reroute) {
+  ASSERT(!closed_batches_.empty());
+  Batch batch = std::move(closed_batches_.front());
+  closed_batches_.erase(closed_batches_.begin());
+  reroute(std::move(batch), on_reroute);
 }
 
-void Proposals::give_back(Batch batch, Reroute& take_back) {
+void Proposals::reroute(Batch batch, Reroute& on_reroute) {
   state::BatchReader reader(batch.payload.view());
   state::BatchCommand command;
   for (PendingCommand& pending : batch.commands) {
-    const bool is_there = reader.next(command);
-    ASSERT(is_there && pending.done,
+    const bool has_command = reader.next(command);
+    ASSERT(has_command && pending.done,
            "each pending command must be in the batch and have a callback");
-    give_back(command, pending, take_back);
+    reroute(command, pending, on_reroute);
   }
 }
 
-void Proposals::give_back(state::BatchCommand command, PendingCommand& pending,
-                          Reroute& take_back) {
+void Proposals::reroute(state::BatchCommand command, PendingCommand& pending, Reroute& reroute) {
   ASSERT(pending_ > 0);
   --pending_;
-  if (pending.is_own) {
+  if (pending.is_own_session) {
     command.session = state::kOwnSession;
   }
-  take_back(command, std::move(pending.done), pending.deadline);
+  reroute(command, std::move(pending.done), pending.deadline);
 }
 
-void Proposals::give_back_displaced(Reroute take_back) {
-  std::vector<InflightBatch> flights = std::move(displaced_);
+void Proposals::reroute_displaced(Reroute on_reroute) {
+  std::vector<InflightBatch> inflight = std::move(displaced_);
   displaced_.clear();
-  for (; !flights.empty(); flights.pop_back()) {
-    give_back(flights.back(), take_back);
-    fail(flights.back().commands, kDisplaced);
+  for (; !inflight.empty(); inflight.pop_back()) {
+    reroute(inflight.back(), on_reroute);
+    fail(inflight.back().commands, kDisplaced);
   }
 }
 
-void Proposals::give_back(InflightBatch& flight, Reroute& take_back) {
+void Proposals::reroute(InflightBatch& batch, Reroute& on_reroute) {
   std::vector<state::BatchCommand> commands;
-  state::BatchReader reader(flight.payload.view());
+  state::BatchReader reader(batch.payload.view());
   for (state::BatchCommand command; reader.next(command);) {
     commands.push_back(command);
   }
-  ASSERT(commands.size() == flight.commands.size(),
+  ASSERT(commands.size() == batch.commands.size(),
          "the batch must contain exactly the pending commands");
   for (size_t i = commands.size(); i-- > 0;) {
-    PendingCommand& pending = flight.commands[i];
-    if (pending.done && (pending.is_own || !flight.overtaken)) {
-      give_back(commands[i], pending, take_back);
+    PendingCommand& pending = batch.commands[i];
+    if (pending.done && (pending.is_own_session || !batch.overtaken)) {
+      reroute(commands[i], pending, on_reroute);
     }
   }
 }
 
-bool Proposals::outcome_open() const {
-  return std::any_of(flights_.begin(), flights_.end(), [](const InflightBatch& flight) {
-    return !flight.overtaken && flight.earliest != Instant::never();
+bool Proposals::has_unresolved() const {
+  return std::any_of(inflight_.begin(), inflight_.end(), [](const InflightBatch& batch) {
+    return !batch.overtaken && batch.earliest_deadline != Instant::never();
   });
 }
 
-void Proposals::overtake() {
-  for (InflightBatch& flight : flights_) {
-    flight.overtaken = true;
+void Proposals::mark_overtaken() {
+  for (InflightBatch& batch : inflight_) {
+    batch.overtaken = true;
   }
 }
 
 bool Proposals::begin_apply(Index index, Term term) {
   ASSERT(displaced_.empty(),
          "overwritten proposals must be handled before the next entry is applied");
-  while (!flights_.empty() && flights_.front().index <= index) {
-    InflightBatch flight = std::move(flights_.front());
-    flights_.erase(flights_.begin());
-    if (flight.index == index && flight.term == term) {
+  while (!inflight_.empty() && inflight_.front().index <= index) {
+    InflightBatch batch = std::move(inflight_.front());
+    inflight_.erase(inflight_.begin());
+    if (batch.index == index && batch.term == term) {
       ASSERT(applying_.empty());
-      applying_ = std::move(flight.commands);
+      applying_ = std::move(batch.commands);
       return true;
     }
-    displaced_.push_back(std::move(flight));
+    displaced_.push_back(std::move(batch));
   }
   // Terms in a log never decrease. Once an entry of a newer term is committed, our proposals of
   // older terms at higher indexes can never be committed.
-  while (!flights_.empty() && flights_.front().term < term) {
-    displaced_.push_back(std::move(flights_.front()));
-    flights_.erase(flights_.begin());
+  while (!inflight_.empty() && inflight_.front().term < term) {
+    displaced_.push_back(std::move(inflight_.front()));
+    inflight_.erase(inflight_.begin());
   }
   return false;
 }
@@ -378,7 +379,7 @@ void Proposals::answer(size_t ordinal, const Status& status, std::string_view an
   }
 }
 
-void Proposals::finish() {
+void Proposals::end_apply() {
   // Commands are left without a response only if the payload could not be decoded.
   for (PendingCommand& pending : applying_) {
     if (pending.done) {
@@ -389,44 +390,49 @@ void Proposals::finish() {
     }
   }
   applying_.clear();
-  if (spare_.size() < kSpareVectors && applying_.capacity() <= kSpareCapacityMax) {
-    spare_.push_back(std::move(applying_));
+  if (spare_vectors_.size() < kSpareVectors && applying_.capacity() <= kSpareCapacityMax) {
+    spare_vectors_.push_back(std::move(applying_));
   }
   applying_ = std::vector<PendingCommand>();
 }
 
-void Proposals::jumped_over(Index index) {
+void Proposals::on_snapshot_restored(Index index) {
   fail(applying_, kJumped);
-  while (!flights_.empty() && flights_.front().index <= index) {
-    InflightBatch flight = std::move(flights_.front());
-    flights_.erase(flights_.begin());
-    fail(flight.commands, kJumped);
+  while (!inflight_.empty() && inflight_.front().index <= index) {
+    InflightBatch batch = std::move(inflight_.front());
+    inflight_.erase(inflight_.begin());
+    fail(batch.commands, kJumped);
   }
 }
 
-Duration Proposals::sweep(Instant now, bool is_speculating) {
-  Duration longest;
-  for (size_t i = 0; i < flights_.size(); ++i) {
-    if (flights_[i].earliest <= now) {
-      longest = std::max(longest, sweep(flights_[i], now, kProposedLate));
+Duration Proposals::fail_expired(Instant now, bool is_speculating) {
+  Duration longest_timeout;
+  for (size_t i = 0; i < inflight_.size(); ++i) {
+    if (inflight_[i].earliest_deadline <= now) {
+      longest_timeout = std::max(longest_timeout, fail_expired(inflight_[i], now, kProposedLate));
     }
   }
-  return std::max(longest, sweep_batches(now, is_speculating));
+  return std::max(longest_timeout, fail_expired_unproposed(now, is_speculating));
 }
 
 // Fails the timed-out commands that were never proposed, and keeps the other commands of their
 // batches. A batch may wait for seconds behind a script, so its commands can time out one by one.
-Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
-  const auto is_late = [now](const PendingCommand& pending) { return pending.deadline <= now; };
-  const bool splits_open_batch = std::any_of(open_.begin(), open_.end(), is_late);
+Duration Proposals::fail_expired_unproposed(Instant now, bool is_speculating) {
+  const auto is_expired = [now](const PendingCommand& pending) { return pending.deadline <= now; };
+  const bool splits_open_batch =
+      std::any_of(open_commands_.begin(), open_commands_.end(), is_expired);
   if (splits_open_batch) {
-    full_.push_back(close_batch());
+    closed_batches_.push_back(close_batch());
   }
-  std::vector<PendingCommand> late;
-  for (size_t i = is_speculating ? 1 : 0; i < full_.size(); ++i) {
-    if (std::any_of(full_[i].commands.begin(), full_[i].commands.end(), is_late)) {
-      Batch gone = split(full_[i], [&](size_t, const PendingCommand& one) { return is_late(one); });
-      std::move(gone.commands.begin(), gone.commands.end(), std::back_inserter(late));
+  std::vector<PendingCommand> expired;
+  for (size_t i = is_speculating ? 1 : 0; i < closed_batches_.size(); ++i) {
+    if (std::any_of(closed_batches_[i].commands.begin(), closed_batches_[i].commands.end(),
+                    is_expired)) {
+      Batch expired_batch = split(closed_batches_[i], [&](size_t, const PendingCommand& command) {
+        return is_expired(command);
+      });
+      std::move(expired_batch.commands.begin(), expired_batch.commands.end(),
+                std::back_inserter(expired));
       if (i == 0) {
         ++batches_taken_;
       }
@@ -434,40 +440,40 @@ Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
   }
   // Later commands must still join the open batch. Otherwise a client with short timeouts would
   // give each slow command an entry of its own, and so a work limit of its own.
-  if (splits_open_batch && !full_.back().commands.empty()) {
+  if (splits_open_batch && !closed_batches_.back().commands.empty()) {
     reopen_batch();
   }
-  std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
-  Duration longest;
-  for (const PendingCommand& pending : late) {
-    longest = std::max(longest, pending.wait);
+  std::erase_if(closed_batches_, [](const Batch& batch) { return batch.commands.empty(); });
+  Duration longest_timeout;
+  for (const PendingCommand& pending : expired) {
+    longest_timeout = std::max(longest_timeout, pending.timeout);
   }
-  fail(late, kLateUnstarted);
-  return longest;
+  fail(expired, kLateUnstarted);
+  return longest_timeout;
 }
 
-Duration Proposals::sweep(InflightBatch& flight, Instant now, const Status& status) {
-  Duration longest;
-  std::vector<state::Done> late;
-  flight.earliest = Instant::never();
-  for (PendingCommand& pending : flight.commands) {
+Duration Proposals::fail_expired(InflightBatch& batch, Instant now, const Status& status) {
+  Duration longest_timeout;
+  std::vector<state::Done> expired;
+  batch.earliest_deadline = Instant::never();
+  for (PendingCommand& pending : batch.commands) {
     if (!pending.done) {
       continue;
     }
     if (pending.deadline <= now) {
-      longest = std::max(longest, pending.wait);
-      late.push_back(std::move(pending.done));
+      longest_timeout = std::max(longest_timeout, pending.timeout);
+      expired.push_back(std::move(pending.done));
       pending.done.reset();
     } else {
-      flight.earliest = std::min(flight.earliest, pending.deadline);
+      batch.earliest_deadline = std::min(batch.earliest_deadline, pending.deadline);
     }
   }
-  ASSERT(pending_ >= late.size());
-  pending_ -= late.size();
-  for (state::Done& done : late) {
+  ASSERT(pending_ >= expired.size());
+  pending_ -= expired.size();
+  for (state::Done& done : expired) {
     done(status, {}, state::AnswerOrigin{group_, {}, {}, node_});
   }
-  return longest;
+  return longest_timeout;
 }
 
 void Proposals::fail(std::vector<PendingCommand>& commands, const Status& status) {
@@ -483,16 +489,16 @@ void Proposals::fail(std::vector<PendingCommand>& commands, const Status& status
   }
 }
 
-void Proposals::abandon() {
+void Proposals::fail_all() {
   fail(applying_, kGone);
-  while (!flights_.empty()) {
-    InflightBatch flight = std::move(flights_.front());
-    flights_.erase(flights_.begin());
-    fail(flight.commands, kGone);
+  while (!inflight_.empty()) {
+    InflightBatch batch = std::move(inflight_.front());
+    inflight_.erase(inflight_.begin());
+    fail(batch.commands, kGone);
   }
   while (has_batch()) {
     (void)take_batch();
-    refused(Status(Code::kUnavailable, "the replica was shut down"));
+    on_refused(Status(Code::kUnavailable, "the replica was shut down"));
   }
 }
 

@@ -49,12 +49,14 @@ class Proposals {
   // `sender` must be set if, and only if, the command is speculative.
   void add(const state::Command& command, state::Done&& done, Instant deadline,
            std::optional<FairnessKey> sender = {});
-  [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
+  [[nodiscard]] bool has_batch() const {
+    return !closed_batches_.empty() || !open_commands_.empty();
+  }
   // Returns the size of the commands that are not yet proposed, so that the caller can decide
   // whether to wait for a larger batch. If a batch already accepts no more commands, returns
   // limits::kRequestBytesMax.
   [[nodiscard]] size_t batch_bytes() const {
-    if (full_.empty()) {
+    if (closed_batches_.empty()) {
       return batch_.bytes();
     }
     return limits::kRequestBytesMax;
@@ -66,19 +68,19 @@ class Proposals {
   // Returns true if the oldest batch contains a command, such as a script, that the leader must
   // execute speculatively before it is logged.
   [[nodiscard]] bool next_is_speculative() const {
-    if (full_.empty()) {
+    if (closed_batches_.empty()) {
       return open_is_speculative_;
     }
-    return full_.front().is_speculative;
+    return closed_batches_.front().is_speculative;
   }
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
-  void cut_next(size_t count);
+  void split_next_batch(size_t count);
   // Returns the sender of a command of the oldest batch, if that command is speculative.
-  [[nodiscard]] std::optional<FairnessKey> sender_in_next(size_t ordinal) const {
-    return full_.front().commands[ordinal].sender;
+  [[nodiscard]] std::optional<FairnessKey> sender_in_next_batch(size_t ordinal) const {
+    return closed_batches_.front().commands[ordinal].sender;
   }
   // Records how long the first commands of the oldest batch have run speculatively, for reorder().
-  void charge_next(std::span<const Duration> times);
+  void charge_next_batch(std::span<const Duration> times);
   // Separates the waiting speculative commands from the other waiting commands, and sorts them by
   // their senders' ranks (fair_queue.h). Those senders never rely on the order. The other commands
   // keep theirs. One call copies a limited number of bytes, and returns false if another call is
@@ -88,77 +90,77 @@ class Proposals {
   // overloaded. Most of them would time out otherwise, which makes their nodes unready.
   enum class CommandQueueKind : uint8_t { kWrites, kScripts };
   [[nodiscard]] bool reorder(CommandQueueKind first);
-  // Removes the oldest batch and returns its payload. The caller must then call proposed() or
-  // refused(). Before logging the payload, the caller may replace its scripts by the changes that
-  // they made when the leader executed them speculatively. If another leader later overwrites the
-  // log entry, the retry uses the original commands.
+  // Removes the oldest batch and returns its payload. The caller must then call on_proposed() or
+  // on_refused(). Before logging the payload, the caller may replace its scripts by the changes
+  // that they made when the leader executed them speculatively. If another leader later overwrites
+  // the log entry, the retry uses the original commands.
   [[nodiscard]] Buffer take_batch();
   // Increases whenever the oldest batch is taken, is reordered, or loses a command to a timeout.
   // Callers use it to detect that the next batch has changed.
   [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
-  void proposed(Index index, Term term);
-  void refused(const Status& status);
-  // Passes all unproposed commands to `take_back`. They were never logged, so they may safely be
+  void on_proposed(Index index, Term term);
+  void on_refused(const Status& status);
+  // Passes all unproposed commands to `reroute`. They were never logged, so they may safely be
   // sent to another leader. The string views in a command are valid only during the call.
   using Reroute = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
-  void give_back(Reroute take_back);
-  // Like give_back(), but only for the oldest batch. REQUIRES: next_batch() was called.
-  void give_back_next(Reroute take_back);
+  void reroute(Reroute reroute);
+  // Like reroute(), but only for the oldest batch. REQUIRES: next_batch() was called.
+  void reroute_next_batch(Reroute reroute);
 
   // ---- outcomes ---------------------------------------------------------------------------------
   // Must be called before the entry (index, term) is applied. Returns true if the entry was
-  // proposed here; the caller then calls answer() for each command in order, and finish().
+  // proposed here; the caller then calls answer() for each command in order, and end_apply().
   //
   // Any entry, wherever it was proposed, may reveal that another leader has overwritten proposals
-  // of this replica. If has_displaced() is true afterwards, call give_back_displaced().
+  // of this replica. If has_displaced() is true afterwards, call reroute_displaced().
   [[nodiscard]] bool begin_apply(Index index, Term term);
   [[nodiscard]] bool has_displaced() const { return !displaced_.empty(); }
-  // Passes the commands of overwritten entries to `take_back` for a retry. They come in reverse
+  // Passes the commands of overwritten entries to `reroute` for a retry. They come in reverse
   // order, so that the receiver can push each to the front of its queue.
-  void give_back_displaced(Reroute take_back);
+  void reroute_displaced(Reroute reroute);
   // Returns true if a proposed command may still need a retry, because it is not yet known whether
   // its log entry will be committed or overwritten by a new leader.
-  [[nodiscard]] bool outcome_open() const;
+  [[nodiscard]] bool has_unresolved() const;
   // Called when this former leader forwards a new command to another node, so that it overtakes the
   // commands in flight here. If the new leader overwrites their entries, those commands now fail,
   // because a retry would run them out of order. Commands with kOwnSession need not keep their
   // order, so they are still retried.
-  void overtake();
+  void mark_overtaken();
   void answer(size_t ordinal, const Status& status, std::string_view answer,
               const state::AnswerOrigin&);
-  void finish();
-  // Returns true between begin_apply() and finish(), which may be several iterations of the event
-  // loop apart.
+  void end_apply();
+  // Returns true between begin_apply() and end_apply(), which may be several iterations of the
+  // event loop apart.
   [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
   // Called when a snapshot has replaced the log through `index`. The commands proposed at these
   // indexes fail with kUnknownOutcome.
-  void jumped_over(Index index);
+  void on_snapshot_restored(Index index);
   // Fails the commands whose deadline has passed. Must be called regularly. If `is_speculating`,
   // the oldest batch is left alone, because the leader is executing it before logging it (see
-  // next_is_speculative()). Returns the largest PendingCommand::wait of the failed commands, or
+  // next_is_speculative()). Returns the largest PendingCommand::timeout of the failed commands, or
   // zero.
-  Duration sweep(Instant now, bool is_speculating = false);
+  Duration fail_expired(Instant now, bool is_speculating = false);
   // Fails all commands, because the replica is being destroyed.
-  void abandon();
+  void fail_all();
 
  private:
   struct PendingCommand {
-    PendingCommand(state::Done&& done_in, Instant deadline_in, Duration wait_in,
+    PendingCommand(state::Done&& done_in, Instant deadline_in, Duration timeout_in,
                    std::optional<FairnessKey> sender_in, bool is_own_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
-          wait(wait_in),
+          timeout(timeout_in),
           sender(sender_in),
-          is_own(is_own_in) {}
+          is_own_session(is_own_in) {}
     [[nodiscard]] bool is_speculative() const { return sender.has_value(); }
 
     state::Done done;
     Instant deadline;
     // The time from add() to the deadline. It is zero for a speculative command, because only its
     // frontend knows whether its timeout counts (see LastTimedOutRequest).
-    Duration wait;
+    Duration timeout;
     std::optional<FairnessKey> sender;
-    bool is_own;  // submitted with kOwnSession, so it may be retried out of order
+    bool is_own_session;  // submitted with kOwnSession, so it may be retried out of order
   };
   // A batch that was proposed as the entry (index, term) and has no outcome yet.
   struct InflightBatch {
@@ -166,7 +168,7 @@ class Proposals {
     Term term;
     Buffer payload;
     std::vector<PendingCommand> commands;
-    Instant earliest = Instant::never();  // earliest pending deadline; never() if none
+    Instant earliest_deadline = Instant::never();  // earliest pending deadline; never() if none
     bool overtaken = false;
   };
 
@@ -181,11 +183,11 @@ class Proposals {
 
   [[nodiscard]] Rank rank_of(const PendingCommand& pending) const;
   void move_writes_to_back();
-  void refuse_calls_of(uint32_t script);
+  void refuse_script_calls(uint32_t script);
   // Returns the lowest and the highest rank of the batch's commands.
   [[nodiscard]] std::pair<Rank, Rank> ranks_of(const Batch& batch) const;
   // Adds the command to the open batch, or to a new one if it does not fit. The caller must then
-  // append its PendingCommand to open_.
+  // append its PendingCommand to open_commands_.
   void append(const state::BatchCommand& command, bool is_speculative);
   [[nodiscard]] Batch close_batch();
   // Makes the newest closed batch the open one again. REQUIRES: the open batch is empty.
@@ -197,29 +199,31 @@ class Proposals {
   // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.
   template <class Leaves>
   [[nodiscard]] static Batch split(Batch& batch, const Leaves& leaves);
-  void give_back(Batch batch, Reroute& take_back);
-  void give_back(InflightBatch& flight, Reroute& take_back);
-  void give_back(state::BatchCommand command, PendingCommand& pending, Reroute& take_back);
-  [[nodiscard]] Duration sweep_batches(Instant now, bool is_speculating);
-  [[nodiscard]] Duration sweep(InflightBatch& flight, Instant now, const Status& status);
+  void reroute(Batch batch, Reroute& reroute);
+  void reroute(InflightBatch& batch, Reroute& reroute);
+  void reroute(state::BatchCommand command, PendingCommand& pending, Reroute& reroute);
+  [[nodiscard]] Duration fail_expired_unproposed(Instant now, bool is_speculating);
+  [[nodiscard]] Duration fail_expired(InflightBatch& batch, Instant now, const Status& status);
 
   const GroupId group_;
   const NodeId node_;
   state::BatchWriter batch_;
-  std::vector<PendingCommand> open_;
+  std::vector<PendingCommand> open_commands_;
   bool open_is_speculative_ = false;
-  std::vector<Batch> full_;            // closed batches, oldest first
-  std::vector<PendingCommand> taken_;  // the commands between take_batch() and proposed()
-  Buffer taken_payload_;               // the payload of the commands in taken_
+  std::vector<Batch> closed_batches_;  // closed batches, oldest first
+  std::vector<PendingCommand>
+      taken_commands_;    // the commands between take_batch() and on_proposed()
+  Buffer taken_payload_;  // the payload of the commands in taken_commands_
   uint64_t batches_taken_ = 0;
-  std::vector<InflightBatch> flights_;  // sorted by index
+  std::vector<InflightBatch> inflight_;  // sorted by index
   std::vector<InflightBatch>
       displaced_;  // overwritten entries that wait for a retry, sorted by index
   std::vector<PendingCommand> applying_;
-  std::vector<std::vector<PendingCommand>> spare_;  // empty vectors, kept for their capacity
+  std::vector<std::vector<PendingCommand>>
+      spare_vectors_;  // empty vectors, kept for their capacity
   size_t pending_ = 0;
   FairQueue fair_queue_;
-  std::optional<uint32_t> endless_script_;  // see reorder()
+  std::optional<uint32_t> timed_out_script_;  // see reorder()
 };
 
 }  // namespace quorate::node

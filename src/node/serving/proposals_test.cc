@@ -19,7 +19,7 @@ class ProposalsTest : public ::testing::Test {
         command,
         [this, name](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
           heard += name + "=" +
-                   (status.ok() ? std::string(answer) : std::string(row_of(status.code()).name)) +
+                   (status.ok() ? std::string(answer) : std::string(info_of(status.code()).name)) +
                    " ";
         },
         at(deadline), sender);
@@ -36,19 +36,19 @@ class ProposalsTest : public ::testing::Test {
         order += command.body[0];
       }
       order += ' ';
-      proposals.proposed(Index(index), Term(1));
+      proposals.on_proposed(Index(index), Term(1));
     }
     return order;
   }
   void propose(uint64_t index, uint64_t term) {
     (void)proposals.take_batch();
-    proposals.proposed(Index(index), Term(term));
+    proposals.on_proposed(Index(index), Term(term));
   }
   // Returns the displaced commands in the order in which they are handed back, newest first.
   std::string take_back() {
     std::string back;
-    proposals.give_back_displaced([&](const state::BatchCommand& command, state::Done done,
-                                      Instant deadline) {
+    proposals.reroute_displaced([&](const state::BatchCommand& command, state::Done done,
+                                    Instant deadline) {
       back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
       done(Status::success(), "elsewhere", {});
     });
@@ -61,7 +61,7 @@ class ProposalsTest : public ::testing::Test {
       proposals.answer(i, Status::success(), std::to_string(i + 1), {});
     }
     if (ours) {
-      proposals.finish();
+      proposals.end_apply();
     }
     return ours;
   }
@@ -80,7 +80,7 @@ TEST_F(ProposalsTest, further_calls_of_a_slow_script_queue_behind_writes_and_oth
   add("o", 1000, FairnessKey{.user = 2, .script = 3});
   add("2");
   add("p", 1000, FairnessKey{.user = 3, .script = 4});
-  proposals.charge_next({{Duration::seconds(4)}});
+  proposals.charge_next_batch({{Duration::seconds(4)}});
   EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_EQ(propose_all(), "1 2 op u s t ");
 }
@@ -100,7 +100,7 @@ TEST_F(ProposalsTest, the_waiting_calls_of_an_endless_script_are_refused) {
   (void)proposals.next_batch();
   add("t", 1000, endless);
   add("u", 1000, FairnessKey{.user = 1, .script = 2});
-  proposals.charge_next({{Duration::millis(limits::kSpeculationMillisMax)}});
+  proposals.charge_next_batch({{Duration::millis(limits::kSpeculationMillisMax)}});
   propose(4, 1);
   EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_EQ(heard, "t=resource_exhausted ");
@@ -116,7 +116,7 @@ TEST_F(ProposalsTest, a_script_overtakes_the_backlog_of_large_scripts_of_another
     add(std::to_string(count));
   }
   add("o", 1000, FairnessKey{.user = 2, .script = 3});
-  proposals.charge_next({{Duration::seconds(4)}});
+  proposals.charge_next_batch({{Duration::seconds(4)}});
   EXPECT_FALSE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_FALSE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
@@ -139,16 +139,16 @@ TEST_F(ProposalsTest, commands_in_every_unproposed_batch_can_be_withdrawn_or_tim
   add("b" + great);
   add("c");
   std::string back;
-  proposals.give_back([&](const state::BatchCommand& command, state::Done done, Instant) {
+  proposals.reroute([&](const state::BatchCommand& command, state::Done done, Instant) {
     back += command.body[0];
     done(Status::success(), "", {});
   });
   EXPECT_EQ(back, "abc");
   add("d" + great, 10);
   add("e" + great, 20);
-  proposals.sweep(at(15));
+  proposals.fail_expired(at(15));
   EXPECT_EQ(proposals.pending(), 1u);
-  proposals.sweep(at(25));
+  proposals.fail_expired(at(25));
   EXPECT_EQ(proposals.pending(), 0u);
 }
 
@@ -168,7 +168,7 @@ TEST_F(ProposalsTest, unproposed_commands_are_withdrawn_with_their_original_dead
   add("b", 100);
   add("c", 200);
   std::string back;
-  proposals.give_back([&](const state::BatchCommand& command, state::Done done, Instant deadline) {
+  proposals.reroute([&](const state::BatchCommand& command, state::Done done, Instant deadline) {
     back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
     done(Status::success(), "elsewhere", {});
   });
@@ -183,11 +183,11 @@ TEST_F(ProposalsTest, a_proposal_overwritten_by_another_term_counts_as_not_execu
   add("a", 300);
   add("b", 400);
   propose(5, 2);
-  EXPECT_TRUE(proposals.outcome_open());
+  EXPECT_TRUE(proposals.has_unresolved());
   EXPECT_FALSE(apply(5, 3));
   EXPECT_EQ(heard, "") << "nobody has to know";
   EXPECT_TRUE(proposals.has_displaced());
-  EXPECT_FALSE(proposals.outcome_open());
+  EXPECT_FALSE(proposals.has_unresolved());
   EXPECT_EQ(take_back(), "b@400 a@300 ");
   EXPECT_FALSE(proposals.has_displaced());
   EXPECT_EQ(proposals.pending(), 0u);
@@ -217,8 +217,8 @@ TEST_F(ProposalsTest, a_later_term_fails_older_proposals_but_not_those_after_ree
 TEST_F(ProposalsTest, an_overwritten_command_is_not_retried_once_a_later_command_was_sent) {
   add("a");
   propose(5, 2);
-  proposals.overtake();
-  EXPECT_FALSE(proposals.outcome_open());
+  proposals.mark_overtaken();
+  EXPECT_FALSE(proposals.has_unresolved());
   EXPECT_FALSE(apply(5, 3));
   EXPECT_EQ(take_back(), "");
   EXPECT_EQ(heard, "a=unavailable ");
@@ -229,9 +229,9 @@ TEST_F(ProposalsTest, a_command_that_already_has_a_response_is_not_returned_for_
   add("b", 900);
   add("c", 100);
   propose(5, 2);
-  proposals.sweep(at(100));
+  proposals.fail_expired(at(100));
   EXPECT_EQ(heard, "a=unknown_outcome c=unknown_outcome ");
-  EXPECT_TRUE(proposals.outcome_open());
+  EXPECT_TRUE(proposals.has_unresolved());
   EXPECT_FALSE(apply(5, 3));
   EXPECT_EQ(take_back(), "b@900 ");
   EXPECT_EQ(proposals.pending(), 0u);
@@ -240,8 +240,8 @@ TEST_F(ProposalsTest, a_command_that_already_has_a_response_is_not_returned_for_
 TEST_F(ProposalsTest, a_proposal_that_has_timed_out_no_longer_counts_as_undecided) {
   add("a", 100);
   propose(5, 2);
-  proposals.sweep(at(100));
-  EXPECT_FALSE(proposals.outcome_open());
+  proposals.fail_expired(at(100));
+  EXPECT_FALSE(proposals.has_unresolved());
 }
 
 TEST_F(ProposalsTest, a_truncated_proposal_is_an_unknown_outcome_when_its_index_is_reused) {
@@ -273,9 +273,9 @@ TEST_F(ProposalsTest, a_timeout_is_an_unknown_outcome_and_the_rest_of_the_batch_
   add("a", 100);
   add("b", 900);
   propose(5, 2);
-  proposals.sweep(at(99));
+  proposals.fail_expired(at(99));
   EXPECT_EQ(heard, "");
-  proposals.sweep(at(100));
+  proposals.fail_expired(at(100));
   EXPECT_EQ(heard, "a=unknown_outcome ");
   EXPECT_TRUE(apply(5, 2, 2));
   EXPECT_EQ(heard, "a=unknown_outcome b=2 ");
@@ -283,7 +283,7 @@ TEST_F(ProposalsTest, a_timeout_is_an_unknown_outcome_and_the_rest_of_the_batch_
 
 TEST_F(ProposalsTest, a_command_that_was_never_proposed_times_out_without_effect) {
   add("a", 100);
-  proposals.sweep(at(100));
+  proposals.fail_expired(at(100));
   EXPECT_EQ(heard, "a=timeout ");
   EXPECT_FALSE(proposals.has_batch());
 }
@@ -293,9 +293,9 @@ TEST_F(ProposalsTest, a_command_that_times_out_leaves_its_batch_and_the_others_s
   add("b", 100);
   add("c", 900);
   (void)proposals.next_batch();
-  proposals.sweep(at(100), true);
+  proposals.fail_expired(at(100), true);
   EXPECT_EQ(heard, "") << "it is being tried";
-  proposals.sweep(at(100));
+  proposals.fail_expired(at(100));
   propose(5, 2);
   EXPECT_TRUE(apply(5, 2, 2));
   EXPECT_EQ(heard, "b=timeout a=1 c=2 ");
@@ -306,7 +306,7 @@ TEST_F(ProposalsTest, a_snapshot_over_the_index_leaves_the_outcome_unknown) {
   propose(5, 2);
   add("b");
   propose(6, 2);
-  proposals.jumped_over(Index(5));
+  proposals.on_snapshot_restored(Index(5));
   EXPECT_EQ(heard, "a=unknown_outcome ");
   EXPECT_TRUE(apply(6, 2, 1));
 }
@@ -315,7 +315,7 @@ TEST_F(ProposalsTest, a_refused_batch_fails_whole) {
   add("a");
   add("b");
   (void)proposals.take_batch();
-  proposals.refused(Status(Code::kResourceExhausted, "full"));
+  proposals.on_refused(Status(Code::kResourceExhausted, "full"));
   EXPECT_EQ(heard, "a=resource_exhausted b=resource_exhausted ");
 }
 
@@ -338,7 +338,7 @@ TEST_F(ProposalsTest, removing_a_replica_fails_all_pending_commands) {
   add("a");
   propose(5, 2);
   add("b");
-  proposals.abandon();
+  proposals.fail_all();
   EXPECT_EQ(heard, "a=unknown_outcome b=unavailable ");
   EXPECT_EQ(proposals.pending(), 0u);
 }
@@ -351,7 +351,7 @@ TEST_F(ProposalsTest, a_snapshot_ends_the_pending_commands_of_a_partly_applied_e
   EXPECT_TRUE(proposals.begin_apply(Index(5), Term(2)));
   proposals.answer(0, Status::success(), "1", {});
   EXPECT_TRUE(proposals.is_applying());
-  proposals.jumped_over(Index(9));
+  proposals.on_snapshot_restored(Index(9));
   EXPECT_EQ(heard, "a=1 b=unknown_outcome ");
   EXPECT_FALSE(proposals.is_applying());
   EXPECT_EQ(proposals.pending(), 0u);

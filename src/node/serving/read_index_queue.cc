@@ -11,10 +11,10 @@ namespace quorate::node {
 namespace {
 
 template <class Kept>
-void move_others(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to, const Kept& kept) {
-  const auto others = std::stable_partition(from.begin(), from.end(), kept);
-  std::move(others, from.end(), std::back_inserter(to));
-  from.erase(others, from.end());
+void move_unless(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to, const Kept& kept) {
+  const auto moved_begin = std::stable_partition(from.begin(), from.end(), kept);
+  std::move(moved_begin, from.end(), std::back_inserter(to));
+  from.erase(moved_begin, from.end());
 }
 
 void move_all(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to) {
@@ -35,20 +35,21 @@ size_t ReadIndexQueue::pending() const {
   return total;
 }
 
-bool ReadIndexQueue::renew_freshness(Duration bound, Instant now) {
-  renews_ = renews_ || now - begun_ >= std::max(bound / 4, kOverlapAfter);
-  return renews_;
+bool ReadIndexQueue::request_refresh(Duration bound, Instant now) {
+  refresh_requested_ =
+      refresh_requested_ || now - started_at_ >= std::max(bound / 4, kOverlapAfter);
+  return refresh_requested_;
 }
 
 uint64_t ReadIndexQueue::begin_round(Instant now) {
   ASSERT(wants_round(now));
   rounds_.push_back({++last_round_, now, std::exchange(waiting_, {})});
-  begun_ = now;
-  renews_ = false;
+  started_at_ = now;
+  refresh_requested_ = false;
   return last_round_;
 }
 
-void ReadIndexQueue::round_failed(uint64_t context) {
+void ReadIndexQueue::on_round_failed(uint64_t context) {
   const auto round = std::ranges::find(rounds_, context, &ReadIndexRound::context);
   if (round == rounds_.end()) {
     return;
@@ -62,7 +63,7 @@ void ReadIndexQueue::round_failed(uint64_t context) {
   later = std::move(reads);
 }
 
-void ReadIndexQueue::round_granted(uint64_t context, Index index) {
+void ReadIndexQueue::on_round_granted(uint64_t context, Index index) {
   auto round = std::ranges::find(rounds_, context, &ReadIndexRound::context);
   if (round == rounds_.end() && MUTANT(stale_round_serves_reads)) {
     round = rounds_.begin();
@@ -70,8 +71,8 @@ void ReadIndexQueue::round_granted(uint64_t context, Index index) {
   if (round == rounds_.end()) {
     return;  // the request was abandoned, and its reads now wait for a later request
   }
-  if (proven_.asked < round->begun) {
-    proven_ = {round->begun, index};
+  if (latest_bound_.requested_at < round->started_at) {
+    latest_bound_ = {round->started_at, index};
   }
   // The read indexes of one leader only grow, but a new leader may return a smaller one. Waiting
   // for the larger of the two is always safe, and keeps granted_ sorted.
@@ -87,18 +88,18 @@ void ReadIndexQueue::round_granted(uint64_t context, Index index) {
 }
 
 void ReadIndexQueue::expire_round(Instant now, Duration timeout) {
-  while (!rounds_.empty() && now - rounds_.front().begun >= timeout) {
-    round_failed(rounds_.front().context);
+  while (!rounds_.empty() && now - rounds_.front().started_at >= timeout) {
+    on_round_failed(rounds_.front().context);
   }
 }
 
-std::vector<WaitingRead> ReadIndexQueue::take_served(Index applied) {
-  std::vector<WaitingRead> served;
+std::vector<WaitingRead> ReadIndexQueue::take_servable(Index applied) {
+  std::vector<WaitingRead> ready;
   while (!granted_.empty() && granted_.front().index <= applied) {
-    move_all(granted_.front().reads, served);
+    move_all(granted_.front().reads, ready);
     granted_.erase(granted_.begin());
   }
-  return served;
+  return ready;
 }
 
 void ReadIndexQueue::serve_later(WaitingRead read, Index applied) {
@@ -108,31 +109,31 @@ void ReadIndexQueue::serve_later(WaitingRead read, Index applied) {
   granted_.front().reads.push_back(std::move(read));
 }
 
-void ReadIndexQueue::put_back(std::vector<WaitingRead> reads, Index applied) {
+void ReadIndexQueue::requeue(std::vector<WaitingRead> reads, Index applied) {
   granted_.insert(granted_.begin(), ConfirmedReads{applied, std::move(reads)});
 }
 
-std::vector<WaitingRead> ReadIndexQueue::take_pointless(Instant then) {
-  std::vector<WaitingRead> old;
-  const auto is_young = [then](const WaitingRead& read) { return read.begun >= then; };
+std::vector<WaitingRead> ReadIndexQueue::take_stalled(Instant cutoff) {
+  std::vector<WaitingRead> stalled;
+  const auto is_recent = [cutoff](const WaitingRead& read) { return read.started_at >= cutoff; };
   for (ReadIndexRound& round : rounds_) {
-    move_others(round.reads, old, is_young);
+    move_unless(round.reads, stalled, is_recent);
   }
-  move_others(waiting_, old, is_young);
-  return old;
+  move_unless(waiting_, stalled, is_recent);
+  return stalled;
 }
 
-std::vector<WaitingRead> ReadIndexQueue::take_late(Instant now) {
-  std::vector<WaitingRead> late;
+std::vector<WaitingRead> ReadIndexQueue::take_expired(Instant now) {
+  std::vector<WaitingRead> expired;
   const auto has_time = [now](const WaitingRead& read) { return read.deadline > now; };
-  move_others(waiting_, late, has_time);
+  move_unless(waiting_, expired, has_time);
   for (ReadIndexRound& round : rounds_) {
-    move_others(round.reads, late, has_time);
+    move_unless(round.reads, expired, has_time);
   }
   for (ConfirmedReads& granted : granted_) {
-    move_others(granted.reads, late, has_time);
+    move_unless(granted.reads, expired, has_time);
   }
-  return late;
+  return expired;
 }
 
 std::vector<WaitingRead> ReadIndexQueue::take_all() {
@@ -148,11 +149,11 @@ std::vector<WaitingRead> ReadIndexQueue::take_all() {
   return all;
 }
 
-std::optional<StalenessBound> ReadIndexQueue::freshness(Index applied) const {
-  if (proven_.asked == Instant() || proven_.index > applied) {
+std::optional<StalenessBound> ReadIndexQueue::staleness_bound(Index applied) const {
+  if (latest_bound_.requested_at == Instant() || latest_bound_.index > applied) {
     return std::nullopt;
   }
-  return proven_;
+  return latest_bound_;
 }
 
 void ReadIndexQueue::add(WaitingRead read) { waiting_.push_back(std::move(read)); }

@@ -23,18 +23,19 @@ struct WaitingRead {
   state::ServiceId service = {};
   std::string body;
   state::Done done;
-  Instant begun;
+  Instant started_at;
   Instant deadline;
-  NodeId keeper = {};    // the node that wants to cache the response; zero if there is none
-  NodeId asked_by = {};  // see ForwardedRequest::asked_by
-  uint32_t user = 0;     // see Query::user
+  NodeId caching_node = {};  // the node that wants to cache the response; zero if there is none
+  NodeId origin_node = {};   // see ForwardedRequest::origin_node
+  uint32_t user = 0;         // see Query::user
   std::optional<uint32_t> flow = {};  // `user` or Options::flow_of_query; only set in a backlog
 };
 
-// A bound on a replica's staleness. `index` is a read index that was requested at the time `asked`.
-// Once the replica has applied that index, its state is at most (now - asked) out of date.
+// A bound on a replica's staleness. `index` is a read index that was requested at the time
+// `requested_at`. Once the replica has applied that index, its state is at most (now - asked) out
+// of date.
 struct StalenessBound {
-  Instant asked;
+  Instant requested_at;
   Index index;
 };
 
@@ -51,18 +52,19 @@ class ReadIndexQueue {
   // A bounded-staleness read is served at once if the replica has a recent enough read index. This
   // function schedules a background request for a new index, so that the staleness stays below
   // `bound`. Such requests are rate-limited. Returns true if a request is due.
-  [[nodiscard]] bool renew_freshness(Duration bound, Instant now);
+  [[nodiscard]] bool request_refresh(Duration bound, Instant now);
 
   // Returns true if a read index should be requested now. The caller then calls begin_round() and
   // passes its result to Raft as the read context.
   [[nodiscard]] bool wants_round(Instant now) const {
-    return (!waiting_.empty() || renews_) && (rounds_.empty() || now - begun_ >= kOverlapAfter);
+    return (!waiting_.empty() || refresh_requested_) &&
+           (rounds_.empty() || now - started_at_ >= kOverlapAfter);
   }
   [[nodiscard]] uint64_t begin_round(Instant now);
   // Called if Raft could not provide a read index. `context` is the number that begin_round() gave
   // the request. The affected reads wait for a later request.
-  void round_failed(uint64_t context);
-  void round_granted(uint64_t context, Index index);
+  void on_round_failed(uint64_t context);
+  void on_round_granted(uint64_t context, Index index);
   // Abandons the read index requests that are older than `timeout`, so that a lost message does not
   // block reads for ever.
   void expire_round(Instant now, Duration timeout);
@@ -70,19 +72,19 @@ class ReadIndexQueue {
   // True if any read has received its read index but has not been served yet.
   [[nodiscard]] bool has_granted() const { return !granted_.empty(); }
   // Removes and returns the reads whose read index is applied.
-  [[nodiscard]] std::vector<WaitingRead> take_served(Index applied);
-  // Queues a read that needs no read index, to be returned by the next take_served().
+  [[nodiscard]] std::vector<WaitingRead> take_servable(Index applied);
+  // Queues a read that needs no read index, to be returned by the next take_servable().
   void serve_later(WaitingRead read, Index applied);
-  // Puts back reads that take_served() has returned but that the caller had no time to serve.
-  void put_back(std::vector<WaitingRead> reads, Index applied);
-  // Removes and returns the reads that began before `then` and still have no read index. A follower
-  // uses this to find the reads that have waited too long, and forwards them.
-  [[nodiscard]] std::vector<WaitingRead> take_pointless(Instant then);
+  // Puts back reads that take_servable() has returned but that the caller had no time to serve.
+  void requeue(std::vector<WaitingRead> reads, Index applied);
+  // Removes and returns the reads that began before `cutoff` and still have no read index. A
+  // follower uses this to find the reads that have waited too long, and forwards them.
+  [[nodiscard]] std::vector<WaitingRead> take_stalled(Instant cutoff);
   // Removes and returns the reads whose deadline has passed.
-  [[nodiscard]] std::vector<WaitingRead> take_late(Instant now);
+  [[nodiscard]] std::vector<WaitingRead> take_expired(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all();
 
-  [[nodiscard]] std::optional<StalenessBound> freshness(Index applied) const;
+  [[nodiscard]] std::optional<StalenessBound> staleness_bound(Index applied) const;
 
  private:
   struct ConfirmedReads {
@@ -91,17 +93,18 @@ class ReadIndexQueue {
   };
   struct ReadIndexRound {
     uint64_t context;
-    Instant begun;
+    Instant started_at;
     std::vector<WaitingRead> reads;
   };
 
   std::vector<WaitingRead> waiting_;
   std::vector<ReadIndexRound> rounds_;  // the read index requests in flight, oldest first
   uint64_t last_round_ = 0;
-  Instant begun_;  // when the latest read index request began
-  bool renews_ = false;
+  Instant started_at_;  // when the latest read index request began
+  bool refresh_requested_ = false;
   std::vector<ConfirmedReads> granted_;
-  StalenessBound proven_;  // the newest read index that was obtained, and when it was requested
+  StalenessBound
+      latest_bound_;  // the newest read index that was obtained, and when it was requested
 };
 
 }  // namespace quorate::node

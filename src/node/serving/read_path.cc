@@ -29,54 +29,56 @@ constexpr int kReadRoundsMax = 3;
 
 std::optional<Duration> ReadPath::staleness_for(state::ReadMode mode, Instant now) const {
   using state::Consistency;
-  if (!state_.is_whole() || (state_.is_in_entry() && mode.consistency != Consistency::kEventual)) {
+  if (!state_.is_usable() ||
+      (state_.is_mid_entry() && mode.consistency != Consistency::kEventual)) {
     return std::nullopt;
   }
-  std::optional<Index> point;
-  if (log_.leads()) {
-    point = log_.raft().lease_read(now);
+  std::optional<Index> read_index;
+  if (log_.is_leader()) {
+    read_index = log_.raft().lease_read_index(now);
   }
-  if (point.has_value() && *point <= state_.applied()) {
+  if (read_index.has_value() && *read_index <= state_.applied()) {
     return Duration();
   }
   if (mode.consistency == Consistency::kLinearizable ||
       (mode.consistency == Consistency::kFollower && !MUTANT(follower_reads_without_asking))) {
     return std::nullopt;
   }
-  const std::optional<StalenessBound> fresh = reads_.freshness(state_.applied());
-  const Duration staleness = fresh.has_value() ? now - fresh->asked : Duration::nanos(INT64_MAX);
-  if (mode.consistency == Consistency::kBounded && staleness > mode.bound &&
+  const std::optional<StalenessBound> staleness_bound = reads_.staleness_bound(state_.applied());
+  const Duration staleness = staleness_bound.has_value() ? now - staleness_bound->requested_at
+                                                         : Duration::nanos(INT64_MAX);
+  if (mode.consistency == Consistency::kBounded && staleness > mode.staleness_bound &&
       !MUTANT(bounds_are_ignored)) {
     return std::nullopt;
   }
   return staleness;
 }
 
-state::LocalReadView ReadPath::read_here(state::ServiceId service, state::ReadMode mode) {
+state::LocalReadView ReadPath::local_read_view(state::ServiceId service, state::ReadMode mode) {
   const Instant now = context_.clock.now();
   const std::optional<Duration> staleness = staleness_for(mode, now);
-  if (!staleness.has_value() || (state_.is_occupied() && !MUTANT(reads_see_trials))) {
+  if (!staleness.has_value() || (state_.has_paused_command() && !MUTANT(reads_see_trials))) {
     return {};
   }
   ++context_.counters.reads_local;
   // Request a new read index in the background when half of the staleness bound is used up, so that
   // a steady stream of bounded reads never has to wait for one.
-  if (mode.consistency == state::Consistency::kBounded && *staleness > mode.bound / 2 &&
-      reads_.renew_freshness(mode.bound, now)) {
-    turn_.mark_dirty();
+  if (mode.consistency == state::Consistency::kBounded && *staleness > mode.staleness_bound / 2 &&
+      reads_.request_refresh(mode.staleness_bound, now)) {
+    scheduler_.mark_dirty();
   }
   return {state_.machine().service(service), state_.time_at(now), state_.origin(*staleness)};
 }
 
 void ReadPath::add(WaitingRead read, state::ReadMode mode) {
-  const bool is_here = read_here(read.service, mode).machine != nullptr;
-  const bool is_held = !read.asked_by.none() && (has_held_ || must_hold(read));
-  has_held_ = has_held_ || is_held;
-  if (is_here && !is_held && context_.reads_took < kServeTime) {
+  const bool can_read_locally = local_read_view(read.service, mode).machine != nullptr;
+  const bool is_held = !read.origin_node.none() && (has_held_reads_ || must_hold(read));
+  has_held_reads_ = has_held_reads_ || is_held;
+  if (can_read_locally && !is_held && context_.inline_read_time < kServeTime) {
     Context& context = context_;  // the callback may destroy this group
-    const Instant begun = context.clock.now();
+    const Instant started_at = context.clock.now();
     serve(read);
-    context.reads_took = context.reads_took + (context.clock.now() - begun);
+    context.inline_read_time = context.inline_read_time + (context.clock.now() - started_at);
     return;
   }
   if (reads_.pending() >= limits::kPendingRequestsMax) {
@@ -87,14 +89,15 @@ void ReadPath::add(WaitingRead read, state::ReadMode mode) {
   // Queue a read that needs no read index but cannot run now: its link is congested, this event
   // loop iteration has already spent kServeTime on reads, or a long-running command has yielded
   // halfway.
-  if (is_here || (state_.is_occupied() && staleness_for(mode, context_.clock.now()).has_value())) {
+  if (can_read_locally ||
+      (state_.has_paused_command() && staleness_for(mode, context_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), state_.applied());
-    turn_.mark_dirty();
+    scheduler_.mark_dirty();
     return;
   }
-  read.begun = context_.clock.now();
+  read.started_at = context_.clock.now();
   add_to_round(std::move(read));
-  turn_.mark_dirty();
+  scheduler_.mark_dirty();
 }
 
 void ReadPath::add_to_round(WaitingRead read) {
@@ -106,22 +109,22 @@ void ReadPath::add_to_round(WaitingRead read) {
 // the current time. `turn_began`, the start of this event loop iteration, is too old for that:
 // since then, the process may have been suspended past the end of the lease, and new reads may have
 // arrived.
-void ReadPath::ask_round(Instant turn_began) {
+void ReadPath::request_read_index(Instant turn_began) {
   if (!reads_.wants_round(turn_began)) {
     return;
   }
   const Instant now = context_.clock.now();
   const uint64_t context = reads_.begin_round(now);
   if (!log_.raft().read(context, raft::ReadKind::kLeaseOrQuorum, now).ok()) {
-    reads_.round_failed(context);  // the next tick retries, or times the reads out
+    reads_.on_round_failed(context);  // the next tick retries, or times the reads out
   }
 }
 
-void ReadPath::on_round(const raft::ReadIndexResult& ready) {
-  if (ready.ok) {
-    reads_.round_granted(ready.context, ready.index);
+void ReadPath::on_read_index(const raft::ReadIndexResult& result) {
+  if (result.ok) {
+    reads_.on_round_granted(result.context, result.index);
   } else {
-    reads_.round_failed(ready.context);
+    reads_.on_round_failed(result.context);
   }
 }
 
@@ -132,16 +135,16 @@ bool ReadPath::serve_granted() {
       !state_.is_between_entries()) {
     return false;
   }
-  const Instant begun = context_.clock.now();
-  std::vector<WaitingRead> served = reads_.take_served(state_.applied());
-  if (backlog_ != nullptr && begun >= backlog_->sort_at) {
-    sort_backlog(served);
-    backlog_->sort_at = begun + kSortInterval;
+  const Instant started_at = context_.clock.now();
+  std::vector<WaitingRead> ready_reads = reads_.take_servable(state_.applied());
+  if (backlog_ != nullptr && started_at >= backlog_->sort_at) {
+    sort_backlog(ready_reads);
+    backlog_->sort_at = started_at + kSortInterval;
   }
   // The reads that must be held are moved to the front.
-  auto held_end = served.begin();
-  auto next = served.begin();
-  for (Duration spent; next != served.end() && spent < kServeTime; ++next) {
+  auto held_end = ready_reads.begin();
+  auto next = ready_reads.begin();
+  for (Duration spent; next != ready_reads.end() && spent < kServeTime; ++next) {
     if (must_hold(*next)) {
       if (held_end != next) {
         *held_end = std::move(*next);
@@ -150,36 +153,36 @@ bool ReadPath::serve_granted() {
       continue;
     }
     ASSERT(state_.is_between_entries(), "a queued read must not see part of an entry");
-    const Instant before = context_.clock.now();
+    const Instant read_started_at = context_.clock.now();
     serve(*next);
     const Instant now = context_.clock.now();
-    spent = spent + (now - before);
+    spent = spent + (now - read_started_at);
     if (backlog_ != nullptr && next->flow.has_value()) {
-      backlog_->fair_queue.charge({.user = *next->flow}, now - before);
-      backlog_times_.add(*next->flow, now - before, now);
+      backlog_->fair_queue.charge({.user = *next->flow}, now - read_started_at);
+      backlog_times_.add(*next->flow, now - read_started_at, now);
     }
   }
-  const bool is_late = next != served.end();
-  has_held_ = held_end != served.begin() || (has_held_ && is_late);
-  served.erase(held_end, next);
-  if (!served.empty()) {
-    reads_.put_back(std::move(served), state_.applied());
+  const bool is_late = next != ready_reads.end();
+  has_held_reads_ = held_end != ready_reads.begin() || (has_held_reads_ && is_late);
+  ready_reads.erase(held_end, next);
+  if (!ready_reads.empty()) {
+    reads_.requeue(std::move(ready_reads), state_.applied());
   }
-  if (!is_late && !has_held_) {
+  if (!is_late && !has_held_reads_) {
     backlog_.reset();
   } else if (backlog_ == nullptr) {
-    backlog_ = std::make_unique<Backlog>(Backlog{begun + kSortInterval});
+    backlog_ = std::make_unique<Backlog>(Backlog{started_at + kSortInterval});
   }
   return is_late;  // the next tick looks at the held reads again
 }
 
 bool ReadPath::must_hold(const WaitingRead& read) const {
   // Reads of the meta group are small, and a node stops serving if they are held for long.
-  if (read.asked_by.none() || read.service == state::ServiceId::kMeta) {
+  if (read.origin_node.none() || read.service == state::ServiceId::kMeta) {
     return false;
   }
-  const ResponseWindows::Link link = router_.link_to(read.asked_by);
-  return windows_.is_full(read, link) || router_.windows().is_full(read, link);
+  const ResponseWindows::Link link = rerouter_.link_to(read.origin_node);
+  return windows_.is_full(read, link) || rerouter_.windows().is_full(read, link);
 }
 
 // The reads of one flow keep their order. Among flows of equal rank, the shortest goes first.
@@ -207,17 +210,17 @@ void ReadPath::sort_backlog(std::vector<WaitingRead>& reads) {
 }
 
 void ReadPath::serve(WaitingRead& read) {
-  ASSERT(state_.is_whole(), "a halted or partly restored machine must not be read");
+  ASSERT(state_.is_usable(), "a halted or partly restored machine must not be read");
   std::string answer;
   const Stamp time = state_.time_at(context_.clock.now());
-  if (!read.keeper.none()) {
-    gate_.write_fill(read, time, answer);
+  if (!read.caching_node.none()) {
+    gate_.write_fill_header(read, time, answer);
   }
   const Status status = state_.machine().query(read.service, read.body, time, answer);
-  if (!read.asked_by.none()) {
-    const ResponseWindows::Link link = router_.link_to(read.asked_by);
+  if (!read.origin_node.none()) {
+    const ResponseWindows::Link link = rerouter_.link_to(read.origin_node);
     windows_.add(read, link, answer.size());
-    router_.windows().add(read, link, answer.size());
+    rerouter_.windows().add(read, link, answer.size());
   }
   read.done(status, answer, state_.origin());
 }
@@ -233,17 +236,17 @@ std::vector<WaitingRead> ReadPath::take_all_to_forward() {
 void ReadPath::tick(Instant now) {
   const Duration timeout = kReadRoundTimeout + log_.raft().round_trip() * kReadRoundTrips;
   reads_.expire_round(now, timeout);
-  if (!log_.leads()) {
-    for (WaitingRead& read : reads_.take_pointless(now - timeout * kReadRoundsMax)) {
+  if (!log_.is_leader()) {
+    for (WaitingRead& read : reads_.take_stalled(now - timeout * kReadRoundsMax)) {
       gate_.forbid_caching(read);
-      router_.hand_on(log_.id(), std::move(read));
+      rerouter_.forward_read(log_.id(), std::move(read));
     }
   }
-  for (WaitingRead& late : reads_.take_late(now)) {
-    late.done(Status(Code::kTimeout, "timed out waiting for a Raft read index"), {},
-              state_.origin());
+  for (WaitingRead& expired : reads_.take_expired(now)) {
+    expired.done(Status(Code::kTimeout, "timed out waiting for a Raft read index"), {},
+                 state_.origin());
   }
-  turn_.mark_dirty();
+  scheduler_.mark_dirty();
 }
 
 }  // namespace quorate::node

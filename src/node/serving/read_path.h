@@ -35,31 +35,32 @@ class ReadPath {
  public:
   // The other components of the same Group.
   struct Dependencies {
-    GroupSchedulerHandle& turn;
+    GroupSchedulerHandle& scheduler;
     GroupLog& log;
     const GroupState& state;
     CacheGate& gate;
   };
 
-  ReadPath(Context& context, RequestRerouter& router, const Dependencies& deps)
+  ReadPath(Context& context, RequestRerouter& rerouter, const Dependencies& deps)
       : context_(context),
-        router_(router),
-        turn_(deps.turn),
+        rerouter_(rerouter),
+        scheduler_(deps.scheduler),
         log_(deps.log),
         state_(deps.state),
         gate_(deps.gate) {}
 
   // Gives direct access to the state machine if `mode` allows a local read right now. Otherwise the
   // result is empty.
-  [[nodiscard]] state::LocalReadView read_here(state::ServiceId service, state::ReadMode mode);
+  [[nodiscard]] state::LocalReadView local_read_view(state::ServiceId service,
+                                                     state::ReadMode mode);
   // Serves the read at once if `mode` allows that, and otherwise queues it.
   void add(WaitingRead read, state::ReadMode mode);
   // Queues the read until Raft answers the next ReadIndex request. Unlike add(), this never serves
   // the read at once.
   void add_to_round(WaitingRead read);
 
-  void ask_round(Instant turn_began);
-  void on_round(const raft::ReadIndexResult& ready);
+  void request_read_index(Instant turn_began);
+  void on_read_index(const raft::ReadIndexResult& result);
   // Serves the reads whose read index has been applied. Returns true if it stopped early because
   // its time budget (kServeTime) ran out.
   [[nodiscard]] bool serve_granted();
@@ -67,7 +68,7 @@ class ReadPath {
   void tick(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all() { return reads_.take_all(); }
   // Like take_all(), for reads that will be forwarded to another node by
-  // RequestRerouter::hand_on(). Their responses are marked as not cacheable.
+  // RequestRerouter::forward_read(). Their responses are marked as not cacheable.
   [[nodiscard]] std::vector<WaitingRead> take_all_to_forward();
 
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
@@ -90,8 +91,8 @@ class ReadPath {
   void serve(WaitingRead& read);
 
   Context& context_;
-  RequestRerouter& router_;
-  GroupSchedulerHandle& turn_;
+  RequestRerouter& rerouter_;
+  GroupSchedulerHandle& scheduler_;
   GroupLog& log_;
   const GroupState& state_;
   CacheGate& gate_;
@@ -99,7 +100,8 @@ class ReadPath {
   std::unique_ptr<Backlog> backlog_;
   TimePerUser backlog_times_;
   ResponseWindows windows_{ResponseWindows::kGroupBytes};
-  bool has_held_ = false;  // new forwarded reads must queue up, or they would starve the held ones
+  bool has_held_reads_ =
+      false;  // new forwarded reads must queue up, or they would starve the held ones
 };
 
 }  // namespace quorate::node

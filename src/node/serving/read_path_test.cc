@@ -13,8 +13,8 @@ TEST_F(OneLeader, an_eventual_read_is_served_at_once_and_a_read_index_read_later
     return WaitingRead{state::ServiceId::kKv, state::encode_ready_query({}), noted(), clock_->now(),
                        Instant::never()};
   };
-  group().queries().add_to_round(read());
-  group().queries().add(read(), {state::Consistency::kEventual, {}});
+  group().read_path().add_to_round(read());
+  group().read_path().add(read(), {state::Consistency::kEventual, {}});
   EXPECT_EQ(outcomes_, "+");
   group().wake(clock_->now());
   run_for(Duration::millis(100));

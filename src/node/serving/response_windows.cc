@@ -7,10 +7,10 @@ namespace quorate::node {
 
 void ResponseWindows::add(const WaitingRead& read, Link link, size_t bytes) {
   if (link.queued + bytes < kCongestedBytes) {
-    windows_.erase(read.asked_by);
+    windows_.erase(read.origin_node);
     return;
   }
-  Window& window = windows_[read.asked_by][read.user];
+  Window& window = windows_[read.origin_node][read.user];
   window = {window.is_sent(link) ? bytes : window.bytes + bytes, link.total + bytes};
 }
 
@@ -19,13 +19,13 @@ bool ResponseWindows::is_full(const WaitingRead& read, Link link) const {
   if (link.queued >= limits::kPeerQueueBytesMax / 2) {
     return true;
   }
-  const auto users = windows_.find(read.asked_by);
+  const auto users = windows_.find(read.origin_node);
   if (link.queued < kCongestedBytes || users == windows_.end()) {
     return false;
   }
-  const auto own = users->second.find(read.user);
-  return own != users->second.end() && own->second.bytes >= window_bytes_ &&
-         !own->second.is_sent(link);
+  const auto user_window = users->second.find(read.user);
+  return user_window != users->second.end() && user_window->second.bytes >= window_bytes_ &&
+         !user_window->second.is_sent(link);
 }
 
 }  // namespace quorate::node

@@ -15,7 +15,7 @@ class ResponseWindowsTest : public ::testing::Test {
   // Queues responses until the user's window is full, and returns their size.
   uint64_t fill(uint32_t user) {
     WaitingRead read;
-    read.asked_by = NodeId(2);
+    read.origin_node = NodeId(2);
     read.user = user;
     uint64_t bytes = 0;
     for (; !windows_.is_full(read, link_) && bytes < 100 * kWindow; bytes += kWindow / 4) {

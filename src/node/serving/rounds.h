@@ -38,68 +38,69 @@ class BatchingPolicy {
   // join a round that began in the previous iteration.
   void begin_turn(Instant now) {
     now_ = now;
-    gathering_ = false;
+    is_joinable_ = false;
     just_ended_ = false;
   }
   // Returns true if groups should hold back their proposals in this iteration of the event loop,
   // because a round is in progress. If a round has just ended, they wait for the next iteration, so
   // that all groups can start the next round together.
-  [[nodiscard]] bool holds() const {
-    return usual_ < kWorthWaiting && (just_ended_ || (!gathering_ && under_way(now_)));
+  [[nodiscard]] bool should_hold() const {
+    return average_round_time_ < kWorthWaiting &&
+           (just_ended_ || (!is_joinable_ && is_round_in_progress(now_)));
   }
   // Returns true if groups should delay their proposals in the next iteration of the event loop,
   // because a replication round is in progress and is expected to end soon.
   [[nodiscard]] bool will_hold(Instant now) const {
-    return usual_ < kWorthWaiting && under_way(now);
+    return average_round_time_ < kWorthWaiting && is_round_in_progress(now);
   }
 
   // Adds a group that proposes an entry to the replication round. Returns the round's number, which
-  // the group must later pass to leave(). A round can be joined only in the iteration of the event
-  // loop in which it began. While an older round is in progress, the group joins nothing and the
-  // result is zero.
-  [[nodiscard]] uint64_t join() {
-    if (!gathering_ && under_way(now_)) {
+  // the group must later pass to leave_round(). A round can be joined only in the iteration of the
+  // event loop in which it began. While an older round is in progress, the group joins nothing and
+  // the result is zero.
+  [[nodiscard]] uint64_t join_round() {
+    if (!is_joinable_ && is_round_in_progress(now_)) {
       return 0;
     }
-    if (!gathering_) {
-      if (members_ > 0) {
-        took(now_ - began_);  // the previous round timed out
+    if (!is_joinable_) {
+      if (member_count_ > 0) {
+        record_round_time(now_ - started_at_);  // the previous round timed out
       }
-      gathering_ = true;
-      members_ = 0;
-      began_ = now_;
+      is_joinable_ = true;
+      member_count_ = 0;
+      started_at_ = now_;
       ++number_;
     }
-    ++members_;
+    ++member_count_;
     return number_;
   }
   // Called when a group that joined the round `number` has applied its entry, or never will. The
   // round ends when its last group leaves.
-  void leave(uint64_t number) {
+  void leave_round(uint64_t number) {
     ASSERT(number <= number_);
-    if (number == number_ && members_ > 0 && --members_ == 0) {
-      took(now_ - began_);
-      gathering_ = false;
+    if (number == number_ && member_count_ > 0 && --member_count_ == 0) {
+      record_round_time(now_ - started_at_);
+      is_joinable_ = false;
       just_ended_ = true;
     }
   }
 
  private:
-  [[nodiscard]] bool under_way(Instant now) const {
-    return members_ > 0 && now - began_ < kWorthWaiting;
+  [[nodiscard]] bool is_round_in_progress(Instant now) const {
+    return member_count_ > 0 && now - started_at_ < kWorthWaiting;
   }
-  void took(Duration duration) {
-    usual_ = (usual_ * 7 + std::min(duration, kWorthWaiting * 4)) / 8;
+  void record_round_time(Duration duration) {
+    average_round_time_ = (average_round_time_ * 7 + std::min(duration, kWorthWaiting * 4)) / 8;
   }
 
   uint64_t number_ = 0;
-  size_t members_ = 0;  // groups that have not left the round
+  size_t member_count_ = 0;  // groups that have not left the round
   // True if the round began in this iteration of the event loop, so that groups may still join it.
-  bool gathering_ = false;
+  bool is_joinable_ = false;
   bool just_ended_ = false;  // a round ended in this iteration
   Instant now_;
-  Instant began_;
-  Duration usual_;  // moving average of the duration of rounds
+  Instant started_at_;
+  Duration average_round_time_;  // moving average of the duration of rounds
 };
 
 }  // namespace quorate::node

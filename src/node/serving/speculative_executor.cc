@@ -17,67 +17,68 @@ uint32_t service_bit(state::ServiceId service) { return 1u << static_cast<uint32
 
 void SpeculativeExecutor::run(state::Yielder* yielder) {
   ASSERT(yielder != nullptr);
-  ASSERT(!is_over_, "a speculation must run only once");
-  pauses_ = yielder;
-  begun_ = clock_.now();
-  const SpeculativeRange speculative = extent();
-  state::BatchReader reader(subject_.batch.view());
+  ASSERT(!is_finished_, "a speculation must run only once");
+  yielder_ = yielder;
+  started_at_ = clock_.now();
+  const SpeculativeRange speculative = speculative_range();
+  state::BatchReader reader(input_.batch.view());
   state::BatchCommand command;
-  bool goes_on = true;
-  for (size_t ordinal = 0; goes_on && reader.next(command); ++ordinal) {
+  bool should_continue = true;
+  for (size_t ordinal = 0; should_continue && reader.next(command); ++ordinal) {
     // Speculative commands, such as scripts, run now, before they are logged. So do the earlier
     // commands whose effects they could see. All other commands are only copied into the log entry.
     if (ordinal >= speculative.commands ||
         (speculative.services & service_bit(command.service)) == 0) {
-      goes_on = add(command);
+      should_continue = add(command);
       continue;
     }
     if (machine_.effort_of(command.service, command.body) == state::ExecutionMode::kSpeculative) {
-      goes_on = run_speculative(command, ordinal);
-    } else if (goes_on = add(command); goes_on) {
+      should_continue = run_speculative(command, ordinal);
+    } else if (should_continue = add(command); should_continue) {
       (void)speculate(command);
     }
     // Ordinary commands never yield by themselves, and a batch may have thousands of them, so let
     // the event loop run between them.
-    goes_on = goes_on && (ordinal + 1 == speculative.commands || maybe_yield());
+    should_continue = should_continue && (ordinal + 1 == speculative.commands || maybe_yield());
   }
-  machine_.end_speculation(pauses_);
+  machine_.end_speculation(yielder_);
   entry_commands_ = writer_.count();
   entry_ = Buffer::adopt(writer_.build());
-  is_over_ = true;
+  is_finished_ = true;
   ++counters_.speculations;
-  duration_ = clock_.now() - begun_;
+  duration_ = clock_.now() - started_at_;
   counters_.speculation_micros += static_cast<uint64_t>(duration_.micros());
 }
 
 bool SpeculativeExecutor::is_slow() const {
-  return std::accumulate(times_.begin(), times_.end(), Duration()) >= FairQueue::kSlowScript;
+  return std::accumulate(command_times_.begin(), command_times_.end(), Duration()) >=
+         FairQueue::kSlowScript;
 }
 
-SpeculativeExecutor::SpeculativeRange SpeculativeExecutor::extent() const {
-  SpeculativeRange extent;
-  state::BatchReader reader(subject_.batch.view());
+SpeculativeExecutor::SpeculativeRange SpeculativeExecutor::speculative_range() const {
+  SpeculativeRange range;
+  state::BatchReader reader(input_.batch.view());
   state::BatchCommand command;
   for (size_t count = 1; reader.next(command); ++count) {
     if (machine_.effort_of(command.service, command.body) == state::ExecutionMode::kSpeculative) {
-      extent = {count, extent.services | service_bit(command.service)};
+      range = {count, range.services | service_bit(command.service)};
     }
   }
-  return extent;
+  return range;
 }
 
 bool SpeculativeExecutor::run_speculative(state::BatchCommand command, size_t ordinal) {
   const Instant now = clock_.now();
   const bool is_first = answers_.empty() && writer_.empty();
-  if (!is_first && (now - begun_ >= kLongEnough ||
+  if (!is_first && (now - started_at_ >= kLongEnough ||
                     answer_bytes_ + writer_.bytes() >= limits::kRequestBytesMax / 2)) {
     return false;
   }
-  command_ends_ = now + Duration::millis(limits::kSpeculationMillisMax);
+  command_deadline_ = now + Duration::millis(limits::kSpeculationMillisMax);
   state::SpeculationResult result = speculate(command);
-  command_ends_ = Instant::never();
-  times_.resize(ordinal);
-  times_.push_back(clock_.now() - now);
+  command_deadline_ = Instant::never();
+  command_times_.resize(ordinal);
+  command_times_.push_back(clock_.now() - now);
   if (std::exchange(is_stopped_, false)) {
     ++counters_.speculations_stopped;
   }
@@ -103,7 +104,7 @@ bool SpeculativeExecutor::add(const state::BatchCommand& command) {
 }
 
 state::SpeculationResult SpeculativeExecutor::speculate(const state::BatchCommand& command) {
-  state::ApplyContext apply_context = subject_.apply_context;
+  state::ApplyContext apply_context = input_.apply_context;
   apply_context.yielder = this;
   state::SpeculationResult result;
   command_ = command;
@@ -112,14 +113,15 @@ state::SpeculationResult SpeculativeExecutor::speculate(const state::BatchComman
 }
 
 bool SpeculativeExecutor::stop_command() {
-  const bool is_running = command_ends_ != Instant::never() && !is_cancelled_;
+  const bool is_running = command_deadline_ != Instant::never() && !is_cancelled_;
   is_stopped_ = is_stopped_ || is_running;
   return is_running;
 }
 
 bool SpeculativeExecutor::maybe_yield() {
-  is_cancelled_ = !pauses_->maybe_yield() || is_cancelled_;
-  if (command_ends_ != Instant::never() && (is_cancelled_ || clock_.now() >= command_ends_)) {
+  is_cancelled_ = !yielder_->maybe_yield() || is_cancelled_;
+  if (command_deadline_ != Instant::never() &&
+      (is_cancelled_ || clock_.now() >= command_deadline_)) {
     is_stopped_ = true;
   }
   return !is_cancelled_ && !is_stopped_;

@@ -45,9 +45,9 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   };
 
   // The references must outlive the SpeculativeExecutor.
-  SpeculativeExecutor(SpeculationInput subject, state::GroupMachine& machine,
-                      const env::Clock& clock, Counters& counters)
-      : subject_(std::move(subject)), machine_(machine), clock_(clock), counters_(counters) {}
+  SpeculativeExecutor(SpeculationInput input, state::GroupMachine& machine, const env::Clock& clock,
+                      Counters& counters)
+      : input_(std::move(input)), machine_(machine), clock_(clock), counters_(counters) {}
 
   // REQUIRES: `yielder` is not null.
   void run(state::Yielder* yielder) override;
@@ -57,23 +57,23 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   // Ends the speculation as soon as possible. Its results must not be used.
   void cancel() { is_cancelled_ = true; }
 
-  [[nodiscard]] const state::ApplyContext& apply_context() const { return subject_.apply_context; }
-  [[nodiscard]] Term term() const { return subject_.term; }
+  [[nodiscard]] const state::ApplyContext& apply_context() const { return input_.apply_context; }
+  [[nodiscard]] Term term() const { return input_.term; }
   [[nodiscard]] bool is_cancelled() const { return is_cancelled_; }
-  [[nodiscard]] bool is_over() const { return is_over_; }
+  [[nodiscard]] bool is_finished() const { return is_finished_; }
   // The command that is running, or that ran last.
   [[nodiscard]] const state::BatchCommand& command() const { return command_; }
 
-  // These results are valid once is_over(). Commands at the start of the batch that changed nothing
-  // are not logged; take_answers() returns their answers. The commands after them form one log
-  // entry: entry() is its payload, which may be empty, and entry_commands() is their number.
+  // These results are valid once is_finished(). Commands at the start of the batch that changed
+  // nothing are not logged; take_answers() returns their answers. The commands after them form one
+  // log entry: entry() is its payload, which may be empty, and entry_commands() is their number.
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
   [[nodiscard]] const Buffer& entry() const { return entry_; }
   [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
   [[nodiscard]] Duration duration() const { return duration_; }
   // How long each speculative command has run, by its position in the batch. It ends with the last
   // one that has run.
-  [[nodiscard]] const std::vector<Duration>& times() const { return times_; }
+  [[nodiscard]] const std::vector<Duration>& command_times() const { return command_times_; }
   // True if the speculative commands have together taken as long as a slow script.
   [[nodiscard]] bool is_slow() const;
 
@@ -85,7 +85,7 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
     uint32_t services = 0;  // a bit for each service with a speculative command
   };
 
-  [[nodiscard]] SpeculativeRange extent() const;
+  [[nodiscard]] SpeculativeRange speculative_range() const;
   // These functions process the next command of the batch. They return false if the log entry is
   // full or the time budget (kLongEnough) is used up. The entry then ends before this command.
   [[nodiscard]] bool run_speculative(state::BatchCommand command, size_t ordinal);
@@ -93,22 +93,22 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);
   bool maybe_yield() override;
 
-  const SpeculationInput subject_;
+  const SpeculationInput input_;
   state::GroupMachine& machine_;
   const env::Clock& clock_;
   Counters& counters_;
-  state::Yielder* pauses_ = nullptr;
-  Instant begun_;
+  state::Yielder* yielder_ = nullptr;
+  Instant started_at_;
   Duration duration_;
   state::BatchCommand command_;
-  Instant command_ends_ = Instant::never();  // never() if no speculative command runs
-  bool is_stopped_ = false;                  // the running command must abort
+  Instant command_deadline_ = Instant::never();  // never() if no speculative command runs
+  bool is_stopped_ = false;                      // the running command must abort
   bool is_cancelled_ = false;
-  bool is_over_ = false;
+  bool is_finished_ = false;
 
   std::vector<std::string> answers_;
   size_t answer_bytes_ = 0;
-  std::vector<Duration> times_;
+  std::vector<Duration> command_times_;
   state::BatchWriter writer_;
   Buffer entry_;
   size_t entry_commands_ = 0;

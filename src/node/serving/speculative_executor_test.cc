@@ -129,7 +129,7 @@ class Tally final : public state::AnyMachine {
 
 constexpr sim::ServiceDefinition kTallyService[] = {
     {.is_used = [](const sim::SimulationPlan&) { return true; },
-     .add =
+     .register_machine =
          [](const sim::SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(kTally, [] { return std::make_unique<Tally>(); });
          }}};
@@ -150,7 +150,7 @@ class SpeculationTest : public ::testing::Test {
     run_for(Duration::millis(300));
     tally_control = {};
   }
-  ~SpeculationTest() override { all_.end_all(); }
+  ~SpeculationTest() override { all_.kill_all(); }
 
   NodeId leader() { return all_.leader_of(kTallyGroup); }
   NodeId follower() { return NodeId(leader().value() % 3 + 1); }
@@ -163,7 +163,8 @@ class SpeculationTest : public ::testing::Test {
                                             const state::AnswerOrigin&) {
       Reader reader(answer);
       const Status response = status.ok() ? state::decode_status(reader) : status;
-      heard = response.ok() && reader.left() != 0 ? reader.rest() : row_of(response.code()).name;
+      heard =
+          response.ok() && reader.remaining() != 0 ? reader.rest() : info_of(response.code()).name;
     };
   }
   Heard propose(NodeId at, std::string_view body, state::IdempotencyKey key = {},
@@ -198,7 +199,7 @@ class SpeculationTest : public ::testing::Test {
   Heard hold(NodeId at, std::string_view body) {
     tally_control.is_held = true;
     Heard heard = propose(at, body);
-    run_until([&] { return group(leader()).state().is_occupied(); });
+    run_until([&] { return group(leader()).state().has_paused_command(); });
     return heard;
   }
 
@@ -273,7 +274,7 @@ TEST_F(SpeculationTest, a_long_command_blocks_reads_but_causes_no_election) {
   EXPECT_EQ(node(first).read_here(kTallyGroup, kTally, {state::Consistency::kEventual, {}}).machine,
             nullptr);
   EXPECT_EQ(node(first).peek(kTallyGroup, kTally).machine, nullptr);
-  EXPECT_FALSE(group(first).state_mark().has_value());
+  EXPECT_FALSE(group(first).take_state_digest().has_value());
   EXPECT_EQ(slow + eventual + linearizable, "");
   tally_control.is_held = false;
   EXPECT_EQ(await(slow), "2");
@@ -292,7 +293,7 @@ TEST_F(SpeculationTest, commands_that_wait_for_a_long_command_share_one_entry) {
   }
   run_for(Duration::millis(100));
   EXPECT_EQ(last_index(), before.next());
-  EXPECT_FALSE(node(leader()).request_timeout().has_value());
+  EXPECT_FALSE(node(leader()).last_timed_out_request().has_value());
   tally_control.is_held = false;
   EXPECT_EQ(await(heard_.back()), "7");
   EXPECT_EQ(last_index(), before.next().next());
@@ -303,16 +304,16 @@ TEST_F(SpeculationTest, a_write_timeout_is_recorded_on_both_the_leader_and_the_f
   (void)await(
       propose(follower(), "add", {}, LastTimedOutRequest::kWaitMin + Duration::millis(100)));
   run_for(Duration::millis(100));
-  EXPECT_TRUE(node(leader()).request_timeout().has_value());
-  EXPECT_TRUE(node(follower()).request_timeout().has_value());
+  EXPECT_TRUE(node(leader()).last_timed_out_request().has_value());
+  EXPECT_TRUE(node(follower()).last_timed_out_request().has_value());
 }
 
 TEST_F(SpeculationTest, a_possibly_self_inflicted_timeout_is_recorded_only_during_a_long_command) {
   const auto counts = [&](NodeId at, Duration waited, bool may_be_self_inflicted) {
-    node(at).requests().note_timeout(kTallyGroup,
-                                     {node(at).clock().now() - waited, may_be_self_inflicted});
+    node(at).dispatcher().report_timeout(kTallyGroup,
+                                         {node(at).clock().now() - waited, may_be_self_inflicted});
     run_for(Duration::millis(20));
-    return node(at).request_timeout().has_value();
+    return node(at).last_timed_out_request().has_value();
   };
   const Duration wait = LastTimedOutRequest::kWaitMin;
   EXPECT_FALSE(counts(leader(), wait, false)) << "the leader was elected meanwhile";
@@ -332,10 +333,10 @@ TEST_F(SpeculationTest, a_possibly_self_inflicted_timeout_is_recorded_only_durin
 TEST_F(SpeculationTest, a_follower_records_a_timeout_only_if_scripts_of_another_user_caused_it) {
   const auto counts = [&](uint32_t user) {
     Node& asking = node(follower());
-    asking.requests().note_timeout(
+    asking.dispatcher().report_timeout(
         kTallyGroup, {asking.clock().now() - LastTimedOutRequest::kWaitMin, true, user});
     run_for(Duration::millis(100));
-    return asking.request_timeout().has_value();
+    return asking.last_timed_out_request().has_value();
   };
   const uint32_t innocent = FairnessKey().user + 1;
   run_for(LastTimedOutRequest::kWaitMin);
@@ -350,10 +351,10 @@ TEST_F(SpeculationTest, a_request_timeout_is_recorded_even_on_a_node_without_a_r
   run_for(LastTimedOutRequest::kWaitMin);
   Node& asking = node(follower());
   asking.replicas().destroy(kTallyGroup);
-  asking.requests().note_timeout(kTallyGroup,
-                                 {asking.clock().now() - LastTimedOutRequest::kWaitMin});
+  asking.dispatcher().report_timeout(kTallyGroup,
+                                     {asking.clock().now() - LastTimedOutRequest::kWaitMin});
   run_for(Duration::millis(100));
-  EXPECT_TRUE(asking.request_timeout().has_value());
+  EXPECT_TRUE(asking.last_timed_out_request().has_value());
 }
 
 TEST_F(SpeculationTest, a_leader_that_removes_itself_leaves_later_commands_to_its_successor) {
@@ -361,7 +362,7 @@ TEST_F(SpeculationTest, a_leader_that_removes_itself_leaves_later_commands_to_it
   ASSERT_TRUE(group(removed).propose_config({{{raft::ChangeKind::kRemove, removed}}}).ok());
   const Index last = last_index();
   Heard later = propose(removed, "add");
-  group(removed).work(node(removed).clock().now());
+  group(removed).process_pending(node(removed).clock().now());
   EXPECT_EQ(group(removed).raft().last_index(), last);
   EXPECT_EQ(await(later), "2");
 }
@@ -376,7 +377,7 @@ TEST_F(SpeculationTest, a_replica_that_is_removed_ends_its_long_command) {
 TEST_F(ShortLogSpeculationTest, a_snapshot_ends_the_long_command_of_the_replica_that_it_replaces) {
   const NodeId late = follower();
   (void)hold(leader(), "long");
-  run_until([&] { return group(late).state().is_occupied(); });
+  run_until([&] { return group(late).state().has_paused_command(); });
   isolate(late);
   all_.pause(late);
   tally_control.is_held = false;
@@ -492,8 +493,8 @@ TEST_F(SpeculationTest, a_write_waits_for_only_one_of_many_slow_speculative_comm
   EXPECT_EQ(await(propose(follower(), "add", {}, Duration::seconds(6))), "2");
   EXPECT_NE(await(last), "2");
   run_for(Duration::seconds(5));  // the leader fails a late command after the one that is running
-  EXPECT_FALSE(node(leader()).request_timeout().has_value());
-  EXPECT_FALSE(node(follower()).request_timeout().has_value());
+  EXPECT_FALSE(node(leader()).last_timed_out_request().has_value());
+  EXPECT_FALSE(node(follower()).last_timed_out_request().has_value());
 }
 
 TEST_F(SpeculationTest, large_speculative_effects_get_their_own_log_entries) {
@@ -530,14 +531,14 @@ TEST_F(SpeculationTest,
   EXPECT_EQ(await(propose(leader(), "add")), "2");
   all_.network().heal_all();
   EXPECT_EQ(await(doubled), "4");
-  EXPECT_EQ(node(old).counters().displaced, 1u);
+  EXPECT_EQ(node(old).counters().commands_displaced, 1u);
 }
 
 // ---- retries ------------------------------------------------------------------------------------
 
 TEST_F(SpeculationTest, a_command_that_a_dead_leader_has_committed_counts_once) {
   Heard slow = hold(follower(), "long");
-  all_.end(leader(), sim::Cluster::CrashKind::kKill);
+  all_.kill_process(leader(), sim::Cluster::CrashKind::kKill);
   tally_control.is_held = false;
   EXPECT_EQ(await(slow), "2");
   EXPECT_EQ(await(query(leader())), "2");
@@ -547,12 +548,12 @@ TEST_F(SpeculationTest, commands_at_a_suspended_leader_go_to_the_next_one_and_co
   const NodeId old = leader();
   const NodeId entry_node = follower();
   all_.pause(old);
-  const Instant begun = world_.now();
+  const Instant started_at = world_.now();
   for (int count = 0; count < 200; ++count) {
     (void)propose(entry_node, "add");
   }
   run_until([&] { return std::find(heard_.begin(), heard_.end(), "") == heard_.end(); });
-  EXPECT_LT(world_.now() - begun, Duration::seconds(1));
+  EXPECT_LT(world_.now() - started_at, Duration::seconds(1));
   all_.resume(old);
   run_for(Duration::seconds(1));
   EXPECT_EQ(await(query(entry_node)), "201");
@@ -563,7 +564,7 @@ TEST_F(SpeculationTest,
   const NodeId entry_node = follower();
   Heard sent = propose(entry_node, "add", {}, Duration::seconds(2));
   all_.pause(leader());
-  all_.end(NodeId(entry_node.value() % 3 + 1), sim::Cluster::CrashKind::kKill);
+  all_.kill_process(NodeId(entry_node.value() % 3 + 1), sim::Cluster::CrashKind::kKill);
   EXPECT_EQ(await(sent), "unknown_outcome");
   EXPECT_EQ(await(propose(entry_node, "add", {}, Duration::seconds(2))), "unavailable");
 }
@@ -572,10 +573,10 @@ TEST_F(SpeculationTest, a_speculative_command_is_abandoned_after_a_second_leader
   const NodeId entry_node = follower();
   Heard fatal = hold(entry_node, "double");
   all_.network().flap(entry_node, leader());
-  run_until([&] { return node(entry_node).counters().repeated == 1; });
+  run_until([&] { return node(entry_node).counters().commands_resent == 1; });
   run_for(Duration::seconds(1));
   EXPECT_EQ(fatal, "");
-  all_.end(leader(), sim::Cluster::CrashKind::kKill);
+  all_.kill_process(leader(), sim::Cluster::CrashKind::kKill);
   EXPECT_EQ(await(fatal), "unknown_outcome");
 }
 

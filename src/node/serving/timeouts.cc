@@ -26,7 +26,7 @@ std::string encode_timeout_query(const TimedOutRequest& request, Instant now) {
   std::string query;
   Writer writer(query);
   writer.u8(kTimeoutQueryTag);
-  writer.u32(static_cast<uint32_t>((now - request.begun).millis()));
+  writer.u32(static_cast<uint32_t>((now - request.started_at).millis()));
   writer.boolean(request.may_be_self_inflicted);
   writer.u32(request.user);
   return query;

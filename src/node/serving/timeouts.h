@@ -23,7 +23,7 @@
 namespace quorate::node {
 
 struct TimedOutRequest {
-  Instant begun;
+  Instant started_at;
   bool may_be_self_inflicted = false;
   uint32_t user = 0;  // see FairnessKey::user
 };

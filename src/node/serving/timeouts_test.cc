@@ -39,7 +39,7 @@ TEST(timeout_query, the_age_of_a_timed_out_request_is_independent_of_the_receivi
   const std::string query = encode_timeout_query({at_second(1), true, 7}, at_second(11));
   const std::optional<TimedOutRequest> late = decode_timeout_query(query, at_second(100));
   ASSERT_TRUE(late.has_value());
-  EXPECT_EQ(late->begun, at_second(90));
+  EXPECT_EQ(late->started_at, at_second(90));
   EXPECT_TRUE(late->may_be_self_inflicted);
   EXPECT_EQ(late->user, 7u);
   for (size_t size = 0; size < query.size(); ++size) {

@@ -21,8 +21,8 @@ class GroupSchedulerHandle {
   virtual void mark_dirty() = 0;
   // Returns true if a small batch should wait for more commands until the current WAL flush or
   // replication round ends. The group is marked dirty at that time.
-  [[nodiscard]] virtual bool hold() = 0;
-  [[nodiscard]] virtual BatchingPolicy& rounds() = 0;
+  [[nodiscard]] virtual bool try_hold_proposals() = 0;
+  [[nodiscard]] virtual BatchingPolicy& batching_policy() = 0;
 
  protected:
   ~GroupSchedulerHandle() = default;
@@ -34,22 +34,22 @@ class RequestRerouter {
  public:
   struct ReroutedCommand {
     Instant deadline;
-    bool first = false;  // the command goes to the head of the group's retry queue
+    bool to_front = false;  // the command goes to the head of the group's retry queue
   };
 
   // Reroutes a command that this node accepted as the leader but could not commit: the command was
   // never logged, or its log entry was overwritten.
-  virtual void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
-                         ReroutedCommand how) = 0;
+  virtual void reroute_command(GroupId id, const state::BatchCommand& command, state::Done done,
+                               ReroutedCommand options) = 0;
   // Forwards a read to the leader, because the local replica cannot get a read index, for example
   // because it was removed.
-  virtual void hand_on(GroupId id, WaitingRead waiting) = 0;
+  virtual void forward_read(GroupId id, WaitingRead waiting) = 0;
   // A former leader holds back the group's queued commands until it knows whether its last
   // proposals were committed. It then calls this function to resume forwarding them.
-  virtual void outcome_known(GroupId id) = 0;
+  virtual void on_proposals_resolved(GroupId id) = 0;
 
   // The term in which this node leads the group, or zero if it does not.
-  [[nodiscard]] virtual Term term_led(GroupId id) const = 0;
+  [[nodiscard]] virtual Term leader_term(GroupId id) const = 0;
   // Returns the state of the link on which responses to this peer are sent.
   [[nodiscard]] virtual ResponseWindows::Link link_to(NodeId peer) = 0;
   // The windows that all groups of the node share.

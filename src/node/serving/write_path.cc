@@ -40,11 +40,11 @@ void WritePath::add(const state::Command& command, state::Done&& done, Instant d
   std::optional<FairnessKey> sender;
   if (state_.machine().effort_of(command.service, command.body) ==
       state::ExecutionMode::kSpeculative) {
-    sender = context_.options.sender_of({.service = command.service, .body = command.body});
+    sender = context_.options.fairness_key_of({.service = command.service, .body = command.body});
   }
   proposals_.add(command, std::move(done), deadline, sender);
   ++context_.counters.proposals;
-  turn_.mark_dirty();
+  scheduler_.mark_dirty();
 }
 
 void WritePath::propose_batches(const ExpiryDriver& expiry, Instant now) {
@@ -55,15 +55,15 @@ void WritePath::propose_batches(const ExpiryDriver& expiry, Instant now) {
       // The speculative execution has produced nothing to log, as with a read-only script. Fail the
       // commands that timed out while it ran, and return, so that reads are served before the next
       // execution begins.
-      return sweep(now);
+      return fail_expired(now);
     }
   }
-  if (proposals_.has_batch() && !log_.leads()) {
-    proposals_.give_back(
+  if (proposals_.has_batch() && !log_.is_leader()) {
+    proposals_.reroute(
         [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
-          router_.take_back(log_.id(), command, std::move(done), {deadline, false});
+          rerouter_.reroute_command(log_.id(), command, std::move(done), {deadline, false});
         });
-    return note_stall(WriteStallReason::kNone, now);
+    return record_stall(WriteStallReason::kNone, now);
   }
   WriteStallReason stall = WriteStallReason::kNone;
   for (bool is_first = true; proposals_.has_batch(); is_first = false) {
@@ -74,12 +74,12 @@ void WritePath::propose_batches(const ExpiryDriver& expiry, Instant now) {
   }
   is_throttled_ =
       stall == WriteStallReason::kSlowFollower || stall == WriteStallReason::kSnapshotBacklog;
-  note_stall(stall, now);
+  record_stall(stall, now);
 }
 
 WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_first, Instant now) {
   ASSERT(proposals_.has_batch());
-  if (log_.raft().transferring() || is_removing_itself()) {
+  if (log_.raft().is_transferring() || is_removing_itself()) {
     // The commands are forwarded when this replica has stepped down. If a transfer fails, the group
     // is marked dirty too.
     return WriteStallReason::kLeaderChange;
@@ -89,7 +89,8 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
     // marks the group dirty when it has caught up.
     return WriteStallReason::kApplyBacklog;
   }
-  if (is_first && proposals_.batch_bytes() < limits::kBatchBytesTarget && turn_.hold()) {
+  if (is_first && proposals_.batch_bytes() < limits::kBatchBytesTarget &&
+      scheduler_.try_hold_proposals()) {
     // A small batch collects more commands until the current WAL flush or replication round ends.
     return WriteStallReason::kGroupCommit;
   }
@@ -100,7 +101,8 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
       // A follower with a long backlog could not take over quickly. Each tick checks again.
       return WriteStallReason::kSlowFollower;
     }
-    if (paid_at_ > now + kThrottleBurst && peers_.write_rate_max(log_.raft().config()) != 0) {
+    if (rate_limit_time_ > now + kThrottleBurst &&
+        peers_.write_rate_max(log_.raft().config()) != 0) {
       // A voter's log grows faster than it can write snapshots. Each tick checks again.
       return WriteStallReason::kSnapshotBacklog;
     }
@@ -117,11 +119,12 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
       return WriteStallReason::kScript;
     }
   }
-  if (speculation_ != nullptr && !speculation_->is_over()) {
+  if (speculation_ != nullptr && !speculation_->is_finished()) {
     // The effects of the scripts are not known yet. They get another time slice in the next turn.
     return WriteStallReason::kScript;
   }
-  if (gate_.is_guarded() && !gate_.may_pass(CacheGate::EntrySource::kBatch, next_payload(), now)) {
+  if (gate_.is_guarded() &&
+      !gate_.may_propose(CacheGate::EntrySource::kBatch, next_payload(), now)) {
     // Another node could still serve an old value. Its acknowledgement or a tick ends the wait.
     return WriteStallReason::kCacheInvalidation;
   }
@@ -130,13 +133,13 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
 
 bool WritePath::propose_batch(Instant now) {
   if (speculation_ != nullptr) {
-    ASSERT(speculation_->is_over() && !speculation_->is_cancelled());
+    ASSERT(speculation_->is_finished() && !speculation_->is_cancelled());
     ASSERT(speculation_->term() == log_.raft().term());
     ASSERT(speculation_->apply_context().index == log_.raft().last_index().next());
   } else {
     ASSERT(!proposals_.next_is_speculative(), "a speculative command must never be logged");
   }
-  note_stall(WriteStallReason::kNone, now);
+  record_stall(WriteStallReason::kNone, now);
   const std::unique_ptr<SpeculativeExecutor> speculation = std::move(speculation_);
   Buffer batch = proposals_.take_batch();
   charge_throttle(speculation != nullptr ? speculation->entry().size() : batch.size(), now);
@@ -144,28 +147,28 @@ bool WritePath::propose_batch(Instant now) {
       speculation != nullptr
           ? log_.propose(speculation->entry(), speculation->apply_context().at, now)
           : log_.propose(std::move(batch), state_.leader_time(now), now);
-  gate_.passed(CacheGate::EntrySource::kBatch, index);
+  gate_.on_proposed(CacheGate::EntrySource::kBatch, index);
   if (!index.ok()) {
-    proposals_.refused(index.status());
+    proposals_.on_refused(index.status());
     if (proposals_.has_batch()) {
-      turn_.mark_dirty();
+      scheduler_.mark_dirty();
     }
     return false;
   }
-  proposals_.proposed(*index, log_.raft().term());
+  proposals_.on_proposed(*index, log_.raft().term());
   flow_control_.on_proposed();
   if (speculation == nullptr || !speculation->is_slow()) {
-    first_ = Proposals::CommandQueueKind::kScripts;
+    preferred_queue_ = Proposals::CommandQueueKind::kScripts;
   }
   if (round_ == 0) {
-    round_ = turn_.rounds().join();
+    round_ = scheduler_.batching_policy().join_round();
     round_end_ = *index;
   }
   return true;
 }
 
-void WritePath::note_stall(WriteStallReason reason, Instant now) {
-  stall_.set(proposals_.has_batch() ? reason : WriteStallReason::kNone, now);
+void WritePath::record_stall(WriteStallReason reason, Instant now) {
+  stall_stopwatch_.set(proposals_.has_batch() ? reason : WriteStallReason::kNone, now);
 }
 
 std::string_view WritePath::next_payload() {
@@ -182,7 +185,7 @@ bool WritePath::is_removing_itself() const {
 // Commands are reordered only after a slow script or a long write, and then the other kind goes
 // first. So neither kind can starve the other.
 bool WritePath::reorder_batches() {
-  must_reorder_ = !proposals_.reorder(first_);
+  must_reorder_ = !proposals_.reorder(preferred_queue_);
   drop_speculation();  // the cache gate may have prepared the previous batch
   return !must_reorder_ && proposals_.has_batch();
 }
@@ -199,15 +202,15 @@ bool WritePath::must_wait_for_follower(Instant now) {
 void WritePath::check_followers(Instant now) {
   const Index checkpoint = flow_control_.checkpoint();
   const std::vector<raft::PeerView> followers = log_.raft().peers();
-  const auto slow = std::ranges::find_if(followers, [&](const raft::PeerView& peer) {
+  const auto slow_follower = std::ranges::find_if(followers, [&](const raft::PeerView& peer) {
     return peer.applied < checkpoint && peer.match >= checkpoint && peer.active && !peer.learner &&
            !peers_.report_of(peer.node).is_behind;
   });
-  if (slow == followers.end()) {
+  if (slow_follower == followers.end()) {
     flow_control_.on_caught_up(state_.applied());
   } else if (flow_control_.on_lagging(now)) {
     ++context_.counters.flow_control_pauses;
-    context_.counters.slow_follower = slow->node;
+    context_.counters.slow_follower = slow_follower->node;
   }
 }
 
@@ -215,15 +218,15 @@ void WritePath::charge_throttle(size_t bytes, Instant now) {
   if (const uint64_t rate = peers_.write_rate_max(log_.raft().config()); rate != 0) {
     const int64_t micros =
         std::min(static_cast<int64_t>(bytes * 1'000'000 / rate), kThrottleMicrosMax);
-    const Instant before = std::max(paid_at_, now + kThrottleBurst);
-    paid_at_ = std::max(paid_at_, now) + Duration::micros(micros);
+    const Instant before = std::max(rate_limit_time_, now + kThrottleBurst);
+    rate_limit_time_ = std::max(rate_limit_time_, now) + Duration::micros(micros);
     context_.counters.throttled_micros +=
-        static_cast<uint64_t>((std::max(paid_at_, before) - before).micros());
+        static_cast<uint64_t>((std::max(rate_limit_time_, before) - before).micros());
   }
 }
 
-void WritePath::propose_due(ExpiryDriver& expiry, Instant now) {
-  if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit() ||
+void WritePath::propose_expiry(ExpiryDriver& expiry, Instant now) {
+  if (!expiry.may_check(now) || !log_.is_leader() || state_.applied() < log_.commit() ||
       is_removing_itself()) {
     return;
   }
@@ -231,7 +234,7 @@ void WritePath::propose_due(ExpiryDriver& expiry, Instant now) {
   // for the state on which the script ran, so no expiry command may be logged in between. If both
   // scripts and expiry commands are waiting, they take turns, so that neither starves.
   if (speculation_ != nullptr ||
-      (proposals_.next_is_speculative() && due_went_first_ && expiry.command().empty())) {
+      (proposals_.next_is_speculative() && expiry_went_first_ && expiry.command().empty())) {
     return;
   }
   // Expire nothing until this leader has applied an entry of its own term, and so all entries of
@@ -242,17 +245,17 @@ void WritePath::propose_due(ExpiryDriver& expiry, Instant now) {
     return;
   }
   const Stamp time = state_.leader_time(now);
-  if (expiry.check(time, now)) {
+  if (expiry.check_expired(time, now)) {
     expiry.make_command(time, now, context_.active_level);
   }
   const Buffer& command = expiry.command();
-  if (!command.empty() &&
-      (!gate_.is_guarded() || gate_.may_pass(CacheGate::EntrySource::kDue, command.view(), now))) {
+  if (!command.empty() && (!gate_.is_guarded() ||
+                           gate_.may_propose(CacheGate::EntrySource::kDue, command.view(), now))) {
     const Result<Index> index =
         log_.raft().propose(raft::EntryKind::kCommand, time, expiry.take_command(), now);
-    gate_.passed(CacheGate::EntrySource::kDue, index);
-    expiry.proposed(index);
-    due_went_first_ = true;
+    gate_.on_proposed(CacheGate::EntrySource::kDue, index);
+    expiry.on_proposed(index);
+    expiry_went_first_ = true;
   }
 }
 
@@ -260,33 +263,35 @@ void WritePath::propose_due(ExpiryDriver& expiry, Instant now) {
 // for proposing, by invalidating caches or running its scripts. If that batch loses a command, the
 // preparation must be redone. batches_taken() detects this; the number of pending commands would
 // not, because the callback of a failed command may add a new one.
-void WritePath::sweep(Instant now) {
-  const uint64_t taken = proposals_.batches_taken();
+void WritePath::fail_expired(Instant now) {
+  const uint64_t batches_taken = proposals_.batches_taken();
   const Duration waited =
-      proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
-  if (waited >= LastTimedOutRequest::kWaitMin && log_.leads()) {
-    context_.request_timeout = {log_.id(), now};
+      proposals_.fail_expired(now, speculation_ != nullptr && !speculation_->is_finished());
+  if (waited >= LastTimedOutRequest::kWaitMin && log_.is_leader()) {
+    context_.last_timed_out_request = {log_.id(), now};
   }
-  if (proposals_.batches_taken() != taken) {
+  if (proposals_.batches_taken() != batches_taken) {
     drop_speculation();
   }
-  note_stall(stall_.reason(), now);  // so that the metric shows a wait before it has ended
+  record_stall(stall_stopwatch_.reason(),
+               now);  // so that the metric shows a wait before it has ended
 }
 
 // ---- applying -----------------------------------------------------------------------------------
 
 state::AnswerSink* WritePath::begin_entry(const raft::Entry& entry) {
-  const bool is_ours = state_.is_between_entries() ? proposals_.begin_apply(entry.index, entry.term)
-                                                   : proposals_.is_applying();
+  const bool is_proposed_here = state_.is_between_entries()
+                                    ? proposals_.begin_apply(entry.index, entry.term)
+                                    : proposals_.is_applying();
   if (proposals_.has_displaced()) {
-    proposals_.give_back_displaced(
+    proposals_.reroute_displaced(
         [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
-          ++context_.counters.displaced;
-          router_.take_back(log_.id(), command, std::move(done), {deadline, true});
+          ++context_.counters.commands_displaced;
+          rerouter_.reroute_command(log_.id(), command, std::move(done), {deadline, true});
         });
-    router_.outcome_known(log_.id());
+    rerouter_.on_proposals_resolved(log_.id());
   }
-  return is_ours ? this : nullptr;
+  return is_proposed_here ? this : nullptr;
 }
 
 void WritePath::on_answer(size_t ordinal, const Status& status, std::string_view answer) {
@@ -295,9 +300,9 @@ void WritePath::on_answer(size_t ordinal, const Status& status, std::string_view
 }
 
 void WritePath::end_entry() {
-  proposals_.finish();
-  if (!log_.leads() && !proposals_.outcome_open()) {
-    router_.outcome_known(log_.id());
+  proposals_.end_apply();
+  if (!log_.is_leader() && !proposals_.has_unresolved()) {
+    rerouter_.on_proposals_resolved(log_.id());
   }
 }
 
@@ -307,7 +312,7 @@ void WritePath::end_slice(bool has_more, Instant now) {
     saturated_until_ =
         std::min(std::max(saturated_until_, paused_at_) + added, now + kSaturationMax);
   }
-  paused_at_ = has_more && state_.is_occupied() ? now : Instant::never();
+  paused_at_ = has_more && state_.has_paused_command() ? now : Instant::never();
   if (has_more) {
     behind_since_ = std::min(behind_since_, now);
     return;
@@ -317,7 +322,7 @@ void WritePath::end_slice(bool has_more, Instant now) {
     // If a script stayed behind the waiting writes, its speculative execution would run them too,
     // and so it would wait for each long one twice.
     must_reorder_ = must_reorder_ || now - since >= SpeculativeExecutor::kLongEnough;
-    turn_.mark_dirty();
+    scheduler_.mark_dirty();
   }
 }
 
@@ -328,7 +333,7 @@ bool WritePath::is_saturated_by_others(uint32_t user, Instant now) const {
 
 void WritePath::leave_round() {
   if (round_ != 0) {
-    turn_.rounds().leave(std::exchange(round_, 0));
+    scheduler_.batching_policy().leave_round(std::exchange(round_, 0));
   }
 }
 
@@ -338,10 +343,10 @@ void WritePath::leave_round() {
 // They must see all earlier writes, so the leader must first apply its whole log. That takes at
 // most one replication round, because no later batch is proposed meanwhile.
 bool WritePath::may_begin_speculation(const ExpiryDriver& expiry) const {
-  return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
-         !is_throttled_ && !log_.raft().transferring() && state_.is_whole() &&
+  return proposals_.next_is_speculative() && speculation_ == nullptr && log_.is_leader() &&
+         !is_throttled_ && !log_.raft().is_transferring() && state_.is_usable() &&
          expiry.command().empty() && state_.applied() == log_.raft().last_index() &&
-         (context_.now >= reads_first_until_ || !queries_.has_granted());
+         (context_.now >= reads_first_until_ || !read_path_.has_granted());
 }
 
 bool WritePath::begin_speculation(Instant now) {
@@ -352,7 +357,7 @@ bool WritePath::begin_speculation(Instant now) {
       SpeculativeExecutor::SpeculationInput{proposals_.next_batch(), apply_context,
                                             log_.raft().term()},
       state_.machine(), context_.clock, context_.counters);
-  due_went_first_ = false;
+  expiry_went_first_ = false;
   advance_speculation();
   return speculation_ != nullptr;
 }
@@ -360,14 +365,14 @@ bool WritePath::begin_speculation(Instant now) {
 void WritePath::advance_speculation() {
   // A speculative result is only valid for the term and log index for which it was computed. Cancel
   // the execution if the leadership has changed, or if a membership change has taken that index.
-  if (!log_.leads() || log_.raft().term() != speculation_->term() ||
+  if (!log_.is_leader() || log_.raft().term() != speculation_->term() ||
       log_.raft().last_index().next() != speculation_->apply_context().index) {
     speculation_->cancel();
   }
-  if (!speculation_->is_over()) {
-    state_.slices().begin(context_.clock.now());
-    if (!state_.slices().carry_out(*speculation_)) {
-      return turn_.mark_dirty();
+  if (!speculation_->is_finished()) {
+    state_.time_slicer().begin(context_.clock.now());
+    if (!state_.time_slicer().carry_out(*speculation_)) {
+      return scheduler_.mark_dirty();
     }
     if (!speculation_->is_cancelled()) {
       answer_speculative();
@@ -382,28 +387,28 @@ void WritePath::advance_speculation() {
 // at the front that changed nothing need no log entry, and get their responses here. The commands
 // whose effects are in speculation_->entry() become the next batch to propose.
 void WritePath::answer_speculative() {
-  ASSERT(speculation_->is_over() && !speculation_->is_cancelled());
-  proposals_.charge_next(speculation_->times());
+  ASSERT(speculation_->is_finished() && !speculation_->is_cancelled());
+  proposals_.charge_next_batch(speculation_->command_times());
   if (speculation_->is_slow()) {
     must_reorder_ = true;
-    first_ = Proposals::CommandQueueKind::kWrites;
+    preferred_queue_ = Proposals::CommandQueueKind::kWrites;
     reads_first_until_ = context_.clock.now() + speculation_->duration();
-    for (size_t ordinal = 0; ordinal < speculation_->times().size(); ++ordinal) {
-      if (const std::optional<FairnessKey> sender = proposals_.sender_in_next(ordinal)) {
-        script_times_.add(sender->user, speculation_->times()[ordinal], context_.now);
+    for (size_t ordinal = 0; ordinal < speculation_->command_times().size(); ++ordinal) {
+      if (const std::optional<FairnessKey> sender = proposals_.sender_in_next_batch(ordinal)) {
+        script_times_.add(sender->user, speculation_->command_times()[ordinal], context_.now);
       }
     }
   }
   std::vector<std::string> answers = speculation_->take_answers();
-  proposals_.cut_next(answers.size() + speculation_->entry_commands());
+  proposals_.split_next_batch(answers.size() + speculation_->entry_commands());
   if (answers.empty()) {
     return;
   }
-  note_stall(WriteStallReason::kNone, context_.now);
-  proposals_.cut_next(answers.size());
+  record_stall(WriteStallReason::kNone, context_.now);
+  proposals_.split_next_batch(answers.size());
   auto answer = answers.begin();
-  const bool has_lease = log_.raft().lease_read(context_.clock.now()).has_value();
-  proposals_.give_back_next(
+  const bool has_lease = log_.raft().lease_read_index(context_.clock.now()).has_value();
+  proposals_.reroute_next_batch(
       [&](const state::BatchCommand& command, state::Done done, Instant deadline) {
         ASSERT(answer != answers.end());
         if (has_lease || MUTANT(trials_answer_without_a_lease)) {
@@ -425,28 +430,29 @@ void WritePath::answer_after_round(const state::BatchCommand& command, std::stri
                                    state::Done done, Instant deadline) {
   WaitingRead read{
       command.service, state::encode_ready_query({}), {}, context_.clock.now(), deadline};
-  read.done = [&router = router_, term = log_.raft().term(), from = state_.origin(), deadline,
-               again = command, body = std::string(command.body), answer = std::move(answer),
-               done = std::move(done)](const Status& status, std::string_view,
-                                       const state::AnswerOrigin&) mutable {
+  read.done = [&rerouter = rerouter_, term = log_.raft().term(), origin = state_.origin(), deadline,
+               retry_command = command, body = std::string(command.body),
+               answer = std::move(answer), done = std::move(done)](
+                  const Status& status, std::string_view, const state::AnswerOrigin&) mutable {
     if (!status.ok()) {
-      done(status, {}, from);
-    } else if (router.term_led(from.group) == term) {
-      done(status, answer, from);
+      done(status, {}, origin);
+    } else if (rerouter.leader_term(origin.group) == term) {
+      done(status, answer, origin);
     } else {
-      again.body = body;
-      router.take_back(from.group, again, std::move(done), {deadline, false});
+      retry_command.body = body;
+      rerouter.reroute_command(origin.group, retry_command, std::move(done), {deadline, false});
     }
   };
-  queries_.add_to_round(std::move(read));
+  read_path_.add_to_round(std::move(read));
 }
 
 void WritePath::drop_speculation() {
-  ASSERT(speculation_ == nullptr || speculation_->is_over(), "its fiber still refers to it");
+  ASSERT(speculation_ == nullptr || speculation_->is_finished(), "its fiber still refers to it");
   speculation_.reset();
-  gate_.passed(CacheGate::EntrySource::kBatch, Status(Code::kUnavailable, "the batch has changed"));
+  gate_.on_proposed(CacheGate::EntrySource::kBatch,
+                    Status(Code::kUnavailable, "the batch has changed"));
   if (proposals_.has_batch()) {
-    turn_.mark_dirty();
+    scheduler_.mark_dirty();
   }
 }
 

@@ -43,22 +43,23 @@ class WritePath final : private state::AnswerSink {
  public:
   // The other components of the same Group.
   struct Dependencies {
-    GroupSchedulerHandle& turn;
+    GroupSchedulerHandle& scheduler;
     GroupLog& log;
     GroupState& state;
     CacheGate& gate;
-    ReadPath& queries;
+    ReadPath& read_path;
   };
 
-  WritePath(Context& context, const Peers& peers, RequestRerouter& router, const Dependencies& deps)
+  WritePath(Context& context, const Peers& peers, RequestRerouter& rerouter,
+            const Dependencies& deps)
       : context_(context),
         peers_(peers),
-        router_(router),
-        turn_(deps.turn),
+        rerouter_(rerouter),
+        scheduler_(deps.scheduler),
         log_(deps.log),
         state_(deps.state),
         gate_(deps.gate),
-        queries_(deps.queries),
+        read_path_(deps.read_path),
         proposals_(deps.log.id(), context.options.id) {}
 
   // ---- proposing --------------------------------------------------------------------------------
@@ -67,13 +68,13 @@ class WritePath final : private state::AnswerSink {
   // Proposes the queued batches in order, until one has to wait.
   void propose_batches(const ExpiryDriver& expiry, Instant now);
   // Proposes an expiry command if anything has expired.
-  void propose_due(ExpiryDriver& expiry, Instant now);
+  void propose_expiry(ExpiryDriver& expiry, Instant now);
   // True if the next batch is delayed because a replica cannot write snapshots as fast as its log
   // grows (SnapshotWriteThrottle), or because a follower is behind with applying
   // (ApplyLagThrottle).
   [[nodiscard]] bool is_throttled() const { return is_throttled_; }
   // Fails the commands whose deadline has passed.
-  void sweep(Instant now);
+  void fail_expired(Instant now);
 
   // ---- applying ---------------------------------------------------------------------------------
   // Must be called before each call of GroupState::apply(), even if one long entry needs several
@@ -97,7 +98,9 @@ class WritePath final : private state::AnswerSink {
   [[nodiscard]] size_t pending() const { return proposals_.pending(); }
   // True if this replica has lost the leadership and does not yet know whether its last proposals
   // were committed.
-  [[nodiscard]] bool outcome_open() const { return !log_.leads() && proposals_.outcome_open(); }
+  [[nodiscard]] bool has_unresolved_proposals() const {
+    return !log_.is_leader() && proposals_.has_unresolved();
+  }
 
   // ---- speculation ------------------------------------------------------------------------------
   [[nodiscard]] bool may_begin_speculation(const ExpiryDriver& expiry) const;
@@ -106,8 +109,8 @@ class WritePath final : private state::AnswerSink {
   [[nodiscard]] SpeculativeExecutor* speculation() const { return speculation_.get(); }
   // Discards speculation(). If it is paused in the middle of a command, call GroupState::stop()
   // first to abort that command.
-  void forget_speculation() {
-    ASSERT(!state_.is_occupied());
+  void reset_speculation() {
+    ASSERT(!state_.has_paused_command());
     speculation_.reset();
   }
 
@@ -120,7 +123,7 @@ class WritePath final : private state::AnswerSink {
                                                Instant now);
   // Proposes the prepared batch. Returns false if Raft has refused it.
   [[nodiscard]] bool propose_batch(Instant now);
-  void note_stall(WriteStallReason reason, Instant now);
+  void record_stall(WriteStallReason reason, Instant now);
   [[nodiscard]] std::string_view next_payload();
   // Returns true if the order is final and a batch is left.
   [[nodiscard]] bool reorder_batches();
@@ -139,25 +142,25 @@ class WritePath final : private state::AnswerSink {
 
   Context& context_;
   const Peers& peers_;
-  RequestRerouter& router_;
-  GroupSchedulerHandle& turn_;
+  RequestRerouter& rerouter_;
+  GroupSchedulerHandle& scheduler_;
   GroupLog& log_;
   GroupState& state_;
   CacheGate& gate_;
-  ReadPath& queries_;
+  ReadPath& read_path_;
   Proposals proposals_;
-  WriteStalls::Stopwatch stall_{context_.write_stalls};
+  WriteStalls::Stopwatch stall_stopwatch_{context_.write_stalls};
   std::unique_ptr<SpeculativeExecutor> speculation_;
-  bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
+  bool expiry_went_first_ = false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;
   bool must_reorder_ = false;  // set after a slow script or a long write
-  Proposals::CommandQueueKind first_ =
+  Proposals::CommandQueueKind preferred_queue_ =
       Proposals::CommandQueueKind::kScripts;  // kWrites if a slow script ran last
   // After a slow speculative execution, the waiting reads may take as long before the next begins.
   Instant reads_first_until_;
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
   // by the rate, and batches wait while it is too far in the future.
-  Instant paid_at_;
+  Instant rate_limit_time_;
   ApplyLagThrottle flow_control_;
   // Since when every time slice has left committed entries unapplied; never() if the last did not.
   Instant behind_since_ = Instant::never();

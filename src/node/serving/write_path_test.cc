@@ -12,7 +12,7 @@ TEST_F(OneLeader, the_commands_of_one_loop_iteration_share_a_log_entry) {
   const Index before = group().applied();
   propose(kGroup, noted());
   propose(kGroup, noted());
-  EXPECT_EQ(group().writes().pending(), 2u);
+  EXPECT_EQ(group().write_path().pending(), 2u);
   run_for(Duration::millis(100));
   EXPECT_EQ(outcomes_, "++");
   EXPECT_EQ(group().applied(), before.next());

@@ -5,33 +5,33 @@ namespace quorate::node {
 
 void FlushWaitQueue::add(const WaitingGroup& waiting) { next_.groups.push_back(waiting); }
 
-void FlushWaitQueue::add(WaitingGroup waiting, std::vector<raft::Message>& after) {
-  waiting.messages = after.size();
+void FlushWaitQueue::add(WaitingGroup waiting, std::vector<raft::Message>& after_persist) {
+  waiting.message_count = after_persist.size();
   add(waiting);
-  std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
-  after.clear();
+  std::move(after_persist.begin(), after_persist.end(), std::back_inserter(next_.messages));
+  after_persist.clear();
 }
 
 void FlushWaitQueue::begin(Instant now) {
-  ASSERT(!is_under_way(), "only one flush may run at a time");
-  ASSERT(covered_.groups.empty() && covered_.messages.empty());
-  began_ = now;
-  std::swap(covered_, next_);
+  ASSERT(!is_in_progress(), "only one flush may run at a time");
+  ASSERT(in_flush_.groups.empty() && in_flush_.messages.empty());
+  started_at_ = now;
+  std::swap(in_flush_, next_);
 }
 
 void FlushWaitQueue::clear() {
-  ASSERT(!is_under_way());
-  covered_.groups.clear();
-  covered_.messages.clear();
+  ASSERT(!is_in_progress());
+  in_flush_.groups.clear();
+  in_flush_.messages.clear();
 }
 
-Duration FlushLatencies::typical(Instant now) const {
+Duration FlushLatencies::median(Instant now) const {
   if (samples_[next_].at == Instant::never() || now - samples_[next_].at > kWindow) {
     return {};
   }
   std::array<LatencySample, kSamples> sorted = samples_;
-  std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &LatencySample::took);
-  return std::max(sorted[kSamples / 2].took, Duration::micros(1));
+  std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &LatencySample::elapsed);
+  return std::max(sorted[kSamples / 2].elapsed, Duration::micros(1));
 }
 
 }  // namespace quorate::node

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // FlushWaitQueue: the groups and messages that wait until the log is durable.
 //
-//   add() --> waits for the next flush --> begin() --> covered() --> the disk --> end(), clear()
+//   add() --> waits for the next flush --> begin() --> in_flush() --> the disk --> end(), clear()
 //
 // One flush runs at a time. It covers only what was added before it began, because later entries
 // are not part of its write. The class is pure: the caller passes in the time.
@@ -35,11 +35,11 @@ class FlushWaitQueue {
 
   struct WaitingGroup {
     GroupId group;
-    uint64_t birth = 0;  // identifies the replica, in case it is replaced during the flush
+    uint64_t replica_serial = 0;  // identifies the replica, in case it is replaced during the flush
     raft::PersistPoint point = {};
-    NodeId leader = {};  // the node that gets `answer` after the flush; zero if there is none
-    raft::AppendAck answer = {};
-    size_t messages = 0;  // the number of its messages in FlushWaiters::messages
+    NodeId leader = {};  // the node that gets `ack` after the flush; zero if there is none
+    raft::AppendAck ack = {};
+    size_t message_count = 0;  // the number of its messages in FlushWaiters::messages
   };
   struct FlushWaiters {
     std::vector<WaitingGroup> groups;
@@ -48,41 +48,41 @@ class FlushWaitQueue {
 
   // Makes a group wait for the next flush, after which everything now in the WAL is durable.
   void add(const WaitingGroup& waiting);
-  // Like add() above, and also takes over the messages in `after`, which may only be sent once the
-  // flush is complete.
-  void add(WaitingGroup waiting, std::vector<raft::Message>& after);
+  // Like add() above, and also takes over the messages in `after_persist`, which may only be sent
+  // once the flush is complete.
+  void add(WaitingGroup waiting, std::vector<raft::Message>& after_persist);
   // Records the start of a flush, which covers all groups that are waiting now.
   // REQUIRES: no flush is in progress, and clear() was called after the previous flush.
   void begin(Instant now);
   void end() {
-    ASSERT(is_under_way());
-    began_.reset();
+    ASSERT(is_in_progress());
+    started_at_.reset();
   }
   // Clears the groups and messages of the completed flush, but keeps their memory for reuse.
   void clear();
 
-  [[nodiscard]] const FlushWaiters& covered() const { return covered_; }
-  [[nodiscard]] bool is_under_way() const { return began_.has_value(); }
+  [[nodiscard]] const FlushWaiters& in_flush() const { return in_flush_; }
+  [[nodiscard]] bool is_in_progress() const { return started_at_.has_value(); }
   // How long the flush in progress has taken; zero if there is none.
-  [[nodiscard]] Duration age(Instant now) const { return now - began_.value_or(now); }
+  [[nodiscard]] Duration age(Instant now) const { return now - started_at_.value_or(now); }
   // True if a group waits for the next flush.
-  [[nodiscard]] bool is_wanted() const { return !next_.groups.empty(); }
+  [[nodiscard]] bool has_waiters() const { return !next_.groups.empty(); }
   [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
-    return began_.has_value() && now - *began_ < kWorthWaiting;
+    return started_at_.has_value() && now - *started_at_ < kWorthWaiting;
   }
   // True if a hung flush blocks a group that the caller cares about. A flush counts as hung after
   // kHangs. The predicate `matters` selects the relevant groups among those waiting for the disk.
   template <class Matters>
-  [[nodiscard]] bool hangs(Instant now, const Matters& matters) const {
-    return began_.has_value() && now - *began_ >= kHangs &&
-           (std::ranges::any_of(covered_.groups, matters) ||
+  [[nodiscard]] bool is_hung_for(Instant now, const Matters& matters) const {
+    return started_at_.has_value() && now - *started_at_ >= kHangs &&
+           (std::ranges::any_of(in_flush_.groups, matters) ||
             std::ranges::any_of(next_.groups, matters));
   }
 
  private:
   FlushWaiters next_;
-  FlushWaiters covered_;
-  std::optional<Instant> began_;  // start of the flush in progress
+  FlushWaiters in_flush_;
+  std::optional<Instant> started_at_;  // start of the flush in progress
 };
 
 // FlushLatencies: how long the recent flushes of the log took. The caller passes in the time.
@@ -93,17 +93,17 @@ class FlushLatencies {
   // Samples older than this are not used, because the disk's speed may have changed since.
   static constexpr Duration kWindow = Duration::seconds(15);
 
-  void add(Duration took, Instant now) {
-    samples_[next_] = {took, now};
+  void add(Duration elapsed, Instant now) {
+    samples_[next_] = {elapsed, now};
     next_ = (next_ + 1) % kSamples;
   }
   // Returns the median duration of the last kSamples flushes, so that a few stalls do not count.
   // Returns zero if there were fewer flushes than that within kWindow.
-  [[nodiscard]] Duration typical(Instant now) const;
+  [[nodiscard]] Duration median(Instant now) const;
 
  private:
   struct LatencySample {
-    Duration took;
+    Duration elapsed;
     Instant at = Instant::never();
   };
 

@@ -16,14 +16,14 @@ TEST(flushes, a_flush_covers_only_what_was_added_before_it_began) {
   flushes.begin(Instant());
   flushes.add({GroupId(2)});
   flushes.end();
-  ASSERT_EQ(flushes.covered().groups.size(), 1u);
-  EXPECT_EQ(flushes.covered().groups[0].messages, 2u);
+  ASSERT_EQ(flushes.in_flush().groups.size(), 1u);
+  EXPECT_EQ(flushes.in_flush().groups[0].message_count, 2u);
   flushes.clear();
   flushes.begin(Instant());
-  ASSERT_EQ(flushes.covered().groups.size(), 1u);
-  EXPECT_EQ(flushes.covered().groups[0].group, GroupId(2));
-  EXPECT_TRUE(flushes.covered().messages.empty());
-  EXPECT_FALSE(flushes.is_wanted());
+  ASSERT_EQ(flushes.in_flush().groups.size(), 1u);
+  EXPECT_EQ(flushes.in_flush().groups[0].group, GroupId(2));
+  EXPECT_TRUE(flushes.in_flush().messages.empty());
+  EXPECT_FALSE(flushes.has_waiters());
 }
 
 TEST(flushes, batches_stop_waiting_for_a_slow_flush_which_later_counts_as_hung) {
@@ -33,23 +33,23 @@ TEST(flushes, batches_stop_waiting_for_a_slow_flush_which_later_counts_as_hung) 
   const auto any = [](const FlushWaitQueue::WaitingGroup&) { return true; };
   EXPECT_TRUE(flushes.is_worth_waiting_for(Instant()));
   EXPECT_FALSE(flushes.is_worth_waiting_for(Instant() + FlushWaitQueue::kWorthWaiting));
-  EXPECT_FALSE(flushes.hangs(Instant() + FlushWaitQueue::kWorthWaiting, any));
-  EXPECT_TRUE(flushes.hangs(Instant() + FlushWaitQueue::kHangs, any));
+  EXPECT_FALSE(flushes.is_hung_for(Instant() + FlushWaitQueue::kWorthWaiting, any));
+  EXPECT_TRUE(flushes.is_hung_for(Instant() + FlushWaitQueue::kHangs, any));
 }
 
 TEST(flush_times, only_many_recent_slow_flushes_make_a_disk_slow) {
   FlushLatencies times;
   const Instant now = Instant() + Duration::seconds(1);
   for (size_t count = 0; count < FlushLatencies::kSamples; ++count) {
-    EXPECT_EQ(times.typical(now), Duration());
+    EXPECT_EQ(times.median(now), Duration());
     times.add(Duration::millis(1), now);
   }
   for (size_t count = 0; count <= FlushLatencies::kSamples / 2; ++count) {
-    EXPECT_EQ(times.typical(now), Duration::millis(1));
+    EXPECT_EQ(times.median(now), Duration::millis(1));
     times.add(Duration::millis(100), now);
   }
-  EXPECT_EQ(times.typical(now), Duration::millis(100));
-  EXPECT_EQ(times.typical(now + FlushLatencies::kWindow * 2), Duration());
+  EXPECT_EQ(times.median(now), Duration::millis(100));
+  EXPECT_EQ(times.median(now + FlushLatencies::kWindow * 2), Duration());
 }
 
 }  // namespace

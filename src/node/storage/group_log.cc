@@ -18,7 +18,7 @@ wal::StoredHardState state_of(const raft::HardState& state) {
 
 // Converts a WAL record to a Raft entry. The payload is moved out of `record`.
 raft::Entry entry_of(wal::Record& record) {
-  return {record.index, record.term, static_cast<raft::EntryKind>(record.kind), record.at,
+  return {record.index, record.term, static_cast<raft::EntryKind>(record.kind), record.timestamp,
           std::move(record.payload)};
 }
 
@@ -26,35 +26,36 @@ raft::Entry entry_of(wal::Record& record) {
 
 // Proposes a command. If the followers are up to date, a fast path sends and appends the entry
 // directly, without going through Raft's batch of pending work (Ready).
-Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
-  storage_.wal().fetch_ahead(id_);
+Result<Index> GroupLog::propose(Buffer payload, Stamp timestamp, Instant now) {
+  storage_.wal().prefetch(id_);
   raft::SingleAppend append;
-  append.at = at;
+  append.timestamp = timestamp;
   append.payload = std::move(payload);
   raft::AppendRecipients followers;
   raft::ReadyState ready_state;
   if (!raft_.propose_single(append, followers, ready_state, now)) {
-    return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
+    return raft_.propose(raft::EntryKind::kCommand, append.timestamp, std::move(append.payload),
+                         now);
   }
   outboxes_.send(id_, append, followers);
   append_single(append, ready_state);
-  flushes_.add({id_, birth_, ready_state.persist_through});
+  flushes_.add({id_, replica_serial_, ready_state.persist_through});
   raise_commit(ready_state.commit);
   return append.previous.next();
 }
 
-bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now) {
-  storage_.wal().fetch_ahead(id_);
+bool GroupLog::try_accept_single(const raft::SingleAppend& append, NodeId from, Instant now) {
+  storage_.wal().prefetch(id_);
   raft::ReadyState ready_state;
   if (!raft_.accept_single(append, from, ready_state, now)) {
     return false;
   }
   append_single(append, ready_state);
-  const raft::AppendAck answer{append.term, append.previous.next(), append.round};
+  const raft::AppendAck ack{append.term, append.previous.next(), append.round};
   // The acknowledgement must wait until the entry is durable.
-  flushes_.add({id_, birth_, ready_state.persist_through, from, answer});
+  flushes_.add({id_, replica_serial_, ready_state.persist_through, from, ack});
   if (MUTANT(single_ack_before_persist)) {
-    outboxes_.send(id_, answer, from);
+    outboxes_.send(id_, ack, from);
   }
   raise_commit(ready_state.commit);
   return true;
@@ -63,7 +64,8 @@ bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now
 void GroupLog::append_single(const raft::SingleAppend& append,
                              const raft::ReadyState& ready_state) {
   constexpr auto kKind = static_cast<uint8_t>(raft::EntryKind::kCommand);
-  const wal::Record record{append.previous.next(), append.term, kKind, append.at, append.payload};
+  const wal::Record record{append.previous.next(), append.term, kKind, append.timestamp,
+                           append.payload};
   wal::StoredHardState state;
   if (ready_state.hard_state.has_value()) {
     state = state_of(*ready_state.hard_state);
@@ -71,28 +73,28 @@ void GroupLog::append_single(const raft::SingleAppend& append,
   storage_.wal().append(id_, ready_state.hard_state.has_value() ? &state : nullptr, {&record, 1});
 }
 
-void GroupLog::carry_out(raft::Ready& ready) {
+void GroupLog::handle_ready(raft::Ready& ready) {
   send(ready.messages);
   if (ready.must_persist()) {
     std::vector<wal::Record>& records = context_.records;
     ASSERT(records.empty(), "another group has left its entries in the shared buffer");
     for (const raft::Entry& entry : ready.entries) {
-      records.push_back(
-          {entry.index, entry.term, static_cast<uint8_t>(entry.kind), entry.at, entry.payload});
+      records.push_back({entry.index, entry.term, static_cast<uint8_t>(entry.kind), entry.timestamp,
+                         entry.payload});
     }
     const wal::StoredHardState state =
         ready.hard_state ? state_of(*ready.hard_state) : wal::StoredHardState();
     storage_.wal().append(id_, ready.hard_state ? &state : nullptr, records);
     records.clear();
-    flushes_.add({id_, birth_, ready.persist_through}, ready.after_persist);
+    flushes_.add({id_, replica_serial_, ready.persist_through}, ready.after_persist);
   }
   raise_commit(ready.commit);
 }
 
-void GroupLog::on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
-                            Instant now) {
-  ASSERT(!flushes_.is_under_way(), "these messages must wait for the end of their flush");
-  send(after);
+void GroupLog::on_persisted(const raft::PersistPoint& point,
+                            std::span<const raft::Message> after_persist, Instant now) {
+  ASSERT(!flushes_.is_in_progress(), "these messages must wait for the end of their flush");
+  send(after_persist);
   raft_.on_persisted(point, now);
 }
 
@@ -102,7 +104,7 @@ void GroupLog::send(std::span<const raft::Message> messages) {
   }
 }
 
-const raft::Entry* GroupLog::read_back(Index next, Instant now) {
+const raft::Entry* GroupLog::read_for_apply(Index next, Instant now) {
   ASSERT(next <= commit_);
   constexpr size_t kReadBytes = 1024 * 1024;
   ++context_.counters.log_reads;
@@ -112,12 +114,12 @@ const raft::Entry* GroupLog::read_back(Index next, Instant now) {
     on_unreadable(next, records.status(), now);
     return nullptr;
   }
-  replay_.clear();
-  std::transform(records->rbegin(), records->rend(), std::back_inserter(replay_), entry_of);
-  if (replay_.empty()) {
+  replay_buffer_.clear();
+  std::transform(records->rbegin(), records->rend(), std::back_inserter(replay_buffer_), entry_of);
+  if (replay_buffer_.empty()) {
     return nullptr;
   }
-  return &replay_.back();
+  return &replay_buffer_.back();
 }
 
 Result<raft::Entries> GroupLog::read_range(Index first, Index last, Instant now) {
@@ -150,16 +152,16 @@ Result<raft::Entries> GroupLog::read_range(Index first, Index last, Instant now)
 }
 
 raft::Entry GroupLog::extract_entry(const raft::Entry& entry) {
-  raft::Entry held = entry;
-  if (!replay_.empty() && &entry == &replay_.back()) {
-    replay_.pop_back();
+  raft::Entry copy = entry;
+  if (!replay_buffer_.empty() && &entry == &replay_buffer_.back()) {
+    replay_buffer_.pop_back();
   }
-  return held;
+  return copy;
 }
 
 // Reads the entries that Raft has requested for lagging followers. Raft may request the next ones
 // at once; those wait for the next call, so that other groups can run in between.
-void GroupLog::answer_reads(Instant now) {
+void GroupLog::serve_reads(Instant now) {
   for (const raft::LogReadRequest& read : std::exchange(reads_, {})) {
     ++context_.counters.log_reads;
     raft::Entries entries;
@@ -181,9 +183,9 @@ void GroupLog::answer_reads(Instant now) {
 // then stops, and retries the read at its next start. Any other status is ignored.
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
-    storage_.fail(status.saying("entry " + std::to_string(index.value()) + " of group " +
-                                std::to_string(id_.value()) +
-                                " cannot be read, and no other node has it: " + status.message()));
+    storage_.fail(status.with_message(
+        "entry " + std::to_string(index.value()) + " of group " + std::to_string(id_.value()) +
+        " cannot be read, and no other node has it: " + status.message()));
   }
   if (status.code() == Code::kCorrupted) {
     ++context_.counters.holes_found;
@@ -191,7 +193,7 @@ void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   }
 }
 
-void GroupLog::put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
+void GroupLog::put_back(raft::Entry entry) { replay_buffer_.push_back(std::move(entry)); }
 
 void GroupLog::add_reads(std::span<const raft::LogReadRequest> reads) {
   reads_.insert(reads_.end(), reads.begin(), reads.end());

@@ -7,15 +7,15 @@
 
 namespace quorate::node {
 
-bool TimeSlicer::carry_out(state::LongCommand& work) {
+bool TimeSlicer::carry_out(state::LongCommand& command) {
   if (is_paused()) {
-    ASSERT(&work == work_, "no other work may start while a command is paused");
+    ASSERT(&command == long_command_, "no other work may start while a command is paused");
     if (!fiber_->resume()) {
       return false;
     }
     end_ = Instant();
   } else {
-    work_ = &work;
+    long_command_ = &command;
     fiber_ = context_.fibers.acquire();
     if (fiber_ == nullptr) {
       run();  // no memory for a stack: run to completion, blocking the other groups
@@ -26,14 +26,14 @@ bool TimeSlicer::carry_out(state::LongCommand& work) {
       return false;
     }
   }
-  context_.fibers.give_back(std::move(fiber_));
+  context_.fibers.release(std::move(fiber_));
   return true;
 }
 
 void TimeSlicer::stop() {
   if (is_paused()) {
     is_stopping_ = true;
-    const bool has_ended = carry_out(*work_);
+    const bool has_ended = carry_out(*long_command_);
     ASSERT(has_ended);
     is_stopping_ = false;
   }
@@ -42,7 +42,7 @@ void TimeSlicer::stop() {
 bool TimeSlicer::maybe_yield() {
   if (!is_stopping_ && fiber_ != nullptr &&
       (++yield_points_ >= context_.options.yield_points_per_turn || !has_time())) {
-    ++context_.counters.pauses;
+    ++context_.counters.command_yields;
     fiber_->pause();
   }
   return !is_stopping_;

@@ -36,26 +36,28 @@ namespace quorate::node {
 class GroupClock {
  public:
   // Records the timestamp of a log entry. `now` is when this replica learned of it.
-  void learn(Stamp stamp, Instant now) {
-    if (stamp > least(now)) {
+  void observe(Stamp stamp, Instant now) {
+    if (stamp > lower_bound_at(now)) {
       stamp_ = stamp;
-      since_ = now;
+      observed_at_ = now;
     }
   }
-  // Returns the group's current time. REQUIRES: `clock` is this node's wall time at `now`.
-  [[nodiscard]] Stamp at(Stamp clock, Instant now) const { return std::max(clock, least(now)); }
+  // Returns the group's current time. REQUIRES: `wall_time` is this node's wall time at `now`.
+  [[nodiscard]] Stamp time_at(Stamp wall_time, Instant now) const {
+    return std::max(wall_time, lower_bound_at(now));
+  }
 
  private:
-  [[nodiscard]] Stamp least(Instant now) const {
-    if (now <= since_ || MUTANT(time_waits_for_the_clock)) {
+  [[nodiscard]] Stamp lower_bound_at(Instant now) const {
+    if (now <= observed_at_ || MUTANT(time_waits_for_the_clock)) {
       return stamp_;
     }
-    const Duration passed = now - since_;
-    return stamp_ + (passed - passed / env::SlewingClock::kSlewShare);
+    const Duration elapsed = now - observed_at_;
+    return stamp_ + (elapsed - elapsed / env::SlewingClock::kSlewShare);
   }
 
   Stamp stamp_;
-  Instant since_;
+  Instant observed_at_;
 };
 
 // The time slice that a group's state machine gets in one iteration of the event loop.
@@ -78,17 +80,17 @@ class TimeSlicer final : public state::ApplyBudget, private state::Yielder, priv
   // While this is set, the time slice ends after each command, so commands are applied one by one.
   // The crash guard (crash_loop_guard.h) uses this to find out which command crashes the node.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
-  // From now on, each completed command advances `mark`.
-  void report_to(CompletionWatermark& mark) { mark_ = &mark; }
+  // From now on, each completed command advances `watermark`.
+  void set_watermark(CompletionWatermark& watermark) { watermark_ = &watermark; }
   void on_completed(Index entry, uint32_t position) override {
-    if (mark_ != nullptr) {
-      mark_->advance({entry.value(), position + 1});
+    if (watermark_ != nullptr) {
+      watermark_->advance({entry.value(), position + 1});
     }
   }
-  // Starts or resumes `work`. Returns true if the work has finished, and false if it has paused
+  // Starts or resumes `command`. Returns true if the work has finished, and false if it has paused
   // because the time slice is over. Work that finishes after a pause also ends the current time
   // slice, so that waiting reads are served before the next long command starts.
-  bool carry_out(state::LongCommand& work) override;
+  bool carry_out(state::LongCommand& command) override;
   // Aborts paused work, if there is any. The work is resumed, and each of its calls to
   // maybe_yield() returns false, which tells it to give up.
   void stop();
@@ -98,19 +100,19 @@ class TimeSlicer final : public state::ApplyBudget, private state::Yielder, priv
   [[nodiscard]] Instant paused_since() const { return paused_since_; }
 
  private:
-  void run() override { work_->run(this); }
+  void run() override { long_command_->run(this); }
   bool maybe_yield() override;
   [[nodiscard]] bool has_time() const { return context_.clock.now() < end_; }
 
   Context& context_;
-  CompletionWatermark* mark_ = nullptr;
+  CompletionWatermark* watermark_ = nullptr;
   Instant end_;
   Instant paused_since_;
   uint32_t yield_points_ = 0;  // calls of maybe_yield() in this slice
   bool is_stopping_ = false;
   bool is_stepping_ = false;
-  state::LongCommand* work_ = nullptr;
-  std::unique_ptr<Fiber> fiber_;  // the fiber on which work_ runs
+  state::LongCommand* long_command_ = nullptr;
+  std::unique_ptr<Fiber> fiber_;  // the fiber on which long_command_ runs
 };
 
 class GroupState {
@@ -122,9 +124,9 @@ class GroupState {
   };
 
   GroupState(GroupId id, Context& context, std::unique_ptr<state::GroupMachine> machine,
-             AppliedPosition at)
-      : id_(id), context_(context), machine_(std::move(machine)), slices_(context) {
-    jump_to(at, context.clock.now());
+             AppliedPosition position)
+      : id_(id), context_(context), machine_(std::move(machine)), time_slicer_(context) {
+    set_applied_position(position, context.clock.now());
   }
 
   // ---- applying ---------------------------------------------------------------------------------
@@ -132,7 +134,7 @@ class GroupState {
   // into one time slice.
   void begin_entry(const raft::Entry& entry) {
     ASSERT(entry.index == applied_.next(), "entries must be applied in order, exactly once");
-    stamp_ = std::max(stamp_, entry.at);
+    stamp_ = std::max(stamp_, entry.timestamp);
     applied_ = entry.index;
   }
   // Applies the entry's commands until all are done or the time slice is over. In the second case,
@@ -144,47 +146,47 @@ class GroupState {
     if (entry.kind == raft::EntryKind::kNoop) {
       machine_->on_new_leader({stamp_, entry.index});
     } else if (entry.kind == raft::EntryKind::kCommand) {
-      status = machine_->apply_some(entry.payload.view(), {stamp_, entry.index}, sink, &slices_,
-                                    in_entry_);
+      status = machine_->apply_with_budget(entry.payload.view(), {stamp_, entry.index}, sink,
+                                           &time_slicer_, next_command_);
       if (!status.ok() || !is_between_entries()) {
         applied_ = entry.index.previous();
       }
     }
     return status;
   }
-  // Skips the command at next_command() without applying it. REQUIRES: !is_occupied().
+  // Skips the command at next_command() without applying it. REQUIRES: !has_paused_command().
   void skip_command() {
-    ASSERT(!is_occupied());
-    ++in_entry_;
+    ASSERT(!has_paused_command());
+    ++next_command_;
   }
   // Advances the group's clock (GroupClock) to the newest applied timestamp, if the clock is
   // behind. `now` is the current time.
-  void learn_time(Instant now) { time_.learn(stamp_, now); }
+  void advance_clock(Instant now) { group_clock_.observe(stamp_, now); }
   // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
-  void jump_to(AppliedPosition at, Instant now) {
+  void set_applied_position(AppliedPosition position, Instant now) {
     ASSERT(is_between_entries());
-    applied_ = at.applied;
-    stamp_ = at.stamp;
-    learn_time(now);
+    applied_ = position.applied;
+    stamp_ = position.stamp;
+    advance_clock(now);
   }
   // Aborts a long command or speculative execution that has yielded midway. The state machine is
   // then unusable until it is restored.
   void stop() {
-    slices_.stop();
-    in_entry_ = 0;
+    time_slicer_.stop();
+    next_command_ = 0;
   }
   // Returns the time spent applying entries since the newest snapshot. This estimates how long a
   // restart would take to replay the log.
   [[nodiscard]] Duration replay_time() const { return replay_time_; }
-  void add_replay_time(Duration took) { replay_time_ = replay_time_ + took; }
-  void forget_replay_time() { replay_time_ = Duration(); }
+  void add_replay_time(Duration elapsed) { replay_time_ = replay_time_ + elapsed; }
+  void reset_replay_time() { replay_time_ = Duration(); }
   void set_halted(bool is_halted) { is_halted_ = is_halted; }
   void set_rebuilding(bool is_rebuilding) { is_rebuilding_ = is_rebuilding; }
-  [[nodiscard]] TimeSlicer& slices() { return slices_; }
+  [[nodiscard]] TimeSlicer& time_slicer() { return time_slicer_; }
   [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
   // Returns the timestamp that this replica, as the leader, gives to a new entry.
   [[nodiscard]] Stamp leader_time(Instant now) {
-    context_.clock.establish();
+    context_.clock.mark_in_use();
     return time_at(now);
   }
 
@@ -193,7 +195,7 @@ class GroupState {
   [[nodiscard]] Index applied() const { return applied_; }
   [[nodiscard]] Stamp stamp() const { return stamp_; }
   [[nodiscard]] Stamp time_at(Instant now) const {
-    return std::max(stamp_, time_.at(context_.clock.wall_at(now), now));
+    return std::max(stamp_, group_clock_.time_at(context_.clock.wall_at(now), now));
   }
   [[nodiscard]] state::AnswerOrigin origin(Duration staleness = {}) const {
     return {id_, applied_, staleness, context_.options.id};
@@ -205,19 +207,20 @@ class GroupState {
   [[nodiscard]] bool is_halted() const { return is_halted_; }
   // True while a snapshot is being loaded into the state machine, which must not be read meanwhile.
   [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
-  [[nodiscard]] bool is_whole() const { return !is_halted_ && !is_rebuilding_; }
-  [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
-  [[nodiscard]] Instant occupied_since() const { return slices_.paused_since(); }
+  [[nodiscard]] bool is_usable() const { return !is_halted_ && !is_rebuilding_; }
+  [[nodiscard]] bool has_paused_command() const { return time_slicer_.is_paused(); }
+  [[nodiscard]] Instant paused_since() const { return time_slicer_.paused_since(); }
   // Returns the position, within its log entry, of the command that is paused or is applied next.
-  [[nodiscard]] uint32_t next_command() const { return in_entry_; }
+  [[nodiscard]] uint32_t next_command() const { return next_command_; }
   // True if the entry after applied() is partly applied.
-  [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
-  [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
+  [[nodiscard]] bool is_mid_entry() const { return next_command_ != 0; }
+  [[nodiscard]] bool is_between_entries() const { return !is_mid_entry() && !has_paused_command(); }
   // Gives access to the state machine without any consistency guarantee, for the node's own
   // statistics and estimates. It must not serve reads of clients. The result is empty if the
-  // machine is unusable, or if `must_rest` is set and a command is paused.
-  [[nodiscard]] state::LocalReadView peek(state::ServiceId service, bool must_rest = true) const {
-    if (!is_whole() || (must_rest && is_occupied())) {
+  // machine is unusable, or if `require_idle` is set and a command is paused.
+  [[nodiscard]] state::LocalReadView peek(state::ServiceId service,
+                                          bool require_idle = true) const {
+    if (!is_usable() || (require_idle && has_paused_command())) {
       return {};
     }
     return {machine_->service(service), time_at(context_.clock.now()), origin()};
@@ -227,14 +230,14 @@ class GroupState {
   const GroupId id_;
   bool is_halted_ = false;
   bool is_rebuilding_ = false;
-  uint32_t in_entry_ = 0;  // commands of the next entry that are applied already
+  uint32_t next_command_ = 0;  // commands of the next entry that are applied already
   Context& context_;
   Index applied_;
   Stamp stamp_;  // the newest applied timestamp; never decreases
-  GroupClock time_;
+  GroupClock group_clock_;
   Duration replay_time_;
   std::unique_ptr<state::GroupMachine> machine_;
-  TimeSlicer slices_;
+  TimeSlicer time_slicer_;
 };
 
 }  // namespace quorate::node

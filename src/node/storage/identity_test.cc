@@ -44,11 +44,11 @@ TEST(identity, a_directory_of_an_earlier_build_is_refused_with_advice) {
 TEST(identity, a_flipped_bit_is_repaired_from_the_second_copy) {
   sim::World world(5);
   sim::DiskImage image(world);
-  sim::Disk disk(image, world.begin_life());
+  sim::Disk disk(image, world.begin_incarnation());
   EXPECT_FALSE(load_identity(disk)->has_value()) << "a new directory";
   ASSERT_TRUE(store_identity(disk, kIdentity).ok());
   for (int i = 0; i < 50; ++i) {
-    ASSERT_NE(image.rot("identity"), "");
+    ASSERT_NE(image.flip_bit("identity"), "");
     const Result<std::optional<Identity>> loaded = load_identity(disk);
     ASSERT_TRUE(loaded.ok()) << loaded.status().to_string();
     EXPECT_EQ(**loaded, kIdentity);
@@ -58,10 +58,10 @@ TEST(identity, a_flipped_bit_is_repaired_from_the_second_copy) {
 TEST(identity, damage_to_both_copies_is_reported_and_not_mistaken_for_a_new_directory) {
   sim::World world(6);
   sim::DiskImage image(world);
-  sim::Disk disk(image, world.begin_life());
+  sim::Disk disk(image, world.begin_incarnation());
   ASSERT_TRUE(store_identity(disk, kIdentity).ok());
   for (int i = 0; i < 50; ++i) {
-    (void)image.rot("identity");
+    (void)image.flip_bit("identity");
   }
   EXPECT_EQ(load_identity(disk).status().code(), Code::kCorrupted);
 }

@@ -8,7 +8,7 @@ namespace quorate::node {
 
 void LogRetention::release(GroupId group, Index index, Term term) {
   RetainedLog& retained = groups_[group];
-  retained.points.push_back({index, term});
+  retained.compaction_points.push_back({index, term});
   retained.bytes = wal_.bytes_through(group, index);
   compact_unneeded(group);
 }
@@ -24,7 +24,7 @@ std::vector<GroupId> LogRetention::set_readers(Readers readers, uint64_t bytes_m
     compact_oldest(largest);
     compact_unneeded(largest);
   }
-  return std::exchange(lost_, {});
+  return std::exchange(groups_with_loss_, {});
 }
 
 // Returns true if a log reader (a backup or an archiver) still needs an entry up to `through`. A
@@ -44,8 +44,9 @@ bool LogRetention::is_needed(GroupId group, Index through) const {
 // segment, the WAL copies the live entries out of it. If a read error prevents that, bytes_of()
 // returns UINT64_MAX. All retained entries are then compacted, even those that are still needed.
 void LogRetention::compact_unneeded(GroupId group) {
-  while (groups_.contains(group) && (wal_.bytes_of(group) == UINT64_MAX ||
-                                     !is_needed(group, groups_[group].points.front().index))) {
+  while (groups_.contains(group) &&
+         (wal_.bytes_of(group) == UINT64_MAX ||
+          !is_needed(group, groups_[group].compaction_points.front().index))) {
     compact_oldest(group);
   }
 }
@@ -53,19 +54,20 @@ void LogRetention::compact_unneeded(GroupId group) {
 void LogRetention::compact_oldest(GroupId group) {
   RetainedLog& retained = groups_.at(group);
   // Each compaction takes time in proportion to the rest of the log, so skip what nobody needs.
-  while (retained.points.size() > 1 && !is_needed(group, retained.points[1].index)) {
-    retained.points.pop_front();
+  while (retained.compaction_points.size() > 1 &&
+         !is_needed(group, retained.compaction_points[1].index)) {
+    retained.compaction_points.pop_front();
   }
-  const LogPoint point = retained.points.front();
+  const LogPoint point = retained.compaction_points.front();
   if (readers_.has_value() && is_needed(group, point.index)) {
-    lost_.push_back(group);
+    groups_with_loss_.push_back(group);
   }
   wal_.compact(group, point.index, point.term);
-  retained.points.pop_front();
-  if (retained.points.empty()) {
+  retained.compaction_points.pop_front();
+  if (retained.compaction_points.empty()) {
     groups_.erase(group);
   } else {
-    retained.bytes = wal_.bytes_through(group, retained.points.back().index);
+    retained.bytes = wal_.bytes_through(group, retained.compaction_points.back().index);
   }
 }
 

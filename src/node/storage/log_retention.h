@@ -53,7 +53,7 @@ class LogRetention {
     Term term;
   };
   struct RetainedLog {
-    std::deque<LogPoint> points;
+    std::deque<LogPoint> compaction_points;
     uint64_t bytes = 0;
   };
 
@@ -64,7 +64,7 @@ class LogRetention {
   wal::Wal& wal_;
   std::optional<Readers> readers_;         // empty until the readers are known
   std::map<GroupId, RetainedLog> groups_;  // only the groups whose compaction is postponed
-  std::vector<GroupId> lost_;
+  std::vector<GroupId> groups_with_loss_;
 };
 
 }  // namespace quorate::node

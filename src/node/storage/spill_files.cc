@@ -21,14 +21,14 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
     if (file == nullptr) {
       return done(false);
     }
-    file->write_aside(
+    file->write_background(
         address % kFileBytes, std::move(pages), env::SyncMode::kNone,
         [done = std::move(done)](const Status& status) mutable { done(status.ok()); });
   }
 
   bool write_now(uint64_t address, std::string_view bytes) override {
     env::File* const file = open(address);
-    return file != nullptr && file->write_now(address % kFileBytes, bytes).ok();
+    return file != nullptr && file->write_blocking(address % kFileBytes, bytes).ok();
   }
 
   bool read(uint64_t address, std::span<char> out) override {
@@ -45,19 +45,19 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
   }
 
   void remove_file(uint64_t number) override {
-    if (open_.erase(number) != 0 && !files_.has_ended_) {
+    if (open_files_.erase(number) != 0 && !files_.has_ended_) {
       (void)files_.disk_.remove(path_of(number));  // on failure, the next start removes it
     }
   }
 
   void clear() override {
-    while (!open_.empty()) {
-      remove_file(open_.begin()->first);
+    while (!open_files_.empty()) {
+      remove_file(open_files_.begin()->first);
     }
   }
 
   void on_damage(uint64_t address) override {
-    files_.damage_ =
+    files_.read_error_ =
         Status(Code::kCorrupted, path_of(address / kFileBytes) + " is corrupted at offset " +
                                      std::to_string(address % kFileBytes));
   }
@@ -70,8 +70,8 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
   // Returns null on a disk error.
   env::File* open(uint64_t address) {
     const uint64_t number = address / kFileBytes;
-    const auto found = open_.find(number);
-    if (found != open_.end()) {
+    const auto found = open_files_.find(number);
+    if (found != open_files_.end()) {
       return found->second.get();
     }
     if (!files_.disk_.make_directory(kDirectory).ok()) {
@@ -82,12 +82,12 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
     if (!file.ok()) {
       return nullptr;
     }
-    return open_.emplace(number, std::move(*file)).first->second.get();
+    return open_files_.emplace(number, std::move(*file)).first->second.get();
   }
 
   SpillFiles& files_;
   const uint64_t number_;
-  std::map<uint64_t, std::unique_ptr<env::File>> open_;
+  std::map<uint64_t, std::unique_ptr<env::File>> open_files_;
 };
 
 // Removes the files into which an earlier process has moved data from memory. Errors are ignored: a
@@ -105,7 +105,7 @@ SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
 }
 
 std::unique_ptr<state::SpillArea> SpillFiles::open_area() {
-  return std::make_unique<FileSpillArea>(*this, ++areas_);
+  return std::make_unique<FileSpillArea>(*this, ++area_count_);
 }
 
 }  // namespace quorate::node

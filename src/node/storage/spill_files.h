@@ -27,7 +27,7 @@ class SpillFiles final : public state::SpillDisk {
 
   // Returns an error if spilled data could not be read back intact. The process must then exit.
   // After a restart, the data is rebuilt from the log and the snapshots.
-  [[nodiscard]] const Status& damage() const { return damage_; }
+  [[nodiscard]] const Status& read_error() const { return read_error_; }
   // Called at shutdown. The files stay, and the next process removes them, as after a crash.
   void end() { has_ended_ = true; }
 
@@ -39,8 +39,8 @@ class SpillFiles final : public state::SpillDisk {
 
   env::Disk& disk_;
   state::SpillBudget budget_;
-  Status damage_;
-  uint64_t areas_ = 0;
+  Status read_error_;
+  uint64_t area_count_ = 0;
   bool has_ended_ = false;
 };
 

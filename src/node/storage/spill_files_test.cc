@@ -25,15 +25,15 @@ class SpillFilesTest : public ::testing::Test {
   void restart() {
     spill.reset();
     files.reset();
-    disk = std::make_unique<sim::Disk>(image, world.begin_life());
+    disk = std::make_unique<sim::Disk>(image, world.begin_incarnation());
     files = std::make_unique<SpillFiles>(*disk, 0);
     spill = std::make_unique<SpillStore>();
-    spill->use(*files);
+    spill->attach_disk(*files);
     end = 0;
   }
   std::pair<SpillHandle, std::string> put(char letter) {
     std::string bytes(SpillStore::kBlockBytes / 4, letter);
-    const SpillHandle item = spill->place(bytes, end);
+    const SpillHandle item = spill->assign_address(bytes, end);
     spill->put(item, bytes);
     return {item, std::move(bytes)};
   }
@@ -68,7 +68,7 @@ TEST_F(SpillFilesTest, items_can_be_read_back_and_a_file_is_deleted_with_its_las
     spill->remove(item);
   }
   EXPECT_EQ(file_count(), 0u);
-  EXPECT_EQ(files->budget().bytes + files->budget().in_files, 0u);
+  EXPECT_EQ(files->budget().bytes + files->budget().file_bytes, 0u);
 }
 
 TEST_F(SpillFilesTest, startup_removes_the_files_of_the_previous_process) {
@@ -94,10 +94,10 @@ TEST_F(SpillFilesTest, damage_is_reported_with_its_location) {
   }
   const Result<std::unique_ptr<env::File>> file = disk->open("spill/1-0", env::OpenMode::kWrite);
   ASSERT_TRUE(file.ok());
-  ASSERT_TRUE((*file)->write_now(100, "!").ok());
-  EXPECT_TRUE(files->damage().ok());
+  ASSERT_TRUE((*file)->write_blocking(100, "!").ok());
+  EXPECT_TRUE(files->read_error().ok());
   EXPECT_TRUE(spill->read(first.first).empty());
-  EXPECT_EQ(files->damage().code(), Code::kCorrupted);
+  EXPECT_EQ(files->read_error().code(), Code::kCorrupted);
 }
 
 }  // namespace

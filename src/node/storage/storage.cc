@@ -15,7 +15,7 @@ namespace {
 
 struct FileCopyNames {
   const char* name;
-  const char* name_new;
+  const char* temp_name;
 };
 
 // The two copies of the identity file, in the order in which they are written. So the first
@@ -40,8 +40,8 @@ std::string encode(const Identity& identity) {
   writer.varint(identity.groups);
   writer.varint(identity.partitions);
   writer.boolean(identity.established);
-  writer.varint(identity.suspects.size());
-  for (const GroupId id : identity.suspects) {
+  writer.varint(identity.suspect_groups.size());
+  for (const GroupId id : identity.suspect_groups) {
     writer.id(id);
   }
   writer.u8(identity.level);
@@ -79,7 +79,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
   identity.partitions = static_cast<uint32_t>(reader.varint());
   identity.established = reader.boolean();
   for (uint64_t left = reader.count(1); left > 0; --left) {
-    identity.suspects.push_back(reader.id<GroupId>());
+    identity.suspect_groups.push_back(reader.id<GroupId>());
   }
   identity.level = reader.u8();
   if (!reader.done()) {
@@ -111,13 +111,13 @@ Result<std::optional<std::string>> read_copy(env::Disk& disk, const FileCopyName
 // Replaces the file atomically: write and sync a temporary file, rename it, sync the directory.
 Status write_copy(env::Disk& disk, const FileCopyNames& copy, const std::string& bytes) {
   {
-    Result<std::unique_ptr<env::File>> file = disk.open(copy.name_new, env::OpenMode::kCreate);
+    Result<std::unique_ptr<env::File>> file = disk.open(copy.temp_name, env::OpenMode::kCreate);
     RETURN_IF_ERROR(file);
     RETURN_IF_ERROR((*file)->truncate(0));
-    RETURN_IF_ERROR((*file)->write_now(0, bytes));
-    RETURN_IF_ERROR((*file)->sync_now());
+    RETURN_IF_ERROR((*file)->write_blocking(0, bytes));
+    RETURN_IF_ERROR((*file)->sync_blocking());
   }
-  RETURN_IF_ERROR(disk.rename(copy.name_new, copy.name));
+  RETURN_IF_ERROR(disk.rename(copy.temp_name, copy.name));
   return disk.sync_directory("");
 }
 
@@ -125,10 +125,10 @@ Status write_copy(env::Disk& disk, const FileCopyNames& copy, const std::string&
 
 Result<std::optional<Identity>> load_identity(env::Disk& disk) {
   Status damage;
-  std::string good;
+  std::string intact_copy;
   bool stale = false;  // a copy is missing, damaged, or older than the first good one
   for (const FileCopyNames& copy : kCopies) {
-    auto bytes = wal::read_persistently([&] { return read_copy(disk, copy); });
+    auto bytes = wal::read_with_retries([&] { return read_copy(disk, copy); });
     if (bytes.status().reason() == Reason::kOutOfDescriptors) {
       return bytes.status();
     }
@@ -149,19 +149,19 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
         damage = decoded.status();
       }
       stale = true;
-    } else if (good.empty()) {
-      good = std::move(**bytes);
+    } else if (intact_copy.empty()) {
+      intact_copy = std::move(**bytes);
     } else {
-      stale = stale || good != **bytes;
+      stale = stale || intact_copy != **bytes;
     }
   }
-  if (good.empty()) {
+  if (intact_copy.empty()) {
     if (!damage.ok()) {
       return damage;
     }
     return std::optional<Identity>();
   }
-  const Result<Identity> identity = decode_identity(good);
+  const Result<Identity> identity = decode_identity(intact_copy);
   RETURN_IF_ERROR(identity);
   if (stale) {
     RETURN_IF_ERROR(store_identity(disk, *identity));
@@ -177,7 +177,7 @@ Status store_identity(env::Disk& disk, const Identity& identity) {
   return Status::success();
 }
 
-std::string load_program(env::Disk& disk) {
+std::string load_program_version(env::Disk& disk) {
   const Result<std::unique_ptr<env::File>> file = disk.open(kProgramName, env::OpenMode::kRead);
   std::string text(kProgramBytesMax, '\0');
   const Result<size_t> read = file.ok() ? (*file)->read(0, text) : Result<size_t>(0);
@@ -185,13 +185,13 @@ std::string load_program(env::Disk& disk) {
   return text.substr(0, text.find('\n'));  // the rest may be left over from a longer text
 }
 
-void store_program(env::Disk& disk, const std::string& program) {
-  if (program.empty() || program == load_program(disk)) {
+void store_program_version(env::Disk& disk, const std::string& version) {
+  if (version.empty() || version == load_program_version(disk)) {
     return;
   }
   const Result<std::unique_ptr<env::File>> file = disk.open(kProgramName, env::OpenMode::kCreate);
   if (file.ok()) {
-    (void)(*file)->write_now(0, program + "\n");
+    (void)(*file)->write_blocking(0, version + "\n");
   }
 }
 
@@ -202,11 +202,11 @@ constexpr uint32_t kClockMagic = 0x51434c4b;  // "KLCQ"
 constexpr size_t kClockBytes = 24;
 constexpr Duration kWorthWriting = Duration::millis(100);
 
-std::string encode_clock(uint64_t boot, Duration offset) {
+std::string encode_clock(uint64_t boot_id, Duration offset) {
   std::string bytes;
   Writer writer(bytes);
   writer.u32(kClockMagic);
-  writer.u64(boot);
+  writer.u64(boot_id);
   writer.u64(static_cast<uint64_t>(offset.nanos()));
   writer.u32(crc32c(bytes));
   return bytes;
@@ -223,15 +223,15 @@ Status Storage::open_identity() {
   } else {
     const uint32_t partitions = options.partitions > 0 ? options.partitions : options.groups;
     RETURN_IF_ERROR(
-        change({options.cluster_id, options.id, options.groups, partitions, false, {}}));
+        update_identity({options.cluster_id, options.id, options.groups, partitions, false, {}}));
   }
   if (identity_.node != options.id) {
     return Status(Code::kInvalidArgument,
                   "the data directory belongs to node " + std::to_string(identity_.node.value()) +
                       ", not to node " + std::to_string(options.id.value()));
   }
-  if (const std::optional<Duration> kept = clock_file_.load()) {
-    context_.clock.go_on(*kept);
+  if (const std::optional<Duration> clock_offset = clock_file_.load()) {
+    context_.clock.restore_offset(*clock_offset);
   }
   return Status::success();
 }
@@ -247,68 +247,70 @@ Result<wal::Wal::OpenResult> Storage::open_log(env::Clock& clock, const wal::Opt
   RETURN_IF_ERROR(opened);
   wal_ = std::move(opened->wal);
   retention_ = std::make_unique<LogRetention>(*wal_, context_.options.awaits_log_readers);
-  notes_ = std::move(opened->notes);
-  notes_.insert(notes_.end(), snapshots_->notes().begin(), snapshots_->notes().end());
-  context_.counters.start_damages = opened->damages + snapshots_->notes().size();
+  startup_messages_ = std::move(opened->messages);
+  startup_messages_.insert(startup_messages_.end(), snapshots_->messages().begin(),
+                           snapshots_->messages().end());
+  context_.counters.startup_corruptions = opened->corruption_count + snapshots_->messages().size();
   if (identity_.established && opened->groups.empty()) {
-    ++context_.counters.start_damages;
-    note("the data directory belongs to a cluster, but its log is gone");
+    ++context_.counters.startup_corruptions;
+    add_startup_message("the data directory belongs to a cluster, but its log is gone");
   }
   return opened;
 }
 
-Status Storage::change(Identity changed) {
-  if (changed != identity_ || is_identity_stale_) {
+Status Storage::update_identity(Identity new_identity) {
+  if (new_identity != identity_ || is_identity_stale_) {
     is_identity_stale_ = true;
-    RETURN_IF_ERROR(store_identity(disk_, changed));
+    RETURN_IF_ERROR(store_identity(disk_, new_identity));
     is_identity_stale_ = false;
-    identity_ = std::move(changed);
+    identity_ = std::move(new_identity);
   }
   return Status::success();
 }
 
-Status Storage::set_size(uint32_t groups, uint32_t partitions) {
-  Identity changed = identity_;
-  changed.groups = groups;
-  changed.partitions = partitions;
-  return change(std::move(changed));
+Status Storage::set_group_counts(uint32_t groups, uint32_t partitions) {
+  Identity new_identity = identity_;
+  new_identity.groups = groups;
+  new_identity.partitions = partitions;
+  return update_identity(std::move(new_identity));
 }
 
 Status Storage::set_level(uint8_t level) {
-  Identity changed = identity_;
-  changed.level = level;
-  return change(std::move(changed));
+  Identity new_identity = identity_;
+  new_identity.level = level;
+  return update_identity(std::move(new_identity));
 }
 
-Status Storage::set_suspects(std::span<const GroupId> ids, bool suspect) {
-  Identity changed = identity_;
+Status Storage::set_suspects(std::span<const GroupId> ids, bool is_suspect) {
+  Identity new_identity = identity_;
   for (const GroupId id : ids) {
-    const auto at = std::lower_bound(changed.suspects.begin(), changed.suspects.end(), id);
-    const bool known = at != changed.suspects.end() && *at == id;
-    if (suspect && !known) {
-      changed.suspects.insert(at, id);
-    } else if (!suspect && known) {
-      changed.suspects.erase(at);
+    const auto at = std::lower_bound(new_identity.suspect_groups.begin(),
+                                     new_identity.suspect_groups.end(), id);
+    const bool is_listed = at != new_identity.suspect_groups.end() && *at == id;
+    if (is_suspect && !is_listed) {
+      new_identity.suspect_groups.insert(at, id);
+    } else if (!is_suspect && is_listed) {
+      new_identity.suspect_groups.erase(at);
     }
   }
-  return change(std::move(changed));
+  return update_identity(std::move(new_identity));
 }
 
-Status Storage::establish() {
-  Identity changed = identity_;
-  changed.established = true;
-  return change(std::move(changed));
+Status Storage::mark_established() {
+  Identity new_identity = identity_;
+  new_identity.established = true;
+  return update_identity(std::move(new_identity));
 }
 
-void Storage::save_time() {
-  if (const std::optional<Duration> kept = context_.clock.kept()) {
-    clock_file_.save(*kept);
+void Storage::save_clock_offset() {
+  if (const std::optional<Duration> clock_offset = context_.clock.offset_to_save()) {
+    clock_file_.save(*clock_offset);
   }
 }
 
-void Storage::on_flush_postponed(const Status& why) {
+void Storage::on_flush_postponed(const Status& status) {
   is_flush_postponed_ = true;
-  context_.retries.note("flush", why);
+  context_.background_failures.record("flush", status);
 }
 
 void Storage::fail(const Status& status) {
@@ -323,14 +325,14 @@ void Storage::fail(const Status& status) {
 std::optional<Duration> ClockFile::load() {
   const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kRead);
   std::string bytes(kClockBytes, '\0');
-  if (boot_ == 0 || !file.ok() || !(*file)->read(0, bytes).ok()) {
+  if (boot_id_ == 0 || !file.ok() || !(*file)->read(0, bytes).ok()) {
     return std::nullopt;
   }
   Reader reader(bytes);
   reader.u32();
-  const uint64_t boot = reader.u64();
+  const uint64_t boot_id = reader.u64();
   const Duration offset = Duration::nanos(static_cast<int64_t>(reader.u64()));
-  if (boot != boot_ || bytes != encode_clock(boot, offset)) {
+  if (boot_id != boot_id_ || bytes != encode_clock(boot_id, offset)) {
     return std::nullopt;
   }
   saved_ = offset;
@@ -338,14 +340,14 @@ std::optional<Duration> ClockFile::load() {
 }
 
 void ClockFile::save(Duration offset) {
-  const Duration moved = saved_.has_value() ? offset - *saved_ : kWorthWriting;
-  if (boot_ == 0 || (moved < kWorthWriting && moved > Duration() - kWorthWriting)) {
+  const Duration drift = saved_.has_value() ? offset - *saved_ : kWorthWriting;
+  if (boot_id_ == 0 || (drift < kWorthWriting && drift > Duration() - kWorthWriting)) {
     return;
   }
   const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kCreate);
   if (file.ok()) {
     saved_ = offset;
-    (void)(*file)->write_now(0, encode_clock(boot_, offset));
+    (void)(*file)->write_blocking(0, encode_clock(boot_id_, offset));
   }
 }
 
@@ -373,6 +375,8 @@ uint64_t SnapshotWriteThrottle::write_rate_max(Instant now) const {
   return bytes_per_second_ / (2 * behind_.size());
 }
 
-void Storage::note(std::string text) { notes_.push_back(std::move(text)); }
+void Storage::add_startup_message(std::string text) {
+  startup_messages_.push_back(std::move(text));
+}
 
 }  // namespace quorate::node

@@ -43,7 +43,7 @@ struct Identity {
   // The sorted list of groups for which this node may have lost entries that it once acknowledged.
   // The local replica of such a group is "suspect": it does not vote, even after a restart, until a
   // leader has brought it up to date.
-  std::vector<GroupId> suspects;
+  std::vector<GroupId> suspect_groups;
   // The version of the data formats that the cluster uses (its active format level). A release that
   // supports only a lower level refuses to start.
   uint8_t level = 0;
@@ -60,10 +60,10 @@ struct Identity {
 [[nodiscard]] Status store_identity(env::Disk& disk, const Identity& identity);
 
 // These functions read and write the version of the program that last used the data directory.
-// load_program() returns "" if the version is unknown. store_program() ignores errors, because the
-// version is used only in error messages.
-[[nodiscard]] std::string load_program(env::Disk& disk);
-void store_program(env::Disk& disk, const std::string& program);
+// load_program_version() returns "" if the version is unknown. store_program_version() ignores
+// errors, because the version is used only in error messages.
+[[nodiscard]] std::string load_program_version(env::Disk& disk);
+void store_program_version(env::Disk& disk, const std::string& version);
 
 // ClockFile: preserves the cluster time across a restart of the process, unless the machine has
 // rebooted. The downtime is measured with the monotonic clock, so a change of the wall clock has no
@@ -72,8 +72,8 @@ void store_program(env::Disk& disk, const std::string& program);
 // The file is not synced, so it is useless after a crash of the machine.
 class ClockFile {
  public:
-  // `boot` identifies the current boot of the machine. If it is 0 (unknown), no time is stored.
-  ClockFile(env::Disk& disk, uint64_t boot) : disk_(disk), boot_(boot) {}
+  // `boot_id` identifies the current boot of the machine. If it is 0 (unknown), no time is stored.
+  ClockFile(env::Disk& disk, uint64_t boot_id) : disk_(disk), boot_id_(boot_id) {}
 
   // The cluster time minus the monotonic clock, as the previous process saved it.
   [[nodiscard]] std::optional<Duration> load();
@@ -83,7 +83,7 @@ class ClockFile {
 
  private:
   env::Disk& disk_;
-  const uint64_t boot_;
+  const uint64_t boot_id_;
   std::optional<Duration> saved_;
 };
 
@@ -123,7 +123,7 @@ class SnapshotWriteThrottle {
 class Storage {
  public:
   Storage(env::Disk& disk, Context& context)
-      : disk_(disk), context_(context), clock_file_(disk, context.options.boot) {}
+      : disk_(disk), context_(context), clock_file_(disk, context.options.boot_id) {}
 
   // Reads the identity file, or creates it in a new directory. Also restores the cluster time that
   // the previous process has saved.
@@ -134,18 +134,18 @@ class Storage {
 
   // These setters rewrite the identity file if the value changes. identity() shows the new value
   // only after the file is durable.
-  [[nodiscard]] Status set_size(uint32_t groups, uint32_t partitions);
+  [[nodiscard]] Status set_group_counts(uint32_t groups, uint32_t partitions);
   [[nodiscard]] Status set_level(uint8_t level);
-  [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool suspect);
+  [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool is_suspect);
   // Marks the directory as belonging to a running cluster (Identity::established), and syncs that
   // mark. Called once the initial log entries of the groups are durable.
-  [[nodiscard]] Status establish();
-  // Like establish(), but sets the flag only in memory. The flag becomes durable the next time that
-  // the identity file is written.
-  void establish_later() { identity_.established = true; }
+  [[nodiscard]] Status mark_established();
+  // Like mark_established(), but sets the flag only in memory. The flag becomes durable the next
+  // time that the identity file is written.
+  void mark_established_in_memory() { identity_.established = true; }
   // Saves the difference between the cluster time and the monotonic clock, so that the cluster time
   // can be restored after a restart (see ClockFile).
-  void save_time();
+  void save_clock_offset();
 
   // A node writes only one snapshot at a time. begin_snapshot() returns false if another snapshot
   // is being written.
@@ -153,17 +153,17 @@ class Storage {
   void end_snapshot() { is_snapshotting_ = is_snapshot_awaited_ = false; }
   // Makes the snapshot in progress, if any, run at full speed. Call this if a backup or a replica
   // waits for that snapshot, or for one that cannot start before it has ended.
-  void hurry_snapshot() { is_snapshot_awaited_ = is_snapshotting_; }
+  void expedite_snapshot() { is_snapshot_awaited_ = is_snapshotting_; }
   [[nodiscard]] bool is_snapshot_awaited() const { return is_snapshot_awaited_; }
   [[nodiscard]] bool is_snapshotting() const { return is_snapshotting_; }
-  [[nodiscard]] SnapshotWriteThrottle& backlog() { return backlog_; }
+  [[nodiscard]] SnapshotWriteThrottle& snapshot_throttle() { return snapshot_throttle_; }
   // Reports a disk error that this node cannot survive. Only the first error is kept.
   void fail(const Status& status);
   // Records that a flush has to wait for a file descriptor, until on_flushed() is called.
-  void on_flush_postponed(const Status& why);
+  void on_flush_postponed(const Status& status);
   void on_flushed() { is_flush_postponed_ = false; }
   // Records something unusual about this start, for the operator.
-  void note(std::string text);
+  void add_startup_message(std::string text);
 
   [[nodiscard]] const Identity& identity() const { return identity_; }
   [[nodiscard]] wal::Wal& wal() const { return *wal_; }
@@ -171,10 +171,12 @@ class Storage {
   [[nodiscard]] wal::SnapshotStore& snapshots() const { return *snapshots_; }
   [[nodiscard]] const Status& failure() const { return failure_; }
   [[nodiscard]] bool is_flush_postponed() const { return is_flush_postponed_; }
-  [[nodiscard]] const std::vector<std::string>& notes() const { return notes_; }
+  [[nodiscard]] const std::vector<std::string>& startup_messages() const {
+    return startup_messages_;
+  }
 
  private:
-  [[nodiscard]] Status change(Identity changed);
+  [[nodiscard]] Status update_identity(Identity new_identity);
 
   env::Disk& disk_;
   Context& context_;
@@ -184,11 +186,11 @@ class Storage {
   std::unique_ptr<wal::Wal> wal_;
   std::unique_ptr<LogRetention> retention_;
   std::unique_ptr<wal::SnapshotStore> snapshots_;
-  std::vector<std::string> notes_;
+  std::vector<std::string> startup_messages_;
   bool is_snapshotting_ = false;
   bool is_snapshot_awaited_ = false;
   bool is_flush_postponed_ = false;
-  SnapshotWriteThrottle backlog_;
+  SnapshotWriteThrottle snapshot_throttle_;
   Status failure_;
 };
 

@@ -14,7 +14,7 @@ TEST_F(ComponentTest, the_identity_is_durable_and_belongs_to_one_node) {
   ASSERT_TRUE(first.set_suspects(std::vector{GroupId(2), GroupId(1)}, true).ok());
   Storage second(own_disk_, context_);
   ASSERT_TRUE(second.open_identity().ok());
-  EXPECT_EQ(second.identity().suspects, (std::vector{GroupId(1), GroupId(2)}));
+  EXPECT_EQ(second.identity().suspect_groups, (std::vector{GroupId(1), GroupId(2)}));
   options_.id = NodeId(2);
   EXPECT_EQ(Storage(own_disk_, context_).open_identity().code(), Code::kInvalidArgument);
 }

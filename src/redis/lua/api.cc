@@ -28,7 +28,7 @@ constexpr std::string_view kConnectionCommands[] = {
     "unwatch",    "wait",       "waitaof",   "watch"};
 
 // Replaces the value on top of the Lua stack by the table {name = value}.
-int wrap(lua_State* lua, const char* name) {
+int wrap_in_table(lua_State* lua, const char* name) {
   lua_createtable(lua, 0, 1);
   lua_insert(lua, -2);
   lua_setfield(lua, -2, name);
@@ -44,11 +44,11 @@ int push_error(lua_State* lua, std::string_view text) {
   push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
   push_text(lua, trimmed(text));
   lua_concat(lua, 2);
-  return wrap(lua, "err");
+  return wrap_in_table(lua, "err");
 }
 
-void demand(lua_State* lua, bool holds, std::string_view error) {
-  if (!holds) {
+void require_or_raise(lua_State* lua, bool condition, std::string_view error) {
+  if (!condition) {
     push_error(lua, error);
     lua_error(lua);
   }
@@ -76,30 +76,31 @@ void push_aggregate(lua_State* lua, const ReplyElement& element, std::string_vie
     lua_rawset(lua, -3);
   }
   if (element.kind != '*') {
-    wrap(lua, element.kind == '%' ? "map" : "set");
+    wrap_in_table(lua, element.kind == '%' ? "map" : "set");
   }
 }
 
 void push_reply(lua_State* lua, std::string_view& bytes, int protocol) {
   ReplyElement element;
-  demand(lua, take_part(bytes, element), "ERR the reply of a command is incomplete");
-  Sandbox::of(lua).work_for(element.text.size());
+  require_or_raise(lua, consume_element(bytes, element),
+                   "ERR the reply of a command is incomplete");
+  Sandbox::of(lua).charge_bytes(element.text.size());
   switch (element.kind) {
     case '$': return push_text(lua, element.text);
     case ':': return lua_pushnumber(lua, static_cast<double>(element.number));
     case '#': return lua_pushboolean(lua, element.text == "t");
     case '_': return protocol == 2 ? lua_pushboolean(lua, 0) : lua_pushnil(lua);
     case '-': return (void)push_error(lua, element.text);
-    case '+': push_text(lua, element.text); return (void)wrap(lua, "ok");
+    case '+': push_text(lua, element.text); return (void)wrap_in_table(lua, "ok");
     case ',':
       lua_pushnumber(lua, std::strtod(element.text.data(), nullptr));
-      return (void)wrap(lua, "double");
+      return (void)wrap_in_table(lua, "double");
     case '=':
       push_text(lua, element.text.substr(4));
-      wrap(lua, "string");
+      wrap_in_table(lua, "string");
       push_text(lua, element.text.substr(0, 3));
       lua_setfield(lua, -2, "format");
-      return (void)wrap(lua, "verbatim_string");
+      return (void)wrap_in_table(lua, "verbatim_string");
     default: return push_aggregate(lua, element, bytes, protocol);
   }
 }
@@ -121,7 +122,7 @@ class LuaReplyWriter {
     } else if (type == LUA_TSTRING) {
       reply_.bulk(text_at(lua_, at));
     } else if (type == LUA_TNUMBER) {
-      reply_.integer(whole_of(lua_tonumber(lua_, at)));
+      reply_.integer(truncate_to_integer(lua_tonumber(lua_, at)));
     } else if (type == LUA_TBOOLEAN && job_.protocol == 3) {
       reply_.boolean(lua_toboolean(lua_, at) != 0);
     } else if (type == LUA_TBOOLEAN && lua_toboolean(lua_, at) != 0) {
@@ -132,9 +133,9 @@ class LuaReplyWriter {
       write_aggregate(at, depth);
     }
     lua_settop(lua_, at - 1);
-    sandbox_.work_for(reply_.out().size() - before);
+    sandbox_.charge_bytes(reply_.out().size() - before);
     if (reply_.is_full() || reply_.out().size() - begin_ > limits::kRedisReplyBytesMax) {
-      sandbox_.abandon(Outcome::kDone, "TOOLARGE the response would have more than 15 MiB");
+      sandbox_.abort_script(Outcome::kDone, "TOOLARGE the response would have more than 15 MiB");
     }
   }
 
@@ -190,7 +191,7 @@ class LuaReplyWriter {
     lua_settop(lua_, table);
     int count = 0;
     for (; lua_rawgeti(lua_, table, count + 1), !lua_isnil(lua_, -1); lua_pop(lua_, 1)) {
-      sandbox_.work();
+      sandbox_.charge_ticks();
       ++count;
     }
     lua_pop(lua_, 1);
@@ -206,7 +207,7 @@ class LuaReplyWriter {
     lua_newtable(lua_);  // a copy, since a weak table may shrink after it was counted
     int count = 0;
     for (lua_pushnil(lua_); lua_next(lua_, table) != 0; count += 2) {
-      sandbox_.work();
+      sandbox_.charge_ticks();
       lua_rawseti(lua_, table + 1, count + 2);
       lua_pushvalue(lua_, -1);
       lua_rawseti(lua_, table + 1, count + 1);
@@ -232,9 +233,9 @@ class LuaReplyWriter {
 // ---- commands -----------------------------------------------------------------------------------
 
 // Copies the Lua arguments into job.words. Returns an error text, or an empty string.
-std::string_view take_words(lua_State* lua, RunningScript& job) {
-  demand(lua, !job.is_loading,
-         "ERR redis.call/pcall can only be called inside a script invocation");
+std::string_view copy_arguments(lua_State* lua, RunningScript& job) {
+  require_or_raise(lua, !job.is_loading,
+                   "ERR redis.call/pcall can only be called inside a script invocation");
   job.words.clear();
   job.words.reserve(LUA_MINSTACK);
   size_t bytes = 0;
@@ -247,9 +248,10 @@ std::string_view take_words(lua_State* lua, RunningScript& job) {
     }
     bytes += job.words.emplace_back(text_at(lua, at)).size();
   }
-  Sandbox::of(lua).work_for(bytes);
+  Sandbox::of(lua).charge_bytes(bytes);
   if (bytes > kCommandBytesMax) {
-    Sandbox::of(lua).abandon(Outcome::kDone, "TOOLARGE a command of a script has at most 15 MiB");
+    Sandbox::of(lua).abort_script(Outcome::kDone,
+                                  "TOOLARGE a command of a script has at most 15 MiB");
   }
   if (job.words.empty()) {
     return "ERR Please specify at least one argument for this redis lib call";
@@ -265,7 +267,9 @@ std::string_view command_error(const RunningScript& job) {
     return "ERR Wrong number of args calling Redis command from script";
   }
   if (command == nullptr || (command->flags & kInternal) != 0) {
-    const auto is_named = [&](std::string_view name) { return is_word(job.words[0], name); };
+    const auto is_named = [&](std::string_view name) {
+      return equals_ignore_case(job.words[0], name);
+    };
     if (std::ranges::any_of(kConnectionCommands, is_named)) {
       return kNotAllowed;
     }
@@ -286,19 +290,19 @@ int call_command(lua_State* lua) {
   RunningScript& job = sandbox.job();
   // The script has caught a limit error, so it will be undone. Stop it now: a command that is over
   // budget fails before it yields, so a loop of them would block the event loop.
-  if (!job.call.session.limit.ok()) {
-    job.text = error_text(job.call.session.limit);
-    sandbox.abandon(Outcome::kDone, job.text.c_str());
+  if (!job.call.context.limit.ok()) {
+    job.text = error_text(job.call.context.limit);
+    sandbox.abort_script(Outcome::kDone, job.text.c_str());
   }
-  std::string_view error = take_words(lua, job);
+  std::string_view error = copy_arguments(lua, job);
   job.text.clear();
   ReplyWriter reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
-  if (error.empty() && is_word(job.words[0], "info")) {
+  if (error.empty() && equals_ignore_case(job.words[0], "info")) {
     reply.verbatim("# Server\r\nredis_version:" + std::string(kRedisVersion) + "\r\n");
   } else if (!error.empty() || !(error = command_error(job)).empty()) {
     reply.error(error);
   } else if (const Outcome outcome = job.call.run(job.words, reply); outcome != Outcome::kDone) {
-    sandbox.abandon(outcome);
+    sandbox.abort_script(outcome);
   }
   std::string_view bytes = job.text;
   if (bytes.starts_with("-NOPERM")) {
@@ -318,7 +322,7 @@ bool has_rights(const RunningScript& job) {
   const Command* const command = find_command(job.words, error);
   KeyUses uses;
   if (command != nullptr) {
-    if (job.call.session.access.denies(*command)) {
+    if (job.call.context.access.denies(*command)) {
       return false;
     }
     command->add_keys(job.words, uses);
@@ -326,16 +330,17 @@ bool has_rights(const RunningScript& job) {
       uses.push_back({"", command->may_change() ? rights::kWrite : rights::kRead});
     }
   }
-  return std::ranges::all_of(
-      uses, [&](const KeyUse& use) { return job.call.session.access.may(use.rights, use.key); });
+  return std::ranges::all_of(uses, [&](const KeyUse& use) {
+    return job.call.context.access.has_rights(use.rights, use.key);
+  });
 }
 
 int check_rights(lua_State* lua) {
   RunningScript& job = Sandbox::of(lua).job();
-  const std::string_view error = take_words(lua, job);
-  demand(lua, error.empty(), error);
-  demand(lua, find_command(job.words[0]) != nullptr,
-         "ERR Invalid command passed to redis.acl_check_cmd()");
+  const std::string_view error = copy_arguments(lua, job);
+  require_or_raise(lua, error.empty(), error);
+  require_or_raise(lua, find_command(job.words[0]) != nullptr,
+                   "ERR Invalid command passed to redis.acl_check_cmd()");
   lua_pushboolean(lua, has_rights(job));
   return 1;
 }
@@ -351,33 +356,35 @@ int make_reply(lua_State* lua) {
   if (kIsError) {
     return push_error(lua, text + (*text == '-' ? 1 : 0));
   }
-  return wrap(lua, "ok");
+  return wrap_in_table(lua, "ok");
 }
 
-int hash_text(lua_State* lua) {
-  demand(lua, lua_gettop(lua) == 1, "ERR wrong number of arguments");
-  Sandbox::of(lua).work_for(4 * text_at(lua, 1).size());
-  const auto digits = sha1_digits(text_at(lua, 1));
+int sha1_hex(lua_State* lua) {
+  require_or_raise(lua, lua_gettop(lua) == 1, "ERR wrong number of arguments");
+  Sandbox::of(lua).charge_bytes(4 * text_at(lua, 1).size());
+  const auto digits = sha1_hex_digits(text_at(lua, 1));
   push_text(lua, {digits.data(), digits.size()});
   return 1;
 }
 
-bool is_within(lua_State* lua, int64_t low, int64_t high) {
-  return whole_of(lua_tonumber(lua, 1)) >= low && whole_of(lua_tonumber(lua, 1)) <= high;
+bool is_argument_in_range(lua_State* lua, int64_t low, int64_t high) {
+  return truncate_to_integer(lua_tonumber(lua, 1)) >= low &&
+         truncate_to_integer(lua_tonumber(lua, 1)) <= high;
 }
 
 // redis.log(). It checks its arguments but discards the text, because a client must not be able to
 // flood a node's log.
-int drop_log(lua_State* lua) {
-  demand(lua, lua_gettop(lua) >= 2, "ERR redis.log() requires two arguments or more.");
-  demand(lua, lua_isnumber(lua, 1) != 0, "ERR First argument must be a number (log level).");
-  demand(lua, is_within(lua, 0, 3), "ERR Invalid debug level.");
+int discard_log(lua_State* lua) {
+  require_or_raise(lua, lua_gettop(lua) >= 2, "ERR redis.log() requires two arguments or more.");
+  require_or_raise(lua, lua_isnumber(lua, 1) != 0,
+                   "ERR First argument must be a number (log level).");
+  require_or_raise(lua, is_argument_in_range(lua, 0, 3), "ERR Invalid debug level.");
   return 0;
 }
 
 int set_protocol(lua_State* lua) {
-  demand(lua, lua_gettop(lua) == 1, "ERR redis.setresp() requires one argument.");
-  demand(lua, is_within(lua, 2, 3), "ERR RESP version must be 2 or 3.");
+  require_or_raise(lua, lua_gettop(lua) == 1, "ERR redis.setresp() requires one argument.");
+  require_or_raise(lua, is_argument_in_range(lua, 2, 3), "ERR RESP version must be 2 or 3.");
   Sandbox::of(lua).job().protocol = static_cast<int>(lua_tonumber(lua, 1));
   return 0;
 }
@@ -385,9 +392,10 @@ int set_protocol(lua_State* lua) {
 // redis.set_repl(). It only checks its argument: every change is replicated, whatever a script asks
 // for.
 int set_replication(lua_State* lua) {
-  demand(lua, lua_gettop(lua) == 1, "ERR redis.set_repl() requires two arguments.");
-  demand(lua, is_within(lua, 0, 3),
-         "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.");
+  require_or_raise(lua, lua_gettop(lua) == 1, "ERR redis.set_repl() requires two arguments.");
+  require_or_raise(
+      lua, is_argument_in_range(lua, 0, 3),
+      "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.");
   return 0;
 }
 
@@ -402,7 +410,7 @@ int push_constant(lua_State* lua) {
 // The stack slots of the arguments of register_function().
 enum ArgumentSlot : int { kName = 1, kCallback, kDescription, kFlags };
 
-void spread_named_arguments(lua_State* lua) {
+void unpack_named_arguments(lua_State* lua) {
   struct NamedArgument {
     std::string_view name;
     int type;
@@ -418,27 +426,30 @@ void spread_named_arguments(lua_State* lua) {
       {"flags", LUA_TTABLE,
        "ERR flags argument to redis.register_function must be a table representing function "
        "flags"}};
-  demand(lua, lua_istable(lua, 1),
-         "ERR calling redis.register_function with a single argument is only applicable to Lua "
-         "table (representing named arguments).");
+  require_or_raise(
+      lua, lua_istable(lua, 1),
+      "ERR calling redis.register_function with a single argument is only applicable to Lua "
+      "table (representing named arguments).");
   lua_settop(lua, kFlags + 1);
   lua_pushvalue(lua, 1);
   lua_remove(lua, 1);
   for (lua_pushnil(lua); lua_next(lua, kFlags + 1) != 0;) {
-    demand(lua, lua_isstring(lua, -2) != 0,
-           "ERR named argument key given to redis.register_function is not a string");
+    require_or_raise(lua, lua_isstring(lua, -2) != 0,
+                     "ERR named argument key given to redis.register_function is not a string");
     const std::string_view key = text_at(lua, -2);
     const NamedArgument* const named = std::ranges::find_if(
-        kNamed, [&](const NamedArgument& each) { return is_word(key, each.name); });
-    demand(lua, named != std::end(kNamed), "ERR unknown argument given to redis.register_function");
-    demand(lua, named->type == (lua_isstring(lua, -1) != 0 ? LUA_TSTRING : lua_type(lua, -1)),
-           named->error);
+        kNamed, [&](const NamedArgument& each) { return equals_ignore_case(key, each.name); });
+    require_or_raise(lua, named != std::end(kNamed),
+                     "ERR unknown argument given to redis.register_function");
+    require_or_raise(lua,
+                     named->type == (lua_isstring(lua, -1) != 0 ? LUA_TSTRING : lua_type(lua, -1)),
+                     named->error);
     lua_replace(lua, kName + static_cast<int>(named - kNamed));
   }
-  demand(lua, !lua_isnil(lua, kName),
-         "ERR redis.register_function must get a function name argument");
-  demand(lua, !lua_isnil(lua, kCallback),
-         "ERR redis.register_function must get a callback argument");
+  require_or_raise(lua, !lua_isnil(lua, kName),
+                   "ERR redis.register_function must get a function name argument");
+  require_or_raise(lua, !lua_isnil(lua, kCallback),
+                   "ERR redis.register_function must get a callback argument");
 }
 
 uint8_t read_flags(lua_State* lua) {
@@ -447,38 +458,39 @@ uint8_t read_flags(lua_State* lua) {
        ++at) {
     const std::string_view name = text_at(lua, -1).substr(0, LUA_IDSIZE);
     const uint8_t flag = script_flag(lower_case(name));
-    demand(lua, flag != 0, "ERR unknown flag given");
+    require_or_raise(lua, flag != 0, "ERR unknown flag given");
     flags |= flag;
     lua_pop(lua, 1);
-    Sandbox::of(lua).work(8);
+    Sandbox::of(lua).charge_ticks(8);
   }
   return flags;
 }
 
 int register_function(lua_State* lua) {
   RunningScript& job = Sandbox::of(lua).job();
-  demand(lua, job.is_loading,
-         "ERR redis.register_function can only be called on FUNCTION LOAD command");
-  demand(lua, lua_gettop(lua) == 1 || lua_gettop(lua) == 2,
-         "ERR wrong number of arguments to redis.register_function");
+  require_or_raise(lua, job.is_loading,
+                   "ERR redis.register_function can only be called on FUNCTION LOAD command");
+  require_or_raise(lua, lua_gettop(lua) == 1 || lua_gettop(lua) == 2,
+                   "ERR wrong number of arguments to redis.register_function");
   if (lua_gettop(lua) == 1) {
-    spread_named_arguments(lua);
+    unpack_named_arguments(lua);
   }
   lua_settop(lua, kFlags);
-  demand(lua, lua_isstring(lua, kName) != 0,
-         "ERR first argument to redis.register_function must be a string");
-  demand(lua, lua_isfunction(lua, kCallback),
-         "ERR second argument to redis.register_function must be a function");
+  require_or_raise(lua, lua_isstring(lua, kName) != 0,
+                   "ERR first argument to redis.register_function must be a string");
+  require_or_raise(lua, lua_isfunction(lua, kCallback),
+                   "ERR second argument to redis.register_function must be a function");
   const uint8_t flags = read_flags(lua);
   const std::string_view name = text_at(lua, kName);
   const std::string_view description = text_at(lua, kDescription);
-  demand(lua, function_name_error(name).empty(), function_name_error(name));
-  job.described_bytes += description.size();
-  demand(lua, job.functions.size() < kFunctionsMax && job.described_bytes <= limits::kValueBytesMax,
-         "ERR a library has at most 10000 functions, and 8 MiB of descriptions");
+  require_or_raise(lua, function_name_error(name).empty(), function_name_error(name));
+  job.description_bytes += description.size();
+  require_or_raise(
+      lua, job.functions.size() < kFunctionsMax && job.description_bytes <= limits::kValueBytesMax,
+      "ERR a library has at most 10000 functions, and 8 MiB of descriptions");
   lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacks);
-  demand(lua, push_field(lua, lua_gettop(lua), name) == LUA_TNIL,
-         "ERR Function already exists in the library");
+  require_or_raise(lua, push_field(lua, lua_gettop(lua), name) == LUA_TNIL,
+                   "ERR Function already exists in the library");
   lua_pushvalue(lua, kCallback);
   lua_setfield(lua, -3, name.data());
   job.functions.push_back({.name = std::string(name), .flags = flags});
@@ -488,7 +500,7 @@ int register_function(lua_State* lua) {
   return 0;
 }
 
-void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, int>> numbers) {
+void add_constants(lua_State* lua, std::initializer_list<std::pair<const char*, int>> numbers) {
   for (const auto& [name, number] : numbers) {
     lua_pushinteger(lua, number);
     lua_setfield(lua, -2, name);
@@ -498,7 +510,7 @@ void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, in
 // Provides redis.REDIS_VERSION and redis.REDIS_VERSION_NUM, as the __index metamethod of the table
 // `redis`. With `kIsStrict`, reading any other missing field is an error.
 template <bool kIsStrict>
-int find_version(lua_State* lua) {
+int index_version(lua_State* lua) {
   const char* const name = lua_isstring(lua, 2) != 0 ? lua_tostring(lua, 2) : "";
   if (std::string_view(name) == "REDIS_VERSION") {
     push_text(lua, kRedisVersion);
@@ -522,23 +534,23 @@ int find_version(lua_State* lua) {
 
 }  // namespace
 
-void add_redis(lua_State* lua, bool is_loading) {
+void add_redis_library(lua_State* lua, bool is_loading) {
   lua_newtable(lua);
-  add_functions(lua, {{"__index", is_loading ? find_version<true> : find_version<false>}});
+  add_functions(lua, {{"__index", is_loading ? index_version<true> : index_version<false>}});
   lua_setmetatable(lua, -2);
-  add_numbers(lua, {{"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1}, {"LOG_NOTICE", 2}, {"LOG_WARNING", 3}});
-  add_functions(lua, {{"log", drop_log}});
+  add_constants(lua, {{"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1}, {"LOG_NOTICE", 2}, {"LOG_WARNING", 3}});
+  add_functions(lua, {{"log", discard_log}});
   if (is_loading) {
     return add_functions(lua, {{"register_function", register_function}});
   }
-  add_numbers(
+  add_constants(
       lua,
       {{"REPL_NONE", 0}, {"REPL_AOF", 1}, {"REPL_SLAVE", 2}, {"REPL_REPLICA", 2}, {"REPL_ALL", 3}});
   add_functions(lua, {{"call", call_command<true>},
                       {"pcall", call_command<false>},
                       {"error_reply", make_reply<true>},
                       {"status_reply", make_reply<false>},
-                      {"sha1hex", hash_text},
+                      {"sha1hex", sha1_hex},
                       {"setresp", set_protocol},
                       {"set_repl", set_replication},
                       {"acl_check_cmd", check_rights},
@@ -549,7 +561,7 @@ void add_redis(lua_State* lua, bool is_loading) {
 
 void write_result(lua_State* lua) { LuaReplyWriter(lua).write(0); }
 
-std::array<char, 40> sha1_digits(std::string_view bytes) {
+std::array<char, 40> sha1_hex_digits(std::string_view bytes) {
   unsigned char hash[SHA_DIGEST_LENGTH];
   SHA1(reinterpret_cast<const unsigned char*>(bytes.data()), bytes.size(), hash);
   std::array<char, 40> digits;

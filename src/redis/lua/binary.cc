@@ -14,12 +14,12 @@ namespace {
 // are written as zeros, and ignored on reading.
 void add_integer(StringBuilder& text, uint64_t number, size_t size, bool is_big_endian = true) {
   for (size_t at = 0; at < size; ++at) {
-    const size_t place = is_big_endian ? size - 1 - at : at;
-    text.add(static_cast<char>(place < 8 ? number >> (8 * place) : 0));
+    const size_t byte_index = is_big_endian ? size - 1 - at : at;
+    text.add(static_cast<char>(byte_index < 8 ? number >> (8 * byte_index) : 0));
   }
 }
 
-uint64_t integer_in(std::string_view bytes, bool is_big_endian = true) {
+uint64_t decode_integer(std::string_view bytes, bool is_big_endian = true) {
   uint64_t number = 0;
   for (size_t at = 0; at < bytes.size(); ++at) {
     number = number << 8 | static_cast<uint8_t>(bytes[is_big_endian ? at : bytes.size() - 1 - at]);
@@ -27,20 +27,20 @@ uint64_t integer_in(std::string_view bytes, bool is_big_endian = true) {
   return number;
 }
 
-double signed_of(uint64_t bits, size_t size) {
+double sign_extend(uint64_t bits, size_t size) {
   const size_t unused = size == 0 || size >= 8 ? 0 : 64 - 8 * size;
   return static_cast<double>(static_cast<int64_t>(bits << unused) >> unused);
 }
 
 // Convert between a floating-point number and its 4 or 8 bytes.
-uint64_t bits_of(double number, size_t size) {
+uint64_t float_to_bits(double number, size_t size) {
   if (size == 4) {
     return std::bit_cast<uint32_t>(static_cast<float>(number));
   }
   return std::bit_cast<uint64_t>(number);
 }
 
-double fraction_of(uint64_t bits, size_t size) {
+double bits_to_float(uint64_t bits, size_t size) {
   if (size == 4) {
     return std::bit_cast<float>(static_cast<uint32_t>(bits));
   }
@@ -55,7 +55,7 @@ constexpr int kPackedDepthMax = 16;
 // Writes a MessagePack type code, followed by `number` in the smallest width that fits. `code` is
 // the type code for a width of `size` bytes. Each increment of the code doubles the width: for
 // example, 0xcc is uint8 and 0xcd is uint16.
-void pack_head(StringBuilder& text, uint64_t number, int code, size_t size) {
+void pack_header(StringBuilder& text, uint64_t number, int code, size_t size) {
   for (; size < 8 && number >> (8 * size) != 0; size *= 2) {
     ++code;
   }
@@ -64,14 +64,14 @@ void pack_head(StringBuilder& text, uint64_t number, int code, size_t size) {
 }
 
 void pack_number(StringBuilder& text, double number) {
-  const int64_t whole = whole_of(number);
+  const int64_t whole = truncate_to_integer(number);
   if (static_cast<double>(whole) != number) {
-    const size_t size = fraction_of(bits_of(number, 4), 4) == number ? 4 : 8;
-    pack_head(text, bits_of(number, size), size == 4 ? 0xca : 0xcb, size);
+    const size_t size = bits_to_float(float_to_bits(number, 4), 4) == number ? 4 : 8;
+    pack_header(text, float_to_bits(number, size), size == 4 ? 0xca : 0xcb, size);
   } else if (whole >= -32 && whole < 128) {
     text.add(static_cast<char>(whole));
   } else if (whole > 0) {
-    pack_head(text, static_cast<uint64_t>(whole), 0xcc, 1);
+    pack_header(text, static_cast<uint64_t>(whole), 0xcc, 1);
   } else {
     int power = 3;
     if (whole >= INT8_MIN) {
@@ -93,7 +93,7 @@ void pack_table(lua_State* lua, StringBuilder& text, int depth) {
   int count = 0;
   double length = 0;
   for (lua_pushnil(lua); lua_next(lua, -2) != 0; ++count) {
-    Sandbox::of(lua).work(2);
+    Sandbox::of(lua).charge_ticks(2);
     lua_pop(lua, 1);
     const double key = lua_type(lua, -1) == LUA_TNUMBER ? lua_tonumber(lua, -1) : 0;
     length = std::max(length, key >= 1 && std::floor(key) == key ? key : HUGE_VAL);
@@ -102,7 +102,7 @@ void pack_table(lua_State* lua, StringBuilder& text, int depth) {
   if (count < 16) {
     text.add(static_cast<char>((is_array ? 0x90 : 0x80) + count));
   } else {
-    pack_head(text, static_cast<uint64_t>(count), is_array ? 0xdc : 0xde, 2);
+    pack_header(text, static_cast<uint64_t>(count), is_array ? 0xdc : 0xde, 2);
   }
   if (is_array) {
     for (int at = 1; at <= count; ++at) {
@@ -126,7 +126,7 @@ void pack_value(lua_State* lua, StringBuilder& text, int depth) {
     if (bytes.size() < 32) {
       text.add(static_cast<char>(0xa0 + bytes.size()));
     } else {
-      pack_head(text, bytes.size(), 0xd9, 1);
+      pack_header(text, bytes.size(), 0xd9, 1);
     }
     text.add(bytes);
   } else if (type == LUA_TNUMBER) {
@@ -139,7 +139,7 @@ void pack_value(lua_State* lua, StringBuilder& text, int depth) {
   lua_pop(lua, 1);
 }
 
-int pack_messages(lua_State* lua) {
+int msgpack_pack(lua_State* lua) {
   const int count = lua_gettop(lua);
   luaL_argcheck(lua, count > 0, 0, "MessagePack pack needs input.");
   StringBuilder text(lua);
@@ -159,10 +159,10 @@ struct MsgpackDecoder {
     if (size > rest.size()) {
       luaL_error(lua, "Missing bytes in input.");
     }
-    Sandbox::of(lua).work_for(size);
+    Sandbox::of(lua).charge_bytes(size);
     return std::exchange(rest, rest.substr(size)).substr(0, size);
   }
-  uint64_t number(int size) { return integer_in(read_bytes(static_cast<size_t>(size))); }
+  uint64_t number(int size) { return decode_integer(read_bytes(static_cast<size_t>(size))); }
 
   void push_table(uint64_t count, bool is_array, int depth) {
     lua_newtable(lua);
@@ -198,10 +198,10 @@ struct MsgpackDecoder {
       }
     } else if (code == 0xca || code == 0xcb) {
       const int size = 4 << (code - 0xca);
-      lua_pushnumber(lua, fraction_of(number(size), size));
+      lua_pushnumber(lua, bits_to_float(number(size), size));
     } else if (code >= 0xcc && code <= 0xd3) {
       const int size = 1 << (code & 3);
-      lua_pushnumber(lua, signed_of(number(size), code >= 0xd0 ? size : 8));
+      lua_pushnumber(lua, sign_extend(number(size), code >= 0xd0 ? size : 8));
     } else if (code >= 0xd9 && code <= 0xdb) {
       push_text(lua, read_bytes(number(1 << (code - 0xd9))));
     } else if (code >= 0xdc) {
@@ -214,7 +214,7 @@ struct MsgpackDecoder {
 
 // Implements cmsgpack.unpack, unpack_one and unpack_limit. If a limit or an offset is given, the
 // first Lua result is the offset at which to continue, or -1 at the end of the input.
-int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
+int msgpack_unpack(lua_State* lua, int64_t limit, int64_t offset) {
   const std::string_view bytes = check_text(lua, 1);
   const auto size = static_cast<int>(bytes.size());
   if (offset < 0 || limit < 0 || offset > size) {
@@ -226,11 +226,11 @@ int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
   }
   const bool takes_all = limit == 0 && offset == 0;
   lua_settop(lua, 1);
-  MsgpackDecoder unpacker{lua, bytes.substr(static_cast<size_t>(offset))};
-  while (!unpacker.rest.empty() && (takes_all || limit-- > 0)) {
-    unpacker.push_value(0);
+  MsgpackDecoder decoder{lua, bytes.substr(static_cast<size_t>(offset))};
+  while (!decoder.rest.empty() && (takes_all || limit-- > 0)) {
+    decoder.push_value(0);
   }
-  lua_pushinteger(lua, unpacker.rest.empty() ? -1 : size - std::ssize(unpacker.rest));
+  lua_pushinteger(lua, decoder.rest.empty() ? -1 : size - std::ssize(decoder.rest));
   lua_replace(lua, 1);
   return lua_gettop(lua) - (takes_all ? 1 : 0);
 }
@@ -246,17 +246,17 @@ class StructFormatParser {
   // Advances to the next format item that occupies bytes, past options such as ">". `offset` is the
   // end of the previous item in the packed data.
   bool next(size_t offset) {
-    while (Sandbox::of(lua_).work(2), *at_ != '\0') {
+    while (Sandbox::of(lua_).charge_ticks(2), *at_ != '\0') {
       letter = *at_++;
       if (letter == '<' || letter == '>') {
         is_big_endian = letter == '>';
       } else if (letter == '!') {
-        alignment_ = take_number(8);
+        alignment_ = parse_number(8);
         if (!std::has_single_bit(alignment_)) {
           luaL_error(lua_, "alignment %d is not a power of 2", static_cast<int>(alignment_));
         }
       } else if (letter != ' ') {
-        size = take_size();
+        size = parse_size();
         const size_t mask = size == 0 || letter == 'c' ? 0 : std::min(size, alignment_) - 1;
         padding = (mask + 1 - (offset & mask)) & mask;
         return true;
@@ -264,8 +264,8 @@ class StructFormatParser {
     }
     return false;
   }
-  [[nodiscard]] bool is_text() const { return letter == 'c' || letter == 's'; }
-  [[nodiscard]] bool is_fraction() const { return letter == 'f' || letter == 'd'; }
+  [[nodiscard]] bool is_string() const { return letter == 'c' || letter == 's'; }
+  [[nodiscard]] bool is_float() const { return letter == 'f' || letter == 'd'; }
 
   char letter = 0;
   size_t padding = 0;
@@ -273,7 +273,7 @@ class StructFormatParser {
   bool is_big_endian = std::endian::native == std::endian::big;
 
  private:
-  size_t take_number(size_t otherwise) {
+  size_t parse_number(size_t default_value) {
     const char* const first = at_;
     size_t number = 0;
     for (; *at_ >= '0' && *at_ <= '9'; ++at_) {
@@ -282,17 +282,17 @@ class StructFormatParser {
         luaL_error(lua_, "integral size overflow");
       }
     }
-    return at_ == first ? otherwise : number;
+    return at_ == first ? default_value : number;
   }
 
-  size_t take_size() {
+  size_t parse_size() {
     constexpr int kIntegerBytesMax = 32;
     if (const size_t fixed = std::string_view("bBxhHflLTds").find(letter); fixed < 11) {
       return static_cast<size_t>("11122488880"[fixed] - '0');
     }
     luaL_argcheck(lua_, letter == 'c' || letter == 'i' || letter == 'I', 1,
                   lua_pushfstring(lua_, "invalid format option '%c'", letter));
-    const size_t given = take_number(letter == 'c' ? 1 : 4);
+    const size_t given = parse_number(letter == 'c' ? 1 : 4);
     if (letter != 'c' && given > kIntegerBytesMax) {
       luaL_error(lua_, "integral size %d is larger than limit of %d", static_cast<int>(given),
                  kIntegerBytesMax);
@@ -313,7 +313,7 @@ int pack_struct(lua_State* lua) {
     add_integer(text, 0, format.padding);
     if (format.letter == 'x') {
       text.add('\0');
-    } else if (format.is_text()) {
+    } else if (format.is_string()) {
       const std::string_view bytes = check_text(lua, at++);
       luaL_argcheck(lua, bytes.size() >= format.size, at, "string too short");
       text.add(format.size == 0 ? bytes : bytes.substr(0, format.size));
@@ -321,14 +321,14 @@ int pack_struct(lua_State* lua) {
     } else {
       const double number = luaL_checknumber(lua, at++);
       uint64_t bits = 0;
-      if (format.is_fraction()) {
-        bits = bits_of(number, format.size);
+      if (format.is_float()) {
+        bits = float_to_bits(number, format.size);
       } else if (number >= 0x1p64) {
         bits = 0;
       } else if (number >= 0) {
         bits = static_cast<uint64_t>(number);
       } else {
-        bits = static_cast<uint64_t>(whole_of(number));
+        bits = static_cast<uint64_t>(truncate_to_integer(number));
       }
       add_integer(text, bits, format.size, format.is_big_endian);
     }
@@ -345,7 +345,7 @@ int unpack_struct(lua_State* lua) {
   lua_settop(lua, 2);
   const auto read_bytes = [&](size_t size) {
     luaL_argcheck(lua, at <= bytes.size() && size <= bytes.size() - at, 2, "data string too short");
-    Sandbox::of(lua).work_for(size);
+    Sandbox::of(lua).charge_bytes(size);
     return bytes.substr(std::exchange(at, at + size), size);
   };
   while (format.next(at)) {
@@ -361,16 +361,16 @@ int unpack_struct(lua_State* lua) {
       if (lua_gettop(lua) == 2 || lua_isnumber(lua, -1) == 0) {
         luaL_error(lua, "format 'c0' needs a previous size");
       }
-      push_text(lua, read_bytes(static_cast<size_t>(whole_of(lua_tonumber(lua, -1)))));
+      push_text(lua, read_bytes(static_cast<size_t>(truncate_to_integer(lua_tonumber(lua, -1)))));
       lua_replace(lua, -2);
     } else if (format.letter == 'c') {
       push_text(lua, item);
     } else if (format.letter != 'x') {
-      const uint64_t bits = integer_in(item, format.is_big_endian);
-      if (format.is_fraction()) {
-        lua_pushnumber(lua, fraction_of(bits, format.size));
+      const uint64_t bits = decode_integer(item, format.is_big_endian);
+      if (format.is_float()) {
+        lua_pushnumber(lua, bits_to_float(bits, format.size));
       } else if (format.letter >= 'a') {
-        lua_pushnumber(lua, signed_of(bits, format.size));
+        lua_pushnumber(lua, sign_extend(bits, format.size));
       } else {
         lua_pushnumber(lua, static_cast<double>(bits));
       }
@@ -384,30 +384,30 @@ int size_of_struct(lua_State* lua) {
   size_t size = 0;
   for (StructFormatParser format(lua); format.next(size); size += format.padding + format.size) {
     luaL_argcheck(
-        lua, !format.is_text() || format.size > 0, 1,
+        lua, !format.is_string() || format.size > 0, 1,
         format.letter == 's' ? "option 's' has no fixed size" : "option 'c0' has no fixed size");
   }
   lua_pushnumber(lua, static_cast<double>(size));
   return 1;
 }
 
-int unpack_all(lua_State* lua) { return unpack_messages(lua, 0, 0); }
-int unpack_one(lua_State* lua) { return unpack_messages(lua, 1, luaL_optinteger(lua, 2, 0)); }
-int unpack_some(lua_State* lua) {
+int unpack_all(lua_State* lua) { return msgpack_unpack(lua, 0, 0); }
+int unpack_one(lua_State* lua) { return msgpack_unpack(lua, 1, luaL_optinteger(lua, 2, 0)); }
+int unpack_limit(lua_State* lua) {
   const int64_t limit = luaL_checkinteger(lua, 2);
-  return unpack_messages(lua, limit, luaL_optinteger(lua, 3, 0));
+  return msgpack_unpack(lua, limit, luaL_optinteger(lua, 3, 0));
 }
 
 }  // namespace
 
-void add_message_pack(lua_State* lua) {
-  add_functions(lua, {{"pack", pack_messages},
+void add_cmsgpack_library(lua_State* lua) {
+  add_functions(lua, {{"pack", msgpack_pack},
                       {"unpack", unpack_all},
                       {"unpack_one", unpack_one},
-                      {"unpack_limit", unpack_some}});
+                      {"unpack_limit", unpack_limit}});
 }
 
-void add_struct(lua_State* lua) {
+void add_struct_library(lua_State* lua) {
   add_functions(lua, {{"pack", pack_struct}, {"unpack", unpack_struct}, {"size", size_of_struct}});
 }
 

@@ -27,9 +27,11 @@ constexpr int64_t kElementsMax = kHeapBytesMax / 16;
 
 // ---- proxies ------------------------------------------------------------------------------------
 
-int refuse_change(lua_State* lua) { return luaL_error(lua, "Attempt to modify a readonly table"); }
+int raise_read_only_error(lua_State* lua) {
+  return luaL_error(lua, "Attempt to modify a readonly table");
+}
 
-int refuse_global(lua_State* lua) {
+int raise_undefined_global(lua_State* lua) {
   return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'",
                     luaL_checkstring(lua, 2));
 }
@@ -37,7 +39,7 @@ int refuse_global(lua_State* lua) {
 // Gives the table on top of the stack a metatable that raises an error if a missing field is read.
 void make_strict(lua_State* lua) {
   lua_newtable(lua);
-  add_functions(lua, {{"__index", refuse_global}});
+  add_functions(lua, {{"__index", raise_undefined_global}});
   lua_setmetatable(lua, -2);
 }
 
@@ -45,11 +47,11 @@ void make_strict(lua_State* lua) {
 // forwards reads and refuses writes. A script cannot get at that metatable; getmetatable() returns
 // another read-only, empty table instead.
 //
-// The original table is stored as element 1 of the proxy's metatable, where unwrap() finds it. A
-// separate map from proxies to tables would make the simulator nondeterministic: Lua would hash the
-// proxies by address, which affects the order of garbage collection, and so the points at which a
-// script yields.
-void protect(lua_State* lua, bool shows_metatable = true) {
+// The original table is stored as element 1 of the proxy's metatable, where unwrap_proxy() finds
+// it. A separate map from proxies to tables would make the simulator nondeterministic: Lua would
+// hash the proxies by address, which affects the order of garbage collection, and so the points at
+// which a script yields.
+void make_read_only(lua_State* lua, bool shows_metatable = true) {
   const int table = lua_gettop(lua);
   lua_newtable(lua);
   lua_newtable(lua);
@@ -57,10 +59,10 @@ void protect(lua_State* lua, bool shows_metatable = true) {
   lua_setfield(lua, -2, "__index");
   lua_pushvalue(lua, table);
   lua_rawseti(lua, -2, 1);
-  add_functions(lua, {{"__newindex", refuse_change}});
+  add_functions(lua, {{"__newindex", raise_read_only_error}});
   if (shows_metatable) {
     lua_newtable(lua);
-    protect(lua, false);
+    make_read_only(lua, false);
   } else {
     lua_pushboolean(lua, 0);
   }
@@ -69,14 +71,14 @@ void protect(lua_State* lua, bool shows_metatable = true) {
   lua_replace(lua, table);
 }
 
-// If the first argument is a read-only proxy (see protect()), this replaces it by the table behind
-// the proxy and returns true.
-bool unwrap(lua_State* lua) {
+// If the first argument is a read-only proxy (see make_read_only()), this replaces it by the table
+// behind the proxy and returns true.
+bool unwrap_proxy(lua_State* lua) {
   if (!lua_istable(lua, 1) || luaL_getmetafield(lua, 1, "__newindex") == 0) {
     return false;
   }
-  // Recognize a proxy by its __newindex. Scripts cannot obtain refuse_change() to fake one.
-  const bool is_proxy = lua_tocfunction(lua, -1) == refuse_change;
+  // Recognize a proxy by its __newindex. Scripts cannot obtain raise_read_only_error() to fake one.
+  const bool is_proxy = lua_tocfunction(lua, -1) == raise_read_only_error;
   lua_pop(lua, 1);
   if (is_proxy) {
     lua_getmetatable(lua, 1);
@@ -90,7 +92,7 @@ bool unwrap(lua_State* lua) {
 // ---- guards: each checks the arguments before a Lua library function runs -----------------------
 
 template <auto kGuard>
-void guard(lua_State* lua, const char* name) {
+void install_guard(lua_State* lua, const char* name) {
   lua_getfield(lua, -1, name);
   const lua_CFunction guarded = [](lua_State* caller) {
     kGuard(caller);
@@ -100,13 +102,13 @@ void guard(lua_State* lua, const char* name) {
   lua_setfield(lua, -2, name);
 }
 
-void guard_change(lua_State* lua) {
-  if (unwrap(lua)) {
-    refuse_change(lua);
+void guard_mutation(lua_State* lua) {
+  if (unwrap_proxy(lua)) {
+    raise_read_only_error(lua);
   }
 }
 
-int64_t length_of_first(lua_State* lua) {
+int64_t first_argument_length(lua_State* lua) {
   luaL_checktype(lua, 1, LUA_TTABLE);
   return static_cast<int>(lua_objlen(lua, 1));
 }
@@ -116,28 +118,28 @@ int64_t length_of_first(lua_State* lua) {
 // least kWithPosition arguments.
 template <int kWithPosition>
 void guard_shift(lua_State* lua) {
-  guard_change(lua);
+  guard_mutation(lua);
   if (lua_gettop(lua) >= kWithPosition && !lua_isnil(lua, 2)) {
-    const int64_t moved = length_of_first(lua) - luaL_checkint(lua, 2);
+    const int64_t moved = first_argument_length(lua) - luaL_checkint(lua, 2);
     luaL_argcheck(lua, moved <= kElementsMax, 2, "position out of bounds");
-    Sandbox::of(lua).work(static_cast<size_t>(std::max<int64_t>(moved, 0)));
+    Sandbox::of(lua).charge_ticks(static_cast<size_t>(std::max<int64_t>(moved, 0)));
   }
 }
 
 void guard_unpack(lua_State* lua) {
-  const int64_t length = length_of_first(lua);
+  const int64_t length = first_argument_length(lua);
   const int64_t count =
       (lua_isnoneornil(lua, 3) ? length : luaL_checkint(lua, 3)) - int64_t{luaL_optint(lua, 2, 1)};
   if (count >= LUAI_MAXCSTACK) {
     luaL_error(lua, "too many results to unpack");
   }
-  Sandbox::of(lua).work(static_cast<size_t>(std::max<int64_t>(count, 0)));
+  Sandbox::of(lua).charge_ticks(static_cast<size_t>(std::max<int64_t>(count, 0)));
 }
 
 // Guards table.sort. It supplies a comparator if there is none, so that each comparison is a
 // function call. That triggers the sandbox's hook, which lets a long sort yield or be stopped.
 void guard_sort(lua_State* lua) {
-  luaL_argcheck(lua, length_of_first(lua) <= kElementsMax, 1, "array too big");
+  luaL_argcheck(lua, first_argument_length(lua) <= kElementsMax, 1, "array too big");
   if (lua_isnoneornil(lua, 2)) {
     lua_settop(lua, 1);
     lua_pushcfunction(lua, [](lua_State* sorter) {
@@ -177,7 +179,7 @@ int call_protected(lua_State* lua) {
   return lua_gettop(lua);
 }
 
-int load_text(lua_State* lua) {
+int load_string(lua_State* lua) {
   const std::string_view code = check_text(lua, 1);
   if (Sandbox::of(lua).compile(lua, code, luaL_optstring(lua, 2, code.data()))) {
     return 1;
@@ -187,15 +189,15 @@ int load_text(lua_State* lua) {
   return 2;
 }
 
-int count_garbage(lua_State* lua) {
-  const bool counts = text_at(lua, 1) == "count";
-  lua_pushnumber(lua, counts ? static_cast<double>(Sandbox::of(lua).bytes()) / 1024 : 0);
+int collectgarbage_stub(lua_State* lua) {
+  const bool is_count_option = text_at(lua, 1) == "count";
+  lua_pushnumber(lua, is_count_option ? static_cast<double>(Sandbox::of(lua).bytes()) / 1024 : 0);
   return 1;
 }
 
-int repeat_text(lua_State* lua) {
+int string_rep(lua_State* lua) {
   const std::string_view piece = check_text(lua, 1);
-  int64_t count = whole_of(std::min(luaL_checknumber(lua, 2), 0x1p62));
+  int64_t count = truncate_to_integer(std::min(luaL_checknumber(lua, 2), 0x1p62));
   StringBuilder text(lua);
   for (; count > 0 && !piece.empty(); --count) {
     text.add(piece);
@@ -204,12 +206,12 @@ int repeat_text(lua_State* lua) {
   return 1;
 }
 
-int join_elements(lua_State* lua) {
+int table_concat(lua_State* lua) {
   std::string_view separator = "";
   if (!lua_isnoneornil(lua, 2)) {
     separator = check_text(lua, 2);
   }
-  const int64_t length = length_of_first(lua);
+  const int64_t length = first_argument_length(lua);
   const int64_t first = luaL_optint(lua, 3, 1);
   const int64_t last = lua_isnoneornil(lua, 4) ? length : luaL_checkint(lua, 4);
   StringBuilder text(lua);
@@ -228,10 +230,10 @@ int join_elements(lua_State* lua) {
 }
 
 // math.random. The generator is lrand48() of POSIX, as in Redis, so a seed gives the same numbers.
-int draw_number(lua_State* lua) {
+int math_random(lua_State* lua) {
   uint64_t& state = Sandbox::of(lua).job().random;
   state = (state * 0x5deece66d + 0xb) & 0xffff'ffff'ffff;
-  const double share = static_cast<double>((state >> 17) % INT32_MAX) / INT32_MAX;
+  const double fraction = static_cast<double>((state >> 17) % INT32_MAX) / INT32_MAX;
   const int count = lua_gettop(lua);
   if (count > 2) {
     return luaL_error(lua, "wrong number of arguments");
@@ -239,19 +241,19 @@ int draw_number(lua_State* lua) {
   const double low = count == 2 ? luaL_checkint(lua, 1) : 1;
   const double high = count > 0 ? luaL_checkint(lua, count) : 1;
   luaL_argcheck(lua, low <= high, count, "interval is empty");
-  lua_pushnumber(lua, count == 0 ? share : std::floor(share * (high - low + 1)) + low);
+  lua_pushnumber(lua, count == 0 ? fraction : std::floor(fraction * (high - low + 1)) + low);
   return 1;
 }
 
-int seed_numbers(lua_State* lua) {
+int math_randomseed(lua_State* lua) {
   Sandbox::of(lua).job().random =
       uint64_t{static_cast<uint32_t>(luaL_checkint(lua, 1))} << 16 | 0x330e;
   return 0;
 }
 
 // os.clock(). Only the leader runs a script, so the result need not be deterministic.
-int push_processor_seconds(lua_State* lua) {
-  Sandbox::of(lua).work(8);
+int os_clock(lua_State* lua) {
+  Sandbox::of(lua).charge_ticks(8);
   lua_pushnumber(lua, static_cast<double>(std::clock()) / CLOCKS_PER_SEC);
   return 1;
 }
@@ -272,14 +274,14 @@ void add_base(lua_State* lua) {
     lua_setfield(lua, -3, name);
   }
   lua_pop(lua, 1);
-  add_functions(
-      lua,
-      {{"pcall", call_protected}, {"loadstring", load_text}, {"collectgarbage", count_garbage}});
-  guard<unwrap>(lua, "rawget");
-  guard<guard_change>(lua, "rawset");
-  guard<guard_change>(lua, "setmetatable");
-  guard<guard_unpack>(lua, "unpack");
-  guard<unwrap>(lua, "next");
+  add_functions(lua, {{"pcall", call_protected},
+                      {"loadstring", load_string},
+                      {"collectgarbage", collectgarbage_stub}});
+  install_guard<unwrap_proxy>(lua, "rawget");
+  install_guard<guard_mutation>(lua, "rawset");
+  install_guard<guard_mutation>(lua, "setmetatable");
+  install_guard<guard_unpack>(lua, "unpack");
+  install_guard<unwrap_proxy>(lua, "next");
   // pairs() keeps its iterator function in an upvalue. Replace that with our guarded next() from
   // above, so that a script can iterate over a read-only proxy without obtaining the writable table
   // behind it.
@@ -289,8 +291,8 @@ void add_base(lua_State* lua) {
   lua_pop(lua, 1);
 }
 
-void publish(lua_State* lua, const char* name) {
-  protect(lua);
+void set_read_only_global(lua_State* lua, const char* name) {
+  make_read_only(lua);
   lua_setfield(lua, -2, name);
 }
 
@@ -298,43 +300,44 @@ void add_string(lua_State* lua) {
   push_library(lua, luaopen_string);
   lua_pushnil(lua);
   lua_setfield(lua, -2, "dump");
-  add_functions(lua, {{"rep", repeat_text}});
-  add_patterns(lua);
-  publish(lua, "string");
+  add_functions(lua, {{"rep", string_rep}});
+  add_pattern_functions(lua);
+  set_read_only_global(lua, "string");
   push_text(lua, "");
   lua_getmetatable(lua, -1);
   lua_newtable(lua);
   lua_getfield(lua, -4, "string");
   lua_setfield(lua, -2, "__index");
-  publish(lua, "__metatable");
+  set_read_only_global(lua, "__metatable");
   lua_pop(lua, 2);
 }
 
 void add_libraries(lua_State* lua) {
   lua_getglobal(lua, "coroutine");
-  guard<Sandbox::prepare_coroutine>(lua, "create");
-  guard<Sandbox::prepare_coroutine>(lua, "wrap");
-  publish(lua, "coroutine");
+  install_guard<Sandbox::prepare_coroutine>(lua, "create");
+  install_guard<Sandbox::prepare_coroutine>(lua, "wrap");
+  set_read_only_global(lua, "coroutine");
   push_library(lua, luaopen_table);
-  add_functions(lua, {{"concat", join_elements}});
-  guard<guard_shift<3>>(lua, "insert");
-  guard<guard_shift<2>>(lua, "remove");
-  guard<guard_sort>(lua, "sort");
-  publish(lua, "table");
+  add_functions(lua, {{"concat", table_concat}});
+  install_guard<guard_shift<3>>(lua, "insert");
+  install_guard<guard_shift<2>>(lua, "remove");
+  install_guard<guard_sort>(lua, "sort");
+  set_read_only_global(lua, "table");
   push_library(lua, luaopen_math);
-  add_functions(lua, {{"random", draw_number}, {"randomseed", seed_numbers}});
-  publish(lua, "math");
+  add_functions(lua, {{"random", math_random}, {"randomseed", math_randomseed}});
+  set_read_only_global(lua, "math");
   push_library(lua, luaopen_bit);
-  guard<guard_tohex>(lua, "tohex");
-  publish(lua, "bit");
+  install_guard<guard_tohex>(lua, "tohex");
+  set_read_only_global(lua, "bit");
   lua_newtable(lua);
-  add_functions(lua, {{"clock", push_processor_seconds}});
-  publish(lua, "os");
-  for (const auto& [name, add] :
-       {std::pair{"cjson", &add_json}, {"cmsgpack", add_message_pack}, {"struct", add_struct}}) {
+  add_functions(lua, {{"clock", os_clock}});
+  set_read_only_global(lua, "os");
+  for (const auto& [name, add] : {std::pair{"cjson", &add_cjson_library},
+                                  {"cmsgpack", add_cmsgpack_library},
+                                  {"struct", add_struct_library}}) {
     lua_newtable(lua);
     add(lua);
-    publish(lua, name);
+    set_read_only_global(lua, name);
   }
 }
 
@@ -349,15 +352,15 @@ int open_globals(lua_State* lua) {
     lua_pushvalue(lua, -1);
     lua_setfield(lua, LUA_REGISTRYINDEX, is_loading ? kLoadingGlobals : kAllGlobals);
     lua_newtable(lua);
-    add_redis(lua, is_loading);
-    publish(lua, "redis");
+    add_redis_library(lua, is_loading);
+    set_read_only_global(lua, "redis");
     lua_getfield(lua, -1, "redis");
     lua_setfield(lua, -2, "server");  // Valkey's alias for the table `redis`
   }
   add_base(lua);
   add_string(lua);
   add_libraries(lua);
-  protect(lua);
+  make_read_only(lua);
   lua_getmetatable(lua, -1);
   lua_setfield(lua, LUA_REGISTRYINDEX, kGlobalsMetatable);
   lua_pushvalue(lua, -1);

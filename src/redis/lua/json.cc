@@ -20,7 +20,7 @@ constexpr std::string_view kEscapes = "\"\\/bfnrt";
 class JsonWriter {
  public:
   JsonWriter(lua_State* lua, StringBuilder& text)
-      : lua_(lua), text_(text), settings_(Sandbox::of(lua).job().json) {}
+      : lua_(lua), text_(text), settings_(Sandbox::of(lua).job().json_settings) {}
 
   // Writes the value on top of the Lua stack as JSON, and pops it.
   void write(int depth) {
@@ -57,14 +57,14 @@ class JsonWriter {
       if (at == bytes.end()) {
         return text_.add('"');
       }
-      const size_t known = kEscaped.find(*at);
+      const size_t escape_index = kEscaped.find(*at);
       const char escape[] = {'\\',
-                             known == kEscaped.npos ? 'u' : kEscapes[known],
+                             escape_index == kEscaped.npos ? 'u' : kEscapes[escape_index],
                              '0',
                              '0',
                              static_cast<char>('0' + *at / 16),
                              "0123456789abcdef"[*at % 16]};
-      text_.add({escape, known == kEscaped.npos ? sizeof(escape) : 2});
+      text_.add({escape, escape_index == kEscaped.npos ? sizeof(escape) : 2});
     }
   }
 
@@ -83,7 +83,7 @@ class JsonWriter {
     double length = 0;
     double count = 0;
     for (lua_pushnil(lua_); lua_next(lua_, -2) != 0; ++count) {
-      Sandbox::of(lua_).work(2);
+      Sandbox::of(lua_).charge_ticks(2);
       lua_pop(lua_, 1);
       const double key = lua_type(lua_, -1) == LUA_TNUMBER ? lua_tonumber(lua_, -1) : 0;
       if (key < 1 || key >= INT32_MAX || std::floor(key) != key) {
@@ -137,7 +137,7 @@ class JsonWriter {
 
   lua_State* lua_;
   StringBuilder& text_;
-  const decltype(RunningScript::json)& settings_;
+  const decltype(RunningScript::json_settings)& settings_;
 };
 
 // Parses JSON into Lua values. The input is a C string, so it ends at its first zero byte.
@@ -168,7 +168,7 @@ class JsonReader {
     if (kind_ != '{' && kind_ != '[') {
       return expect(kind_ == kString ? kString : kScalar, "value");
     }
-    if (++depth > std::min(sandbox_.job().json[kDecodeDepth], kNestingMax) ||
+    if (++depth > std::min(sandbox_.job().json_settings[kDecodeDepth], kNestingMax) ||
         lua_checkstack(lua_, 6) == 0) {
       luaL_error(lua_, "Found too many nested data structures (%d) at character %d", depth,
                  static_cast<int>(at_ - begin_));
@@ -206,7 +206,7 @@ class JsonReader {
   [[gnu::noinline]] void advance() {
     static constexpr const char* kNames[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
                                              "T_COLON",     "T_COMMA",   "T_END"};
-    sandbox_.work_for(static_cast<size_t>(at_ - token_));
+    sandbox_.charge_bytes(static_cast<size_t>(at_ - token_));
     token_ = at_ += std::strspn(at_, " \t\n\r");
     if (const size_t sign = std::string_view("{}[]:,", 7).find(*at_); sign < 7) {
       found(*at_, kNames[sign], *at_ == '\0' ? 0 : 1);
@@ -226,12 +226,12 @@ class JsonReader {
   void read_number() {
     const auto is_digit = [](char c) { return c >= '0' && c <= '9'; };
     const char* const digits = at_ + (*at_ == '-' ? 1 : 0);
-    const bool begins_well = *at_ == '-' || is_digit(*at_);
+    const bool has_valid_start = *at_ == '-' || is_digit(*at_);
     const bool is_invalid =
         *at_ == '+' || strncasecmp(digits, "inf", 3) == 0 || strncasecmp(digits, "nan", 3) == 0 ||
         (*digits == '0' && (lower_case_of(digits[1]) == 'x' || is_digit(digits[1])));
-    if (is_invalid ? sandbox_.job().json[kDecodesInvalid] == 0 : !begins_well) {
-      return found(kWrong, begins_well ? "invalid number" : "invalid token");
+    if (is_invalid ? sandbox_.job().json_settings[kDecodesInvalid] == 0 : !has_valid_start) {
+      return found(kWrong, has_valid_start ? "invalid number" : "invalid token");
     }
     char* end = nullptr;
     lua_pushnumber(lua_, std::strtod(at_, &end));
@@ -254,8 +254,8 @@ class JsonReader {
         }
         return found(kWrong, "unexpected end of string");
       }
-      if (const size_t known = kEscapes.find(at_[1]); known != kEscapes.npos) {
-        text.add(kEscaped[known]);
+      if (const size_t escape_index = kEscapes.find(at_[1]); escape_index != kEscapes.npos) {
+        text.add(kEscaped[escape_index]);
         at_ += 2;
       } else if (!read_unicode(text)) {
         return found(kWrong, at_[1] == 'u' ? "invalid unicode escape code" : "invalid escape code");
@@ -333,7 +333,7 @@ int decode_json(lua_State* lua) {
 
 // Changes a cjson setting if the Lua argument at `at` is not nil, and pushes the current value.
 void exchange_setting(lua_State* lua, int at, JsonSetting setting) {
-  int& value = Sandbox::of(lua).job().json[setting];
+  int& value = Sandbox::of(lua).job().json_settings[setting];
   if (setting == kSparseConverts || setting >= kKeepsBuffer) {
     const char* const names[] = {"off", "on", setting == kEncodesInvalid ? "null" : nullptr,
                                  nullptr};
@@ -372,7 +372,7 @@ int exchange_settings(lua_State* lua) {
 
 }  // namespace
 
-void add_json(lua_State* lua) {
+void add_cjson_library(lua_State* lua) {
   add_functions(lua, {{"encode", encode_json},
                       {"decode", decode_json},
                       {"encode_sparse_array", exchange_settings<kSparseConverts, 3>},

@@ -16,8 +16,8 @@ constexpr size_t kKeptBytesMax = 16 * 1024 * 1024;
 constexpr size_t kHashedSourceBytesMax = 16 * 1024;
 constexpr size_t kErrorBytesMax = 64 * 1024;
 
-void raise_with(lua_State* lua, const char* before) {
-  lua_pushfstring(lua, "%s%s", before, text_at(lua, -1).data());
+void raise_with_prefix(lua_State* lua, const char* prefix) {
+  lua_pushfstring(lua, "%s%s", prefix, text_at(lua, -1).data());
   lua_error(lua);
 }
 
@@ -26,7 +26,7 @@ int describe_error(lua_State* lua) {
   lua_Debug frame;
   for (int level = 1; level <= 2 && lua_getstack(lua, level, &frame) != 0; ++level) {
     lua_getinfo(lua, "Sl", &frame);
-    Sandbox::of(lua).job().place =
+    Sandbox::of(lua).job().error_location =
         std::string(std::string_view(frame.source).substr(0, LUA_IDSIZE)) + ":" +
         std::to_string(frame.currentline);
     if (std::string_view(frame.what) != "C") {
@@ -54,7 +54,7 @@ int push_script(lua_State* lua) {
   if (push_field(lua, LUA_REGISTRYINDEX, source.hash) != LUA_TFUNCTION) {
     lua_pop(lua, 1);
     if (!sandbox.compile(lua, source.code, "@user_script")) {
-      raise_with(lua, "ERR Error compiling script (new function): ");
+      raise_with_prefix(lua, "ERR Error compiling script (new function): ");
     }
     push_text(lua, source.hash);
     lua_pushvalue(lua, -2);
@@ -70,7 +70,7 @@ int load_library(lua_State* lua) {
   RunningScript& job = sandbox.job();
   lua_pushcfunction(lua, describe_error);
   if (!sandbox.compile(lua, job.invocation.source.code, "@user_function")) {
-    raise_with(lua, "ERR Error compiling function: ");
+    raise_with_prefix(lua, "ERR Error compiling function: ");
   }
   lua_newtable(lua);
   lua_setfield(lua, LUA_REGISTRYINDEX, kCallbacks);
@@ -78,7 +78,7 @@ int load_library(lua_State* lua) {
   const int status = lua_pcall(lua, 0, 0, -2);
   choose_globals(lua, job.is_loading = false);
   if (status != 0) {
-    raise_with(lua, "ERR Error registering functions: ");
+    raise_with_prefix(lua, "ERR Error registering functions: ");
   }
   lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacks);
   push_text(lua, job.invocation.source.hash);
@@ -96,10 +96,10 @@ void push_callback(lua_State* lua, const Interpreter::Invocation& invocation) {
   }
 }
 
-void push_words(lua_State* lua, Arguments words) {
+void push_arguments(lua_State* lua, Arguments words) {
   lua_createtable(lua, static_cast<int>(words.size()), 0);
   for (int at = 0; const std::string_view word : words) {
-    Sandbox::of(lua).work_for(word.size());
+    Sandbox::of(lua).charge_bytes(word.size());
     push_text(lua, word);
     lua_rawseti(lua, -2, ++at);
   }
@@ -118,7 +118,7 @@ int run_job(lua_State* lua) {
   }
   for (const auto& [name, words] :
        {std::pair{"KEYS", invocation.keys}, {"ARGV", invocation.arguments}}) {
-    push_words(lua, words);
+    push_arguments(lua, words);
     if (!is_script) {
       lua_pushnil(lua);
     }
@@ -129,10 +129,10 @@ int run_job(lua_State* lua) {
     return 0;
   }
   const std::string_view error = text_at(lua, -1).data();
-  job.text.assign(job.place.empty() ? "ERR " : "").append(error.substr(0, kErrorBytesMax));
-  if (!job.place.empty()) {
+  job.text.assign(job.error_location.empty() ? "ERR " : "").append(error.substr(0, kErrorBytesMax));
+  if (!job.error_location.empty()) {
     job.text.append(" script: ").append(is_script ? invocation.source.hash : invocation.function);
-    job.text.append(", on ").append(job.place).append(".");
+    job.text.append(", on ").append(job.error_location).append(".");
   }
   job.call.reply.error(job.text);
   return 0;
@@ -140,19 +140,21 @@ int run_job(lua_State* lua) {
 
 class LuaInterpreter final : public Interpreter {
  public:
-  void compile(Call& call, ScriptSource script) override { perform(call, {script}, push_script); }
+  void compile(Call& call, ScriptSource script) override {
+    run_in_sandbox(call, {script}, push_script);
+  }
   std::vector<Function> load(Call& call, ScriptSource library) override {
-    return perform(call, {library}, load_library);
+    return run_in_sandbox(call, {library}, load_library);
   }
   void run(Call& call, const Invocation& invocation) override {
-    perform(call, invocation, run_job);
+    run_in_sandbox(call, invocation, run_job);
   }
 
   [[nodiscard]] std::string hash_of(std::string_view source) const override {
     if (source == hashed_source_) {
       return {hash_.begin(), hash_.end()};
     }
-    const auto digits = sha1_digits(source);
+    const auto digits = sha1_hex_digits(source);
     if (source.size() <= kHashedSourceBytesMax) {
       hashed_source_ = source;
       hash_ = digits;
@@ -167,15 +169,16 @@ class LuaInterpreter final : public Interpreter {
     Sandbox sandbox;
   };
 
-  std::vector<Function> perform(Call& call, const Invocation& invocation, lua_CFunction body) {
+  std::vector<Function> run_in_sandbox(Call& call, const Invocation& invocation,
+                                       lua_CFunction body) {
     RunningScript job{.call = call,
                       .invocation = invocation,
                       .random = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
-    sandbox_of(call.session).enter(job, body);
+    sandbox_of(call.context).enter(job, body);
     return std::move(job.functions);
   }
 
-  Sandbox& sandbox_of(const BatchContext& session) {
+  Sandbox& sandbox_of(const BatchContext& context) {
     size_t bytes = 0;
     size_t count = 0;
     tenants_.remove_if([&](const TenantSandbox& tenant) {
@@ -184,11 +187,11 @@ class LuaInterpreter final : public Interpreter {
     });
     const auto found =
         std::find_if(tenants_.begin(), tenants_.end(), [&](const TenantSandbox& tenant) {
-          return tenant.user == session.access.user && tenant.keyspace == session.view.keyspace();
+          return tenant.user == context.access.user && tenant.keyspace == context.view.keyspace();
         });
     if (found == tenants_.end()) {
-      tenants_.emplace_front().user = session.access.user;
-      tenants_.front().keyspace = session.view.keyspace();
+      tenants_.emplace_front().user = context.access.user;
+      tenants_.front().keyspace = context.view.keyspace();
     } else {
       tenants_.splice(tenants_.begin(), tenants_, found);
     }
@@ -198,7 +201,7 @@ class LuaInterpreter final : public Interpreter {
   std::list<TenantSandbox> tenants_;  // most recently used first
   // A client of EVAL sends the same source again and again, and SHA-1 costs as much as a command.
   mutable std::string hashed_source_;
-  mutable std::array<char, 40> hash_ = sha1_digits("");
+  mutable std::array<char, 40> hash_ = sha1_hex_digits("");
 };
 
 }  // namespace

@@ -10,9 +10,9 @@ struct Example {
   std::string_view reply;  // the reply, or a part of the error message
 };
 
-void check(Harness& rig, const std::vector<Example>& examples) {
+void check(Harness& harness, const std::vector<Example>& examples) {
   for (const auto& [script, expected] : examples) {
-    const std::string reply = Harness::shown(rig.run({"eval", script, "1", "key", "argument"}));
+    const std::string reply = Harness::shown(harness.run({"eval", script, "1", "key", "argument"}));
     if (expected.starts_with('-')) {
       EXPECT_TRUE(reply.starts_with('-') && reply.find(expected.substr(1)) != reply.npos)
           << script << "\n"
@@ -24,8 +24,8 @@ void check(Harness& rig, const std::vector<Example>& examples) {
 }
 
 void check(const std::vector<Example>& examples) {
-  Harness rig;
-  check(rig, examples);
+  Harness harness;
+  check(harness, examples);
 }
 
 // Stops a script after a given number of yield points.
@@ -59,13 +59,14 @@ TEST(lua, a_table_with_thousands_of_colliding_keys_is_refused) {
 }
 
 TEST(lua, lua_values_are_converted_to_resp3_reply_types) {
-  Harness rig;
-  rig.is_resp3 = true;
-  check(rig, {{"return {{double=1.5}, {map={a=1}}, {set={b=1}}, {big_number='1\\n2'}, true, false}",
-               "*6 ,1.5 %1 a :1 ~1 b (1 2 :1 _"},
-              {"return {verbatim_string={format='md', string='x'}}", "=md :x"},
-              {"redis.setresp(3) return {true, false}", "*2 #t #f"},
-              {"redis.setresp(3) return redis.call('info').verbatim_string.format", "txt"}});
+  Harness harness;
+  harness.is_resp3 = true;
+  check(harness,
+        {{"return {{double=1.5}, {map={a=1}}, {set={b=1}}, {big_number='1\\n2'}, true, false}",
+          "*6 ,1.5 %1 a :1 ~1 b (1 2 :1 _"},
+         {"return {verbatim_string={format='md', string='x'}}", "=md :x"},
+         {"redis.setresp(3) return {true, false}", "*2 #t #f"},
+         {"redis.setresp(3) return redis.call('info').verbatim_string.format", "txt"}});
 }
 
 TEST(lua, commands_return_values_or_raise_errors) {
@@ -126,31 +127,31 @@ TEST(lua, binary_formats_match_cmsgpack_and_struct) {
 }
 
 TEST(sandbox, a_script_cannot_escape_the_sandbox) {
-  Harness rig;
+  Harness harness;
   for (const char* name : {"package", "require", "io", "debug", "load", "loadfile", "dofile",
                            "print", "module", "newproxy", "setfenv", "getfenv"}) {
-    check(rig, {{std::string("return ") + name, "-nonexistent global variable"}});
+    check(harness, {{std::string("return ") + name, "-nonexistent global variable"}});
   }
-  check(rig, {{"return {type(string.dump), type(('').dump)}", "*2 nil nil"},
-              {"return {type(os.clock()), type(os.execute)}", "*2 number nil"},
-              {"for name in pairs(os) do return name end", "clock"},
-              {"select(2, pairs(os)).clock = 1", "-readonly table"},
-              {"return select(2, loadstring('\\27Lua', '=x'))",
-               "x:1: unexpected symbol near 'char(27)'"},
-              {"\x1bLua", "-unexpected symbol"},
-              {"return loadstring('return io')()", "-nonexistent global variable"},
-              {"return coroutine.wrap(function() return loadstring('return io')() end)()",
-               "-nonexistent global variable"}});
+  check(harness, {{"return {type(string.dump), type(('').dump)}", "*2 nil nil"},
+                  {"return {type(os.clock()), type(os.execute)}", "*2 number nil"},
+                  {"for name in pairs(os) do return name end", "clock"},
+                  {"select(2, pairs(os)).clock = 1", "-readonly table"},
+                  {"return select(2, loadstring('\\27Lua', '=x'))",
+                   "x:1: unexpected symbol near 'char(27)'"},
+                  {"\x1bLua", "-unexpected symbol"},
+                  {"return loadstring('return io')()", "-nonexistent global variable"},
+                  {"return coroutine.wrap(function() return loadstring('return io')() end)()",
+                   "-nonexistent global variable"}});
 }
 
 TEST(sandbox, a_script_cannot_change_what_the_next_one_sees) {
-  Harness rig;
+  Harness harness;
   for (const char* script :
        {"a = 1", "redis = 1", "redis.call = 1", "rawset(_G, 'a', 1)", "rawset(string, 'rep', 1)",
         "table.insert(cjson, 1)", "setmetatable(_G, nil)", "getmetatable(_G).__index = {}",
         "getmetatable('').__index.rep = 1", "rawget(_G, 'math').pi = 3",
         "getmetatable('').__call = 1"}) {
-    check(rig, {{script, "-Attempt to modify a readonly table"}});
+    check(harness, {{script, "-Attempt to modify a readonly table"}});
   }
 }
 
@@ -179,9 +180,9 @@ TEST(sandbox, scripts_that_provoke_stack_or_integer_overflows_do_not_crash_the_s
 }
 
 TEST(sandbox, every_long_running_operation_can_be_killed_and_is_undone) {
-  Harness rig;
+  Harness harness;
   StepLimit step_limit;
-  rig.yielder = &step_limit;
+  harness.yielder = &step_limit;
   const std::string tree = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t} end ";
   for (const std::string& script : std::vector<std::string>{
            "while true do end", "while true do pcall(function() while true do end end) end",
@@ -198,32 +199,33 @@ TEST(sandbox, every_long_running_operation_can_be_killed_and_is_undone) {
            "loadstring('return ' .. ('a and '):rep(1e4) .. 'a')", tree + "cjson.encode(t)",
            tree + "cmsgpack.pack(t)", tree + "return t"}) {
     step_limit.left = 100;
-    check(rig, {{"redis.call('set', 'a', 1); " + script, "-was stopped"}});
-    EXPECT_EQ(rig("get a"), "_") << script;
+    check(harness, {{"redis.call('set', 'a', 1); " + script, "-was stopped"}});
+    EXPECT_EQ(harness("get a"), "_") << script;
   }
 }
 
 TEST(sandbox, memory_is_limited_but_garbage_does_not_count) {
-  Harness rig;
+  Harness harness;
   const std::string large = "redis.call('set', 'a', 1) local s = ('a'):rep(1e3):rep(4e3) ";
-  check(rig, {{large + "while true do pcall(function() s = s .. s end) end", "-OOM"},
-              {large + "return {s, s, s, s}", "-TOOLARGE"},
-              {large + "local e = {err=s} return {e, e, e, e}", "-TOOLARGE"}});
-  EXPECT_EQ(rig("get a"), "_");
-  check(rig, {{large + "for i = 1, 40 do local copy = s .. i end return 1", ":1"},
-              {large + "redis.call('del', s, s, s, s)", "-TOOLARGE"}});
+  check(harness, {{large + "while true do pcall(function() s = s .. s end) end", "-OOM"},
+                  {large + "return {s, s, s, s}", "-TOOLARGE"},
+                  {large + "local e = {err=s} return {e, e, e, e}", "-TOOLARGE"}});
+  EXPECT_EQ(harness("get a"), "_");
+  check(harness, {{large + "for i = 1, 40 do local copy = s .. i end return 1", ":1"},
+                  {large + "redis.call('del', s, s, s, s)", "-TOOLARGE"}});
 }
 
 TEST(sandbox, lua_state_is_isolated_per_user_and_scripts_obey_the_acl) {
-  Harness rig;
-  rig.run({"function", "load",
-           "#!lua name=a\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n "
-           "end)"});
-  EXPECT_EQ(rig("fcall f 0"), ":1");
-  EXPECT_EQ(rig("fcall f 0"), ":2");
-  rig.access = {.user = "other", .is_limited = true, .grants = {{"k", kReadWrite}}};
-  EXPECT_EQ(rig("fcall f 0"), ":1");
-  check(rig,
+  Harness harness;
+  harness.run(
+      {"function", "load",
+       "#!lua name=a\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n "
+       "end)"});
+  EXPECT_EQ(harness("fcall f 0"), ":1");
+  EXPECT_EQ(harness("fcall f 0"), ":2");
+  harness.access = {.user = "other", .is_limited = true, .grants = {{"k", kReadWrite}}};
+  EXPECT_EQ(harness("fcall f 0"), ":1");
+  check(harness,
         {{"return redis.call('set', 'k', 1)", "+OK"},
          {"redis.call('set', 'a', 1)", "-can't access at least one of the keys"},
          {"return {redis.acl_check_cmd('get', 'k'), redis.acl_check_cmd('get', 'a')}", "*2 :1 _"}});

@@ -15,25 +15,25 @@ constexpr size_t kNoMatch = std::string_view::npos;
 
 // True if the byte is in the Lua character class named by `letter`, such as %d for 'd'.
 bool is_in_class(unsigned char byte, unsigned char letter) {
-  const auto is = [&](int holds) { return (holds != 0) == (letter >= 'a'); };
+  const auto apply_negation = [&](int in_class) { return (in_class != 0) == (letter >= 'a'); };
   switch (lower_case_of(static_cast<char>(letter))) {
-    case 'a': return is(std::isalpha(byte));
-    case 'c': return is(std::iscntrl(byte));
-    case 'd': return is(std::isdigit(byte));
-    case 'l': return is(std::islower(byte));
-    case 'p': return is(std::ispunct(byte));
-    case 's': return is(std::isspace(byte));
-    case 'u': return is(std::isupper(byte));
-    case 'w': return is(std::isalnum(byte));
-    case 'x': return is(std::isxdigit(byte));
-    case 'z': return is(byte == 0);
+    case 'a': return apply_negation(std::isalpha(byte));
+    case 'c': return apply_negation(std::iscntrl(byte));
+    case 'd': return apply_negation(std::isdigit(byte));
+    case 'l': return apply_negation(std::islower(byte));
+    case 'p': return apply_negation(std::ispunct(byte));
+    case 's': return apply_negation(std::isspace(byte));
+    case 'u': return apply_negation(std::isupper(byte));
+    case 'w': return apply_negation(std::isalnum(byte));
+    case 'x': return apply_negation(std::isxdigit(byte));
+    case 'z': return apply_negation(byte == 0);
     default: return byte == letter;
   }
 }
 
 // True if `byte` matches `item`, which is a piece of a pattern that matches exactly one byte, such
 // as "a", ".", "%d" or "[^a-z]".
-bool is_in_item(unsigned char byte, std::string_view item) {
+bool matches_item(unsigned char byte, std::string_view item) {
   const auto at = [&](size_t index) { return static_cast<unsigned char>(item[index]); };
   if (item[0] != '[') {
     if (item[0] == '%') {
@@ -86,7 +86,7 @@ class Matcher {
     if (capture.size == kPosition) {
       return lua_pushnumber(lua_, static_cast<double>(capture.begin + 1));
     }
-    sandbox_.work_for(capture.size);
+    sandbox_.charge_bytes(capture.size);
     push_text(lua_, subject_.substr(capture.begin, capture.size));
   }
 
@@ -110,8 +110,8 @@ class Matcher {
     size_t size;
   };
 
-  void require(bool holds, const char* error) const {
-    if (!holds) {
+  void require(bool in_class, const char* error) const {
+    if (!in_class) {
       luaL_error(lua_, "%s", error);
     }
   }
@@ -120,12 +120,12 @@ class Matcher {
   // ends, or kNoMatch.
   size_t match(size_t at, const char* pattern, int depth) {
     require(depth <= kPatternDepthMax, "pattern too complex");
-    while (sandbox_.work(), at != kNoMatch && *pattern != '\0') {
+    while (sandbox_.charge_ticks(), at != kNoMatch && *pattern != '\0') {
       if (*pattern == '(' || *pattern == ')') {
         if (*pattern == '(') {
-          return open(at, pattern + 1, depth);
+          return open_capture(at, pattern + 1, depth);
         }
-        return close(at, pattern + 1, depth);
+        return close_capture(at, pattern + 1, depth);
       }
       if (*pattern == '$' && pattern[1] == '\0') {
         return at == subject_.size() ? at : kNoMatch;
@@ -135,10 +135,10 @@ class Matcher {
         at = match_special(at, pattern);
         continue;
       }
-      const std::string_view item = take_item(pattern);
+      const std::string_view item = consume_item(pattern);
       if (*pattern != '?' && *pattern != '*' && *pattern != '+' && *pattern != '-') {
-        at = has(at, item) ? at + 1 : kNoMatch;
-      } else if (has(at, item)) {
+        at = matches_at(at, item) ? at + 1 : kNoMatch;
+      } else if (matches_at(at, item)) {
         return repeat(at, item, pattern, depth);
       } else if (*pattern++ == '+') {
         return kNoMatch;
@@ -153,23 +153,23 @@ class Matcher {
     const char sign = *pattern++;
     size_t found = kNoMatch;
     if (sign == '-') {
-      while ((found = match(at, pattern, depth + 1)) == kNoMatch && has(at, item)) {
+      while ((found = match(at, pattern, depth + 1)) == kNoMatch && matches_at(at, item)) {
         ++at;
       }
       return found;
     }
-    size_t behind = at + 1;
-    while (sign != '?' && has(behind, item)) {
-      ++behind;
+    size_t match_end = at + 1;
+    while (sign != '?' && matches_at(match_end, item)) {
+      ++match_end;
     }
     const size_t shortest = sign == '+' ? at + 1 : at;
-    while ((found = match(behind, pattern, depth + 1)) == kNoMatch && behind > shortest) {
-      --behind;
+    while ((found = match(match_end, pattern, depth + 1)) == kNoMatch && match_end > shortest) {
+      --match_end;
     }
     return found;
   }
 
-  size_t open(size_t at, const char* pattern, int depth) {
+  size_t open_capture(size_t at, const char* pattern, int depth) {
     require(count_ < LUA_MAXCAPTURES, "too many captures");
     const bool is_position = *pattern == ')';
     captures_[count_++] = {at, is_position ? kPosition : kOpen};
@@ -180,7 +180,7 @@ class Matcher {
     return found;
   }
 
-  size_t close(size_t at, const char* pattern, int depth) {
+  size_t close_capture(size_t at, const char* pattern, int depth) {
     int index = count_ - 1;
     while (index >= 0 && captures_[index].size != kOpen) {
       --index;
@@ -206,9 +206,9 @@ class Matcher {
     }
     if (kind == 'f') {
       require(*pattern == '[', "missing '[' after '%f' in pattern");
-      const std::string_view item = take_item(pattern);
-      const char* const here = subject_.data() + at;
-      if (!is_in_item(at == 0 ? '\0' : here[-1], item) && is_in_item(*here, item)) {
+      const std::string_view item = consume_item(pattern);
+      const char* const current = subject_.data() + at;
+      if (!matches_item(at == 0 ? '\0' : current[-1], item) && matches_item(*current, item)) {
         return at;
       }
       return kNoMatch;
@@ -219,10 +219,11 @@ class Matcher {
     if (captures_[index].size == kPosition) {
       return kNoMatch;
     }
-    const std::string_view earlier = subject_.substr(captures_[index].begin, captures_[index].size);
-    sandbox_.work_for(earlier.size());
-    if (subject_.substr(at).starts_with(earlier)) {
-      return at + earlier.size();
+    const std::string_view captured =
+        subject_.substr(captures_[index].begin, captures_[index].size);
+    sandbox_.charge_bytes(captured.size());
+    if (subject_.substr(at).starts_with(captured)) {
+      return at + captured.size();
     }
     return kNoMatch;
   }
@@ -231,7 +232,7 @@ class Matcher {
     if (!subject_.substr(at).starts_with(opening)) {
       return kNoMatch;
     }
-    for (size_t level = 1; ++at < subject_.size(); sandbox_.work()) {
+    for (size_t level = 1; ++at < subject_.size(); sandbox_.charge_ticks()) {
       if (subject_[at] != closing) {
         if (subject_[at] == opening) {
           ++level;
@@ -243,7 +244,7 @@ class Matcher {
     return kNoMatch;
   }
 
-  std::string_view take_item(const char*& pattern) {
+  std::string_view consume_item(const char*& pattern) {
     const char* const first = pattern++;
     if (*first == '%') {
       require(*pattern++ != '\0', "malformed pattern (ends with '%')");
@@ -252,7 +253,7 @@ class Matcher {
         ++pattern;
       }
       for (const char* const inner = pattern; pattern == inner || *pattern != ']';
-           sandbox_.work()) {
+           sandbox_.charge_ticks()) {
         require(*pattern != '\0', "malformed pattern (missing ']')");
         pattern += *pattern == '%' && pattern[1] != '\0' ? 2 : 1;
       }
@@ -261,9 +262,9 @@ class Matcher {
     return {first, pattern};
   }
 
-  bool has(size_t at, std::string_view item) {
-    sandbox_.work(item.size());
-    return at < subject_.size() && is_in_item(subject_[at], item);
+  bool matches_at(size_t at, std::string_view item) {
+    sandbox_.charge_ticks(item.size());
+    return at < subject_.size() && matches_item(subject_[at], item);
   }
 
   lua_State* lua_;
@@ -286,11 +287,11 @@ int find_pattern(lua_State* lua) {
   bool is_found = false;
   if (kGivesPlace &&
       (lua_toboolean(lua, 4) != 0 || std::strpbrk(pattern.data(), "^$*+?.([%-") == nullptr)) {
-    const void* const place =
+    const void* const found_at =
         memmem(subject.data() + from, subject.size() - from, pattern.data(), pattern.size());
-    is_found = place != nullptr;
+    is_found = found_at != nullptr;
     if (is_found) {
-      matcher.begin = static_cast<size_t>(static_cast<const char*>(place) - subject.data());
+      matcher.begin = static_cast<size_t>(static_cast<const char*>(found_at) - subject.data());
     } else {
       matcher.begin = 0;
     }
@@ -323,7 +324,7 @@ int next_match(lua_State* lua) {
   return matcher.push_captures(1);
 }
 
-int each_match(lua_State* lua) {
+int gmatch(lua_State* lua) {
   luaL_checkstring(lua, 1);
   luaL_checkstring(lua, 2);
   lua_settop(lua, 2);
@@ -396,11 +397,11 @@ int substitute(lua_State* lua) {
 
 }  // namespace
 
-void add_patterns(lua_State* lua) {
+void add_pattern_functions(lua_State* lua) {
   add_functions(lua, {{"find", find_pattern<true>},
                       {"match", find_pattern<false>},
-                      {"gmatch", each_match},
-                      {"gfind", each_match},
+                      {"gmatch", gmatch},
+                      {"gfind", gmatch},
                       {"gsub", substitute}});
 }
 

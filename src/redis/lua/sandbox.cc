@@ -91,7 +91,7 @@ extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right)
   const int order = std::strcmp(left, right);
   // There may be no sandbox: a program that embeds a node can call the Lua library directly.
   if (order == 0 && ActiveSandboxGuard::exists()) {
-    ActiveSandboxGuard::of(__builtin_frame_address(0)).work(2);
+    ActiveSandboxGuard::of(__builtin_frame_address(0)).charge_ticks(2);
   }
   return order;
 }
@@ -101,7 +101,7 @@ void Sandbox::enter(RunningScript& job, lua_CFunction body) {
   job_ = &job;
   collect_at_ = bytes_ + kHeapBytesMax / 4;
   int status = 0;
-  const bool has_returned = attempt(body, status);
+  const bool has_returned = run_abortable(body, status);
   std::string error;
   if (has_returned && status != 0) {
     if (lua_type(state_, -1) == LUA_TSTRING) {
@@ -112,20 +112,20 @@ void Sandbox::enter(RunningScript& job, lua_CFunction body) {
     lua_settop(state_, 0);
   }
   job_ = nullptr;
-  if (!has_returned || largest_ > kKeptBlockBytesMax) {
-    clear(job.call.session.yielder);
+  if (!has_returned || largest_block_bytes_ > kKeptBlockBytesMax) {
+    clear(job.call.context.yielder);
   }
   if (!has_returned) {
     if (outcome_ == Outcome::kDone) {
       Call::fail(error_);
     } else {
-      Call::end_like(outcome_);
+      Call::abort_with(outcome_);
     }
   }
   Call::require(status == 0, error);
 }
 
-bool Sandbox::attempt(lua_CFunction body, int& status) {
+bool Sandbox::run_abortable(lua_CFunction body, int& status) {
   if (setjmp(exit_) != 0) {
     return false;
   }
@@ -139,7 +139,7 @@ bool Sandbox::attempt(lua_CFunction body, int& status) {
   return true;
 }
 
-void Sandbox::abandon(Outcome outcome, const char* error) {
+void Sandbox::abort_script(Outcome outcome, const char* error) {
   outcome_ = outcome;
   error_ = error;
   std::longjmp(exit_, 1);
@@ -147,14 +147,14 @@ void Sandbox::abandon(Outcome outcome, const char* error) {
 
 void Sandbox::maybe_yield() {
   constexpr size_t kTicksPerStep = 16;
-  job_->call.session.lua_steps += kTicksPerYield / kTicksPerStep;
+  job_->call.context.lua_steps += kTicksPerYield / kTicksPerStep;
   ticks_ = 0;
-  state::Yielder* const yielder = job_->call.session.yielder;
+  state::Yielder* const yielder = job_->call.context.yielder;
   if (yielder != nullptr && !yielder->maybe_yield()) {
-    abandon(Outcome::kStopped);
+    abort_script(Outcome::kStopped);
   }
   if (job_->is_loading && ++job_->yield_points > kLoadingYieldPointsMax) {
-    abandon(Outcome::kDone, "ERR Error registering functions: ERR FUNCTION LOAD timeout");
+    abort_script(Outcome::kDone, "ERR Error registering functions: ERR FUNCTION LOAD timeout");
   }
 }
 
@@ -172,9 +172,9 @@ void Sandbox::check_hash_collisions() {
     for (size_t first = 0; first < nodes.size(); first += kNodeBytes) {
       for (uintptr_t node = first; node <= nodes.size() - kNodeBytes; node -= begin) {
         std::memcpy(&node, nodes.data() + node + kNextNodeOffset, sizeof(node));
-        work();
+        charge_ticks();
         if (++steps > kRehashStepsMax) {
-          abandon(Outcome::kDone, kKeysCollide);
+          abort_script(Outcome::kDone, kKeysCollide);
         }
       }
     }
@@ -192,16 +192,16 @@ void Sandbox::clear(state::Yielder* yielder) {
   }
   blocks_.previous = &blocks_;
   state_ = nullptr;
-  bytes_ = largest_ = 0;
+  bytes_ = largest_block_bytes_ = 0;
   hash_parts_.clear();
 }
 
 void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) {
   Sandbox& self = *static_cast<Sandbox*>(sandbox);
   if (size > kHeapBytesMax || (size > old_size && self.bytes_ + size - old_size > kHeapBytesMax)) {
-    self.abandon(Outcome::kDone, kHeapIsFull);
+    self.abort_script(Outcome::kDone, kHeapIsFull);
   }
-  self.work_for(size);
+  self.charge_bytes(size);
   const bool is_hash_part = old == nullptr && is_large_hash_part(size);
   if (is_hash_part) {
     self.check_hash_collisions();
@@ -209,8 +209,9 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
     std::erase_if(self.hash_parts_, [old](std::string_view nodes) { return nodes.data() == old; });
   }
   self.bytes_ += size - old_size;
-  if (self.state_ != nullptr && (size > self.largest_ || self.bytes_ > self.collect_at_)) {
-    self.largest_ = std::max(self.largest_, size);
+  if (self.state_ != nullptr &&
+      (size > self.largest_block_bytes_ || self.bytes_ > self.collect_at_)) {
+    self.largest_block_bytes_ = std::max(self.largest_block_bytes_, size);
     // Our debug hook adapts its interval to the largest allocation, and collects garbage when the
     // heap is large. Make it run at the next instruction.
     lua_sethook(self.state_, hook, kHookMask, 1);
@@ -248,11 +249,11 @@ void Sandbox::collect_garbage(lua_State* lua) {
 // each function call, because a C function may make many calls without executing an instruction.
 void Sandbox::hook(lua_State* lua, lua_Debug* event) {
   Sandbox& self = of(lua);
-  const size_t ticks = 1 + self.largest_ / kBytesPerInstructionTick;
+  const size_t ticks = 1 + self.largest_block_bytes_ / kBytesPerInstructionTick;
   if (event->event != LUA_HOOKCOUNT) {
-    return self.work(4 + ticks);
+    return self.charge_ticks(4 + ticks);
   }
-  self.work(ticks * static_cast<size_t>(lua_gethookcount(lua)));
+  self.charge_ticks(ticks * static_cast<size_t>(lua_gethookcount(lua)));
   // Force a garbage collection as the heap fills up. Lua 5.1 does not collect when an allocation
   // fails, and its incremental collector falls behind if a script creates large strings.
   if (self.bytes_ > self.collect_at_) {
@@ -280,7 +281,7 @@ bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
   } pieces = {" ", code};
   const lua_Reader read = [](lua_State* reader, void* data, size_t* size) {
     constexpr size_t kPieceBytes = 128;
-    of(reader).work(kTicksPerYield / 4);
+    of(reader).charge_ticks(kTicksPerYield / 4);
     auto& [next, rest] = *static_cast<ChunkReader*>(data);
     const std::string_view piece = std::exchange(next, rest.substr(0, kPieceBytes));
     rest.remove_prefix(next.size());
@@ -295,21 +296,21 @@ bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
 }
 
 void StringBuilder::add(std::string_view bytes) {
-  sandbox_.work(1 + bytes.size() / 16);
-  if (bytes.size() > room_.size() - size_) {
-    const size_t room = std::max(size_ + bytes.size(), room_.size() * 2);
-    char* const larger = static_cast<char*>(lua_newuserdata(lua_, room));
-    std::copy_n(room_.data(), size_, larger);
+  sandbox_.charge_ticks(1 + bytes.size() / 16);
+  if (bytes.size() > buffer_.size() - size_) {
+    const size_t capacity = std::max(size_ + bytes.size(), buffer_.size() * 2);
+    char* const larger = static_cast<char*>(lua_newuserdata(lua_, capacity));
+    std::copy_n(buffer_.data(), size_, larger);
     lua_replace(lua_, slot_);
-    room_ = {larger, room};
+    buffer_ = {larger, capacity};
   }
-  std::copy(bytes.begin(), bytes.end(), room_.data() + size_);
+  std::copy(bytes.begin(), bytes.end(), buffer_.data() + size_);
   size_ += bytes.size();
 }
 
 void StringBuilder::finish() {
   lua_settop(lua_, slot_);
-  lua_pushlstring(lua_, room_.data(), size_);
+  lua_pushlstring(lua_, buffer_.data(), size_);
   lua_replace(lua_, slot_);
 }
 
@@ -332,10 +333,10 @@ int push_field(lua_State* lua, int at, std::string_view name) {
 }
 
 FormattedNumber::FormattedNumber(double number, int precision) {
-  const int64_t whole = whole_of(number);
-  const bool is_short = precision >= 14 && whole != 0 && number > -1e14 && number < 1e14 &&
-                        static_cast<double>(whole) == number;
-  const auto [end, error] = is_short ? std::to_chars(text_, std::end(text_), whole)
+  const int64_t integer = truncate_to_integer(number);
+  const bool is_short = precision >= 14 && integer != 0 && number > -1e14 && number < 1e14 &&
+                        static_cast<double>(integer) == number;
+  const auto [end, error] = is_short ? std::to_chars(text_, std::end(text_), integer)
                                      : std::to_chars(text_, std::end(text_), number,
                                                      std::chars_format::general, precision);
   size_ = static_cast<size_t>(end - text_);

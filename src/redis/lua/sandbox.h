@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Sandbox: one Lua state, with its heap and work accounting (docs/internals/scripts.md).
 //
-// Lua errors and abandon() unwind with longjmp, and any call of the Lua API or of work() may
-// trigger them. So no object with a destructor may be alive on the stack across such a call, and no
-// exception may be thrown inside enter(). Buffers must be members of an outer object, such as
-// RunningScript.
+// Lua errors and abort_script() unwind with longjmp, and any call of the Lua API or of
+// charge_ticks() may trigger them. So no object with a destructor may be alive on the stack across
+// such a call, and no exception may be thrown inside enter(). Buffers must be members of an outer
+// object, such as RunningScript.
 #pragma once
 
 #include <csetjmp>
@@ -43,16 +43,16 @@ class Sandbox {
   // Aborts the script: jumps back to enter(), bypassing any pcall, and frees the Lua state.
   // `outcome` becomes the outcome of the Redis command. To make the command reply with an error,
   // pass kDone and the message as `error`.
-  [[noreturn]] void abandon(Outcome outcome, const char* error = nullptr);
+  [[noreturn]] void abort_script(Outcome outcome, const char* error = nullptr);
   // Records that the script has done `ticks` of work, each about 10 ns. After enough work, it lets
-  // the event loop run, and calls abandon() if the script must stop.
-  void work(size_t ticks = 1) {
+  // the event loop run, and calls abort_script() if the script must stop.
+  void charge_ticks(size_t ticks = 1) {
     ticks_ += ticks;
     if (ticks_ >= kTicksPerYield) {
       maybe_yield();
     }
   }
-  void work_for(size_t bytes) { work(4 + bytes / 16); }
+  void charge_bytes(size_t bytes) { charge_ticks(4 + bytes / 16); }
   // Like luaL_loadbuffer(), but never loads bytecode. On failure, returns false and leaves the
   // error message on the Lua stack.
   [[nodiscard]] bool compile(lua_State* lua, std::string_view code, const char* name);
@@ -72,9 +72,9 @@ class Sandbox {
 
   static void* allocate(void* sandbox, void* old, size_t old_size, size_t size);
   static void hook(lua_State* lua, lua_Debug* event);
-  // Runs `body` under setjmp, and sets `status` to Lua's result. Returns false if abandon() was
-  // called.
-  bool attempt(lua_CFunction body, int& status);
+  // Runs `body` under setjmp, and sets `status` to Lua's result. Returns false if abort_script()
+  // was called.
+  bool run_abortable(lua_CFunction body, int& status);
   void maybe_yield();
   void check_hash_collisions();
   void collect_garbage(lua_State* lua);
@@ -83,7 +83,7 @@ class Sandbox {
   lua_State* state_ = nullptr;
   AllocationHeader blocks_ = {&blocks_, &blocks_};  // a circular list of all allocations
   size_t bytes_ = 0;
-  size_t largest_ = 0;  // the largest block that the state has ever allocated
+  size_t largest_block_bytes_ = 0;  // the largest block that the state has ever allocated
   size_t collect_at_ = 0;
   // A Lua table with many colliding keys could stall the event loop. So check_hash_collisions()
   // inspects these allocations, which have the size of the hash part of a large table.
@@ -119,7 +119,7 @@ class StringBuilder {
   Sandbox& sandbox_;
   int slot_;
   char first_[256];
-  std::span<char> room_ = first_;
+  std::span<char> buffer_ = first_;
   size_t size_ = 0;
 };
 
@@ -134,7 +134,7 @@ inline void push_text(lua_State* lua, std::string_view text) {
 // Lua type. `at` must not be relative to the top of the stack.
 int push_field(lua_State* lua, int at, std::string_view name);
 // Truncates to an integer. Values out of range become INT64_MIN, as in Redis on x86.
-[[nodiscard]] inline int64_t whole_of(double number) {
+[[nodiscard]] inline int64_t truncate_to_integer(double number) {
   if (number >= -0x1p63 && number < 0x1p63) {
     return static_cast<int64_t>(number);
   }

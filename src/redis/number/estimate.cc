@@ -10,22 +10,22 @@ namespace {
 // sigma() and tau() are the HyperLogLog correction terms from Ertl's paper (see estimate.h), for
 // registers that are zero and for those at their maximum. Each series is summed until the sum stops
 // changing.
-double sigma(double share) {
-  double sum = share;
-  for (double weight = 1, before = -1; sum != before; weight *= 2) {
-    share *= share;
-    before = sum;
-    sum += share * weight;
+double sigma(double fraction) {
+  double sum = fraction;
+  for (double weight = 1, previous_sum = -1; sum != previous_sum; weight *= 2) {
+    fraction *= fraction;
+    previous_sum = sum;
+    sum += fraction * weight;
   }
   return sum;
 }
 
-double tau(double share) {
-  double sum = share == 0 ? 0 : 1 - share;
-  for (double weight = 0.5, before = 0; sum != before; weight /= 2) {
-    share = std::sqrt(share);
-    before = sum;
-    sum -= (1 - share) * (1 - share) * weight;
+double tau(double fraction) {
+  double sum = fraction == 0 ? 0 : 1 - fraction;
+  for (double weight = 0.5, previous_sum = 0; sum != previous_sum; weight /= 2) {
+    fraction = std::sqrt(fraction);
+    previous_sum = sum;
+    sum -= (1 - fraction) * (1 - fraction) * weight;
   }
   return sum / 3;
 }
@@ -36,13 +36,13 @@ int64_t estimate_count(std::span<const uint32_t> histogram, uint32_t registers) 
   if (histogram.front() == registers) {
     return 0;
   }
-  const double all = registers;
-  double sum = all * tau((all - histogram.back()) / all);
+  const double register_count = registers;
+  double sum = register_count * tau((register_count - histogram.back()) / register_count);
   for (size_t value = histogram.size() - 2; value > 0; --value) {
     sum = (sum + histogram[value]) / 2;
   }
-  sum += all * sigma(histogram.front() / all);
-  const double scaled = std::numbers::log2e / 2 * all * all;
+  sum += register_count * sigma(histogram.front() / register_count);
+  const double scaled = std::numbers::log2e / 2 * register_count * register_count;
   if (scaled < sum * 0x1p62) {
     return std::llround(scaled / sum);
   }

@@ -21,49 +21,51 @@ constexpr double kRadiansPerDegree = std::numbers::pi / 180;
 // One axis (longitude or latitude) of the geohash grid. It ranges from -reach to +reach degrees,
 // and is divided into 2^level strips of equal width.
 struct GeohashAxis {
-  double reach;
+  double degrees_max;
   int level;
 
   // Returns the index of the strip (grid row or column) that contains `degrees`. The upper end of
   // the axis, +reach, gives 2^level, which is one past the last strip.
   [[nodiscard]] uint32_t strip_of(Score degrees) const {
-    return static_cast<uint32_t>(std::ldexp((degrees.value() + reach) / (2 * reach), level));
+    return static_cast<uint32_t>(
+        std::ldexp((degrees.value() + degrees_max) / (2 * degrees_max), level));
   }
   [[nodiscard]] double begin_of(uint32_t strip) const {
-    return -reach + std::ldexp(strip, -level) * (2 * reach);
+    return -degrees_max + std::ldexp(strip, -level) * (2 * degrees_max);
   }
   [[nodiscard]] double end_of(uint32_t strip) const { return begin_of(strip + 1); }
   [[nodiscard]] Score middle_of(uint32_t strip) const {
-    return Score(std::clamp((begin_of(strip) + end_of(strip)) / 2, -reach, reach));
+    return Score(std::clamp((begin_of(strip) + end_of(strip)) / 2, -degrees_max, degrees_max));
   }
-  // Returns the strip at offset `way` (-1, 0 or 1) from `strip`. The axis wraps around, so the
-  // first and the last strip are neighbours.
-  [[nodiscard]] uint32_t beside(uint32_t strip, int way) const {
-    if (way == 0) {
+  // Returns the strip at offset `direction` (-1, 0 or 1) from `strip`. The axis wraps around, so
+  // the first and the last strip are neighbours.
+  [[nodiscard]] uint32_t neighbor_of(uint32_t strip, int direction) const {
+    if (direction == 0) {
       return strip;
     }
-    return (strip + static_cast<uint32_t>(way)) & ((1u << level) - 1);
+    return (strip + static_cast<uint32_t>(direction)) & ((1u << level) - 1);
   }
 };
 
 // The extent of an area on one axis, in degrees.
 struct DegreeRange {
   Score center;
-  double half;
+  double half_width;
 
   // A search covers 3 x 3 cells of the geohash grid. Returns true if that is enough on this axis:
   // the extent fits into the row or column that contains `center`, plus one on each side.
-  [[nodiscard]] bool fits(GeohashAxis axis) const {
+  [[nodiscard]] bool fits_neighbor_cells(GeohashAxis axis) const {
     const uint32_t strip = axis.strip_of(center);
-    return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||
-             axis.begin_of(axis.beside(strip, -1)) > center.value() - half);
+    return !(axis.end_of(axis.neighbor_of(strip, 1)) < center.value() + half_width ||
+             axis.begin_of(axis.neighbor_of(strip, -1)) > center.value() - half_width);
   }
   // True if a search can skip the strip (grid row or column) next to the center's strip, because
-  // this extent does not reach it. `way` selects the lower (-1) or the upper (1) neighbour.
-  [[nodiscard]] bool spares(GeohashAxis axis, int way) const {
+  // this extent does not reach it. `direction` selects the lower (-1) or the upper (1) neighbour.
+  [[nodiscard]] bool can_skip_neighbor(GeohashAxis axis, int direction) const {
     const uint32_t strip = axis.strip_of(center);
-    return axis.level > 1 && ((way < 0 && axis.begin_of(strip) < center.value() - half) ||
-                              (way > 0 && axis.end_of(strip) > center.value() + half));
+    return axis.level > 1 &&
+           ((direction < 0 && axis.begin_of(strip) < center.value() - half_width) ||
+            (direction > 0 && axis.end_of(strip) > center.value() + half_width));
   }
 };
 
@@ -122,12 +124,12 @@ int level_for(double meters, Score latitude) {
 }  // namespace
 
 GeoPoint GeoPoint::of(Score score) {
-  const auto bits = static_cast<uint64_t>(score.whole().value_or(0));
+  const auto bits = static_cast<uint64_t>(score.to_integer().value_or(0));
   return {GeohashAxis{kLongitudeMax, kFinestLevel}.middle_of(even_bits(bits >> 1)),
           GeohashAxis{kLatitudeMax, kFinestLevel}.middle_of(even_bits(bits))};
 }
 
-bool GeoPoint::is_on_the_map() const {
+bool GeoPoint::is_in_bounds() const {
   return std::abs(longitude.value()) <= kLongitudeMax && std::abs(latitude.value()) <= kLatitudeMax;
 }
 
@@ -148,18 +150,22 @@ Score GeoPoint::distance_to(GeoPoint other, Score unit) const {
   return Score(meters_between(*this, other) / unit.value());
 }
 
-std::vector<std::pair<Score, Score>> GeoArea::cover() const {
+std::vector<std::pair<Score, Score>> GeoArea::covering_ranges() const {
   const double east = is_box ? width.value() / 2 : width.value();
   const double north = is_box ? height.value() / 2 : height.value();
-  const DegreeRange tall{center.latitude, unit.value() * north / kRadiusMeters / kRadiansPerDegree};
+  const DegreeRange latitude_range{center.latitude,
+                                   unit.value() * north / kRadiusMeters / kRadiansPerDegree};
   // A degree of longitude gets shorter towards the poles. So compute the area's width in degrees at
   // the edge that is nearest to a pole.
-  const double outer_latitude = (std::abs(center.latitude.value()) + tall.half) * kRadiansPerDegree;
-  const DegreeRange wide{center.longitude, unit.value() * east / kRadiusMeters /
-                                               std::cos(outer_latitude) / kRadiansPerDegree};
+  const double outer_latitude =
+      (std::abs(center.latitude.value()) + latitude_range.half_width) * kRadiansPerDegree;
+  const DegreeRange longitude_range{
+      center.longitude,
+      unit.value() * east / kRadiusMeters / std::cos(outer_latitude) / kRadiansPerDegree};
   const double radius = is_box ? std::sqrt(east * east + north * north) : east;
   int level = level_for(radius * unit.value(), center.latitude);
-  if (level > 1 && !(wide.fits({kLongitudeMax, level}) && tall.fits({kLatitudeMax, level}))) {
+  if (level > 1 && !(longitude_range.fits_neighbor_cells({kLongitudeMax, level}) &&
+                     latitude_range.fits_neighbor_cells({kLatitudeMax, level}))) {
     --level;
   }
   const GeohashAxis columns{kLongitudeMax, level};
@@ -168,13 +174,13 @@ std::vector<std::pair<Score, Score>> GeoArea::cover() const {
                                            {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
   std::vector<std::pair<Score, Score>> ranges;
   for (const auto& [right, up] : kWays) {
-    const auto cell =
-        static_cast<int64_t>(interleaved(columns.beside(columns.strip_of(center.longitude), right),
-                                         rows.beside(rows.strip_of(center.latitude), up)));
+    const auto cell = static_cast<int64_t>(
+        interleaved(columns.neighbor_of(columns.strip_of(center.longitude), right),
+                    rows.neighbor_of(rows.strip_of(center.latitude), up)));
     const int shift = 2 * (kFinestLevel - level);
     const std::pair range(Score::of(cell << shift), Score::of((cell + 1) << shift));
-    if (!wide.spares(columns, right) && !tall.spares(rows, up) &&
-        std::ranges::count(ranges, range) == 0) {
+    if (!longitude_range.can_skip_neighbor(columns, right) &&
+        !latitude_range.can_skip_neighbor(rows, up) && std::ranges::count(ranges, range) == 0) {
       ranges.push_back(range);
     }
   }
@@ -197,7 +203,7 @@ std::optional<Score> unit_of(std::string_view name) {
   constexpr std::pair<std::string_view, double> kUnits[] = {
       {"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
   for (const auto& [word, meters] : kUnits) {
-    if (is_word(name, word)) {
+    if (equals_ignore_case(name, word)) {
       return Score(meters);
     }
   }

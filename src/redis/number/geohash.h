@@ -24,8 +24,8 @@ struct GeoPoint {
   // Decodes a score as a geohash, and returns the center of its grid cell. Accepts any score.
   [[nodiscard]] static GeoPoint of(Score score);
   // True if the coordinates are in the range that Redis accepts, which excludes the poles.
-  [[nodiscard]] bool is_on_the_map() const;
-  // REQUIRES: is_on_the_map().
+  [[nodiscard]] bool is_in_bounds() const;
+  // REQUIRES: is_in_bounds().
   [[nodiscard]] Score score() const;
   // The standard geohash, with 11 characters.
   [[nodiscard]] std::string geohash() const;
@@ -43,7 +43,7 @@ struct GeoArea {
   Score unit;
 
   // Returns half-open score ranges that cover the area, in the order in which Redis searches them.
-  [[nodiscard]] std::vector<std::pair<Score, Score>> cover() const;
+  [[nodiscard]] std::vector<std::pair<Score, Score>> covering_ranges() const;
   // If the place is inside the area, returns its distance from the center in multiples of `unit`.
   [[nodiscard]] std::optional<Score> distance_of(GeoPoint point) const;
 };

@@ -36,20 +36,20 @@ std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
   }
   // Architectures disagree on whether a number that rounds up to DBL_MIN has underflowed.
   const bool is_in_range = errno != ERANGE || std::isnormal(value);
-  bool is_right = *end == '\0' && !std::isnan(value);
+  bool is_valid = *end == '\0' && !std::isnan(value);
   if (syntax == kValue) {
-    is_right = is_right && copy[0] > ' ' && end == copy.c_str() + copy.size() &&
+    is_valid = is_valid && copy[0] > ' ' && end == copy.c_str() + copy.size() &&
                (is_in_range || (std::isfinite(value) && value != 0));
   } else if (syntax == kSortKey) {
-    is_right = is_right && is_in_range;
+    is_valid = is_valid && is_in_range;
   }
-  if (!is_right) {
+  if (!is_valid) {
     return std::nullopt;
   }
   return Score(value);
 }
 
-Score Score::of(int64_t whole) { return Score(static_cast<double>(whole)); }
+Score Score::of(int64_t integer) { return Score(static_cast<double>(integer)); }
 
 Score Score::from_bytes(std::string_view bytes) {
   uint64_t bits = 0;
@@ -80,7 +80,7 @@ std::string Score::bytes() const {
   return bytes;
 }
 
-std::optional<int64_t> Score::whole() const {
+std::optional<int64_t> Score::to_integer() const {
   if (std::abs(value_) <= 0x1p62) {
     return static_cast<int64_t>(value_);
   }

@@ -30,7 +30,7 @@ class Score {
     return 1 + text.size() / 16;
   }
   // Returns the nearest representable score.
-  [[nodiscard]] static Score of(int64_t whole);
+  [[nodiscard]] static Score of(int64_t integer);
   // The inverse of bytes(). It decodes the first kBytes of `bytes`, and ignores the rest.
   [[nodiscard]] static Score from_bytes(std::string_view bytes);
 
@@ -45,7 +45,7 @@ class Score {
   // Returns bytes that sort in numeric order; -0 becomes 0. REQUIRES: is_number().
   [[nodiscard]] std::string bytes() const;
   // Truncates towards zero. Returns nullopt if the magnitude exceeds 2^62.
-  [[nodiscard]] std::optional<int64_t> whole() const;
+  [[nodiscard]] std::optional<int64_t> to_integer() const;
   // False for NaN, which results from adding opposite infinities or multiplying zero by an
   // infinity.
   [[nodiscard]] bool is_number() const { return value_ == value_; }

@@ -21,7 +21,7 @@ namespace {
 // Collection, its cursor, and their entries in the containers.
 constexpr uint64_t kSourceBytes = 640;
 
-Score or_zero(Score score) { return score.is_number() ? score : Score(); }
+Score nan_to_zero(Score score) { return score.is_number() ? score : Score(); }
 
 class SetOperation {
  public:
@@ -56,14 +56,14 @@ class SetOperation {
   };
 
   size_t read_option(size_t at);
-  void search(const Emit& emit) { kind_ == kUnion ? merge(emit) : filter(emit); }
+  void combine(const Emit& emit) { kind_ == kUnion ? merge(emit) : filter(emit); }
   void merge(const Emit& emit) const;
   void filter(const Emit& emit);
   void prefetch_after(size_t source) const;
   void write_sorted();
   [[nodiscard]] Score aggregated(Score total, Score score) const {
     if (aggregate_ == kSum) {
-      return or_zero(total + score);
+      return nan_to_zero(total + score);
     }
     if (aggregate_ == kLeast) {
       return std::min(total, score);
@@ -113,24 +113,24 @@ SetOperation::SetOperation(Call& call, Kind kind) : call_(call), kind_(kind) {
 // Returns the position of the next option.
 size_t SetOperation::read_option(size_t at) {
   const bool has_weights = kind_ == kUnion || kind_ == kIntersection;
-  if (has_weights && call_.is(at, "weights") && at + sources_.size() < call_.size()) {
+  if (has_weights && call_.is_keyword(at, "weights") && at + sources_.size() < call_.size()) {
     for (WeightedInput& source : sources_) {
-      source.weight = score_at(call_, ++at, "ERR weight value is not a float");
+      source.weight = parse_score(call_, ++at, "ERR weight value is not a float");
     }
-  } else if (has_weights && call_.is(at, "aggregate")) {
+  } else if (has_weights && call_.is_keyword(at, "aggregate")) {
     ++at;
-    if (call_.is(at, "min")) {
+    if (call_.is_keyword(at, "min")) {
       aggregate_ = kLeast;
-    } else if (call_.is(at, "max")) {
+    } else if (call_.is_keyword(at, "max")) {
       aggregate_ = kGreatest;
     } else {
       aggregate_ = kSum;
     }
-    Call::require(aggregate_ != kSum || call_.is(at, "sum"), kSyntaxError);
-  } else if (kind_ == kCardinality && call_.is(at, "limit")) {
-    limit_ = at_least(call_, ++at, 0, "ERR LIMIT can't be negative");
+    Call::require(aggregate_ != kSum || call_.is_keyword(at, "sum"), kSyntaxError);
+  } else if (kind_ == kCardinality && call_.is_keyword(at, "limit")) {
+    limit_ = parse_at_least(call_, ++at, 0, "ERR LIMIT can't be negative");
   } else {
-    with_scores_ = !stores_ && kind_ != kCardinality && call_.is(at, "withscores");
+    with_scores_ = !stores_ && kind_ != kCardinality && call_.is_keyword(at, "withscores");
     Call::require(with_scores_, kSyntaxError);
   }
   return at + 1;
@@ -159,7 +159,7 @@ void SetOperation::merge(const Emit& emit) const {
     heads.pop();
     CollectionRows::Cursor& at = cursors[index];
     row = at.name();
-    const Score score = or_zero(sources_[index].weighted(at.value()));
+    const Score score = nan_to_zero(sources_[index].weighted(at.value()));
     total = total.has_value() ? aggregated(*total, score) : score;
     at.next();
     add_head(index);
@@ -173,8 +173,8 @@ std::optional<std::string_view> SetOperation::WeightedInput::find(Call& call,
                                                                   std::string_view name) {
   if (unread.has_value()) {
     call.maybe_yield();
-  } else if (const CollectionRows::Decoded small = members.decoded()) {
-    unread = small->rows();
+  } else if (const CollectionRows::Decoded decoded_rows = members.decoded()) {
+    unread = decoded_rows->rows();
   } else {
     return lookup.find(members, name);
   }
@@ -197,9 +197,9 @@ void SetOperation::prefetch_after(size_t source) const {
         at < sources_.size() && sources_[at].unread && !sources_[at].unread->empty();
     return has_row ? sources_[at].unread->data() : nullptr;
   };
-  state::fetch_ahead(next_row(source + 2 * kDistance));
+  state::prefetch_address(next_row(source + 2 * kDistance));
   if (const auto* const row = next_row(source + kDistance)) {
-    state::fetch_ahead(row->name.data());
+    state::prefetch_address(row->name.data());
   }
 }
 
@@ -208,17 +208,17 @@ void SetOperation::filter(const Emit& emit) {
     source.lookup = AscendingLookup(sources_.front().count, source.count);
   }
   for (CollectionRows::Cursor at = sources_.front().members.first(); at.valid(); at.next()) {
-    Score total = or_zero(sources_.front().weighted(at.value()));
-    bool stays = true;
-    for (size_t other = 1; stays && other < sources_.size(); ++other) {
+    Score total = nan_to_zero(sources_.front().weighted(at.value()));
+    bool is_in_result = true;
+    for (size_t other = 1; is_in_result && other < sources_.size(); ++other) {
       prefetch_after(other);
       const std::optional<std::string_view> value = sources_[other].find(call_, at.name());
       if (value.has_value()) {
         total = aggregated(total, sources_[other].weighted(*value));
       }
-      stays = value.has_value() != (kind_ == kDifference);
+      is_in_result = value.has_value() != (kind_ == kDifference);
     }
-    if (stays && !emit({member_of(at.name()), total})) {
+    if (is_in_result && !emit({member_of(at.name()), total})) {
       return;
     }
   }
@@ -230,7 +230,7 @@ void SetOperation::write_sorted() {
   constexpr size_t kBytesPerRow = 96;
   RowBuffer sorted;
   size_t bytes = 0;
-  search([&](ScoredMember scored) {
+  combine([&](ScoredMember scored) {
     sorted.add({}, {scored.score.bytes(), scored.member},
                with_scores_ ? scored.score.text() : std::string());
     bytes += Score::kBytes + scored.member.size();
@@ -251,7 +251,7 @@ void SetOperation::write_sorted() {
 void SetOperation::run() {
   if (kind_ == kCardinality) {
     uint64_t count = 0;
-    search([&](ScoredMember) { return ++count != limit_; });
+    combine([&](ScoredMember) { return ++count != limit_; });
     return write_count(call_, count);
   }
   if (!stores_) {
@@ -259,7 +259,7 @@ void SetOperation::run() {
   }
   SortedSet result(call_, call_[1], Collection::kReplace);
   MemberLoader loader(result);
-  search([&](ScoredMember scored) {
+  combine([&](ScoredMember scored) {
     loader.add(scored.member, scored.score.bytes());
     return true;
   });

@@ -30,8 +30,8 @@ int64_t idle_millis(const Call& call, const PendingEntry& pending) {
 // that writes, which may go on to delete the entries that it believes it has read.
 ReplyAllowance allowance_of_read(const Call& call, bool has_count) {
   const bool may_precede_write =
-      call.session.store != nullptr && call.reply.weight_max() <= limits::kRedisReplyBytesMax;
-  if (call.session.defers_large_reply || (may_precede_write && !has_count)) {
+      call.context.store != nullptr && call.reply.weight_max() <= limits::kRedisReplyBytesMax;
+  if (call.context.defers_large_reply || (may_precede_write && !has_count)) {
     return ReplyAllowance(SIZE_MAX);
   }
   ReplyAllowance allowance(call.reply.weight_max());
@@ -41,10 +41,10 @@ ReplyAllowance allowance_of_read(const Call& call, bool has_count) {
 
 // Returns the position after the option of XREAD or XREADGROUP that begins at `at`.
 size_t skip_read_option(Arguments arguments, size_t at) {
-  if (is_word(arguments[at], "group")) {
+  if (equals_ignore_case(arguments[at], "group")) {
     return at + 3;
   }
-  return at + (is_word(arguments[at], "noack") ? 1 : 2);
+  return at + (equals_ignore_case(arguments[at], "noack") ? 1 : 2);
 }
 
 class XreadCommand {
@@ -61,7 +61,7 @@ class XreadCommand {
   bool serve(std::string_view key, EntryId after);
   bool serve_group(Stream& stream, EntryId after);
   bool deliver_idle_and_new(const Stream& stream, ConsumerGroup& group);
-  bool deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after);
+  bool redeliver_pending(const Stream& stream, const ConsumerGroup& group, EntryId after);
   // These functions append entries without an array header, and return their number.
   uint64_t deliver_idle(const Stream& stream, ConsumerGroup& group);
   uint64_t deliver_new(const Stream& stream, ConsumerGroup& group, uint64_t max);
@@ -90,7 +90,7 @@ class XreadCommand {
 
 XreadCommand::XreadCommand(Call& call) : call_(call) {
   size_t at = 1;
-  while (!call.is(at, "streams")) {
+  while (!call.is_keyword(at, "streams")) {
     at = read_option(at);
   }
   const size_t left = call.size() - at - 1;
@@ -109,18 +109,18 @@ XreadCommand::XreadCommand(Call& call) : call_(call) {
 
 // Returns the position of the next option.
 size_t XreadCommand::read_option(size_t at) {
-  if (call_.is(at, "block")) {
+  if (call_.is_keyword(at, "block")) {
     timeout_millis_ = timeout_in_millis(call_, ++at);
-  } else if (call_.is(at, "count")) {
+  } else if (call_.is_keyword(at, "count")) {
     const int64_t count = call_.integer(++at);
     count_max_ = count > 0 ? static_cast<uint64_t>(count) : UINT64_MAX;
-  } else if (call_.is(at, "group")) {
+  } else if (call_.is_keyword(at, "group")) {
     group_ = call_[++at];
     consumer_ = call_[++at];
     Call::require(
         has_group_,
         "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
-  } else if (call_.session.level >= kLevel2.number() && call_.is(at, "claim")) {
+  } else if (call_.context.level >= kLevel2.number() && call_.is_keyword(at, "claim")) {
     Call::require(++at < call_.size(), kSyntaxError);
     Call::require(
         has_group_,
@@ -128,7 +128,7 @@ size_t XreadCommand::read_option(size_t at) {
     idle_millis_min_ = call_.integer(at, "ERR min-idle-time is not an integer or out of range");
     Call::require(*idle_millis_min_ >= 0, "ERR min-idle-time must be a positive integer");
   } else {
-    Call::require(call_.is(at, "noack"), kSyntaxError);
+    Call::require(call_.is_keyword(at, "noack"), kSyntaxError);
     Call::require(
         has_group_,
         "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.");
@@ -144,7 +144,7 @@ EntryId XreadCommand::read_position(size_t index) const {
     Call::require(text != ">",
                   "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                   "<group> <consumer> option.");
-    if (call_.is(call_.size() - keys_.size() + index, "+")) {
+    if (call_.is_keyword(call_.size() - keys_.size() + index, "+")) {
       const EntryId newest = stream.id_at(SequenceSide::kLast);
       if (newest == kLeastId) {
         return stream.last_id;
@@ -170,22 +170,22 @@ EntryId XreadCommand::read_position(size_t index) const {
 
 void XreadCommand::run() {
   ReplyWriter& reply = call_.reply;
-  const ReplyWriter::Savepoint mark = reply.mark();
+  const ReplyWriter::Savepoint savepoint = reply.savepoint();
   if (!has_group_) {
     allowance_ = allowance_of_read(call_, count_max_ != UINT64_MAX);
   }
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
-    const ReplyWriter::Savepoint before = reply.mark();
+    const ReplyWriter::Savepoint before = reply.savepoint();
     if (serve(keys_[index], positions_[index])) {
       ++served;
     } else {
-      reply.return_to(before);
+      reply.roll_back_to(before);
     }
   }
   if (served > 0) {
-    reply.array_since(mark, served);
-    reply.out()[mark.bytes] = reply.protocol() == 2 ? '*' : '%';  // RESP3 has a map here
+    reply.insert_array_header(savepoint, served);
+    reply.out()[savepoint.bytes] = reply.protocol() == 2 ? '*' : '%';  // RESP3 has a map here
     return;
   }
   if (timeout_millis_.has_value()) {
@@ -194,8 +194,9 @@ void XreadCommand::run() {
     BlockedResult blocked{.timeout_millis = *timeout_millis_,
                           .retry_millis = static_cast<uint64_t>(retry_millis_.value_or(0))};
     if (!has_group_) {
-      blocked.again.assign(call_.arguments.begin(), call_.arguments.end() - std::ssize(keys_));
-      std::ranges::transform(positions_, std::back_inserter(blocked.again), &EntryId::text);
+      blocked.retry_command.assign(call_.arguments.begin(),
+                                   call_.arguments.end() - std::ssize(keys_));
+      std::ranges::transform(positions_, std::back_inserter(blocked.retry_command), &EntryId::text);
     }
     call_.block(std::move(blocked));
   }
@@ -211,16 +212,16 @@ bool XreadCommand::serve(std::string_view key, EntryId after) {
     return false;
   }
   write_key(key);
-  const ReplyWriter::Savepoint mark = call_.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call_.reply.savepoint();
   const uint64_t count = write_entries(stream, after, count_max_, [](EntryId, bool) {});
-  call_.reply.array_since(mark, count);
+  call_.reply.insert_array_header(savepoint, count);
   return count > 0;
 }
 
 bool XreadCommand::serve_group(Stream& stream, EntryId after) {
   ConsumerGroup group(stream, *group_);
   const bool is_served = after == kLargestId ? deliver_idle_and_new(stream, group)
-                                             : deliver_again(stream, group, after);
+                                             : redeliver_pending(stream, group, after);
   stream.save_changes();
   return is_served;
 }
@@ -230,14 +231,14 @@ bool XreadCommand::deliver_idle_and_new(const Stream& stream, ConsumerGroup& gro
   uint64_t count = 0;
   if (has_new || idle_millis_min_.has_value()) {
     write_key(stream.key());
-    const ReplyWriter::Savepoint mark = call_.reply.mark();
+    const ReplyWriter::Savepoint savepoint = call_.reply.savepoint();
     if (idle_millis_min_.has_value()) {
       count = deliver_idle(stream, group);
     }
     if (has_new && count < count_max_) {
       count += deliver_new(stream, group, count_max_ - count);
     }
-    call_.reply.array_since(mark, count);
+    call_.reply.insert_array_header(savepoint, count);
   }
   if (!has_new && count == 0) {
     group.note_empty_poll(consumer_);
@@ -272,7 +273,7 @@ uint64_t XreadCommand::deliver_idle(const Stream& stream, ConsumerGroup& group) 
     if (fits) {
       if (count++ == 0) {
         first_claimed = id;
-        group.see(consumer_, true);
+        group.touch_consumer(consumer_, true);
       }
       group.assign(id, {std::string(consumer_), call_.now().millis(), old.deliveries + 1});
     } else if (!is_found && !index_work_.is_used_up()) {
@@ -302,12 +303,12 @@ void XreadCommand::write_key(std::string_view key) {
 bool XreadCommand::write_entry(const Stream& stream, const StreamEntry& entry,
                                const PendingEntry* previous) {
   constexpr size_t kIntegerBytesMax = 23;
-  const size_t integers = idle_millis_min_.has_value() ? 2 : 0;
-  if (!allowance_.try_add(entry.reply_bytes() + integers * kIntegerBytesMax)) {
+  const size_t extra_elements = idle_millis_min_.has_value() ? 2 : 0;
+  if (!allowance_.try_add(entry.reply_bytes() + extra_elements * kIntegerBytesMax)) {
     return false;
   }
-  stream.write_entry(entry, integers);
-  if (integers > 0) {
+  stream.write_entry(entry, extra_elements);
+  if (extra_elements > 0) {
     call_.reply.integer(previous == nullptr ? 0 : idle_millis(call_, *previous));
     write_count(call_, previous == nullptr ? 0 : previous->deliveries);
   }
@@ -329,7 +330,7 @@ uint64_t XreadCommand::write_entries(
 }
 
 uint64_t XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group, uint64_t max) {
-  group.see(consumer_, needs_acknowledgements_);
+  group.touch_consumer(consumer_, needs_acknowledgements_);
   const PendingEntry pending{std::string(consumer_), call_.now().millis()};
   const uint64_t count = write_entries(stream, group.last_id, max, [&](EntryId id, bool is_first) {
     group.advance(id, is_first);
@@ -341,15 +342,16 @@ uint64_t XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group, u
   return count;
 }
 
-bool XreadCommand::deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after) {
+bool XreadCommand::redeliver_pending(const Stream& stream, const ConsumerGroup& group,
+                                     EntryId after) {
   write_key(stream.key());
   CollectionRows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
   if (at.valid() || !group.consumers.find(consumer_).has_value()) {
-    group.see(consumer_, false);
+    group.touch_consumer(consumer_, false);
   } else {
     group.note_empty_poll(consumer_);
   }
-  const ReplyWriter::Savepoint mark = call_.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call_.reply.savepoint();
   uint64_t count = 0;
   for (; at.valid() && count < count_max_; at.next(), ++count) {
     const EntryId id = EntryId::of_row(at.name());
@@ -374,7 +376,7 @@ bool XreadCommand::deliver_again(const Stream& stream, const ConsumerGroup& grou
       break;
     }
   }
-  call_.reply.array_since(mark, count);
+  call_.reply.insert_array_header(savepoint, count);
   return count > 0 || !at.valid();
 }
 
@@ -385,14 +387,14 @@ void write_pending_summary(Call& call, const ConsumerGroup& group) {
   reply.array(4);
   write_count(call, group.pending.size());
   for (const SequenceSide end : {SequenceSide::kFirst, SequenceSide::kLast}) {
-    const CollectionRows::Cursor at = at_end(group.pending, end);
+    const CollectionRows::Cursor at = cursor_at_side(group.pending, end);
     if (at.valid()) {
       reply.bulk(EntryId::of_row(at.name()).text());
     } else {
       reply.null();
     }
   }
-  const ReplyWriter::Savepoint mark = reply.mark();
+  const ReplyWriter::Savepoint savepoint = reply.savepoint();
   size_t consumers = 0;
   for (CollectionRows::Cursor at = group.consumers.first(); at.valid(); at.next()) {
     if (const uint64_t count = group.pending_of(at.name()).size(); count > 0) {
@@ -402,7 +404,7 @@ void write_pending_summary(Call& call, const ConsumerGroup& group) {
     }
   }
   if (consumers > 0) {
-    reply.array_since(mark, consumers);
+    reply.insert_array_header(savepoint, consumers);
   } else {
     reply.null_array();
   }
@@ -433,19 +435,19 @@ struct XclaimCommand {
 size_t XclaimCommand::read_option(size_t at, EntryId& last_id) {
   const int64_t now = call.now().millis();
   const bool has_value = at + 1 < call.size();
-  if (call.is(at, "force")) {
+  if (call.is_keyword(at, "force")) {
     is_forced = true;
-  } else if (call.is(at, "justid")) {
+  } else if (call.is_keyword(at, "justid")) {
     only_ids = true;
-  } else if (has_value && call.is(at, "idle")) {
+  } else if (has_value && call.is_keyword(at, "idle")) {
     const int64_t idle = call.integer(++at, "ERR Invalid IDLE option argument for XCLAIM");
     delivered_millis = idle >= 0 && idle <= now ? now - idle : now;
-  } else if (has_value && call.is(at, "time")) {
+  } else if (has_value && call.is_keyword(at, "time")) {
     const int64_t time = call.integer(++at, "ERR Invalid TIME option argument for XCLAIM");
     delivered_millis = time >= 0 && time <= now ? time : now;
-  } else if (has_value && call.is(at, "retrycount")) {
+  } else if (has_value && call.is_keyword(at, "retrycount")) {
     deliveries = call.integer(++at, "ERR Invalid RETRYCOUNT option argument for XCLAIM");
-  } else if (has_value && call.is(at, "lastid")) {
+  } else if (has_value && call.is_keyword(at, "lastid")) {
     last_id = id_of(call[++at]);
   } else {
     Call::fail("ERR Unrecognized XCLAIM option " + in_quotes(call[at]));
@@ -470,11 +472,11 @@ bool XclaimCommand::claim_entry(EntryId id) {
     return false;
   }
   if (claimed.empty()) {
-    group.see(call[3], true);
+    group.touch_consumer(call[3], true);
   }
-  const uint64_t counted = old.value_or(PendingEntry()).deliveries + (only_ids ? 0 : 1);
+  const uint64_t delivery_count = old.value_or(PendingEntry()).deliveries + (only_ids ? 0 : 1);
   group.assign(id, {std::string(call[3]), delivered_millis,
-                    deliveries < 0 ? counted : static_cast<uint64_t>(deliveries)});
+                    deliveries < 0 ? delivery_count : static_cast<uint64_t>(deliveries)});
   claimed.push_back(id);
   return true;
 }
@@ -507,19 +509,19 @@ void xread(Call& call) {
 
 void xread_keys(Arguments arguments, KeyUses& uses) {
   size_t at = 1;
-  while (at < arguments.size() && !is_word(arguments[at], "streams")) {
+  while (at < arguments.size() && !equals_ignore_case(arguments[at], "streams")) {
     at = skip_read_option(arguments, at);
   }
-  const uint8_t needed = is_word(arguments[0], "xread") ? rights::kRead : kReadWrite;
+  const uint8_t needed = equals_ignore_case(arguments[0], "xread") ? rights::kRead : kReadWrite;
   for (size_t index = 0; at + 2 * index + 2 < arguments.size(); ++index) {
     uses.push_back({arguments[at + 1 + index], needed});
   }
 }
 
 uint8_t xreadgroup_level(Arguments arguments) {
-  for (size_t at = 1; at < arguments.size() && !is_word(arguments[at], "streams");
+  for (size_t at = 1; at < arguments.size() && !equals_ignore_case(arguments[at], "streams");
        at = skip_read_option(arguments, at)) {
-    if (is_word(arguments[at], "claim")) {
+    if (equals_ignore_case(arguments[at], "claim")) {
       return kLevel2.number();
     }
   }
@@ -545,8 +547,8 @@ void xack(Call& call) {
 void xpending(Call& call) {
   const bool has_range = call.size() > 3;
   Call::require(!has_range || (call.size() >= 6 && call.size() <= 9), kSyntaxError);
-  const size_t range_at = call.is(3, "idle") ? 5 : 3;
-  const int64_t idle_millis_min = call.is(3, "idle") ? call.integer(4) : 0;
+  const size_t range_at = call.is_keyword(3, "idle") ? 5 : 3;
+  const int64_t idle_millis_min = call.is_keyword(3, "idle") ? call.integer(4) : 0;
   const int64_t max = has_range ? call.integer(range_at + 2) : 0;
   const EntryId first = has_range ? bound_of(call[range_at], SequenceSide::kFirst) : kLeastId;
   const EntryId last = has_range ? bound_of(call[range_at + 1], SequenceSide::kLast) : kLeastId;
@@ -558,7 +560,7 @@ void xpending(Call& call) {
   }
   const CollectionRows rows =
       range_at + 3 < call.size() ? group.pending_of(call[range_at + 3]) : group.pending;
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   int64_t count = 0;
   for (CollectionRows::Cursor at = rows.at_or_after(first.row());
        count < max && at.valid() && EntryId::of_row(at.name()) <= last; at.next()) {
@@ -572,7 +574,7 @@ void xpending(Call& call) {
       ++count;
     }
   }
-  call.reply.array_since(mark, static_cast<size_t>(count));
+  call.reply.insert_array_header(savepoint, static_cast<size_t>(count));
 }
 
 void xclaim(Call& call) {
@@ -611,11 +613,11 @@ void xautoclaim(Call& call) {
   uint64_t max = 100;
   bool only_ids = false;
   for (size_t at = 6; at < call.size(); ++at) {
-    if (call.is(at, "count")) {
-      max = at_least(call, ++at, 1, kWrongCount);
+    if (call.is_keyword(at, "count")) {
+      max = parse_at_least(call, ++at, 1, kWrongCount);
       Call::require(max <= INT64_MAX / 16, kWrongCount);
     } else {
-      only_ids = call.is(at, "justid");
+      only_ids = call.is_keyword(at, "justid");
       Call::require(only_ids, kSyntaxError);
     }
   }

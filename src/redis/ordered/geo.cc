@@ -12,42 +12,43 @@
 namespace quorate::redis::ordered {
 namespace {
 
-GeoPoint place_at(const Call& call, size_t at) {
-  const GeoPoint point{score_at(call, at), score_at(call, at + 1)};
-  if (!point.is_on_the_map()) {
+GeoPoint parse_point(const Call& call, size_t at) {
+  const GeoPoint point{parse_score(call, at), parse_score(call, at + 1)};
+  if (!point.is_in_bounds()) {
     Call::fail("ERR invalid longitude,latitude pair " + fixed_text(point.longitude, 6) + "," +
                fixed_text(point.latitude, 6));
   }
   return point;
 }
 
-Score unit_at(const Call& call, size_t at) {
+Score parse_unit(const Call& call, size_t at) {
   const std::optional<Score> unit = unit_of(call[at]);
   Call::require(unit.has_value(), "ERR unsupported unit provided. please use M, KM, FT, MI");
   return *unit;
 }
 
-void write_place(ReplyWriter& reply, GeoPoint point) {
+void write_coordinates(ReplyWriter& reply, GeoPoint point) {
   reply.array(2);
   reply.number(coordinate_text(point.longitude));
   reply.number(coordinate_text(point.latitude));
 }
 
 void geoadd(Call& call) {
-  ZaddOptions addition;
+  ZaddOptions zadd_options;
   size_t at = 2;
-  for (; call.is(at, "nx") || call.is(at, "xx") || call.is(at, "ch"); ++at) {
-    addition.parse_option(call[at]);
+  for (; call.is_keyword(at, "nx") || call.is_keyword(at, "xx") || call.is_keyword(at, "ch");
+       ++at) {
+    zadd_options.parse_option(call[at]);
   }
-  Call::require(
-      at < call.size() && (call.size() - at) % 3 == 0 && !(addition.only_new && addition.only_old),
-      kSyntaxError);
+  Call::require(at < call.size() && (call.size() - at) % 3 == 0 &&
+                    !(zadd_options.only_if_absent && zadd_options.only_if_present),
+                kSyntaxError);
   std::vector<ScoredMember> added;
   for (; at < call.size(); at += 3) {
-    added.push_back({call[at + 2], place_at(call, at).score()});
+    added.push_back({call[at + 2], parse_point(call, at).score()});
     call.maybe_yield(4);
   }
-  addition.run(call, added);
+  zadd_options.run(call, added);
 }
 
 void geopos(Call& call) {
@@ -56,7 +57,7 @@ void geopos(Call& call) {
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
     if (score.has_value()) {
-      write_place(call.reply, GeoPoint::of(*score));
+      write_coordinates(call.reply, GeoPoint::of(*score));
     } else {
       call.reply.null_array();
     }
@@ -78,7 +79,7 @@ void geohash(Call& call) {
 
 void geodist(Call& call) {
   Call::require(call.size() <= 5, kSyntaxError);
-  const Score unit = call.size() == 5 ? unit_at(call, 4) : Score::of(1);
+  const Score unit = call.size() == 5 ? parse_unit(call, 4) : Score::of(1);
   const SortedSet set(call, call[1]);
   const std::optional<Score> from = set.score_of(call[2]);
   const std::optional<Score> to = set.score_of(call[3]);
@@ -94,7 +95,7 @@ class GeoSearch {
  public:
   enum Syntax : uint8_t { kAroundPlace, kAroundMember, kByOptions };
 
-  GeoSearch(Call& call, Syntax form);
+  GeoSearch(Call& call, Syntax syntax);
   void run() const { target_.has_value() ? store(hits()) : write(hits()); }
 
  private:
@@ -110,7 +111,7 @@ class GeoSearch {
   using Hits = std::multimap<Score, Hit>;
 
   // These return the position after the arguments that they have parsed.
-  size_t read_center(size_t at, Syntax form);
+  size_t read_center(size_t at, Syntax syntax);
   size_t read_size(size_t at, bool is_box);
   size_t read_option(size_t at);
   size_t read_area_option(size_t at);
@@ -121,28 +122,29 @@ class GeoSearch {
   void store(const Hits& hits) const;
 
   Call& call_;
-  const Syntax form_;
+  const Syntax syntax_;
   const bool may_store_ = call_.command.may_change();
-  const size_t key_at_ = form_ == kByOptions && may_store_ ? 2 : 1;
+  const size_t key_at_ = syntax_ == kByOptions && may_store_ ? 2 : 1;
   const SortedSet set_{call_, call_[key_at_]};
   GeoArea area_;
-  std::optional<Syntax> center_;  // whether the center was given as coordinates or as a member
+  std::optional<Syntax>
+      center_syntax_;  // whether the center was given as coordinates or as a member
   bool has_size_ = false;
   bool with_distance_ = false;
   bool with_score_ = false;
-  bool with_place_ = false;
+  bool with_coordinates_ = false;
   int64_t direction_ = 0;
   uint64_t count_max_ = UINT64_MAX;
-  bool takes_any_ = false;
+  bool has_any_option_ = false;
   std::optional<std::string_view> target_;
   bool stores_distance_ = false;
 };
 
-GeoSearch::GeoSearch(Call& call, Syntax form) : call_(call), form_(form) {
+GeoSearch::GeoSearch(Call& call, Syntax syntax) : call_(call), syntax_(syntax) {
   size_t at = key_at_ + 1;
-  if (form != kByOptions) {
-    at = read_center(at, form);
-    if (form == kAroundMember && !set_.found()) {
+  if (syntax != kByOptions) {
+    at = read_center(at, syntax);
+    if (syntax == kAroundMember && !set_.found()) {
       at += 2;
     } else {
       at = read_size(at, false);
@@ -154,15 +156,15 @@ GeoSearch::GeoSearch(Call& call, Syntax form) : call_(call), form_(form) {
     at = read_option(at);
   }
   check_options();
-  if (direction_ == 0 && count_max_ != UINT64_MAX && !takes_any_) {
+  if (direction_ == 0 && count_max_ != UINT64_MAX && !has_any_option_) {
     direction_ = 1;
   }
 }
 
-size_t GeoSearch::read_center(size_t at, Syntax form) {
-  center_ = form;
-  if (form == kAroundPlace) {
-    area_.center = place_at(call_, at);
+size_t GeoSearch::read_center(size_t at, Syntax syntax) {
+  center_syntax_ = syntax;
+  if (syntax == kAroundPlace) {
+    area_.center = parse_point(call_, at);
     return at + 2;
   }
   const std::optional<Score> score = set_.score_of(call_[at]);
@@ -175,39 +177,39 @@ size_t GeoSearch::read_size(size_t at, bool is_box) {
   has_size_ = true;
   area_.is_box = is_box;
   area_.width =
-      score_at(call_, at++, is_box ? "ERR need numeric width" : "ERR need numeric radius");
+      parse_score(call_, at++, is_box ? "ERR need numeric width" : "ERR need numeric radius");
   if (is_box) {
-    area_.height = score_at(call_, at++, "ERR need numeric height");
+    area_.height = parse_score(call_, at++, "ERR need numeric height");
   } else {
     area_.height = area_.width;
   }
   Call::require(
       area_.width >= Score() && area_.height >= Score(),
       is_box ? "ERR height or width cannot be negative" : "ERR radius cannot be negative");
-  area_.unit = unit_at(call_, at);
+  area_.unit = parse_unit(call_, at);
   return at + 1;
 }
 
 size_t GeoSearch::read_option(size_t at) {
-  if (call_.is(at, "withdist")) {
+  if (call_.is_keyword(at, "withdist")) {
     with_distance_ = true;
-  } else if (call_.is(at, "withhash")) {
+  } else if (call_.is_keyword(at, "withhash")) {
     with_score_ = true;
-  } else if (call_.is(at, "withcoord")) {
-    with_place_ = true;
-  } else if (call_.is(at, "any")) {
-    takes_any_ = true;
-  } else if (call_.is(at, "asc") || call_.is(at, "desc")) {
-    direction_ = call_.is(at, "asc") ? 1 : -1;
-  } else if (call_.is(at, "count")) {
+  } else if (call_.is_keyword(at, "withcoord")) {
+    with_coordinates_ = true;
+  } else if (call_.is_keyword(at, "any")) {
+    has_any_option_ = true;
+  } else if (call_.is_keyword(at, "asc") || call_.is_keyword(at, "desc")) {
+    direction_ = call_.is_keyword(at, "asc") ? 1 : -1;
+  } else if (call_.is_keyword(at, "count")) {
     Call::require(call_.integer(++at) > 0, "ERR COUNT must be > 0");
     count_max_ = static_cast<uint64_t>(call_.integer(at));
-  } else if (may_store_ &&
-             (call_.is(at, "storedist") || (form_ != kByOptions && call_.is(at, "store")))) {
-    stores_distance_ = call_.is(at, "storedist");
-    target_ = form_ == kByOptions ? call_[1] : call_[++at];
+  } else if (may_store_ && (call_.is_keyword(at, "storedist") ||
+                            (syntax_ != kByOptions && call_.is_keyword(at, "store")))) {
+    stores_distance_ = call_.is_keyword(at, "storedist");
+    target_ = syntax_ == kByOptions ? call_[1] : call_[++at];
   } else {
-    Call::require(form_ == kByOptions, kSyntaxError);
+    Call::require(syntax_ == kByOptions, kSyntaxError);
     return read_area_option(at);
   }
   return at + 1;
@@ -215,40 +217,40 @@ size_t GeoSearch::read_option(size_t at) {
 
 size_t GeoSearch::read_area_option(size_t at) {
   const size_t left = call_.size() - at - 1;
-  if (call_.is(at, "frommember") && center_ != kAroundPlace) {
+  if (call_.is_keyword(at, "frommember") && center_syntax_ != kAroundPlace) {
     return read_center(at + 1, kAroundMember);
   }
-  if (call_.is(at, "fromlonlat") && left >= 2 && center_ != kAroundMember) {
+  if (call_.is_keyword(at, "fromlonlat") && left >= 2 && center_syntax_ != kAroundMember) {
     return read_center(at + 1, kAroundPlace);
   }
-  const bool is_box = call_.is(at, "bybox");
-  Call::require((is_box ? left >= 3 : left >= 2 && call_.is(at, "byradius")) &&
+  const bool is_box = call_.is_keyword(at, "bybox");
+  Call::require((is_box ? left >= 3 : left >= 2 && call_.is_keyword(at, "byradius")) &&
                     (!has_size_ || area_.is_box == is_box),
                 kSyntaxError);
   return read_size(at + 1, is_box);
 }
 
 void GeoSearch::check_options() const {
-  if (target_.has_value() && (with_distance_ || with_score_ || with_place_)) {
-    Call::fail(
-        std::string(form_ == kByOptions ? "ERR GEOSEARCHSTORE" : "ERR STORE option in GEORADIUS") +
-        " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+  if (target_.has_value() && (with_distance_ || with_score_ || with_coordinates_)) {
+    Call::fail(std::string(syntax_ == kByOptions ? "ERR GEOSEARCHSTORE"
+                                                 : "ERR STORE option in GEORADIUS") +
+               " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
   }
-  if (form_ == kByOptions && (!center_.has_value() || !has_size_)) {
+  if (syntax_ == kByOptions && (!center_syntax_.has_value() || !has_size_)) {
     Call::fail(std::string("ERR exactly one of ") +
-               (center_.has_value() ? "BYRADIUS and BYBOX" : "FROMMEMBER or FROMLONLAT") +
+               (center_syntax_.has_value() ? "BYRADIUS and BYBOX" : "FROMMEMBER or FROMLONLAT") +
                " can be specified for " + std::string(call_[0]));
   }
-  Call::require(!takes_any_ || count_max_ != UINT64_MAX,
+  Call::require(!has_any_option_ || count_max_ != UINT64_MAX,
                 "ERR the ANY argument requires COUNT argument");
 }
 
 GeoSearch::Hits GeoSearch::hits() const {
   Hits found;
-  for (const auto& [begin, end] : area_.cover()) {
+  for (const auto& [begin, end] : area_.covering_ranges()) {
     for (CollectionRows::Cursor at = set_.order.at_or_after(begin.bytes());
          at.valid() && Score::from_bytes(at.name()) < end &&
-         !(takes_any_ && found.size() == count_max_);
+         !(has_any_option_ && found.size() == count_max_);
          at.next()) {
       call_.maybe_yield(4);
       if (const auto distance = area_.distance_of(GeoPoint::of(Score::from_bytes(at.name())))) {
@@ -270,18 +272,19 @@ void GeoSearch::write(const Hits& hits) const {
   reply.array(hits.size());
   for (const auto& [order, hit] : hits) {
     const auto [member, score] = ScoredMember::of_row(hit.row);
-    if (const int details = with_distance_ + with_score_ + with_place_; details > 0) {
-      reply.array(1 + static_cast<size_t>(details));
+    if (const int extra_fields = with_distance_ + with_score_ + with_coordinates_;
+        extra_fields > 0) {
+      reply.array(1 + static_cast<size_t>(extra_fields));
     }
     reply.bulk(member);
     if (with_distance_) {
       reply.bulk(distance_text(hit.distance));
     }
     if (with_score_) {
-      reply.integer(score.whole().value_or(0));
+      reply.integer(score.to_integer().value_or(0));
     }
-    if (with_place_) {
-      write_place(reply, GeoPoint::of(score));
+    if (with_coordinates_) {
+      write_coordinates(reply, GeoPoint::of(score));
     }
     call_.maybe_yield(4);
   }
@@ -290,8 +293,8 @@ void GeoSearch::write(const Hits& hits) const {
 void GeoSearch::store(const Hits& hits) const {
   std::vector<std::string> scores;
   scores.reserve(hits.size());
-  std::vector<std::string_view> words = {"_geostore", *target_,
-                                         form_ == kByOptions ? "geosearchstore" : "georadiusstore"};
+  std::vector<std::string_view> words = {
+      "_geostore", *target_, syntax_ == kByOptions ? "geosearchstore" : "georadiusstore"};
   for (const auto& [order, hit] : hits) {
     const auto [member, score] = ScoredMember::of_row(hit.row);
     words.push_back(scores.emplace_back((stores_distance_ ? hit.distance : score).text()));
@@ -299,7 +302,7 @@ void GeoSearch::store(const Hits& hits) const {
     call_.maybe_yield();
   }
   if (const Outcome outcome = call_.run(words, call_.reply); outcome != Outcome::kDone) {
-    Call::end_like(outcome);
+    Call::abort_with(outcome);
   }
 }
 
@@ -308,7 +311,7 @@ void GeoSearch::store(const Hits& hits) const {
 void geostore(Call& call) {
   SortedSet result(call, call[1], Collection::kReplace);
   for (size_t at = 3; at < call.size(); at += 2) {
-    result.put({call[at + 1], score_at(call, at)}, result.score_of(call[at + 1]));
+    result.put({call[at + 1], parse_score(call, at)}, result.score_of(call[at + 1]));
   }
   store_result(call, result, call[2]);
 }
@@ -326,7 +329,8 @@ void georadius_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kRead});
   std::optional<std::string_view> target;
   for (size_t at = kOptionsAt; at + 1 < arguments.size(); ++at) {
-    if (is_word(arguments[at], "store") || is_word(arguments[at], "storedist")) {
+    if (equals_ignore_case(arguments[at], "store") ||
+        equals_ignore_case(arguments[at], "storedist")) {
       target = arguments[++at];
     }
   }

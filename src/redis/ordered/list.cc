@@ -27,7 +27,7 @@ size_t size_in_block(std::string_view element) {
   return element.size() + (element.size() < 0x40 ? 1 : 2);
 }
 
-std::string name_at(List::Position position) {
+std::string row_name_of(List::Position position) {
   std::string name;
   append_big_endian(static_cast<uint64_t>(position / kGap), name);
   append_big_endian(static_cast<uint32_t>(position), name, sizeof(uint32_t));
@@ -103,9 +103,9 @@ class List::BlockCursor {
   void next() {
     const bool was_last = end_ == opposite(from_);
     if (row_.has_value()) {
-      step(*row_, from_);
+      advance_cursor(*row_, from_);
     } else if (!was_last && list_.count_in_rows() > 0) {
-      row_ = at_end(list_.rows_, from_);
+      row_ = cursor_at_side(list_.rows_, from_);
     }
     end_.reset();
     if (!row_.has_value() || !row_->valid()) {
@@ -201,18 +201,18 @@ void List::append(SequenceSide end, std::string_view element) {
 }
 
 void List::append_row(SequenceSide end, uint64_t elements, std::string_view value) {
-  const CollectionRows::Cursor outer = at_end(rows_, end);
+  const CollectionRows::Cursor end_row = cursor_at_side(rows_, end);
   Position position = kFirstPosition;
-  if (outer.valid() && end == SequenceSide::kFirst) {
-    position = position_of(outer) - kGap * elements;
-  } else if (outer.valid()) {
-    position = position_of(outer) + kGap * count_of(outer);
+  if (end_row.valid() && end == SequenceSide::kFirst) {
+    position = position_of(end_row) - kGap * elements;
+  } else if (end_row.valid()) {
+    position = position_of(end_row) + kGap * count_of(end_row);
   }
-  rows_.put(name_at(position) + static_cast<char>(elements), value);
+  rows_.put(row_name_of(position) + static_cast<char>(elements), value);
 }
 
 void List::write_row(Position position, const Elements& elements) {
-  const std::string name = name_at(position) + static_cast<char>(elements.size());
+  const std::string name = row_name_of(position) + static_cast<char>(elements.size());
   if (elements.size() == 1) {
     rows_.put(name, elements.front());
   } else {
@@ -253,7 +253,7 @@ void List::trim(SequenceSide end, uint64_t removed) {
     std::string first_row;
     if (end == SequenceSide::kLast && kept > ends_[0].count) {
       uint64_t last_kept = kept - 1;
-      first_row = name_at(position_of(*seek(last_kept).row()) + 1);
+      first_row = row_name_of(position_of(*seek(last_kept).row()) + 1);
     }
     rows_.erase_chosen(first_row, [&](std::string_view name, std::string_view) {
       const auto elements = static_cast<uint8_t>(name.back());
@@ -295,14 +295,14 @@ List::BlockCursor List::seek(uint64_t& index) {
   }
   if (is_regular_) {
     const Position position = position_of(rows_.first()) + kGap * index;
-    CollectionRows::Cursor row = rows_.before(name_at(position + 1));
+    CollectionRows::Cursor row = rows_.before(row_name_of(position + 1));
     index = static_cast<uint64_t>((position - position_of(row)) / kGap);
     return {*this, std::move(row)};
   }
   const SequenceSide from = index < total / 2 ? SequenceSide::kFirst : SequenceSide::kLast;
   uint64_t distance = from == SequenceSide::kFirst ? index : total - 1 - index;
-  CollectionRows::Cursor row = at_end(rows_, from);
-  for (; distance >= count_of(row); step(row, from)) {
+  CollectionRows::Cursor row = cursor_at_side(rows_, from);
+  for (; distance >= count_of(row); advance_cursor(row, from)) {
     distance -= count_of(row);
   }
   index = from == SequenceSide::kFirst ? distance : count_of(row) - 1 - distance;
@@ -324,12 +324,12 @@ void List::for_each(ElementRange span, const Visit& visit) {
   }
 }
 
-void List::search(SequenceSide from, const std::function<bool(std::string_view)>& is_last) {
+void List::search(SequenceSide from, const std::function<bool(std::string_view)>& should_stop) {
   for (BlockCursor block(*this, from); block.valid(); block.next()) {
     const Elements elements = block.elements();
     if (from == SequenceSide::kFirst
-            ? std::any_of(elements.begin(), elements.end(), std::cref(is_last))
-            : std::any_of(elements.rbegin(), elements.rend(), std::cref(is_last))) {
+            ? std::any_of(elements.begin(), elements.end(), std::cref(should_stop))
+            : std::any_of(elements.rbegin(), elements.rend(), std::cref(should_stop))) {
       return;
     }
   }
@@ -432,7 +432,7 @@ void List::replace(const BlockCursor& block, const Elements& elements) {
 List::Position List::free_position_after(Position position) {
   std::vector<std::pair<std::string, std::string>> moved;
   Position gap = kGap;  // used if the loop reaches the end of the list
-  for (CollectionRows::Cursor row = rows_.at_or_after(name_at(position + 1)); row.valid();
+  for (CollectionRows::Cursor row = rows_.at_or_after(row_name_of(position + 1)); row.valid();
        row.next()) {
     const Position even_gap = (position_of(row) - position) / (moved.size() + 2);
     if (even_gap > moved.size()) {
@@ -447,7 +447,7 @@ List::Position List::free_position_after(Position position) {
   }
   Position next = position + gap;
   for (const auto& [name, value] : moved) {
-    rows_.put(name_at(next += gap) + name.back(), value);
+    rows_.put(row_name_of(next += gap) + name.back(), value);
   }
   return position + gap;
 }

@@ -54,9 +54,9 @@ class List final : public Collection {
 
   // REQUIRES: the span is within the list.
   void for_each(ElementRange span, const Visit& visit);
-  // Visits the elements from one end until `is_last` returns true. That callback must not change
-  // the store.
-  void search(SequenceSide from, const std::function<bool(std::string_view element)>& is_last);
+  // Visits the elements from one end until `should_stop` returns true. That callback must not
+  // change the store.
+  void search(SequenceSide from, const std::function<bool(std::string_view element)>& should_stop);
 
  private:
   class BlockCursor;

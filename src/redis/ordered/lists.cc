@@ -11,14 +11,16 @@
 namespace quorate::redis::ordered {
 namespace {
 
-constexpr std::string_view push_name(SequenceSide end) {
+constexpr std::string_view push_event_name(SequenceSide end) {
   return end == SequenceSide::kFirst ? "lpush" : "rpush";
 }
-constexpr std::string_view pop_name(SequenceSide end) {
+constexpr std::string_view pop_event_name(SequenceSide end) {
   return end == SequenceSide::kFirst ? "lpop" : "rpop";
 }
-SequenceSide side_at(const Call& call, size_t at) { return end_at(call, at, "left", "right"); }
-SequenceSide end_by_sign(int64_t number) {
+SequenceSide parse_side(const Call& call, size_t at) {
+  return parse_side_word(call, at, "left", "right");
+}
+SequenceSide side_by_sign(int64_t number) {
   return number < 0 ? SequenceSide::kLast : SequenceSide::kFirst;
 }
 uint64_t magnitude(int64_t number) {
@@ -37,7 +39,7 @@ void lpush(Call& call) {
     for (const std::string_view element : call.arguments.subspan(2)) {
       list.push(kEnd, element);
     }
-    finish(call, list, KeyspaceEventClass::kList, push_name(kEnd));
+    save_and_notify(call, list, KeyspaceEventClass::kList, push_event_name(kEnd));
   }
   write_count(call, list.count);
 }
@@ -47,7 +49,7 @@ uint64_t count_to_pop(List& list, const PopArguments& pop) {
   constexpr uint64_t kExpansionBytesMax = 32;  // the framing, and the digits of a packed integer
   const uint64_t wanted = std::min(pop.count.value_or(1), list.count);
   ReplyAllowance allowance = pop.allowance();
-  if (wanted <= 1 || list.bytes() + wanted * kExpansionBytesMax <= allowance.left()) {
+  if (wanted <= 1 || list.bytes() + wanted * kExpansionBytesMax <= allowance.bytes_left()) {
     return wanted;
   }
   uint64_t count = 0;
@@ -69,9 +71,9 @@ void pop_elements(Call& call, List& list, const PopArguments& pop) {
       unacked.emplace_back(element);
     }
   });
-  finish(call, list, KeyspaceEventClass::kList, pop_name(pop.end));
+  save_and_notify(call, list, KeyspaceEventClass::kList, pop_event_name(pop.end));
   if (!unacked.empty()) {
-    std::vector<std::string_view> words = {push_name(pop.end), list.key()};
+    std::vector<std::string_view> words = {push_event_name(pop.end), list.key()};
     words.insert(words.end(), unacked.rbegin(), unacked.rend());
     call.add_unacked_pop(words);
   }
@@ -84,7 +86,7 @@ void lpop(Call& call) {
   }
   PopArguments pop{.keys = {}, .end = kEnd};
   if (call.size() == 3) {
-    pop.count = at_least(call, 2, 0, kNotPositive);
+    pop.count = parse_at_least(call, 2, 0, kNotPositive);
   }
   List list(call, call[1]);
   if (!list.found()) {
@@ -111,17 +113,17 @@ void pop_any_list(Call& call, const PopArguments& pop) {
 
 template <SequenceSide kEnd>
 void blpop(Call& call) {
-  pop_any_list(call, PopArguments::blocking(call, kEnd));
+  pop_any_list(call, PopArguments::parse_blocking_pop(call, kEnd));
 }
 
-void lmpop(Call& call) { pop_any_list(call, PopArguments::multiple(call, "left", "right")); }
+void lmpop(Call& call) { pop_any_list(call, PopArguments::parse_multi_pop(call, "left", "right")); }
 
 void move_element(Call& call, SequenceSide from, SequenceSide to) {
   const bool is_blocking = (call.command.flags & kBlocking) != 0;
   const int64_t timeout_millis = is_blocking ? timeout_in_seconds(call, call.size() - 1) : 0;
   List source(call, call[1]);
   if (!source.found()) {
-    if (!is_blocking || !call.session.may_block) {
+    if (!is_blocking || !call.context.may_block) {
       return call.reply.null();
     }
     call.block({.timeout_millis = timeout_millis});
@@ -132,16 +134,16 @@ void move_element(Call& call, SequenceSide from, SequenceSide to) {
   std::string element;
   source.pop(from, 1, [&](std::string_view popped) { element = popped; });
   target.push(to, element);
-  finish(call, target, KeyspaceEventClass::kList, push_name(to));
+  save_and_notify(call, target, KeyspaceEventClass::kList, push_event_name(to));
   if (other.has_value()) {
-    finish(call, source, KeyspaceEventClass::kList, pop_name(from));
+    save_and_notify(call, source, KeyspaceEventClass::kList, pop_event_name(from));
   } else {
-    call.notify(KeyspaceEventClass::kList, pop_name(from), source.key());
+    call.notify(KeyspaceEventClass::kList, pop_event_name(from), source.key());
   }
   call.reply.bulk(element);
 }
 
-void lmove(Call& call) { move_element(call, side_at(call, 3), side_at(call, 4)); }
+void lmove(Call& call) { move_element(call, parse_side(call, 3), parse_side(call, 4)); }
 void rpoplpush(Call& call) { move_element(call, SequenceSide::kLast, SequenceSide::kFirst); }
 
 // ---- by index -----------------------------------------------------------------------------------
@@ -164,7 +166,7 @@ void lset(Call& call) {
   const ElementRange span = span_of(call.integer(2), call.integer(2), list.count);
   Call::require(span.count > 0, "ERR index out of range");
   list.set(span.skip, call[3]);
-  finish(call, list, KeyspaceEventClass::kList, "lset");
+  save_and_notify(call, list, KeyspaceEventClass::kList, "lset");
   call.reply.ok();
 }
 
@@ -189,7 +191,7 @@ void ltrim(Call& call) {
     list.trim(SequenceSide::kLast, list.count - kept.count);
   }
   if (list.found()) {
-    finish(call, list, KeyspaceEventClass::kList, "ltrim");
+    save_and_notify(call, list, KeyspaceEventClass::kList, "ltrim");
   }
   call.reply.ok();
 }
@@ -197,7 +199,7 @@ void ltrim(Call& call) {
 // ---- by value -----------------------------------------------------------------------------------
 
 void linsert(Call& call) {
-  const SequenceSide side = end_at(call, 2, "before", "after");
+  const SequenceSide side = parse_side_word(call, 2, "before", "after");
   List list(call, call[1]);
   uint64_t index = 0;
   list.search(SequenceSide::kFirst, [&](std::string_view element) {
@@ -211,7 +213,7 @@ void linsert(Call& call) {
     return call.reply.integer(list.found() ? -1 : 0);
   }
   list.insert(side == SequenceSide::kFirst ? index : index + 1, call[4]);
-  finish(call, list, KeyspaceEventClass::kList, "linsert");
+  save_and_notify(call, list, KeyspaceEventClass::kList, "linsert");
   write_count(call, list.count);
 }
 
@@ -219,9 +221,9 @@ void lrem(Call& call) {
   const int64_t max = call.integer(2);
   List list(call, call[1]);
   const uint64_t removed =
-      list.erase(end_by_sign(max), max == 0 ? UINT64_MAX : magnitude(max), call[3]);
+      list.erase(side_by_sign(max), max == 0 ? UINT64_MAX : magnitude(max), call[3]);
   if (removed > 0) {
-    finish(call, list, KeyspaceEventClass::kList, "lrem");
+    save_and_notify(call, list, KeyspaceEventClass::kList, "lrem");
   }
   write_count(call, removed);
 }
@@ -231,7 +233,7 @@ void lpos(Call& call) {
   std::optional<uint64_t> max;  // 0: all
   uint64_t visits_max = 0;      // 0: all
   for (size_t at = 3; at < call.size(); at += 2) {
-    if (call.is(at, "rank")) {
+    if (call.is_keyword(at, "rank")) {
       rank = call.integer(at + 1);
       Call::require(rank != INT64_MIN,
                     "ERR value is out of range, value must between -9223372036854775807 and "
@@ -239,16 +241,16 @@ void lpos(Call& call) {
       Call::require(rank != 0,
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "
                     "second ... or use negative to start from the end of the list");
-    } else if (call.is(at, "count")) {
-      max = at_least(call, at + 1, 0, "ERR COUNT can't be negative");
+    } else if (call.is_keyword(at, "count")) {
+      max = parse_at_least(call, at + 1, 0, "ERR COUNT can't be negative");
     } else {
-      Call::require(call.is(at, "maxlen"), kSyntaxError);
-      visits_max = at_least(call, at + 1, 0, "ERR MAXLEN can't be negative");
+      Call::require(call.is_keyword(at, "maxlen"), kSyntaxError);
+      visits_max = parse_at_least(call, at + 1, 0, "ERR MAXLEN can't be negative");
     }
   }
   List list(call, call[1]);
-  const SequenceSide from = end_by_sign(rank);
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+  const SequenceSide from = side_by_sign(rank);
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   uint64_t matches = 0;
   uint64_t written = 0;
   uint64_t visits = 0;
@@ -262,7 +264,7 @@ void lpos(Call& call) {
     return ++visits == visits_max;
   });
   if (max.has_value()) {
-    call.reply.array_since(mark, written);
+    call.reply.insert_array_header(savepoint, written);
   } else if (written == 0) {
     call.reply.null();
   }
@@ -271,7 +273,7 @@ void lpos(Call& call) {
 constexpr KeyPositions kSourceAndTarget = {.first = 1,
                                            .last = 2,
                                            .step = 1,
-                                           .find = two_keys<kReadWrite, rights::kWrite>,
+                                           .find = find_two_keys<kReadWrite, rights::kWrite>,
                                            .uses_reserve = true};
 constexpr uint32_t kWaits = kWrite | kBlocking;
 

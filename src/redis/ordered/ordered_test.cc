@@ -38,34 +38,34 @@ std::string shown(std::span<const std::string> elements) {
 }
 
 TEST(Ordered, bulk_changes_keep_the_size_of_a_collection_exact_and_can_be_undone) {
-  Harness rig;
+  Harness harness;
   std::string members;
   std::string names;
   for (int number = 0; number < 600; ++number) {
     members += " " + std::to_string(number) + " m" + std::to_string(number);
     names += number < 400 ? " m" + std::to_string(number) : "";
   }
-  ASSERT_EQ(rig("zadd a" + members), ":600");
-  const uint64_t digest = rig.leader.digest();
+  ASSERT_EQ(harness("zadd a" + members), ":600");
+  const uint64_t digest = harness.leader.digest();
   const std::string script =
       "redis.call('copy', 'a', 'b') redis.call('zremrangebyrank', 'a', 0, 399) "
       "redis.call('set', '', 'an empty key undoes the script')";
-  EXPECT_NE(rig.run({"eval", script, "0"}).find("must not be empty"), std::string::npos);
-  EXPECT_EQ(rig.leader.digest(), digest);
+  EXPECT_NE(harness.run({"eval", script, "0"}).find("must not be empty"), std::string::npos);
+  EXPECT_EQ(harness.leader.digest(), digest);
 
-  EXPECT_EQ(rig("zunionstore b 1 a"), ":600");
-  EXPECT_EQ(rig("memory usage b"), rig("memory usage a"));
-  EXPECT_EQ(rig("zrem a" + names), ":400");
-  EXPECT_EQ(rig("zremrangebyrank b 0 399"), ":400");
-  EXPECT_EQ(rig("memory usage b"), rig("memory usage a"));
+  EXPECT_EQ(harness("zunionstore b 1 a"), ":600");
+  EXPECT_EQ(harness("memory usage b"), harness("memory usage a"));
+  EXPECT_EQ(harness("zrem a" + names), ":400");
+  EXPECT_EQ(harness("zremrangebyrank b 0 399"), ":400");
+  EXPECT_EQ(harness("memory usage b"), harness("memory usage a"));
 }
 
 TEST(Ordered, a_score_parses_alike_with_every_c_library) {
-  Harness rig;
-  EXPECT_EQ(rig("zadd z 0x30000002222225p-1077 m"), "-ERR value is not a valid float");
-  EXPECT_EQ(rig("zadd z 5e-324 a 0x0 b 0x1p-1021 c"), ":3");
-  ASSERT_EQ(rig("rpush l 2.2250738585072012e-308 2.2250738585072013e-308"), ":2");
-  EXPECT_EQ(rig("sort l store d"), ":2");
+  Harness harness;
+  EXPECT_EQ(harness("zadd z 0x30000002222225p-1077 m"), "-ERR value is not a valid float");
+  EXPECT_EQ(harness("zadd z 5e-324 a 0x0 b 0x1p-1021 c"), ":3");
+  ASSERT_EQ(harness("rpush l 2.2250738585072012e-308 2.2250738585072013e-308"), ":2");
+  EXPECT_EQ(harness("sort l store d"), ":2");
 }
 
 TEST(Ordered, commands_declare_their_keys_and_rights) {
@@ -88,26 +88,26 @@ TEST(Ordered, commands_declare_their_keys_and_rights) {
 TEST(Ordered, repeated_linsert_at_one_position_has_bounded_write_amplification) {
   constexpr int kInsertions = 1'000;
   for (const char* const side : {"before", "after"}) {
-    Harness rig;
-    rig.checks_invariants = false;
+    Harness harness;
+    harness.checks_invariants = false;
     const std::string padding(200, 'x');
     std::vector<std::string> expected(20, padding);
     expected[10] = "pivot";
     for (const std::string& element : expected) {
-      rig.run({"rpush", "l", element});
+      harness.run({"rpush", "l", element});
     }
     for (int number = 0; number < kInsertions; ++number) {
       const std::string element = padding + std::to_string(number);
-      rig.run({"linsert", "l", side, "pivot", element});
+      harness.run({"linsert", "l", side, "pivot", element});
       expected.insert(std::ranges::find(expected, "pivot") + (side[0] == 'a' ? 1 : 0), element);
     }
-    EXPECT_LT(rig.last.revision.value(), 30u * kInsertions);
-    EXPECT_EQ(rig("lrange l 0 -1"), shown(expected));
+    EXPECT_LT(harness.last.revision.value(), 30u * kInsertions);
+    EXPECT_EQ(harness("lrange l 0 -1"), shown(expected));
   }
 }
 
 // Changes the list `l` and the vector in the same way.
-void change_list(Prng& prng, Harness& rig, std::vector<std::string>& model, bool only_ends) {
+void change_list(Prng& prng, Harness& harness, std::vector<std::string>& model, bool only_ends) {
   constexpr size_t kSizes[] = {0, 0, 0, 0, 60, 60, 126, 250, 509, 510, 2'000};
   // Canonical integers within 63 bits are stored as numbers, and must come back unchanged.
   constexpr const char* kEndings[] = {"0",
@@ -128,23 +128,23 @@ void change_list(Prng& prng, Harness& rig, std::vector<std::string>& model, bool
     const size_t count = prng.bernoulli(1, 30) ? 200 : 1 + prng.below(12);
     std::vector<std::string> words = {choice % 2 == 0 ? "lpush" : "rpush", "l"};
     words.insert(words.end(), count, element);
-    rig.run(words);
+    harness.run(words);
     model.insert(choice % 2 == 0 ? model.begin() : model.end(), count, element);
   } else if (choice == 2) {
-    rig("lpop l " + std::to_string(few));
+    harness("lpop l " + std::to_string(few));
     model.erase(model.begin(), model.begin() + static_cast<ptrdiff_t>(few));
   } else if (choice == 3) {
-    rig("ltrim l 0 -" + std::to_string(few + 1));
+    harness("ltrim l 0 -" + std::to_string(few + 1));
     model.resize(model.size() - few);
   } else if (choice == 4) {
-    rig.run({"lset", "l", std::to_string(index), element});
+    harness.run({"lset", "l", std::to_string(index), element});
     model[index] = element;
   } else if (choice < 7) {
-    rig.run({"linsert", "l", "after", model[index], element});
+    harness.run({"linsert", "l", "after", model[index], element});
     model.insert(std::ranges::find(model, model[index]) + 1, element);
   } else {
     const std::string removed = model[index];
-    rig.run({"lrem", "l", "-9", removed});
+    harness.run({"lrem", "l", "-9", removed});
     for (size_t at = model.size(), left = 9; at-- > 0 && left > 0;) {
       if (model[at] == removed) {
         model.erase(model.begin() + static_cast<ptrdiff_t>(at));
@@ -157,93 +157,93 @@ void change_list(Prng& prng, Harness& rig, std::vector<std::string>& model, bool
 TEST(Ordered, a_list_of_blocks_behaves_like_a_vector) {
   for (uint64_t round = 1; round <= 6; ++round) {
     Prng prng(testing::seed(round));
-    Harness rig;
+    Harness harness;
     std::vector<std::string> model;
     for (int step = 0; step < 300; ++step) {
-      rig.checks_invariants = step % 50 == 0;
-      change_list(prng, rig, model, round % 2 == 0);
+      harness.checks_invariants = step % 50 == 0;
+      change_list(prng, harness, model, round % 2 == 0);
       const size_t first = prng.below(model.size() + 1);
       const size_t count = std::min<size_t>(5, model.size() - first);
-      ASSERT_EQ(rig("lrange l " + std::to_string(first) + " " + std::to_string(first + 4)),
+      ASSERT_EQ(harness("lrange l " + std::to_string(first) + " " + std::to_string(first + 4)),
                 shown(std::span(model).subspan(first, count)));
     }
-    EXPECT_EQ(rig("lrange l 0 -1"), shown(model));
+    EXPECT_EQ(harness("lrange l 0 -1"), shown(model));
   }
 }
 
 // The memory of a key, as MEMORY USAGE reports it.
-int64_t bytes_of(Harness& rig, const std::string& key) {
-  return std::stoll(rig("memory usage " + key).substr(1));
+int64_t bytes_of(Harness& harness, const std::string& key) {
+  return std::stoll(harness("memory usage " + key).substr(1));
 }
 
 TEST(Ordered, small_collections_and_long_sequences_need_few_bytes_for_each_element) {
-  Harness rig;
-  rig.checks_invariants = false;
-  rig("set empty 0");
-  const int64_t key_bytes = bytes_of(rig, "empty") + 16;
+  Harness harness;
+  harness.checks_invariants = false;
+  harness("set empty 0");
+  const int64_t key_bytes = bytes_of(harness, "empty") + 16;
   for (int number = 100'000; number < 101'000; ++number) {
     const std::string text = std::to_string(number);
-    rig("rpush l " + text);
-    rig("xadd x * name " + text);
+    harness("rpush l " + text);
+    harness("xadd x * name " + text);
     if (number < 100'010) {
-      rig("sadd s " + text);
-      rig("zadd z 1 m" + text);
+      harness("sadd s " + text);
+      harness("zadd z 1 m" + text);
     }
   }
-  EXPECT_LE(bytes_of(rig, "s"), key_bytes + 10 * 3);
-  EXPECT_LE(bytes_of(rig, "z"), key_bytes + 10 * 16);
-  EXPECT_LE(bytes_of(rig, "l"), key_bytes + 1'000 * 8);
-  EXPECT_LE(bytes_of(rig, "x"), key_bytes + 1'000 * 14);
+  EXPECT_LE(bytes_of(harness, "s"), key_bytes + 10 * 3);
+  EXPECT_LE(bytes_of(harness, "z"), key_bytes + 10 * 16);
+  EXPECT_LE(bytes_of(harness, "l"), key_bytes + 1'000 * 8);
+  EXPECT_LE(bytes_of(harness, "x"), key_bytes + 1'000 * 14);
 }
 
 TEST(Ordered, a_command_that_finds_nothing_changes_nothing) {
-  Harness rig;
-  rig("xgroup create s g $ mkstream");
-  rig("xgroup createconsumer s g c");
-  const uint64_t digest = rig.leader.digest();
-  rig.now = rig.now + Duration::millis(5);
+  Harness harness;
+  harness("xgroup create s g $ mkstream");
+  harness("xgroup createconsumer s g c");
+  const uint64_t digest = harness.leader.digest();
+  harness.now = harness.now + Duration::millis(5);
   for (const char* const line :
        {"blpop a b 0.5", "blmove a b left right 0", "blmpop 0 1 a left", "bzpopmin a 0",
         "xreadgroup group g c block 0 streams s >", "xreadgroup group g c streams s 0",
         "xautoclaim s g c 0 -", "xack s g 1-1", "xtrim s maxlen 0", "zrem a m"}) {
-    EXPECT_FALSE(rig(line).starts_with('-')) << line;
-    EXPECT_EQ(rig.leader.digest(), digest) << line;
+    EXPECT_FALSE(harness(line).starts_with('-')) << line;
+    EXPECT_EQ(harness.leader.digest(), digest) << line;
   }
 }
 
 TEST(Ordered, a_blocked_stream_read_waits_for_entries_after_the_last_id) {
-  Harness rig;
-  rig("xadd s 5-1 f v");
-  EXPECT_EQ(rig.run({"xread", "block", "70", "streams", "s", "t", "$", "$"}), "*-1\r\n");
+  Harness harness;
+  harness("xadd s 5-1 f v");
+  EXPECT_EQ(harness.run({"xread", "block", "70", "streams", "s", "t", "$", "$"}), "*-1\r\n");
   std::string again;
   append_command(
       std::vector<std::string_view>{"xread", "block", "70", "streams", "s", "t", "5-1", "0-0"},
       again);
-  EXPECT_EQ(rig.last.again, again);
-  EXPECT_EQ(rig.last.timeout_millis, 70);
-  rig("blpop l 0.0001");
-  EXPECT_EQ(rig.last.timeout_millis, 1);
+  EXPECT_EQ(harness.last.again, again);
+  EXPECT_EQ(harness.last.timeout_millis, 70);
+  harness("blpop l 0.0001");
+  EXPECT_EQ(harness.last.timeout_millis, 1);
 }
 
 // Pops from a list or a sorted set, puts the elements back, and then reads both.
 std::string after_giving_back(std::string_view pop) {
-  Harness rig;
-  rig.pop_id = std::string(24, 'h');
-  rig("rpush l a b c");
-  rig("zadd z 0.1 a -inf b");
-  rig(pop);
-  EXPECT_TRUE(rig.last.has_unacked_pop);
+  Harness harness;
+  harness.pop_id = std::string(24, 'h');
+  harness("rpush l a b c");
+  harness("zadd z 0.1 a -inf b");
+  harness(pop);
+  EXPECT_TRUE(harness.last.has_unacked_pop);
   std::string reads;
   append_command(std::vector<std::string_view>{"lrange", "l", "0", "-1"}, reads);
   append_command(std::vector<std::string_view>{"zmscore", "z", "a", "b"}, reads);
   std::string answer;
   uint64_t index = 10;
-  for (const kv::Command& command : {kv::Command(kv::AcknowledgePops{{rig.pop_id}, true}),
+  for (const kv::Command& command : {kv::Command(kv::AcknowledgePops{{harness.pop_id}, true}),
                                      kv::Command(kv::RedisBatch{.commands = reads})}) {
     std::string body;
     kv::encode(command, body);
     answer.clear();
-    EXPECT_TRUE(rig.leader.apply(body, {.at = rig.now, .index = Index(++index)}, &answer));
+    EXPECT_TRUE(harness.leader.apply(body, {.at = harness.now, .index = Index(++index)}, &answer));
   }
   return Harness::shown(std::get<kv::RedisBatchResult>(kv::decode_answer(answer)).replies);
 }
@@ -257,18 +257,18 @@ TEST(Ordered, undoing_a_blocking_pop_puts_elements_back_where_they_were) {
 }
 
 TEST(Ordered, stream_ids_and_idle_times_use_the_timestamp_of_the_log_entry) {
-  Harness rig;
-  rig.now = Stamp::from_millis(1000);
-  rig("xgroup create s g $ mkstream");
-  EXPECT_EQ(rig("xadd s * f 1"), "1000-0");
-  EXPECT_EQ(rig("xadd s * f 2"), "1000-1");
-  rig("xreadgroup group g c count 1 streams s >");
-  rig.now = Stamp::from_millis(1250);
-  EXPECT_EQ(rig("xpending s g - + 9"), "*1 *4 1000-0 c :250 :1");
-  EXPECT_EQ(rig("xclaim s g d 251 1000-0 justid"), "*0");
-  EXPECT_EQ(rig("xautoclaim s g d 250 - justid"), "*3 0-0 *1 1000-0 *0");
+  Harness harness;
+  harness.now = Stamp::from_millis(1000);
+  harness("xgroup create s g $ mkstream");
+  EXPECT_EQ(harness("xadd s * f 1"), "1000-0");
+  EXPECT_EQ(harness("xadd s * f 2"), "1000-1");
+  harness("xreadgroup group g c count 1 streams s >");
+  harness.now = Stamp::from_millis(1250);
+  EXPECT_EQ(harness("xpending s g - + 9"), "*1 *4 1000-0 c :250 :1");
+  EXPECT_EQ(harness("xclaim s g d 251 1000-0 justid"), "*0");
+  EXPECT_EQ(harness("xautoclaim s g d 250 - justid"), "*3 0-0 *1 1000-0 *0");
   EXPECT_EQ(
-      rig("xinfo consumers s g"),
+      harness("xinfo consumers s g"),
       "*2 *8 name c pending :0 idle :250 inactive :250 *8 name d pending :1 idle :0 inactive :0");
 }
 
@@ -276,55 +276,56 @@ TEST(Ordered, an_empty_poll_resets_the_idle_time_without_changing_the_key) {
   for (const char* const poll :
        {"xreadgroup group g c block 0 streams s >", "xreadgroup group g c streams s 0",
         "xautoclaim s g c 0 -", "xclaim s g c 0 1"}) {
-    Harness rig;
-    rig("xgroup create s g $ mkstream");
-    rig(poll);
-    const std::string key = rig("kv.get s novalue");
-    rig.now = rig.now + Duration::seconds(1);
-    EXPECT_EQ(rig("xinfo consumers s g"), "*1 *8 name c pending :0 idle :1000 inactive :-1");
-    rig(poll);
-    EXPECT_EQ(rig("xinfo consumers s g"), "*1 *8 name c pending :0 idle :0 inactive :-1") << poll;
-    EXPECT_EQ(rig("kv.get s novalue"), key) << poll;
+    Harness harness;
+    harness("xgroup create s g $ mkstream");
+    harness(poll);
+    const std::string key = harness("kv.get s novalue");
+    harness.now = harness.now + Duration::seconds(1);
+    EXPECT_EQ(harness("xinfo consumers s g"), "*1 *8 name c pending :0 idle :1000 inactive :-1");
+    harness(poll);
+    EXPECT_EQ(harness("xinfo consumers s g"), "*1 *8 name c pending :0 idle :0 inactive :-1")
+        << poll;
+    EXPECT_EQ(harness("kv.get s novalue"), key) << poll;
   }
 }
 
 TEST(Ordered, trimmed_entries_do_not_count_as_lag) {
-  Harness rig;
-  rig("xgroup create s g 0 mkstream entriesread 0");
+  Harness harness;
+  harness("xgroup create s g 0 mkstream entriesread 0");
   for (int count = 0; count < 5; ++count) {
-    rig("xadd s maxlen 2 1-* f v");
+    harness("xadd s maxlen 2 1-* f v");
   }
-  EXPECT_TRUE(rig("xinfo groups s").ends_with("lag :2"));
-  rig("xreadgroup group g c streams s >");
-  EXPECT_TRUE(rig("xinfo groups s").ends_with("read :5 lag :0"));
-  rig("xdel s 1-4");
-  EXPECT_NE(rig("xsetid s 1-3"), "+OK");
+  EXPECT_TRUE(harness("xinfo groups s").ends_with("lag :2"));
+  harness("xreadgroup group g c streams s >");
+  EXPECT_TRUE(harness("xinfo groups s").ends_with("read :5 lag :0"));
+  harness("xdel s 1-4");
+  EXPECT_NE(harness("xsetid s 1-3"), "+OK");
 }
 
 TEST(Ordered, an_approximate_trim_is_exact_up_to_its_limit) {
-  Harness rig;
+  Harness harness;
   for (int count = 0; count < 10; ++count) {
-    rig("xadd s * f v");
+    harness("xadd s * f v");
   }
-  EXPECT_EQ(rig("xtrim s maxlen ~ 2 limit 3"), ":3");
-  EXPECT_EQ(rig("xtrim s maxlen ~ 2"), ":5");
+  EXPECT_EQ(harness("xtrim s maxlen ~ 2 limit 3"), ":3");
+  EXPECT_EQ(harness("xtrim s maxlen ~ 2"), ":5");
 }
 
 // Adds the entries 1-0, 1-1 and so on to the stream `s`, and delivers them to the consumer `c`.
-void add_pending(Harness& rig, const std::string& group, int count) {
-  rig("xgroup create s " + group + " 0 mkstream");
-  rig.run({"eval", "for i = 1, ARGV[1] do redis.call('xadd', 's', '1-*', 'f', 'v') end", "0",
-           std::to_string(count)});
-  ASSERT_TRUE(rig("xreadgroup group " + group + " c streams s >").starts_with("*1 "));
+void add_pending(Harness& harness, const std::string& group, int count) {
+  harness("xgroup create s " + group + " 0 mkstream");
+  harness.run({"eval", "for i = 1, ARGV[1] do redis.call('xadd', 's', '1-*', 'f', 'v') end", "0",
+               std::to_string(count)});
+  ASSERT_TRUE(harness("xreadgroup group " + group + " c streams s >").starts_with("*1 "));
 }
 
 TEST(Ordered, the_new_stream_options_are_unknown_at_level_1) {
-  Harness rig;
-  rig.level = 1;
-  EXPECT_EQ(rig("xtrim s maxlen 0 acked"), "-ERR syntax error");
-  EXPECT_EQ(rig("xread claim 0 streams s 0"), "-ERR syntax error");
-  EXPECT_EQ(rig("xreadgroup group g c claim 0 streams s >"), "-ERR syntax error");
-  EXPECT_TRUE(rig("xadd s keepref * f v").starts_with("-ERR Invalid stream ID"));
+  Harness harness;
+  harness.level = 1;
+  EXPECT_EQ(harness("xtrim s maxlen 0 acked"), "-ERR syntax error");
+  EXPECT_EQ(harness("xread claim 0 streams s 0"), "-ERR syntax error");
+  EXPECT_EQ(harness("xreadgroup group g c claim 0 streams s >"), "-ERR syntax error");
+  EXPECT_TRUE(harness("xadd s keepref * f v").starts_with("-ERR Invalid stream ID"));
 
   const auto level_of = [](const std::vector<std::string_view>& words) {
     return find_command(words[0])->level.of(words);
@@ -336,45 +337,46 @@ TEST(Ordered, the_new_stream_options_are_unknown_at_level_1) {
 }
 
 TEST(Ordered, claim_sees_the_commands_of_level_1_before_and_after_it) {
-  Harness rig;
-  rig.level = 1;
-  add_pending(rig, "g", 3);
-  rig("xclaim s g c 0 1-2 idle 70 justid");
-  rig.level = 2;
-  EXPECT_EQ(rig("xreadgroup group g d claim 70 streams s >"), "*1 *2 s *1 *4 1-2 *2 f v :70 :1");
-  rig.level = 1;
-  rig("xack s g 1-0");
-  rig("xclaim s g c 0 1-1");
-  rig.level = 2;
-  EXPECT_EQ(rig("xreadgroup group g d claim 0 streams s >"),
+  Harness harness;
+  harness.level = 1;
+  add_pending(harness, "g", 3);
+  harness("xclaim s g c 0 1-2 idle 70 justid");
+  harness.level = 2;
+  EXPECT_EQ(harness("xreadgroup group g d claim 70 streams s >"),
+            "*1 *2 s *1 *4 1-2 *2 f v :70 :1");
+  harness.level = 1;
+  harness("xack s g 1-0");
+  harness("xclaim s g c 0 1-1");
+  harness.level = 2;
+  EXPECT_EQ(harness("xreadgroup group g d claim 0 streams s >"),
             "*1 *2 s *2 *4 1-2 *2 f v :0 :2 *4 1-1 *2 f v :0 :2");
 }
 
 TEST(Ordered, a_blocked_claim_is_retried_when_the_first_entry_of_any_stream_is_idle_enough) {
-  Harness rig;
-  add_pending(rig, "g", 1);
-  rig("copy s t");
-  rig("xclaim s g c 0 1-0 idle 30");
+  Harness harness;
+  add_pending(harness, "g", 1);
+  harness("copy s t");
+  harness("xclaim s g c 0 1-0 idle 30");
   const std::string claim = "xreadgroup group g c claim 100 block 0 streams s t > >";
-  rig(claim);
-  EXPECT_EQ(rig.last.retry_millis, 70u);
-  const uint64_t digest = rig.leader.digest();
-  rig(claim);
-  EXPECT_EQ(rig.leader.digest(), digest) << "polling must not write";
-  rig("xack s g 1-0");
-  rig("xdel t 1-0");
-  rig.now = rig.now + Duration::millis(100);
-  rig(claim);
-  EXPECT_EQ(rig.last.retry_millis, 0u);
+  harness(claim);
+  EXPECT_EQ(harness.last.retry_millis, 70u);
+  const uint64_t digest = harness.leader.digest();
+  harness(claim);
+  EXPECT_EQ(harness.leader.digest(), digest) << "polling must not write";
+  harness("xack s g 1-0");
+  harness("xdel t 1-0");
+  harness.now = harness.now + Duration::millis(100);
+  harness(claim);
+  EXPECT_EQ(harness.last.retry_millis, 0u);
 }
 
 TEST(Ordered, the_idle_index_is_freed_with_its_group) {
   const auto usage_after = [](std::string_view command) {
-    Harness rig;
-    add_pending(rig, "g", 9);
-    rig(command);
-    rig("xgroup destroy s g");
-    return rig("memory usage s");
+    Harness harness;
+    add_pending(harness, "g", 9);
+    harness(command);
+    harness("xgroup destroy s g");
+    return harness("memory usage s");
   };
   EXPECT_EQ(usage_after("xreadgroup group g d claim 0 streams s >"), usage_after("xlen s"));
 }
@@ -382,25 +384,25 @@ TEST(Ordered, the_idle_index_is_freed_with_its_group) {
 // The long name makes each row expensive, so that a small backlog needs several calls.
 TEST(Ordered, claim_skips_a_backlog_of_deleted_entries_in_parts) {
   const std::string group(4096, 'g');
-  Harness rig;
-  rig.checks_invariants = false;
-  add_pending(rig, group, 16'000);
-  rig("xtrim s minid 1-15999");
+  Harness harness;
+  harness.checks_invariants = false;
+  add_pending(harness, group, 16'000);
+  harness("xtrim s minid 1-15999");
   const std::string claim = "xreadgroup group " + group + " d claim 0 block 0 streams s >";
   int calls = 1;
-  for (; calls < 10 && !rig(claim).ends_with("1-15999 *2 f v :0 :1"); ++calls) {
-    EXPECT_EQ(rig.last.retry_millis, 1u);
+  for (; calls < 10 && !harness(claim).ends_with("1-15999 *2 f v :0 :1"); ++calls) {
+    EXPECT_EQ(harness.last.retry_millis, 1u);
   }
   EXPECT_GT(calls, 1);
   EXPECT_LT(calls, 10);
 }
 
 TEST(Ordered, a_name_that_is_too_long_is_refused) {
-  Harness rig;
-  EXPECT_TRUE(
-      rig("xgroup create s " + std::string(4097, 'g') + " $ mkstream").starts_with("-TOOLARGE"));
-  EXPECT_TRUE(rig("zadd z 1 a 2 " + std::string(2 << 20, 'm')).starts_with("-TOOLARGE"));
-  EXPECT_EQ(rig("exists s z"), ":0");
+  Harness harness;
+  EXPECT_TRUE(harness("xgroup create s " + std::string(4097, 'g') + " $ mkstream")
+                  .starts_with("-TOOLARGE"));
+  EXPECT_TRUE(harness("zadd z 1 a 2 " + std::string(2 << 20, 'm')).starts_with("-TOOLARGE"));
+  EXPECT_EQ(harness("exists s z"), ":0");
 }
 
 }  // namespace

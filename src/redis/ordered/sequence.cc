@@ -34,17 +34,18 @@ ElementRange span_of(int64_t start, int64_t stop, uint64_t size) {
   return ElementRange{static_cast<uint64_t>(start), static_cast<uint64_t>(stop - start + 1)};
 }
 
-void finish(Call& call, Collection& collection, KeyspaceEventClass event, std::string_view name) {
-  const bool stays = collection.save();
+void save_and_notify(Call& call, Collection& collection, KeyspaceEventClass event,
+                     std::string_view name) {
+  const bool still_exists = collection.save();
   call.notify(event, name, collection.key());
-  if (!stays) {
+  if (!still_exists) {
     call.notify(KeyspaceEventClass::kGeneric, "del", collection.key());
   }
 }
 
-uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error) {
+uint64_t parse_at_least(const Call& call, size_t at, int64_t minimum, std::string_view error) {
   const int64_t value = call.integer(at, error);
-  Call::require(value >= least, error);
+  Call::require(value >= minimum, error);
   return static_cast<uint64_t>(value);
 }
 
@@ -52,37 +53,40 @@ int64_t timeout_in_seconds(const Call& call, size_t at) {
   const std::optional<Score> seconds = Score::parse(call[at]);
   Call::require(seconds.has_value(), "ERR timeout is not a float or out of range");
   const Score millis = *seconds * Score::of(1000);
-  const std::optional<int64_t> whole = millis.whole();
-  Call::require(whole.has_value() || millis < Score::of(0), "ERR timeout is out of range");
+  const std::optional<int64_t> integer = millis.to_integer();
+  Call::require(integer.has_value() || millis < Score::of(0), "ERR timeout is out of range");
   // Like Redis, round up to milliseconds.
-  return checked_timeout(whole.has_value() ? *whole + (Score::of(*whole) < millis ? 1 : 0) : -1);
+  return checked_timeout(integer.has_value() ? *integer + (Score::of(*integer) < millis ? 1 : 0)
+                                             : -1);
 }
 
 int64_t timeout_in_millis(const Call& call, size_t at) {
   return checked_timeout(call.integer(at, "ERR timeout is not an integer or out of range"));
 }
 
-SequenceSide end_at(const Call& call, size_t at, std::string_view first, std::string_view last) {
-  Call::require(call.is(at, first) || call.is(at, last), kSyntaxError);
-  return call.is(at, first) ? SequenceSide::kFirst : SequenceSide::kLast;
+SequenceSide parse_side_word(const Call& call, size_t at, std::string_view first,
+                             std::string_view last) {
+  Call::require(call.is_keyword(at, first) || call.is_keyword(at, last), kSyntaxError);
+  return call.is_keyword(at, first) ? SequenceSide::kFirst : SequenceSide::kLast;
 }
 
-PopArguments PopArguments::blocking(const Call& call, SequenceSide end) {
+PopArguments PopArguments::parse_blocking_pop(const Call& call, SequenceSide end) {
   return {.keys = call.arguments.subspan(1, call.size() - 2),
           .end = end,
           .timeout_millis = timeout_in_seconds(call, call.size() - 1)};
 }
 
-PopArguments PopArguments::multiple(const Call& call, std::string_view first,
-                                    std::string_view last) {
+PopArguments PopArguments::parse_multi_pop(const Call& call, std::string_view first,
+                                           std::string_view last) {
   const bool is_blocking = (call.command.flags & kBlocking) != 0;
   const size_t keys_at = is_blocking ? 3 : 2;
-  const uint64_t keys = at_least(call, keys_at - 1, 1, "ERR numkeys should be greater than 0");
-  const SequenceSide end = end_at(call, keys_at + keys, first, last);
+  const uint64_t keys =
+      parse_at_least(call, keys_at - 1, 1, "ERR numkeys should be greater than 0");
+  const SequenceSide end = parse_side_word(call, keys_at + keys, first, last);
   PopArguments pop{.keys = call.arguments.subspan(keys_at, keys), .end = end, .count = 1};
   if (const size_t at = keys_at + keys + 1; at < call.size()) {
-    Call::require(call.is(at, "count"), kSyntaxError);
-    pop.count = at_least(call, at + 1, 1, "ERR count should be greater than 0");
+    Call::require(call.is_keyword(at, "count"), kSyntaxError);
+    pop.count = parse_at_least(call, at + 1, 1, "ERR count should be greater than 0");
     Call::require(at + 2 == call.size(), kSyntaxError);
   }
   if (is_blocking) {

@@ -23,13 +23,14 @@ struct ElementRange {
 // index counts from the end.
 [[nodiscard]] ElementRange span_of(int64_t start, int64_t stop, uint64_t size);
 
-[[nodiscard]] inline CollectionRows::Cursor at_end(const CollectionRows& rows, SequenceSide end) {
+[[nodiscard]] inline CollectionRows::Cursor cursor_at_side(const CollectionRows& rows,
+                                                           SequenceSide end) {
   if (end == SequenceSide::kFirst) {
     return rows.first();
   }
   return rows.last();
 }
-inline void step(CollectionRows::Cursor& at, SequenceSide from) {
+inline void advance_cursor(CollectionRows::Cursor& at, SequenceSide from) {
   from == SequenceSide::kFirst ? at.next() : at.previous();
 }
 
@@ -41,9 +42,9 @@ void walk(const CollectionRows& rows, SequenceSide from, ElementRange span, cons
   }
   CollectionRows::Cursor at =
       span.skip == 0
-          ? at_end(rows, from)
+          ? cursor_at_side(rows, from)
           : rows.at_rank(from == SequenceSide::kFirst ? span.skip : rows.size() - 1 - span.skip);
-  for (; at.valid(); step(at, from)) {
+  for (; at.valid(); advance_cursor(at, from)) {
     visit(at);
     if (--span.count == 0) {
       break;  // skip the last step: after an erase, it would cost a search
@@ -52,10 +53,12 @@ void walk(const CollectionRows& rows, SequenceSide from, ElementRange span, cons
 }
 
 // Saves a collection and sends the keyspace notification, followed by "del" if it became empty.
-void finish(Call& call, Collection& collection, KeyspaceEventClass event, std::string_view name);
+void save_and_notify(Call& call, Collection& collection, KeyspaceEventClass event,
+                     std::string_view name);
 
-// Parses an integer argument. Fails with `error` if it is malformed or less than `least`.
-[[nodiscard]] uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error);
+// Parses an integer argument. Fails with `error` if it is malformed or less than `minimum`.
+[[nodiscard]] uint64_t parse_at_least(const Call& call, size_t at, int64_t minimum,
+                                      std::string_view error);
 // These parse the timeout in argument `at`, which the client gives in seconds or in milliseconds
 // respectively. Both return milliseconds.
 [[nodiscard]] int64_t timeout_in_seconds(const Call& call, size_t at);
@@ -70,11 +73,11 @@ struct PopArguments {
   std::optional<int64_t> timeout_millis = {};  // set for blocking commands
 
   // Parses the arguments "key [key ...] timeout", as in BLPOP.
-  [[nodiscard]] static PopArguments blocking(const Call& call, SequenceSide end);
+  [[nodiscard]] static PopArguments parse_blocking_pop(const Call& call, SequenceSide end);
   // Parses the arguments "[timeout] numkeys key ... end [COUNT count]", as in LMPOP and BLMPOP.
   // `first` and `last` are the words for the two ends, such as "left" and "right".
-  [[nodiscard]] static PopArguments multiple(const Call& call, std::string_view first,
-                                             std::string_view last);
+  [[nodiscard]] static PopArguments parse_multi_pop(const Call& call, std::string_view first,
+                                                    std::string_view last);
   // Returns the first key that exists. If no key exists, writes a null reply. A blocking command
   // then also blocks the client, which receives that reply if the wait times out.
   [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
@@ -83,25 +86,26 @@ struct PopArguments {
     return timeout_millis.has_value() ? ReplyAllowance(limits::kValueBytesMax) : ReplyAllowance();
   }
 };
-[[nodiscard]] SequenceSide end_at(const Call& call, size_t at, std::string_view first,
-                                  std::string_view last);
+[[nodiscard]] SequenceSide parse_side_word(const Call& call, size_t at, std::string_view first,
+                                           std::string_view last);
 
 // Finds the keys of a command such as LMPOP (see KeyPositions::find). The argument at index kAt is
 // the number of keys, and the keys follow it.
 template <size_t kAt, uint8_t kRights>
-void counted_keys(Arguments arguments, KeyUses& uses) {
+void find_counted_keys(Arguments arguments, KeyUses& uses) {
   add_counted_keys(arguments, kAt, kRights, uses);
 }
 // Finds the keys of a command (see KeyPositions::find) whose first two arguments are keys.
 template <uint8_t kFirstRights, uint8_t kSecondRights>
-void two_keys(Arguments arguments, KeyUses& uses) {
+void find_two_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], kFirstRights});
   uses.push_back({arguments[2], kSecondRights});
 }
 inline constexpr KeyPositions kKeysBeforeTimeout = {1, -2, 1};
-inline constexpr KeyPositions kPoppedKeys = {.find = counted_keys<1, kReadWrite>};
-inline constexpr KeyPositions kPoppedKeysAfterTimeout = {.find = counted_keys<2, kReadWrite>};
-inline constexpr KeyPositions kTargetAndSource = {1, 2, 1, two_keys<rights::kWrite, rights::kRead>};
+inline constexpr KeyPositions kPoppedKeys = {.find = find_counted_keys<1, kReadWrite>};
+inline constexpr KeyPositions kPoppedKeysAfterTimeout = {.find = find_counted_keys<2, kReadWrite>};
+inline constexpr KeyPositions kTargetAndSource = {1, 2, 1,
+                                                  find_two_keys<rights::kWrite, rights::kRead>};
 
 inline void write_count(Call& call, uint64_t count) {
   call.reply.integer(static_cast<int64_t>(count));

@@ -39,7 +39,7 @@ std::optional<Score> SortedSet::score_of(std::string_view member) const {
   return Score::from_bytes(*bytes);
 }
 
-Score score_at(const Call& call, size_t at, std::string_view error) {
+Score parse_score(const Call& call, size_t at, std::string_view error) {
   const std::optional<Score> score = Score::parse(call[at]);
   Call::require(score.has_value(), error);
   return *score;
@@ -47,17 +47,17 @@ Score score_at(const Call& call, size_t at, std::string_view error) {
 
 bool ZaddOptions::parse_option(std::string_view word) {
   bool* option = nullptr;
-  if (is_word(word, "nx")) {
-    option = &only_new;
-  } else if (is_word(word, "xx")) {
-    option = &only_old;
-  } else if (is_word(word, "gt")) {
+  if (equals_ignore_case(word, "nx")) {
+    option = &only_if_absent;
+  } else if (equals_ignore_case(word, "xx")) {
+    option = &only_if_present;
+  } else if (equals_ignore_case(word, "gt")) {
     option = &only_greater;
-  } else if (is_word(word, "lt")) {
+  } else if (equals_ignore_case(word, "lt")) {
     option = &only_less;
-  } else if (is_word(word, "ch")) {
+  } else if (equals_ignore_case(word, "ch")) {
     option = &counts_changes;
-  } else if (is_word(word, "incr")) {
+  } else if (equals_ignore_case(word, "incr")) {
     option = &increments;
   }
   if (option != nullptr) {
@@ -73,7 +73,7 @@ void ZaddOptions::run(Call& call, std::span<const ScoredMember> added) const {
   std::optional<Score> result;
   for (auto [member, score] : added) {
     const std::optional<Score> old = set.score_of(member);
-    if (old.has_value() ? only_new : only_old) {
+    if (old.has_value() ? only_if_absent : only_if_present) {
       continue;
     }
     if (old.has_value()) {
@@ -92,7 +92,7 @@ void ZaddOptions::run(Call& call, std::span<const ScoredMember> added) const {
     }
   }
   if (changes > 0) {
-    finish(call, set, KeyspaceEventClass::kSortedSet, increments ? "zincr" : "zadd");
+    save_and_notify(call, set, KeyspaceEventClass::kSortedSet, increments ? "zincr" : "zadd");
   }
   if (!increments) {
     return write_count(call, counts_changes ? changes : set.count - count_before);
@@ -116,7 +116,7 @@ void MemberReplyWriter::write(std::string_view member, std::string_view score_te
 
 void store_result(Call& call, SortedSet& result, std::string_view event) {
   if (result.count > 0) {
-    finish(call, result, KeyspaceEventClass::kSortedSet, event);
+    save_and_notify(call, result, KeyspaceEventClass::kSortedSet, event);
   } else if (call.remove(result.key())) {
     call.notify(KeyspaceEventClass::kGeneric, "del", result.key());
   }

@@ -40,12 +40,12 @@ class SortedSet : public MemberCollection {
   [[nodiscard]] std::optional<Score> score_of(std::string_view member) const;
 };
 
-[[nodiscard]] Score score_at(const Call& call, size_t at, std::string_view error = kNotAFloat);
+[[nodiscard]] Score parse_score(const Call& call, size_t at, std::string_view error = kNotAFloat);
 
 // The options of ZADD.
 struct ZaddOptions {
-  bool only_new = false;
-  bool only_old = false;
+  bool only_if_absent = false;
+  bool only_if_present = false;
   bool only_greater = false;
   bool only_less = false;
   bool counts_changes = false;

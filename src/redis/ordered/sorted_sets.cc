@@ -18,37 +18,38 @@ void walk_members(const SortedSet& set, SequenceSide from, ElementRange span, co
 
 // ---- single members -----------------------------------------------------------------------------
 
-size_t read_addition(Arguments arguments, ZaddOptions& addition) {
+size_t parse_zadd_options(Arguments arguments, ZaddOptions& zadd_options) {
   size_t at = 2;
-  while (at < arguments.size() && addition.parse_option(arguments[at])) {
+  while (at < arguments.size() && zadd_options.parse_option(arguments[at])) {
     ++at;
   }
   return at;
 }
 
 void zadd_keys(Arguments arguments, KeyUses& uses) {
-  ZaddOptions addition;
-  read_addition(arguments, addition);
-  uses.push_back({arguments[1], addition.increments ? kReadWrite : rights::kWrite});
+  ZaddOptions zadd_options;
+  parse_zadd_options(arguments, zadd_options);
+  uses.push_back({arguments[1], zadd_options.increments ? kReadWrite : rights::kWrite});
 }
 
 template <bool kIncrements>
 void zadd(Call& call) {
-  ZaddOptions addition{.increments = kIncrements};
-  size_t at = read_addition(call.arguments, addition);
+  ZaddOptions zadd_options{.increments = kIncrements};
+  size_t at = parse_zadd_options(call.arguments, zadd_options);
   Call::require(at < call.size() && (call.size() - at) % 2 == 0, kSyntaxError);
-  Call::require(!addition.only_new || !addition.only_old,
+  Call::require(!zadd_options.only_if_absent || !zadd_options.only_if_present,
                 "ERR XX and NX options at the same time are not compatible");
-  Call::require(addition.only_new + addition.only_greater + addition.only_less <= 1,
-                "ERR GT, LT, and/or NX options at the same time are not compatible");
-  Call::require(!addition.increments || at + 2 == call.size(),
+  Call::require(
+      zadd_options.only_if_absent + zadd_options.only_greater + zadd_options.only_less <= 1,
+      "ERR GT, LT, and/or NX options at the same time are not compatible");
+  Call::require(!zadd_options.increments || at + 2 == call.size(),
                 "ERR INCR option supports a single increment-element pair");
   std::vector<ScoredMember> added;
   for (; at < call.size(); at += 2) {
-    added.push_back({call[at + 1], score_at(call, at)});
+    added.push_back({call[at + 1], parse_score(call, at)});
     call.maybe_yield_for(call[at].size());
   }
-  addition.run(call, added);
+  zadd_options.run(call, added);
 }
 
 void zrem(Call& call) {
@@ -60,7 +61,7 @@ void zrem(Call& call) {
     }
   }
   if (set.count != count_before) {
-    finish(call, set, KeyspaceEventClass::kSortedSet, "zrem");
+    save_and_notify(call, set, KeyspaceEventClass::kSortedSet, "zrem");
   }
   write_count(call, count_before - set.count);
 }
@@ -89,7 +90,7 @@ void zrank(Call& call) {
   if (call.size() > 4) {
     Call::fail(wrong_arity(call.command.name));
   }
-  const bool with_score = call.is(3, "withscore");
+  const bool with_score = call.is_keyword(3, "withscore");
   Call::require(with_score || call.size() == 3, kSyntaxError);
   const SortedSet set(call, call[1]);
   const std::optional<Score> score = set.score_of(call[2]);
@@ -128,37 +129,40 @@ class RangeBound {
   int64_t index_ = 0;
   // The encoded score or member name at which this bound splits the set: members that compare less
   // are in the lower part. It is nullopt for the bound "+", where all members are in that part.
-  std::optional<std::string> cut_;
+  std::optional<std::string> split_key_;
 };
 
 RangeBound::RangeBound(const Call& call, size_t at, RangeKind by, SequenceSide side) {
   const std::string_view text = call[at];
-  const bool is_open = text.starts_with('(');
-  const bool cuts_above = is_open == (side == SequenceSide::kFirst);
+  const bool is_exclusive = text.starts_with('(');
+  const bool splits_after = is_exclusive == (side == SequenceSide::kFirst);
   if (by == RangeKind::kRank) {
     index_ = call.integer(at);
   } else if (by == RangeKind::kScore) {
-    const std::optional<Score> score = Score::parse(text.substr(is_open ? 1 : 0), Score::kBound);
+    const std::optional<Score> score =
+        Score::parse(text.substr(is_exclusive ? 1 : 0), Score::kBound);
     Call::require(score.has_value(), "ERR min or max is not a float");
-    append_big_endian(read_big_endian(score->bytes()) + (cuts_above ? 1 : 0), cut_.emplace());
+    append_big_endian(read_big_endian(score->bytes()) + (splits_after ? 1 : 0),
+                      split_key_.emplace());
   } else if (text == "-") {
-    cut_.emplace();
+    split_key_.emplace();
   } else if (text != "+") {
-    Call::require(is_open || text.starts_with('['), "ERR min or max not valid string range item");
-    cut_.emplace(text.substr(1)).append(cuts_above ? 1 : 0, '\0');
+    Call::require(is_exclusive || text.starts_with('['),
+                  "ERR min or max not valid string range item");
+    split_key_.emplace(text.substr(1)).append(splits_after ? 1 : 0, '\0');
   }
 }
 
 uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind by) const {
-  if (!cut_.has_value() || set.count == 0) {
+  if (!split_key_.has_value() || set.count == 0) {
     return set.count;
   }
   if (by == RangeKind::kScore) {
-    return set.order.rank(*cut_);
+    return set.order.rank(*split_key_);
   }
   const Score score = Score::from_bytes(set.order.first().name());
   if (score == Score::from_bytes(set.order.last().name())) {
-    return set.order.rank(ScoredMember{*cut_, score}.row());
+    return set.order.rank(ScoredMember{*split_key_, score}.row());
   }
   // This is a lexicographical range, but the members have different scores. They are sorted by
   // score first, so the name cannot be looked up directly. The range still makes sense if the names
@@ -166,7 +170,7 @@ uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind by) const {
   uint64_t low = 0;
   for (uint64_t high = set.count; low < high;) {
     const uint64_t middle = low + (high - low) / 2;
-    if (ScoredMember::of_row(set.order.at_rank(middle).name()).member < *cut_) {
+    if (ScoredMember::of_row(set.order.at_rank(middle).name()).member < *split_key_) {
       low = middle + 1;
     } else {
       high = middle;
@@ -220,17 +224,18 @@ struct RangeOptions {
 
 void RangeOptions::read(const Call& call, size_t at) {
   for (; at < call.size(); ++at) {
-    if (call.is(at, "withscores") && !call.command.may_change()) {
+    if (call.is_keyword(at, "withscores") && !call.command.may_change()) {
       with_scores = true;
-    } else if (call.is(at, "limit") && at + 2 < call.size()) {
+    } else if (call.is_keyword(at, "limit") && at + 2 < call.size()) {
       offset = call.integer(++at);
       limit = call.integer(++at);
-    } else if (call.is(at, "rev") && !from.has_value()) {
+    } else if (call.is_keyword(at, "rev") && !from.has_value()) {
       from = SequenceSide::kLast;
     } else {
-      Call::require(!by.has_value() && (call.is(at, "bylex") || call.is(at, "byscore")),
-                    kSyntaxError);
-      by = call.is(at, "bylex") ? RangeKind::kName : RangeKind::kScore;
+      Call::require(
+          !by.has_value() && (call.is_keyword(at, "bylex") || call.is_keyword(at, "byscore")),
+          kSyntaxError);
+      by = call.is_keyword(at, "bylex") ? RangeKind::kName : RangeKind::kScore;
     }
   }
   by = by.value_or(RangeKind::kRank);
@@ -292,7 +297,7 @@ void zremrange(Call& call) {
     set.erase_range(span);
   }
   if (span.count > 0) {
-    finish(call, set, KeyspaceEventClass::kSortedSet, call.command.name);
+    save_and_notify(call, set, KeyspaceEventClass::kSortedSet, call.command.name);
   }
   write_count(call, span.count);
 }
@@ -305,11 +310,12 @@ uint64_t members_to_pop(const SortedSet& set, const PopArguments& pop) {
   constexpr size_t kPairHeaderBytes = 4;
   const uint64_t wanted = std::min(pop.count.value_or(1), set.count);
   ReplyAllowance allowance = pop.allowance();
-  if (wanted <= 1 || set.bytes() + wanted * kExpansionBytesMax <= allowance.left()) {
+  if (wanted <= 1 || set.bytes() + wanted * kExpansionBytesMax <= allowance.bytes_left()) {
     return wanted;
   }
   uint64_t count = 0;
-  for (CollectionRows::Cursor at = at_end(set.order, pop.end); count < wanted; step(at, pop.end)) {
+  for (CollectionRows::Cursor at = cursor_at_side(set.order, pop.end); count < wanted;
+       advance_cursor(at, pop.end)) {
     const ScoredMember scored = ScoredMember::of_row(at.name());
     if (!allowance.try_add(kPairHeaderBytes + bulk_bytes(scored.member) +
                            bulk_bytes(scored.score.text()))) {
@@ -335,8 +341,8 @@ void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pa
     }
     set.erase(scored);
   });
-  finish(call, set, KeyspaceEventClass::kSortedSet,
-         pop.end == SequenceSide::kFirst ? "zpopmin" : "zpopmax");
+  save_and_notify(call, set, KeyspaceEventClass::kSortedSet,
+                  pop.end == SequenceSide::kFirst ? "zpopmin" : "zpopmax");
   if (!unacked.empty()) {
     std::vector<std::string_view> words = {"zadd", set.key(), "nx"};
     words.insert(words.end(), unacked.begin(), unacked.end());
@@ -347,7 +353,7 @@ void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pa
 template <SequenceSide kEnd>
 void zpop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
-  const uint64_t max = call.size() == 3 ? at_least(call, 2, 0, kNotPositive) : 1;
+  const uint64_t max = call.size() == 3 ? parse_at_least(call, 2, 0, kNotPositive) : 1;
   SortedSet set(call, call[1]);
   const uint64_t count = members_to_pop(set, {.keys = {}, .end = kEnd, .count = max});
   const bool as_pairs = call.size() == 3 && call.reply.protocol() != 2;
@@ -372,10 +378,10 @@ void pop_any_set(Call& call, PopArguments pop) {
 
 template <SequenceSide kEnd>
 void bzpop(Call& call) {
-  pop_any_set(call, PopArguments::blocking(call, kEnd));
+  pop_any_set(call, PopArguments::parse_blocking_pop(call, kEnd));
 }
 
-void zmpop(Call& call) { pop_any_set(call, PopArguments::multiple(call, "min", "max")); }
+void zmpop(Call& call) { pop_any_set(call, PopArguments::parse_multi_pop(call, "min", "max")); }
 
 // ---- samples and scans --------------------------------------------------------------------------
 
@@ -384,7 +390,7 @@ void zrandmember(Call& call) {
   Call::require(
       count != INT64_MIN,
       "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807");
-  const bool with_scores = call.is(3, "withscores");
+  const bool with_scores = call.is_keyword(3, "withscores");
   Call::require(call.size() <= (with_scores ? 4 : 3), kSyntaxError);
   Call::require(!with_scores || std::abs(count) <= INT64_MAX / 2, "ERR value is out of range");
   const SortedSet set(call, call[1]);
@@ -414,7 +420,7 @@ void zscan(Call& call) {
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   size_t count = 0;
   walk_members(set, SequenceSide::kFirst, {0, set.count}, [&](ScoredMember scored) {
     if (options.pattern.matches(scored.member)) {
@@ -422,7 +428,7 @@ void zscan(Call& call) {
       count += 2;
     }
   });
-  call.reply.array_since(mark, count);
+  call.reply.insert_array_header(savepoint, count);
 }
 
 void stored_combination_keys(Arguments arguments, KeyUses& uses) {
@@ -430,7 +436,7 @@ void stored_combination_keys(Arguments arguments, KeyUses& uses) {
   add_counted_keys(arguments, 2, rights::kRead, uses);
 }
 
-constexpr KeyPositions kCombined = {.find = counted_keys<1, rights::kRead>};
+constexpr KeyPositions kCombined = {.find = find_counted_keys<1, rights::kRead>};
 constexpr KeyPositions kTargetAndCombined = {1, 1, 1, stored_combination_keys};
 constexpr uint32_t kWaitsFast = kWrite | kFast | kBlocking;
 constexpr std::string_view kSorted = "sorted-set";

@@ -14,7 +14,7 @@ namespace {
 // Redis reads the parts of an id with strtoull(), which skips blanks and a plus sign.
 bool read_id_part(std::string_view text, uint64_t& number) {
   text.remove_prefix(std::min(text.find_first_not_of(" \t\n\v\f\r"), text.size()));
-  return read_whole(text.substr(text.starts_with('+') ? 1 : 0), number);
+  return parse_whole_number(text.substr(text.starts_with('+') ? 1 : 0), number);
 }
 
 EntryId read_id(Reader& reader) { return {reader.varint(), reader.varint()}; }
@@ -52,18 +52,18 @@ void append_entry(const StreamEntry& entry, const StreamEntry* first, std::strin
 
 // Truncates an overlong group or consumer name, to bound the cost of looking it up. The result is
 // still one byte over the limit, so it cannot match an existing name.
-std::string_view shortened(std::string_view name) {
+std::string_view truncate_name(std::string_view name) {
   return name.substr(0, limits::kKeyBytesMax + 1);
 }
 
-void require_short(std::string_view name) {
+void require_name_length(std::string_view name) {
   static_assert(limits::kKeyBytesMax == 4096);
   Call::require(name.size() <= limits::kKeyBytesMax,
                 "TOOLARGE the name of a group or a consumer is over 4096 bytes");
 }
 
-std::string tag_with(std::string tag, std::string_view name) {
-  Writer(tag).bytes(shortened(name));
+std::string make_row_tag(std::string tag, std::string_view name) {
+  Writer(tag).bytes(truncate_name(name));
   return tag;
 }
 
@@ -147,12 +147,12 @@ EntryId bound_of(std::string_view text, SequenceSide side) {
 // ---- streams ------------------------------------------------------------------------------------
 
 Stream::Stream(Call& call, std::string_view key)
-    : Collection(call, key, Type::kStream), saved_revision_(call.session.view.revision()) {
+    : Collection(call, key, Type::kStream), saved_revision_(call.context.view.revision()) {
   if (found()) {
     Reader reader(fields);
     last_id = read_id(reader);
     max_deleted_id = read_id(reader);
-    added = reader.varint();
+    entries_added = reader.varint();
     last_block_ = reader.rest();
   }
 }
@@ -183,13 +183,13 @@ void Stream::add(EntryId id, Arguments words) {
     }
   }
   last_id = id;
-  ++added;
+  ++entries_added;
   ++count;
 }
 
 std::vector<StreamEntry> Stream::decode(std::string_view block) const {
   std::vector<StreamEntry> entries;
-  for (Reader reader(block); reader.left() > 0;) {
+  for (Reader reader(block); reader.remaining() > 0;) {
     entries.push_back(read_entry(reader, entries.empty() ? nullptr : &entries.front()));
   }
   call().maybe_yield(2 + entries.size() / 2);
@@ -257,7 +257,7 @@ uint64_t Stream::trim_blocks(uint64_t max, std::optional<EntryId> kept) {
   uint64_t removed = 0;
   blocks_.erase_chosen({}, [&](std::string_view name, std::string_view block) {
     uint64_t entries = 0;
-    for (Reader reader(block); reader.left() > 0; read_entry(reader, nullptr)) {
+    for (Reader reader(block); reader.remaining() > 0; read_entry(reader, nullptr)) {
       ++entries;
     }
     if (removed + entries > max || (kept.has_value() && EntryId::of_row(name) >= *kept)) {
@@ -300,14 +300,14 @@ void Stream::save_changes() {
   FixedBufferWriter<5 * kVarintBytesMax> writer;
   write_id(last_id, writer);
   write_id(max_deleted_id, writer);
-  writer.varint(added);
+  writer.varint(entries_added);
   std::string now;
   now.reserve(writer.view().size() + last_block_.size());
   now.append(writer.view()).append(last_block_);
-  if (now != fields || call().session.view.revision() != saved_revision_) {
+  if (now != fields || call().context.view.revision() != saved_revision_) {
     fields = std::move(now);
     save();
-    saved_revision_ = call().session.view.revision();
+    saved_revision_ = call().context.view.revision();
   }
 }
 
@@ -326,20 +326,20 @@ EntryId Stream::id_at(SequenceSide end) const {
   return read_id(reader);
 }
 
-bool Stream::has_holes_from(EntryId id) const {
+bool Stream::has_gaps_from(EntryId id) const {
   return count > 0 && max_deleted_id != kLeastId && id <= max_deleted_id &&
          id_at(SequenceSide::kFirst) <= max_deleted_id;
 }
 
-uint64_t Stream::added_until(EntryId id) const {
-  if (added == 0 || id == last_id || (count == 0 && id < last_id)) {
-    return added;
+uint64_t Stream::entries_added_until(EntryId id) const {
+  if (entries_added == 0 || id == last_id || (count == 0 && id < last_id)) {
+    return entries_added;
   }
   const EntryId first = id_at(SequenceSide::kFirst);
   if (id > last_id || id > first || max_deleted_id >= first) {
     return kUnknown;
   }
-  return added - count + (id == first ? 1 : 0);
+  return entries_added - count + (id == first ? 1 : 0);
 }
 
 void Stream::for_each(EntryId first, EntryId last, SequenceSide from,
@@ -364,7 +364,7 @@ void Stream::for_each(EntryId first, EntryId last, SequenceSide from,
     }
     row = blocks_.last();
   }
-  for (; row.valid(); step(row, from)) {
+  for (; row.valid(); advance_cursor(row, from)) {
     if (!visit_block(std::string(row.value()))) {
       return;
     }
@@ -377,7 +377,7 @@ void Stream::for_each(EntryId first, EntryId last, SequenceSide from,
 size_t StreamEntry::reply_bytes() const {
   size_t bytes = kBareReplyBytes;
   for (const std::string_view strings : {names, values}) {
-    for (Reader reader(strings); reader.left() > 0;) {
+    for (Reader reader(strings); reader.remaining() > 0;) {
       bytes += bulk_bytes(reader.bytes());
     }
   }
@@ -399,11 +399,11 @@ void Stream::write_entry(const StreamEntry& entry, size_t extra_elements) const 
   reply.array(2 + extra_elements);
   reply.bulk(entry.id.text());
   uint64_t pairs = 0;
-  for (Reader names(entry.names); names.left() > 0; names.bytes()) {
+  for (Reader names(entry.names); names.remaining() > 0; names.bytes()) {
     ++pairs;
   }
   reply.array(2 * pairs);
-  for (Reader names(entry.names), values(entry.values); names.left() > 0;) {
+  for (Reader names(entry.names), values(entry.values); names.remaining() > 0;) {
     const std::string_view name = names.bytes();
     const std::string_view value = values.bytes();
     reply.bulk(name);
@@ -423,27 +423,27 @@ bool Stream::write_entry(EntryId id) const {
 }
 
 void Stream::write_entries(EntryId first, EntryId last, uint64_t max, SequenceSide from) const {
-  const ReplyWriter::Savepoint mark = call().reply.mark();
+  const ReplyWriter::Savepoint savepoint = call().reply.savepoint();
   uint64_t written = 0;
   for_each(first, last, from, [&](const StreamEntry& entry) {
     write_entry(entry);
     return ++written != max;
   });
-  call().reply.array_since(mark, written);
+  call().reply.insert_array_header(savepoint, written);
 }
 
 // ---- groups -------------------------------------------------------------------------------------
 
 ConsumerGroup::ConsumerGroup(Stream& stream, std::string_view name)
-    : consumers(stream.rows(tag_with("c", name))),
-      pending(stream.rows(tag_with("p", name))),
+    : consumers(stream.rows(make_row_tag("c", name))),
+      pending(stream.rows(make_row_tag("p", name))),
       stream_(stream),
-      name_(shortened(name)) {
+      name_(truncate_name(name)) {
   if (const std::optional<std::string_view> value = stream.groups.find(name_)) {
     Reader reader(*value);
     last_id = read_id(reader);
-    read = reader.varint() - 1;
-    if (reader.left() > 0) {
+    entries_read = reader.varint() - 1;
+    if (reader.remaining() > 0) {
       indexed_until_ = read_id(reader);
     }
     found_ = true;
@@ -451,11 +451,11 @@ ConsumerGroup::ConsumerGroup(Stream& stream, std::string_view name)
 }
 
 void ConsumerGroup::save() {
-  require_short(name_);
+  require_name_length(name_);
   std::string value;
   Writer writer(value);
   write_id(last_id, writer);
-  writer.varint(read + 1);
+  writer.varint(entries_read + 1);
   if (indexed_until_.has_value()) {
     write_id(*indexed_until_, writer);
   }
@@ -464,7 +464,7 @@ void ConsumerGroup::save() {
 
 void ConsumerGroup::destroy() {
   for (const char* const tag : {"c", "p", "q"}) {
-    stream_.rows(tag_with(tag, name_)).clear();
+    stream_.rows(make_row_tag(tag, name_)).clear();
   }
   if (indexed_until_.has_value()) {
     idle_index().clear();
@@ -480,8 +480,8 @@ ConsumerTimes ConsumerGroup::times_of(std::string_view consumer) const {
   return ConsumerTimes::of_row(*value);
 }
 
-void ConsumerGroup::see(std::string_view consumer, bool is_active) const {
-  require_short(consumer);
+void ConsumerGroup::touch_consumer(std::string_view consumer, bool is_active) const {
+  require_name_length(consumer);
   const int64_t now = stream_.call().now().millis();
   std::string value;
   Writer writer(value);
@@ -499,21 +499,21 @@ void ConsumerGroup::note_empty_poll(std::string_view consumer) const {
       seen != ConsumerTimes::kNever && call.now().millis() - seen < kIntervalMillis) {
     return;
   }
-  const bool was_saved = stream_.saved_revision_ == call.session.view.revision();
+  const bool was_saved = stream_.saved_revision_ == call.context.view.revision();
   const uint64_t bytes_before = stream_.bytes();
-  see(consumer, false);
+  touch_consumer(consumer, false);
   // If only the consumer's seen-time has changed, keep save_changes() from rewriting the stream's
   // key. A rewrite would wake all blocked consumers. They would find no entries, update their own
   // seen-times here, and so wake each other again.
   if (was_saved && stream_.bytes() == bytes_before) {
-    stream_.saved_revision_ = call.session.view.revision();
+    stream_.saved_revision_ = call.context.view.revision();
   }
 }
 
 uint64_t ConsumerGroup::remove(std::string_view consumer) {
   using Choice = CollectionRows::Choice;
-  const CollectionRows own = pending_of(consumer);
-  const uint64_t count = own.size();
+  const CollectionRows consumer_pending = pending_of(consumer);
+  const uint64_t count = consumer_pending.size();
   if (is_worth_a_scan(count, pending.size())) {
     pending.erase_chosen({}, [consumer](std::string_view, std::string_view value) {
       return Reader(value).bytes() == consumer ? Choice::kErase : Choice::kKeep;
@@ -525,7 +525,7 @@ uint64_t ConsumerGroup::remove(std::string_view consumer) {
       save();
     }
   } else {
-    for (CollectionRows::Cursor at = own.first(); at.valid(); at.next()) {
+    for (CollectionRows::Cursor at = consumer_pending.first(); at.valid(); at.next()) {
       if (indexed_until_.has_value()) {
         const EntryId id = EntryId::of_row(at.name());
         idle_index().erase(idle_row(id, find(id).value()));
@@ -533,7 +533,7 @@ uint64_t ConsumerGroup::remove(std::string_view consumer) {
       pending.erase(at.name());
     }
   }
-  own.clear();
+  consumer_pending.clear();
   consumers.erase(consumer);
   return count;
 }
@@ -557,7 +557,7 @@ void ConsumerGroup::assign(EntryId id, const PendingEntry& to) const {
     if (old.has_value()) {
       index.erase(idle_row(id, *old));
     }
-    const uint64_t revision = stream_.call().session.view.revision();
+    const uint64_t revision = stream_.call().context.view.revision();
     index.put(idle_row(id, to.delivered_millis, revision), {});
     writer.varint(revision);
   }
@@ -581,12 +581,12 @@ void ConsumerGroup::advance(EntryId id, bool is_first) {
   // entry; otherwise the counter must be recomputed.
   const auto may_skip_entries = [&] {
     return (is_first && last_id < stream_.id_at(SequenceSide::kFirst)) ||
-           stream_.has_holes_from(last_id);
+           stream_.has_gaps_from(last_id);
   };
-  if (read != Stream::kUnknown && !may_skip_entries()) {
-    ++read;
-  } else if (stream_.added > 0) {
-    read = stream_.added_until(id);
+  if (entries_read != Stream::kUnknown && !may_skip_entries()) {
+    ++entries_read;
+  } else if (stream_.entries_added > 0) {
+    entries_read = stream_.entries_added_until(id);
   }
   last_id = id;
 }
@@ -619,29 +619,29 @@ std::optional<PendingEntry> ConsumerGroup::find(EntryId id) const {
 }
 
 CollectionRows ConsumerGroup::pending_of(std::string_view consumer) const {
-  return stream_.rows(tag_with(tag_with("q", name_), consumer));
+  return stream_.rows(make_row_tag(make_row_tag("q", name_), consumer));
 }
 
-CollectionRows ConsumerGroup::idle_index() const { return stream_.rows(tag_with("t", name_)); }
+CollectionRows ConsumerGroup::idle_index() const { return stream_.rows(make_row_tag("t", name_)); }
 
 std::optional<uint64_t> ConsumerGroup::lag() const {
   if (stream_.count == 0 ||
       std::max(last_id, stream_.max_deleted_id) < stream_.id_at(SequenceSide::kFirst)) {
     return stream_.count;
   }
-  const bool is_counted =
-      stream_.added > 0 && read != Stream::kUnknown && !stream_.has_holes_from(last_id);
-  const uint64_t done = is_counted ? read : stream_.added_until(last_id);
+  const bool is_counted = stream_.entries_added > 0 && entries_read != Stream::kUnknown &&
+                          !stream_.has_gaps_from(last_id);
+  const uint64_t done = is_counted ? entries_read : stream_.entries_added_until(last_id);
   if (done == Stream::kUnknown) {
     return std::nullopt;
   }
-  return stream_.added - done;
+  return stream_.entries_added - done;
 }
 
 PendingEntry PendingEntry::of_row(std::string_view value) {
   Reader reader(value);
   return {std::string(reader.bytes()), static_cast<int64_t>(reader.varint()), reader.varint(),
-          reader.left() > 0 ? reader.varint() : 0};
+          reader.remaining() > 0 ? reader.varint() : 0};
 }
 
 ConsumerTimes ConsumerTimes::of_row(std::string_view value) {

@@ -91,9 +91,9 @@ struct StreamEntry {
 // exceed its WorkBudget. A step changes at most 64 bytes, so this also bounds the memory.
 class WorkAllowance {
  public:
-  explicit WorkAllowance(const Call& call) : call_(call), steps_before_(call.session.steps) {}
+  explicit WorkAllowance(const Call& call) : call_(call), steps_before_(call.context.steps) {}
 
-  [[nodiscard]] bool is_used_up() const { return call_.session.steps - steps_before_ > kStepsMax; }
+  [[nodiscard]] bool is_used_up() const { return call_.context.steps - steps_before_ > kStepsMax; }
 
  private:
   static constexpr uint64_t kStepsMax = 4'000'000;
@@ -129,10 +129,10 @@ class Stream : public Collection {
   // True if the stream has a gap at or after `id`. A gap is an entry that was deleted with XDEL and
   // is newer than the stream's first entry. A gap makes a consumer group's entries-read counter
   // unreliable.
-  [[nodiscard]] bool has_holes_from(EntryId id) const;
+  [[nodiscard]] bool has_gaps_from(EntryId id) const;
   // Returns how many entries with an id up to `id` were ever added, including removed ones, or
   // kUnknown if that cannot be determined.
-  [[nodiscard]] uint64_t added_until(EntryId id) const;
+  [[nodiscard]] uint64_t entries_added_until(EntryId id) const;
 
   // Visits the entries with ids from `first` to `last`, until `visit` returns false. The order is
   // descending if `from` is SequenceSide::kLast. `visit` may change consumer groups, but not the
@@ -155,7 +155,7 @@ class Stream : public Collection {
   const CollectionRows groups = rows("g");
   EntryId last_id;
   EntryId max_deleted_id;
-  uint64_t added = 0;
+  uint64_t entries_added = 0;
 
  private:
   friend class ConsumerGroup;
@@ -206,7 +206,7 @@ class ConsumerGroup {
   void destroy();
   // Sets the consumer's seen-time to now, and with `is_active` also its active-time (see XINFO).
   // Creates the consumer if it is new.
-  void see(std::string_view consumer, bool is_active) const;
+  void touch_consumer(std::string_view consumer, bool is_active) const;
   // Updates the consumer's seen-time after a read or claim that found no entry. The time is updated
   // at most once a second, so that polling rarely writes to the Raft log.
   void note_empty_poll(std::string_view consumer) const;
@@ -235,7 +235,7 @@ class ConsumerGroup {
   const CollectionRows consumers;
   const CollectionRows pending;
   EntryId last_id;
-  uint64_t read = Stream::kUnknown;  // "entries-read" of XINFO GROUPS
+  uint64_t entries_read = Stream::kUnknown;  // "entries-read" of XINFO GROUPS
 
  private:
   [[nodiscard]] ConsumerTimes times_of(std::string_view consumer) const;

@@ -28,13 +28,13 @@ enum class ReferencePolicy : uint8_t {
 };
 
 std::optional<ReferencePolicy> reference_policy_named(std::string_view word) {
-  if (is_word(word, "keepref")) {
+  if (equals_ignore_case(word, "keepref")) {
     return ReferencePolicy::kKeep;
   }
-  if (is_word(word, "delref")) {
+  if (equals_ignore_case(word, "delref")) {
     return ReferencePolicy::kDelete;
   }
-  if (is_word(word, "acked")) {
+  if (equals_ignore_case(word, "acked")) {
     return ReferencePolicy::kAcked;
   }
   return std::nullopt;
@@ -126,30 +126,31 @@ class TrimOptions {
   static constexpr uint64_t kRoughCountMax = 10'000;
 
   uint64_t run_with_policy(Call& call, Stream& stream, uint64_t max) const;
-  [[nodiscard]] bool is_by_id() const { return least_id_ != kLeastId; }
-  [[nodiscard]] bool may_stop_early() const { return is_rough_ && limit_ != 0; }
+  [[nodiscard]] bool is_by_id() const { return min_id_ != kLeastId; }
+  [[nodiscard]] bool may_stop_early() const { return is_approximate_ && limit_ != 0; }
 
   bool is_given_ = false;
-  bool is_rough_ = false;
+  bool is_approximate_ = false;
   uint64_t count_max_ = UINT64_MAX;
-  EntryId least_id_;
+  EntryId min_id_;
   std::optional<uint64_t> limit_;  // 0: none
   std::optional<ReferencePolicy> policy_;
 };
 
 bool TrimOptions::read(const Call& call, size_t& at) {
-  if (call.session.level >= kLevel2.number() && at < call.size() && !policy_.has_value()) {
+  if (call.context.level >= kLevel2.number() && at < call.size() && !policy_.has_value()) {
     policy_ = reference_policy_named(call[at]);
     if (policy_.has_value()) {
       ++at;
       return true;
     }
   }
-  const bool by_count = call.is(at, "maxlen");
-  if (at + 1 >= call.size() || !(by_count || call.is(at, "minid") || call.is(at, "limit"))) {
+  const bool by_count = call.is_keyword(at, "maxlen");
+  if (at + 1 >= call.size() ||
+      !(by_count || call.is_keyword(at, "minid") || call.is_keyword(at, "limit"))) {
     return false;
   }
-  if (call.is(at++, "limit")) {
+  if (call.is_keyword(at++, "limit")) {
     Call::require(call.integer(at) >= 0, "ERR The LIMIT argument must be >= 0.");
     limit_ = static_cast<uint64_t>(call.integer(at++));
     return true;
@@ -158,13 +159,13 @@ bool TrimOptions::read(const Call& call, size_t& at) {
                 "ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
   is_given_ = true;
   if (at + 1 < call.size() && (call[at] == "~" || call[at] == "=")) {
-    is_rough_ = call[at++] == "~";
+    is_approximate_ = call[at++] == "~";
   }
   if (by_count) {
     Call::require(call.integer(at) >= 0, "ERR The MAXLEN argument must be >= 0.");
     count_max_ = static_cast<uint64_t>(call.integer(at++));
   } else {
-    least_id_ = id_of(call[at++]);
+    min_id_ = id_of(call[at++]);
   }
   return true;
 }
@@ -174,7 +175,7 @@ void TrimOptions::check(bool is_required) const {
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
   Call::require(is_given_ || !is_required,
                 "ERR syntax error, XTRIM must be called with a trimming strategy");
-  Call::require(is_rough_ || !limit_.has_value(),
+  Call::require(is_approximate_ || !limit_.has_value(),
                 "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
@@ -186,7 +187,7 @@ uint64_t TrimOptions::run(Call& call, Stream& stream) const {
   if (max > 0 && policy_.value_or(ReferencePolicy::kKeep) != ReferencePolicy::kKeep) {
     return run_with_policy(call, stream, max);
   }
-  return stream.trim(max, is_by_id() ? std::optional(least_id_) : std::nullopt);
+  return stream.trim(max, is_by_id() ? std::optional(min_id_) : std::nullopt);
 }
 
 uint64_t TrimOptions::run_with_policy(Call& call, Stream& stream, uint64_t max) const {
@@ -196,7 +197,7 @@ uint64_t TrimOptions::run_with_policy(Call& call, Stream& stream, uint64_t max) 
   const WorkAllowance work(call);
   uint64_t removed = 0;
   stream.erase_chosen([&](EntryId id) {
-    if (removed == max || (is_by_id() && id >= least_id_) ||
+    if (removed == max || (is_by_id() && id >= min_id_) ||
         (may_stop_early() && work.is_used_up())) {
       return Choice::kStop;
     }
@@ -221,11 +222,12 @@ uint8_t trim_level(Arguments arguments) {
     if (reference_policy_named(word).has_value()) {
       return kLevel2.number();
     }
-    if (is_word(word, "maxlen") || is_word(word, "minid") || is_word(word, "limit")) {
+    if (equals_ignore_case(word, "maxlen") || equals_ignore_case(word, "minid") ||
+        equals_ignore_case(word, "limit")) {
       if (++at < arguments.size() && (arguments[at] == "~" || arguments[at] == "=")) {
         ++at;
       }
-    } else if (!is_word(word, "nomkstream")) {
+    } else if (!equals_ignore_case(word, "nomkstream")) {
       break;
     }
   }
@@ -237,7 +239,7 @@ void xadd(Call& call) {
   bool creates = true;
   size_t at = 2;
   for (bool is_option = true; is_option;) {
-    for (; call.is(at, "nomkstream"); ++at) {
+    for (; call.is_keyword(at, "nomkstream"); ++at) {
       creates = false;
     }
     is_option = trim.read(call, at);
@@ -311,9 +313,9 @@ DeletionArguments read_deletion_arguments(const Call& call, size_t at) {
   std::optional<ReferencePolicy> policy;
   Arguments ids;
   while (at < call.size()) {
-    if (call.is(at, "ids")) {
+    if (call.is_keyword(at, "ids")) {
       const uint64_t count =
-          at_least(call, at + 1, 1, "ERR Number of IDs must be a positive integer");
+          parse_at_least(call, at + 1, 1, "ERR Number of IDs must be a positive integer");
       at += 2;
       Call::require(count <= call.size() - at,
                     "ERR The `numids` parameter must match the number of arguments");
@@ -394,11 +396,11 @@ void xsetid(Call& call) {
   std::optional<uint64_t> added;
   EntryId deleted;
   for (size_t at = 3; at < call.size(); at += 2) {
-    if (call.is(at, "entriesadded")) {
+    if (call.is_keyword(at, "entriesadded")) {
       Call::require(call.integer(at + 1) >= 0, "ERR entries_added must be positive");
       added = static_cast<uint64_t>(call.integer(at + 1));
     } else {
-      Call::require(call.is(at, "maxdeletedid"), kSyntaxError);
+      Call::require(call.is_keyword(at, "maxdeletedid"), kSyntaxError);
       deleted = id_of(call[at + 1]);
       Call::require(
           deleted <= id,
@@ -415,7 +417,7 @@ void xsetid(Call& call) {
       added.value_or(stream.count) >= stream.count,
       "ERR The entries_added specified in XSETID is smaller than the target stream length");
   stream.last_id = id;
-  stream.added = added.value_or(stream.added);
+  stream.entries_added = added.value_or(stream.entries_added);
   if (deleted != kLeastId) {
     stream.max_deleted_id = deleted;
   }
@@ -431,7 +433,7 @@ void xrange(Call& call) {
   const EntryId last = bound_of(call[kFrom == SequenceSide::kFirst ? 3 : 2], SequenceSide::kLast);
   int64_t max = INT64_MAX;
   for (size_t at = 4; at < call.size(); at += 2) {
-    Call::require(call.is(at, "count"), kSyntaxError);
+    Call::require(call.is_keyword(at, "count"), kSyntaxError);
     max = call.integer(at + 1);
   }
   const Stream stream(call, call[1]);
@@ -443,8 +445,8 @@ void xrange(Call& call) {
 
 // ---- XGROUP -------------------------------------------------------------------------------------
 
-void require_syntax(const Call& call, bool holds) {
-  if (!holds) {
+void require_syntax(const Call& call, bool condition) {
+  if (!condition) {
     Call::fail("ERR unknown subcommand or wrong number of arguments for " + in_quotes(call[1]) +
                ". Try " + upper_case(call[0]) + " HELP.");
   }
@@ -462,11 +464,12 @@ void require_group(const Call& call, const ConsumerGroup& group) {
 struct ConsumerGroupLookup {
   enum MustExist : uint8_t { kNothing, kStream, kGroup };
 
-  ConsumerGroupLookup(Call& call, MustExist needs) : stream(call, call[2]), group(stream, call[3]) {
-    Call::require(needs == kNothing || stream.found(),
+  ConsumerGroupLookup(Call& call, MustExist must_exist)
+      : stream(call, call[2]), group(stream, call[3]) {
+    Call::require(must_exist == kNothing || stream.found(),
                   "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you "
                   "may want to use the MKSTREAM option to create an empty stream automatically.");
-    if (needs == kGroup) {
+    if (must_exist == kGroup) {
       require_group(call, group);
     }
   }
@@ -477,20 +480,20 @@ struct ConsumerGroupLookup {
 
 // XGROUP CREATE and XGROUP SETID.
 template <bool kCreates>
-void xgroup_place(Call& call) {
-  ConsumerGroupLookup::MustExist needs =
+void xgroup_create_or_setid(Call& call) {
+  ConsumerGroupLookup::MustExist must_exist =
       kCreates ? ConsumerGroupLookup::kStream : ConsumerGroupLookup::kGroup;
-  int64_t read = -1;
+  int64_t entries_read = -1;
   for (size_t at = 5; at < call.size(); ++at) {
-    if (kCreates && call.is(at, "mkstream")) {
-      needs = ConsumerGroupLookup::kNothing;
+    if (kCreates && call.is_keyword(at, "mkstream")) {
+      must_exist = ConsumerGroupLookup::kNothing;
     } else {
-      require_syntax(call, call.is(at, "entriesread") && at + 1 < call.size());
-      read = call.integer(++at);
-      Call::require(read >= -1, "ERR value for ENTRIESREAD must be positive or -1");
+      require_syntax(call, call.is_keyword(at, "entriesread") && at + 1 < call.size());
+      entries_read = call.integer(++at);
+      Call::require(entries_read >= -1, "ERR value for ENTRIESREAD must be positive or -1");
     }
   }
-  auto [stream, group] = ConsumerGroupLookup(call, needs);
+  auto [stream, group] = ConsumerGroupLookup(call, must_exist);
   require_syntax(call, call.size() <= 8);
   if (call[4] == "$") {
     group.last_id = stream.last_id;
@@ -499,7 +502,7 @@ void xgroup_place(Call& call) {
   } else {
     group.last_id = id_or_bound_of(call[4]);
   }
-  group.read = read < 0 ? Stream::kUnknown : static_cast<uint64_t>(read);
+  group.entries_read = entries_read < 0 ? Stream::kUnknown : static_cast<uint64_t>(entries_read);
   Call::require(!kCreates || !group.found(), "BUSYGROUP Consumer Group name already exists");
   group.save();
   finish_stream(call, stream, kCreates ? "xgroup-create" : "xgroup-setid");
@@ -519,7 +522,7 @@ void xgroup_createconsumer(Call& call) {
   auto [stream, group] = ConsumerGroupLookup(call, ConsumerGroupLookup::kGroup);
   const bool is_new = !group.consumers.find(call[4]).has_value();
   if (is_new) {
-    group.see(call[4], false);
+    group.touch_consumer(call[4], false);
     stream.save_changes();
   }
   call.reply.integer(is_new ? 1 : 0);
@@ -546,10 +549,10 @@ void write_rows(Call& call, const CollectionRows& rows, uint64_t max, const auto
 void write_progress(Call& call, const ConsumerGroup& group) {
   call.reply.field("last-delivered-id", group.last_id.text());
   call.reply.bulk("entries-read");
-  if (group.read == Stream::kUnknown) {
+  if (group.entries_read == Stream::kUnknown) {
     call.reply.null();
   } else {
-    write_count(call, group.read);
+    write_count(call, group.entries_read);
   }
   call.reply.bulk("lag");
   const std::optional<uint64_t> lag = group.lag();
@@ -580,7 +583,7 @@ void write_pending(Call& call, const ConsumerGroup& group, std::optional<std::st
   });
 }
 
-void write_whole_group(Call& call, Stream& stream, std::string_view name, uint64_t max) {
+void write_full_group(Call& call, Stream& stream, std::string_view name, uint64_t max) {
   const ConsumerGroup group(stream, name);
   call.reply.map(7);
   call.reply.field("name", name);
@@ -601,8 +604,8 @@ void xinfo_stream(Call& call) {
   constexpr int64_t kUsualCount = 10;
   Stream stream(call, call[2]);
   Call::require(stream.found(), kNoSuchKey);
-  const bool is_full = call.is(3, "full");
-  const bool has_count = is_full && call.is(4, "count");
+  const bool is_full = call.is_keyword(3, "full");
+  const bool has_count = is_full && call.is_keyword(4, "count");
   size_t words = 3;
   if (has_count) {
     words = 6;
@@ -621,14 +624,14 @@ void xinfo_stream(Call& call) {
   reply.field("radix-tree-nodes", (stream.count + 99) / 100 + 1);
   reply.field("last-generated-id", stream.last_id.text());
   reply.field("max-deleted-entry-id", stream.max_deleted_id.text());
-  reply.field("entries-added", stream.added);
+  reply.field("entries-added", stream.entries_added);
   reply.field("recorded-first-entry-id", stream.id_at(SequenceSide::kFirst).text());
   if (is_full) {
     reply.bulk("entries");
     stream.write_entries(kLeastId, kLargestId, max);
     reply.bulk("groups");
     return write_rows(call, stream.groups, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
-      write_whole_group(call, stream, at.name(), max);
+      write_full_group(call, stream, at.name(), max);
     });
   }
   reply.field("groups", stream.groups.size());
@@ -680,9 +683,9 @@ constexpr KeyPositions kReadStreams = {.find = xread_keys};
 
 constexpr Command kXgroupCommands[] = {
     {"create", -5, kStore | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
-     "Creates a group of consumers.", xgroup_place<true>},
+     "Creates a group of consumers.", xgroup_create_or_setid<true>},
     {"setid", -5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
-     "Sets the last delivered id of a group.", xgroup_place<false>},
+     "Sets the last delivered id of a group.", xgroup_create_or_setid<false>},
     {"destroy", 4, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Removes a group.", xgroup_destroy},
     {"createconsumer", 5, kStore | kBlind, kKeyOfSubcommand, "stream", "6.2.0", kLevel1,

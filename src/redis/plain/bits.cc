@@ -21,10 +21,10 @@ bool bit_at(std::string_view value, uint64_t offset) {
 // Parses a bit offset. BITFIELD also accepts "#N", which means N * `width`, where `width` is the
 // size of the field in bits. Other commands pass no `width`.
 uint64_t bit_offset(std::string_view text, int64_t width = 0) {
-  const bool is_counted = width > 0 && text.starts_with('#');
-  const int64_t factor = is_counted ? width : 1;
+  const bool is_in_field_widths = width > 0 && text.starts_with('#');
+  const int64_t factor = is_in_field_widths ? width : 1;
   int64_t number = 0;
-  Call::require(state::parse_whole(text.substr(is_counted), number) && number >= 0 &&
+  Call::require(state::parse_int64(text.substr(is_in_field_widths), number) && number >= 0 &&
                     number <= int64_t{UINT32_MAX} / factor,
                 "ERR bit offset is not an integer or out of range");
   return static_cast<uint64_t>(number * factor);
@@ -53,9 +53,10 @@ void setbit(Call& call) {
 // ---- ranges -------------------------------------------------------------------------------------
 
 // Parses the optional BIT|BYTE argument at `at`, and returns the number of bits per position.
-uint64_t unit_at(const Call& call, size_t at) {
-  Call::require(at >= call.size() || call.is(at, "bit") || call.is(at, "byte"), kSyntaxError);
-  return call.is(at, "bit") ? 1 : 8;
+uint64_t parse_unit(const Call& call, size_t at) {
+  Call::require(at >= call.size() || call.is_keyword(at, "bit") || call.is_keyword(at, "byte"),
+                kSyntaxError);
+  return call.is_keyword(at, "bit") ? 1 : 8;
 }
 
 IndexRange bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value) {
@@ -101,7 +102,7 @@ std::string_view first_block(Call& call, std::string_view value, IndexRange span
 }
 #endif
 
-int64_t ones_in(std::string_view bytes) {
+int64_t popcount_bytes(std::string_view bytes) {
 #if defined(__x86_64__)
   if (__builtin_cpu_supports("popcnt") != 0) {
     return count_ones_with_popcnt(bytes);
@@ -127,14 +128,14 @@ void bitcount(Call& call) {
   Call::require(!has_range || call.size() == 4 || call.size() == 5, kSyntaxError);
   const int64_t first = has_range ? call.integer(2) : 0;
   const int64_t last = has_range ? call.integer(3) : -1;
-  const uint64_t unit = unit_at(call, 4);
+  const uint64_t unit = parse_unit(call, 4);
   const KeyEntry key = call.peek_string(call[1]);
   IndexRange span =
       first < 0 && first > last ? IndexRange() : bit_span(first, last, unit, key.value);
   int64_t count = 0;
   while (span.begin < span.end) {
     if (const std::string_view block = first_block(call, key.value, span); !block.empty()) {
-      count += ones_in(block);
+      count += popcount_bytes(block);
       span.begin += block.size() * 8;
     } else {
       count += bit_at(key.value, span.begin++);
@@ -149,7 +150,7 @@ void bitpos(Call& call) {
   const bool has_last = call.size() > 4;
   Call::require(call.size() <= 6, kSyntaxError);
   const int64_t first = call.size() > 3 ? call.integer(3) : 0;
-  const uint64_t unit = unit_at(call, 5);
+  const uint64_t unit = parse_unit(call, 5);
   const int64_t last = has_last ? call.integer(4) : -1;
   const KeyEntry key = call.peek_string(call[1]);
   if (!key.found) {
@@ -158,12 +159,13 @@ void bitpos(Call& call) {
   IndexRange span = bit_span(first, last, unit, key.value);
   // If the client gave no end position, the string is treated as if zeros followed it. A search for
   // a 0 bit then succeeds just past the end at the latest.
-  const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
+  const bool may_match_past_end = wanted == 0 && !has_last && span.begin < span.end;
   while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {
     const size_t skipped = leading_bytes_of(first_block(call, key.value, span), wanted == 0);
     span.begin += std::max<uint64_t>(skipped * 8, 1);
   }
-  call.reply.integer(span.begin < span.end || finds_end ? static_cast<int64_t>(span.begin) : -1);
+  call.reply.integer(span.begin < span.end || may_match_past_end ? static_cast<int64_t>(span.begin)
+                                                                 : -1);
 }
 
 // Sets each byte of `target` to the result of `operation` on it and the same byte of `source`.
@@ -183,7 +185,8 @@ enum class BitOperator : uint8_t { kAnd, kOr, kXor, kNot, kDiff, kDiff1, kAndOr,
 std::optional<BitOperator> find_bit_operator(std::string_view word) {
   constexpr std::array<std::string_view, 8> kNames = {"and",  "or",    "xor",   "not",
                                                       "diff", "diff1", "andor", "one"};
-  const auto name = std::ranges::find_if(kNames, [&](auto each) { return is_word(word, each); });
+  const auto name =
+      std::ranges::find_if(kNames, [&](auto each) { return equals_ignore_case(word, each); });
   if (name == kNames.end()) {
     return std::nullopt;
   }
@@ -285,7 +288,7 @@ std::string bitop_result(Call& call, BitOperator operation, Arguments keys) {
 
 void bitop(Call& call) {
   const std::optional<BitOperator> operation = find_bit_operator(call[1]);
-  Call::require(operation.has_value() && level_of_bitop(call.arguments) <= call.session.level,
+  Call::require(operation.has_value() && level_of_bitop(call.arguments) <= call.context.level,
                 kSyntaxError);
   const std::string result = bitop_result(call, *operation, call.arguments.subspan(3));
   if (result.empty()) {
@@ -323,89 +326,90 @@ struct BitfieldOperation {
   int64_t operand = 0;
 };
 
-std::vector<BitfieldOperation> field_steps(Call& call) {
+std::vector<BitfieldOperation> parse_bitfield_operations(Call& call) {
   using enum BitfieldOperation::Verb;
   using enum BitfieldOperation::Overflow;
-  std::vector<BitfieldOperation> steps;
-  BitfieldOperation step;
+  std::vector<BitfieldOperation> operations;
+  BitfieldOperation field_op;
   for (size_t at = 2; at < call.size();) {
     call.maybe_yield();
-    if (call.is(at, "overflow") && at + 1 < call.size()) {
-      if (call.is(at + 1, "sat")) {
-        step.overflow = kSaturate;
-      } else if (call.is(at + 1, "fail")) {
-        step.overflow = kFail;
+    if (call.is_keyword(at, "overflow") && at + 1 < call.size()) {
+      if (call.is_keyword(at + 1, "sat")) {
+        field_op.overflow = kSaturate;
+      } else if (call.is_keyword(at + 1, "fail")) {
+        field_op.overflow = kFail;
       } else {
-        step.overflow = kWrap;
+        field_op.overflow = kWrap;
       }
-      Call::require(step.overflow != kWrap || call.is(at + 1, "wrap"),
+      Call::require(field_op.overflow != kWrap || call.is_keyword(at + 1, "wrap"),
                     "ERR Invalid OVERFLOW type specified");
       at += 2;
       continue;
     }
-    if (call.is(at, "set")) {
-      step.verb = kSet;
-    } else if (call.is(at, "incrby")) {
-      step.verb = kAdd;
+    if (call.is_keyword(at, "set")) {
+      field_op.verb = kSet;
+    } else if (call.is_keyword(at, "incrby")) {
+      field_op.verb = kAdd;
     } else {
-      step.verb = kGet;
+      field_op.verb = kGet;
     }
-    const size_t words = step.verb == kGet ? 3 : 4;
-    Call::require((step.verb != kGet || call.is(at, "get")) && at + words <= call.size(),
-                  kSyntaxError);
+    const size_t words = field_op.verb == kGet ? 3 : 4;
+    Call::require(
+        (field_op.verb != kGet || call.is_keyword(at, "get")) && at + words <= call.size(),
+        kSyntaxError);
     const std::string_view type = call[at + 1];
-    step.is_signed = type.starts_with('i');
-    Call::require((step.is_signed || type.starts_with('u')) &&
-                      state::parse_whole(type.substr(1), step.width) && step.width > 0 &&
-                      step.width <= (step.is_signed ? 64 : 63),
+    field_op.is_signed = type.starts_with('i');
+    Call::require((field_op.is_signed || type.starts_with('u')) &&
+                      state::parse_int64(type.substr(1), field_op.width) && field_op.width > 0 &&
+                      field_op.width <= (field_op.is_signed ? 64 : 63),
                   "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not "
                   "supported but i64 is.");
-    step.offset = bit_offset(call[at + 2], step.width);
-    step.operand = step.verb == kGet ? 0 : call.integer(at + 3);
-    steps.push_back(step);
+    field_op.offset = bit_offset(call[at + 2], field_op.width);
+    field_op.operand = field_op.verb == kGet ? 0 : call.integer(at + 3);
+    operations.push_back(field_op);
     at += words;
   }
-  return steps;
+  return operations;
 }
 
 // Returns the bytes that contain the field, as a big-endian number.
-Wide read_field_bytes(const StringEditor& value, const BitfieldOperation& step) {
+Wide read_field_bytes(const StringEditor& value, const BitfieldOperation& field_op) {
   Wide bytes = 0;
-  for (uint64_t at = step.offset / 8; at < step.end_byte(); ++at) {
+  for (uint64_t at = field_op.offset / 8; at < field_op.end_byte(); ++at) {
     bytes = bytes << 8 | value.get(at);
   }
   return bytes;
 }
 
 // Returns the new number, or nullopt on overflow with OVERFLOW FAIL.
-std::optional<int64_t> write_field(StringEditor& value, const BitfieldOperation& step,
+std::optional<int64_t> write_field(StringEditor& value, const BitfieldOperation& field_op,
                                    int64_t old) {
-  Wide wanted = step.operand;
-  if (step.verb == BitfieldOperation::Verb::kAdd) {
+  Wide wanted = field_op.operand;
+  if (field_op.verb == BitfieldOperation::Verb::kAdd) {
     wanted += old;
-  } else if (!step.is_signed) {
-    wanted = static_cast<uint64_t>(step.operand);
+  } else if (!field_op.is_signed) {
+    wanted = static_cast<uint64_t>(field_op.operand);
   }
-  const Wide nearest = std::clamp(wanted, step.min(), step.max());
-  if (nearest != wanted && step.overflow == BitfieldOperation::Overflow::kFail) {
+  const Wide nearest = std::clamp(wanted, field_op.min(), field_op.max());
+  if (nearest != wanted && field_op.overflow == BitfieldOperation::Overflow::kFail) {
     return std::nullopt;
   }
   const int64_t number =
-      step.wrapped(step.overflow == BitfieldOperation::Overflow::kWrap ? wanted : nearest);
-  const Wide flipped = (number ^ old) & (step.max() - step.min());
-  Wide bytes = read_field_bytes(value, step) ^ (flipped << step.shift());
-  for (uint64_t at = step.end_byte(); at > step.offset / 8; bytes >>= 8) {
+      field_op.wrapped(field_op.overflow == BitfieldOperation::Overflow::kWrap ? wanted : nearest);
+  const Wide flipped = (number ^ old) & (field_op.max() - field_op.min());
+  Wide bytes = read_field_bytes(value, field_op) ^ (flipped << field_op.shift());
+  for (uint64_t at = field_op.end_byte(); at > field_op.offset / 8; bytes >>= 8) {
     value.set(--at, static_cast<uint8_t>(bytes));
   }
   return number;
 }
 
 void bitfield(Call& call) {
-  const std::vector<BitfieldOperation> steps = field_steps(call);
+  const std::vector<BitfieldOperation> operations = parse_bitfield_operations(call);
   uint64_t written_bytes = 0;
-  for (const BitfieldOperation& step : steps) {
-    if (step.verb != BitfieldOperation::Verb::kGet) {
-      written_bytes = std::max(written_bytes, step.end_byte());
+  for (const BitfieldOperation& field_op : operations) {
+    if (field_op.verb != BitfieldOperation::Verb::kGet) {
+      written_bytes = std::max(written_bytes, field_op.end_byte());
     }
   }
   Call::require(written_bytes == 0 || call.command.may_change(),
@@ -416,14 +420,14 @@ void bitfield(Call& call) {
   Call::require_string_size(written_bytes);
   StringEditor value(key.value);
   bool has_changed = false;
-  call.reply.array(steps.size());
-  for (const BitfieldOperation& step : steps) {
+  call.reply.array(operations.size());
+  for (const BitfieldOperation& field_op : operations) {
     call.maybe_yield(written_bytes > 0 ? 16 : 2);
-    const int64_t old = step.wrapped(read_field_bytes(value, step) >> step.shift());
-    if (step.verb == BitfieldOperation::Verb::kGet) {
+    const int64_t old = field_op.wrapped(read_field_bytes(value, field_op) >> field_op.shift());
+    if (field_op.verb == BitfieldOperation::Verb::kGet) {
       call.reply.integer(old);
-    } else if (const std::optional<int64_t> number = write_field(value, step, old)) {
-      call.reply.integer(step.verb == BitfieldOperation::Verb::kSet ? old : *number);
+    } else if (const std::optional<int64_t> number = write_field(value, field_op, old)) {
+      call.reply.integer(field_op.verb == BitfieldOperation::Verb::kSet ? old : *number);
       has_changed = has_changed || grows || *number != old;
     } else {
       call.reply.null();
@@ -440,7 +444,7 @@ void bitfield(Call& call) {
 constexpr Command kBitCommands[] = {
     {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", kLevel1,
      "Returns the bit at an offset in a string.", getbit},
-    {"setbit", 4, kStore, kOneKey.with(copied_up_to_bit), "bitmap", "2.2.0", kLevel1,
+    {"setbit", 4, kStore, kOneKey.with_copy_estimator(copied_up_to_bit), "bitmap", "2.2.0", kLevel1,
      "Sets or clears the bit at an offset in a string, and returns its old value.", setbit},
     {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", kLevel1,
      "Counts the bits that are set in a string.", bitcount},
@@ -449,8 +453,8 @@ constexpr Command kBitCommands[] = {
     {"bitop", -4, kStore, KeyPositions{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0",
      kLevel1.with(level_of_bitop), "Stores the result of a bitwise operation on strings in a key.",
      bitop},
-    {"bitfield", -2, kStore, kOneKey.with(nothing_copied), "bitmap", "3.2.0", kLevel1,
-     "Reads, sets or increments integer bit fields in a string.", bitfield},
+    {"bitfield", -2, kStore, kOneKey.with_copy_estimator(nothing_copied), "bitmap", "3.2.0",
+     kLevel1, "Reads, sets or increments integer bit fields in a string.", bitfield},
     {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel1,
      "Reads integer bit fields from a string.", bitfield},
 };

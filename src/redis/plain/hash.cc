@@ -18,13 +18,13 @@ constexpr size_t kSmallBytesMax = 4 * 1024;
 constexpr size_t kExpiredFieldsMax = 1'000;
 constexpr uint64_t kExpiredBytesMax = 4 * 1024 * 1024;
 
-std::string time_bytes(Stamp time) {
+std::string encode_time(Stamp time) {
   std::string bytes;
   append_big_endian(static_cast<uint64_t>(time.millis()), bytes);
   return bytes;
 }
 
-Stamp time_in(std::string_view bytes) {
+Stamp decode_time(std::string_view bytes) {
   return Stamp::from_millis(static_cast<int64_t>(read_big_endian(bytes)));
 }
 
@@ -35,12 +35,12 @@ Hash::Hash(Call& call, std::string_view name)
 
 Hash::Field Hash::locate(std::string_view name) const {
   call().maybe_yield(1 + count / 16);
-  for (Reader reader(fields); reader.ok() && reader.left() > 0;) {
-    const size_t left = reader.left();
+  for (Reader reader(fields); reader.ok() && reader.remaining() > 0;) {
+    const size_t left = reader.remaining();
     const bool is_wanted = reader.bytes() == name;
     const std::string_view value = reader.bytes();
     if (is_wanted) {
-      return {value, fields.size() - left, left - reader.left()};
+      return {value, fields.size() - left, left - reader.remaining()};
     }
   }
   return {{}, fields.size(), 0};
@@ -80,7 +80,9 @@ bool Hash::put_stored(std::string_view name, std::string_view value) {
       count += is_new;
       return is_new;
     }
-    for_each_stored([this](auto field, auto its) { rows(kMemberTag).put(member_row(field), its); });
+    for_each_stored([this](auto field, auto field_value) {
+      rows(kMemberTag).put(member_row(field), field_value);
+    });
     fields.clear();
     is_small_ = false;
   }
@@ -124,7 +126,7 @@ void Hash::for_each_stored(const MemberReplyCallback& visit) {
     return;
   }
   call().maybe_yield(count / 2);
-  for (Reader reader(fields); reader.ok() && reader.left() > 0;) {
+  for (Reader reader(fields); reader.ok() && reader.remaining() > 0;) {
     const std::string_view name = reader.bytes();
     visit(name, reader.bytes());
   }
@@ -143,7 +145,7 @@ void Hash::find_gaps() {
     });
   } else {
     for (CollectionRows::Cursor at = rows(kExpiryOrderTag).first();
-         at.valid() && time_in(at.name()) <= call().now(); at.next()) {
+         at.valid() && decode_time(at.name()) <= call().now(); at.next()) {
       gaps_.push_back(rows(kMemberTag).rank(member_row(at.name().substr(sizeof(uint64_t)))));
       std::ranges::push_heap(gaps_);
     }
@@ -182,18 +184,18 @@ uint64_t Hash::size() {
   if (!has_expired_fields()) {
     return count;
   }
-  return count - rows(kExpiryOrderTag).rank(time_bytes(call().now() + Duration::millis(1)));
+  return count - rows(kExpiryOrderTag).rank(encode_time(call().now() + Duration::millis(1)));
 }
 
 Stamp Hash::expiry_of(std::string_view name) {
-  const Value time = fields_expire == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
+  const Value time = field_expiry == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
   if (!time.has_value()) {
     return Stamp::never();
   }
-  return time_in(*time);
+  return decode_time(*time);
 }
 
-// Sets the expiry time of a field. This may leave fields_expire, the earliest expiry time of all
+// Sets the expiry time of a field. This may leave field_expiry, the earliest expiry time of all
 // fields, too early. save() computes its exact value.
 void Hash::set_expiry(std::string_view name, Stamp expiry) {
   const Stamp old = expiry_of(name);
@@ -202,22 +204,22 @@ void Hash::set_expiry(std::string_view name, Stamp expiry) {
   }
   has_changed_ttls_ = true;
   if (old != Stamp::never()) {
-    rows(kExpiryOrderTag).erase(time_bytes(old).append(name));
+    rows(kExpiryOrderTag).erase(encode_time(old).append(name));
   }
   if (expiry == Stamp::never()) {
     rows(kFieldTtlTag).erase(name);
     return;
   }
-  rows(kFieldTtlTag).put(name, time_bytes(expiry));
-  rows(kExpiryOrderTag).put(time_bytes(expiry).append(name), {});
-  fields_expire = std::min(fields_expire, expiry);
+  rows(kFieldTtlTag).put(name, encode_time(expiry));
+  rows(kExpiryOrderTag).put(encode_time(expiry).append(name), {});
+  field_expiry = std::min(field_expiry, expiry);
 }
 
 bool Hash::remove_expired() {
   const uint64_t bytes_before = bytes();
   size_t removed = 0;
   for (CollectionRows::Cursor at = rows(kExpiryOrderTag).first();
-       at.valid() && time_in(at.name()) <= call().now() && removed < kExpiredFieldsMax &&
+       at.valid() && decode_time(at.name()) <= call().now() && removed < kExpiredFieldsMax &&
        bytes_before - bytes() < kExpiredBytesMax;
        at.next(), ++removed) {
     erase_stored(at.name().substr(sizeof(uint64_t)));
@@ -230,9 +232,9 @@ void Hash::encode_fields() {
     return;
   }
   const CollectionRows::Cursor earliest = rows(kExpiryOrderTag).first();
-  fields_expire = earliest.valid() ? time_in(earliest.name()) : Stamp::never();
+  field_expiry = earliest.valid() ? decode_time(earliest.name()) : Stamp::never();
   if (is_small_ && !earliest.valid()) {
-    forget_rows();
+    mark_no_rows();
   }
 }
 

@@ -9,7 +9,7 @@
 //
 // An expired field is treated as missing, but it is stored, and counted in Collection::count, until
 // remove_expired() erases it. The leader proposes that removal once the earliest expiry time of any
-// field (Collection::fields_expire) has passed.
+// field (Collection::field_expiry) has passed.
 #pragma once
 
 #include <string_view>
@@ -60,7 +60,7 @@ class Hash : public Collection {
     size_t size;
   };
   [[nodiscard]] Field locate(std::string_view name) const;
-  [[nodiscard]] bool has_expired_fields() const { return fields_expire <= call().now(); }
+  [[nodiscard]] bool has_expired_fields() const { return field_expiry <= call().now(); }
   // These three work on all stored fields, including those that have expired but are not yet
   // removed.
   bool put_stored(std::string_view name, std::string_view value);

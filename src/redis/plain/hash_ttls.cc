@@ -22,17 +22,17 @@ constexpr int64_t kFieldDeleted = 2;
 
 // ---- arguments ----------------------------------------------------------------------------------
 
-Stamp field_expiry_at(const Call& call, size_t at, ExpiryFormat form) {
+Stamp parse_field_expiry(const Call& call, size_t at, ExpiryFormat format) {
   const int64_t number = call.integer(at);
   Call::require(number >= 0, "ERR invalid expire time, must be >= 0");
-  if (is_absolute(form)) {
+  if (is_absolute(format)) {
     call.require_accurate_clock();
   }
-  const int64_t base = is_absolute(form) ? 0 : call.now().millis();
-  if (number > (kFieldExpiryMillisMax - base) / millis_of(form)) {
+  const int64_t base = is_absolute(format) ? 0 : call.now().millis();
+  if (number > (kFieldExpiryMillisMax - base) / millis_of(format)) {
     Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
   }
-  return Stamp::from_millis(base + number * millis_of(form));
+  return Stamp::from_millis(base + number * millis_of(format));
 }
 
 // Fails with an error that quotes `word`. As in Redis, the quote is cut at the first zero byte, and
@@ -43,7 +43,7 @@ Stamp field_expiry_at(const Call& call, size_t at, ExpiryFormat form) {
   Call::fail("ERR unknown argument: " + std::string(word));
 }
 
-uint64_t field_count_at(const Call& call, size_t at, std::string_view error) {
+uint64_t parse_field_count(const Call& call, size_t at, std::string_view error) {
   const int64_t count = call.integer(at, error);
   Call::require(count > 0, error);
   return static_cast<uint64_t>(count);
@@ -51,12 +51,12 @@ uint64_t field_count_at(const Call& call, size_t at, std::string_view error) {
 
 // Parses "FIELDS count field ..." for a command that takes nothing else after the key, and returns
 // the fields.
-Arguments only_fields(const Call& call) {
-  Call::require(call.is(2, "fields"),
+Arguments parse_field_list(const Call& call) {
+  Call::require(call.is_keyword(2, "fields"),
                 "ERR Mandatory argument FIELDS is missing or not at the right position");
-  Call::require(
-      field_count_at(call, 3, "ERR Number of fields must be a positive integer") == call.size() - 4,
-      "ERR The `numfields` parameter must match the number of arguments");
+  Call::require(parse_field_count(call, 3, "ERR Number of fields must be a positive integer") ==
+                    call.size() - 4,
+                "ERR The `numfields` parameter must match the number of arguments");
   return call.arguments.subspan(4);
 }
 
@@ -64,12 +64,13 @@ Arguments only_fields(const Call& call) {
 // after them.
 struct FieldListParser {
   // Reads the list that begins at `at`, and returns the position of its last word.
-  size_t read(const Call& call, size_t at, size_t words_each, std::string_view count_error) {
+  size_t read(const Call& call, size_t at, size_t words_per_field, std::string_view count_error) {
     Call::require(words.empty(), "ERR FIELDS keyword specified multiple times");
     Call::require(at + 1 < call.size(), count_error);
-    const uint64_t count = field_count_at(call, at + 1, count_error);
-    Call::require(count <= (call.size() - at - 2) / words_each, "ERR wrong number of arguments");
-    words = call.arguments.subspan(at + 2, count * words_each);
+    const uint64_t count = parse_field_count(call, at + 1, count_error);
+    Call::require(count <= (call.size() - at - 2) / words_per_field,
+                  "ERR wrong number of arguments");
+    words = call.arguments.subspan(at + 2, count * words_per_field);
     return at + 1 + words.size();
   }
 
@@ -81,30 +82,31 @@ struct FieldExpiryOptions : FieldListParser {
   FieldExpiryOptions(const Call& call, bool is_set) {
     constexpr std::array<std::string_view, 4> kTimes = {"ex", "px", "exat", "pxat"};
     for (size_t at = 2; at < call.size(); ++at) {
-      const auto time = std::ranges::find_if(kTimes, [&](auto each) { return call.is(at, each); });
-      if (call.is(at, "fields")) {
+      const auto time =
+          std::ranges::find_if(kTimes, [&](auto each) { return call.is_keyword(at, each); });
+      if (call.is_keyword(at, "fields")) {
         at = read(call, at, is_set ? 2 : 1, "ERR invalid number of fields");
-      } else if (is_set && (call.is(at, "fnx") || call.is(at, "fxx"))) {
+      } else if (is_set && (call.is_keyword(at, "fnx") || call.is_keyword(at, "fxx"))) {
         Call::require(!must_exist.has_value(),
                       "ERR Only one of FXX or FNX arguments can be specified");
-        must_exist = call.is(at, "fxx");
-      } else if (time == kTimes.end() && !call.is(at, is_set ? "keepttl" : "persist")) {
+        must_exist = call.is_keyword(at, "fxx");
+      } else if (time == kTimes.end() && !call.is_keyword(at, is_set ? "keepttl" : "persist")) {
         fail_as_unknown(call[at]);
-      } else if (expiry.has_value() || has_no_time) {
+      } else if (expiry.has_value() || is_keep_or_persist) {
         Call::fail(std::string("ERR Only one of EX, PX, EXAT, PXAT or ") +
                    (is_set ? "KEEPTTL" : "PERSIST") + " arguments can be specified");
       } else if (time == kTimes.end()) {
-        has_no_time = true;
+        is_keep_or_persist = true;
       } else {
         Call::require(++at < call.size(), "ERR missing expire time");
-        expiry = field_expiry_at(call, at, static_cast<ExpiryFormat>(time - kTimes.begin()));
+        expiry = parse_field_expiry(call, at, static_cast<ExpiryFormat>(time - kTimes.begin()));
       }
     }
     Call::require(!words.empty(), "ERR missing FIELDS argument");
   }
 
   std::optional<Stamp> expiry;
-  bool has_no_time = false;  // KEEPTTL or PERSIST
+  bool is_keep_or_persist = false;  // KEEPTTL or PERSIST
   std::optional<bool> must_exist;
 };
 
@@ -141,7 +143,7 @@ class FieldExpiryUpdater {
     } else if (expiry_ <= call_.now()) {
       event = "hdel";
     }
-    save_changed(call_, hash_, KeyspaceEventClass::kHash, event);
+    save_and_notify_change(call_, hash_, KeyspaceEventClass::kHash, event);
   }
 
  private:
@@ -156,16 +158,17 @@ class FieldExpiryUpdater {
 template <ExpiryFormat kForm>
 void hexpire(Call& call) {
   Hash hash(call, call[1]);
-  const Stamp expiry = field_expiry_at(call, 2, kForm);
+  const Stamp expiry = parse_field_expiry(call, 2, kForm);
   FieldListParser fields;
   std::string condition;
   for (size_t at = 3; at < call.size(); ++at) {
-    if (call.is(at, "fields")) {
+    if (call.is_keyword(at, "fields")) {
       Call::require(!fields.words.empty() || at + 2 < call.size(),
                     "ERR FIELDS requires at least numfields and one field argument");
       at = fields.read(call, at, 1, "ERR Parameter `numFields` should be greater than 0");
-    } else if (call.is(at, "nx") || call.is(at, "xx") || call.is(at, "gt") || call.is(at, "lt")) {
-      Call::require(condition.empty() || call.is(at, condition),
+    } else if (call.is_keyword(at, "nx") || call.is_keyword(at, "xx") ||
+               call.is_keyword(at, "gt") || call.is_keyword(at, "lt")) {
+      Call::require(condition.empty() || call.is_keyword(at, condition),
                     "ERR Multiple condition flags specified");
       condition = lower_case(call[at]);
     } else {
@@ -173,7 +176,7 @@ void hexpire(Call& call) {
     }
   }
   Call::require(!fields.words.empty(), "ERR missing FIELDS argument");
-  FieldExpiryUpdater change(call, hash, expiry);
+  FieldExpiryUpdater updater(call, hash, expiry);
   call.reply.array(fields.words.size());
   for (const std::string_view field : fields.words) {
     const Stamp old = hash.expiry_of(field);
@@ -185,21 +188,21 @@ void hexpire(Call& call) {
     } else if (is_refused) {
       call.reply.integer(kConditionNotMet);
     } else {
-      call.reply.integer(change.apply(field));
+      call.reply.integer(updater.apply(field));
     }
   }
-  change.save();
+  updater.save();
 }
 
 void hpersist(Call& call) {
   Hash hash(call, call[1]);
-  const Arguments fields = only_fields(call);
-  FieldExpiryUpdater change(call, hash, Stamp::never());
+  const Arguments fields = parse_field_list(call);
+  FieldExpiryUpdater updater(call, hash, Stamp::never());
   call.reply.array(fields.size());
   for (const std::string_view field : fields) {
-    call.reply.integer(hash.find(field).has_value() ? change.apply(field) : kNoSuchField);
+    call.reply.integer(hash.find(field).has_value() ? updater.apply(field) : kNoSuchField);
   }
-  change.save();
+  updater.save();
 }
 
 // Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Results in seconds are rounded up, unlike
@@ -207,7 +210,7 @@ void hpersist(Call& call) {
 template <ExpiryFormat kForm>
 void httl(Call& call) {
   Hash hash(call, call[1]);
-  const Arguments fields = only_fields(call);
+  const Arguments fields = parse_field_list(call);
   const int64_t base = is_absolute(kForm) ? 0 : call.now().millis();
   call.reply.array(fields.size());
   for (const std::string_view field : fields) {
@@ -223,27 +226,28 @@ void httl(Call& call) {
 }
 
 void get_and_expire(Call& call, Hash& hash, Arguments fields, std::optional<Stamp> expiry) {
-  FieldExpiryUpdater change(call, hash, expiry.value_or(Stamp::never()));
+  FieldExpiryUpdater updater(call, hash, expiry.value_or(Stamp::never()));
   call.reply.array(fields.size());
   for (const std::string_view field : fields) {
     const Value value = hash.find(field);
-    tell_value(call.reply, value);
+    write_value(call.reply, value);
     if (value.has_value() && expiry.has_value()) {
-      change.apply(field);
+      updater.apply(field);
     }
   }
-  change.save();
+  updater.save();
 }
 
 void hgetdel(Call& call) {
   Hash hash(call, call[1]);
-  get_and_expire(call, hash, only_fields(call), Stamp());
+  get_and_expire(call, hash, parse_field_list(call), Stamp());
 }
 
 void hgetex(Call& call) {
   Hash hash(call, call[1]);
   const FieldExpiryOptions options(call, false);
-  get_and_expire(call, hash, options.words, options.has_no_time ? Stamp::never() : options.expiry);
+  get_and_expire(call, hash, options.words,
+                 options.is_keep_or_persist ? Stamp::never() : options.expiry);
 }
 
 void hsetex(Call& call) {
@@ -256,18 +260,19 @@ void hsetex(Call& call) {
     }
   }
   for (size_t at = 0; at < pairs.size(); at += 2) {
-    hash.put(pairs[at], pairs[at + 1],
-             options.has_no_time ? Hash::FieldTtlPolicy::kKeep : Hash::FieldTtlPolicy::kRemove);
+    hash.put(
+        pairs[at], pairs[at + 1],
+        options.is_keep_or_persist ? Hash::FieldTtlPolicy::kKeep : Hash::FieldTtlPolicy::kRemove);
   }
-  save_changed(call, hash, KeyspaceEventClass::kHash, "hset");
+  save_and_notify_change(call, hash, KeyspaceEventClass::kHash, "hset");
   if (options.expiry.has_value()) {
-    FieldExpiryUpdater change(call, hash, *options.expiry);
+    FieldExpiryUpdater updater(call, hash, *options.expiry);
     for (size_t at = 0; at < pairs.size(); at += 2) {
       if (hash.find(pairs[at]).has_value()) {  // a repeated field may have been deleted already
-        change.apply(pairs[at]);
+        updater.apply(pairs[at]);
       }
     }
-    change.save();
+    updater.save();
   }
   call.reply.integer(1);
 }
@@ -276,7 +281,7 @@ void hsetex(Call& call) {
 void hexpired(Call& call) {
   Hash hash(call, call[1]);
   if (hash.remove_expired()) {
-    save_changed(call, hash, KeyspaceEventClass::kHash, "hexpired");
+    save_and_notify_change(call, hash, KeyspaceEventClass::kHash, "hexpired");
   }
   call.reply.ok();
 }

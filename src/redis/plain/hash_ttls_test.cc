@@ -13,99 +13,99 @@ class FieldTtls : public ::testing::TestWithParam<int> {
     for (int number = 0; number < GetParam(); ++number) {
       words.insert(words.end(), {"f" + std::to_string(number), "v"});
     }
-    rig_.run(words);
+    harness_.run(words);
   }
 
-  [[nodiscard]] const kv::State& state() const { return rig_.leader.machine(); }
+  [[nodiscard]] const kv::State& state() const { return harness_.leader.machine(); }
   [[nodiscard]] static std::string count(int more) {
     return ":" + std::to_string(GetParam() + more);
   }
-  void pass(int64_t millis) { rig_.now = rig_.now + Duration::millis(millis); }
+  void pass(int64_t millis) { harness_.now = harness_.now + Duration::millis(millis); }
   // Applies what the leader would propose by now, and returns the number of commands.
   int run_due() {
     int commands = 0;
-    for (; state().next_due() <= rig_.now && commands < 100; ++commands) {
-      rig_.apply(state().due_command(rig_.now));
+    for (; state().next_due() <= harness_.now && commands < 100; ++commands) {
+      harness_.apply(state().due_command(harness_.now));
     }
     return commands;
   }
 
-  Harness rig_;
+  Harness harness_;
 };
 INSTANTIATE_TEST_SUITE_P(plain, FieldTtls, ::testing::Values(0, 200));
 
 TEST_P(FieldTtls, an_expired_field_is_missing_before_it_is_removed) {
-  EXPECT_EQ(rig_("hpexpire h 1500 fields 1 a"), "*1 :1");
+  EXPECT_EQ(harness_("hpexpire h 1500 fields 1 a"), "*1 :1");
   pass(1'499);
-  EXPECT_EQ(rig_("httl h fields 2 a b"), "*2 :1 :-1");
-  EXPECT_EQ(rig_("hlen h"), count(2));
+  EXPECT_EQ(harness_("httl h fields 2 a b"), "*2 :1 :-1");
+  EXPECT_EQ(harness_("hlen h"), count(2));
   pass(1);
-  EXPECT_EQ(rig_("hlen h"), count(1));
-  EXPECT_EQ(rig_("hmget h a b"), "*2 _ 2");
-  EXPECT_EQ(rig_("hscan h 0 match ? count 1000"), "*2 0 *2 b 2");
-  EXPECT_EQ(rig_("hpttl h fields 1 a"), "*1 :-2");
-  EXPECT_EQ(rig_("hpersist h fields 1 a"), "*1 :-2");
-  EXPECT_EQ(rig_("hdel h a"), ":0");
+  EXPECT_EQ(harness_("hlen h"), count(1));
+  EXPECT_EQ(harness_("hmget h a b"), "*2 _ 2");
+  EXPECT_EQ(harness_("hscan h 0 match ? count 1000"), "*2 0 *2 b 2");
+  EXPECT_EQ(harness_("hpttl h fields 1 a"), "*1 :-2");
+  EXPECT_EQ(harness_("hpersist h fields 1 a"), "*1 :-2");
+  EXPECT_EQ(harness_("hdel h a"), ":0");
   for (const char* const line : {"hkeys h", "hrandfield h 1000", "hrandfield h -3000"}) {
-    const std::string names = rig_(line) + " ";
+    const std::string names = harness_(line) + " ";
     EXPECT_TRUE(names.find(" a ") == names.npos && names.find(" b ") != names.npos) << line;
   }
-  EXPECT_EQ(rig_("hincrby h a 5"), ":5");
-  EXPECT_EQ(rig_("httl h fields 1 a"), "*1 :-1");
-  EXPECT_EQ(rig_("hlen h"), count(2));
+  EXPECT_EQ(harness_("hincrby h a 5"), ":5");
+  EXPECT_EQ(harness_("httl h fields 1 a"), "*1 :-1");
+  EXPECT_EQ(harness_("hlen h"), count(2));
   EXPECT_EQ(state().next_due(), Stamp::never());
 }
 
 TEST_P(FieldTtls, random_fields_skip_each_expired_field) {
-  rig_("hset h c 3 d 4 e 5");
-  rig_("hpexpire h 1 fields 7 a c d f0 f7 f99 f199");
+  harness_("hset h c 3 d 4 e 5");
+  harness_("hpexpire h 1 fields 7 a c d f0 f7 f99 f199");
   pass(1);
-  EXPECT_EQ(rig_("hrandfield h 1000"), rig_("hkeys h"));
+  EXPECT_EQ(harness_("hrandfield h 1000"), harness_("hkeys h"));
 }
 
 TEST_P(FieldTtls, steady_expiry_does_not_starve_other_background_work) {
   for (const std::string_view steady : {"set k# v px 1", "hsetex g px 1 fields 1 f# v"}) {
     const uint64_t bytes = state().table().bytes();
-    rig_("copy h deleted");
-    rig_("del deleted");
-    rig_("hsetex brief px 1 fields 1 a 1");
+    harness_("copy h deleted");
+    harness_("del deleted");
+    harness_("hsetex brief px 1 fields 1 a 1");
     for (int turn = 0; turn < 40; ++turn) {
-      rig_(std::string(steady).replace(steady.find('#'), 1, std::to_string(turn)));
-      rig_.now = rig_.now + Duration::micros(2'001);
-      rig_.apply(state().due_command(rig_.now));
+      harness_(std::string(steady).replace(steady.find('#'), 1, std::to_string(turn)));
+      harness_.now = harness_.now + Duration::micros(2'001);
+      harness_.apply(state().due_command(harness_.now));
     }
-    EXPECT_EQ(rig_("exists brief"), ":0") << steady;
+    EXPECT_EQ(harness_("exists brief"), ":0") << steady;
     EXPECT_LT(state().table().bytes(), bytes + 1'000) << steady;
   }
 }
 
 TEST_P(FieldTtls, removing_all_field_ttls_restores_the_memory_usage_of_a_hash) {
   const uint64_t bytes = state().usage().bytes;
-  rig_("hexpire h 10 fields 2 a b");
+  harness_("hexpire h 10 fields 2 a b");
   EXPECT_GT(state().usage().bytes, bytes);
-  rig_("hpersist h fields 1 a");
-  rig_("hset h b 2");
+  harness_("hpersist h fields 1 a");
+  harness_("hset h b 2");
   EXPECT_EQ(state().usage().bytes, bytes);
   EXPECT_EQ(state().next_due(), Stamp::never());
 }
 
 TEST_P(FieldTtls, hash_fields_still_expire_after_copy_rename_move_and_snapshot_restore) {
-  rig_("hpexpire h 100 fields 1 a");
-  rig_("hpexpire h 200 fields 1 b");
-  rig_("copy h copied");
-  rig_("expire copied 100");
-  rig_("rename h renamed");
-  rig_("move renamed 3");
+  harness_("hpexpire h 100 fields 1 a");
+  harness_("hpexpire h 200 fields 1 b");
+  harness_("copy h copied");
+  harness_("expire copied 100");
+  harness_("rename h renamed");
+  harness_("move renamed 3");
   std::string image;
-  for (const auto source = rig_.leader.freeze(); source->next(1 << 20, image);) {
+  for (const auto source = harness_.leader.freeze(); source->next(1 << 20, image);) {
   }
-  rig_.leader.restore_begin();
-  ASSERT_TRUE(rig_.leader.restore_piece(image).ok() && rig_.leader.restore_end().ok());
+  harness_.leader.restore_begin();
+  ASSERT_TRUE(harness_.leader.restore_piece(image).ok() && harness_.leader.restore_end().ok());
   pass(99);
   EXPECT_EQ(run_due(), 0);
   pass(1);
   EXPECT_EQ(run_due(), 2) << "one for each database";
-  EXPECT_EQ(rig_("hpttl copied fields 2 a b"), "*2 :-2 :100");
+  EXPECT_EQ(harness_("hpttl copied fields 2 a b"), "*2 :-2 :100");
   pass(100);
   EXPECT_EQ(run_due(), 2);
   EXPECT_EQ(state().usage().keys, GetParam() == 0 ? 0u : 2u);
@@ -116,21 +116,21 @@ TEST_P(FieldTtls, many_expired_fields_are_removed_in_several_commands) {
   for (int number = 0; number < 2'500; ++number) {
     words.insert(words.end(), {"n" + std::to_string(number), "v"});
   }
-  EXPECT_EQ(rig_.run(words), ":1\r\n");
+  EXPECT_EQ(harness_.run(words), ":1\r\n");
   pass(5);
-  EXPECT_EQ(rig_("hlen h"), count(2));
+  EXPECT_EQ(harness_("hlen h"), count(2));
   EXPECT_EQ(run_due(), 3);
-  EXPECT_EQ(rig_("hlen h"), count(2));
+  EXPECT_EQ(harness_("hlen h"), count(2));
 }
 
 TEST_P(FieldTtls, a_script_sees_a_redis_version_that_has_field_ttls) {
   const char* const version =
       "return {redis.REDIS_VERSION:sub(1, 3), redis.REDIS_VERSION_NUM / 256}";
-  EXPECT_EQ(rig_.run({"eval", version, "0"}), "*2\r\n$3\r\n7.4\r\n:1796\r\n");
+  EXPECT_EQ(harness_.run({"eval", version, "0"}), "*2\r\n$3\r\n7.4\r\n:1796\r\n");
 }
 
 TEST_P(FieldTtls, hscan_accepts_novalues_as_a_pattern) {
-  EXPECT_EQ(rig_("hscan h 0 match novalues count 1000"), "*2 0 *0");
+  EXPECT_EQ(harness_("hscan h 0 match novalues count 1000"), "*2 0 *0");
 }
 
 }  // namespace

@@ -17,7 +17,7 @@ void hset(Call& call) {
   for (size_t at = 2; at < call.size(); at += 2) {
     added += hash.put(call[at], call[at + 1]);
   }
-  save_changed(call, hash, KeyspaceEventClass::kHash, "hset");
+  save_and_notify_change(call, hash, KeyspaceEventClass::kHash, "hset");
   if (kCounts) {
     call.reply.integer(added);
   } else {
@@ -40,7 +40,7 @@ void hdel(Call& call) {
     erased += hash.erase(name);
   }
   if (erased > 0) {
-    save_changed(call, hash, KeyspaceEventClass::kHash, "hdel");
+    save_and_notify_change(call, hash, KeyspaceEventClass::kHash, "hdel");
   }
   call.reply.integer(erased);
 }
@@ -50,7 +50,7 @@ void hincrby(Call& call) {
   Hash hash(call, call[1]);
   const int64_t sum = add_integer(hash.find(call[2]), delta, "hash value is not an integer");
   hash.put(call[2], std::to_string(sum), Hash::FieldTtlPolicy::kKeep);
-  save_changed(call, hash, KeyspaceEventClass::kHash, "hincrby");
+  save_and_notify_change(call, hash, KeyspaceEventClass::kHash, "hincrby");
   call.reply.integer(sum);
 }
 
@@ -60,17 +60,17 @@ void hincrbyfloat(Call& call) {
   const std::string sum =
       add_decimal(call, hash.find(call[2]), call[3], "ERR hash value is not a float");
   hash.put(call[2], sum, Hash::FieldTtlPolicy::kKeep);
-  save_changed(call, hash, KeyspaceEventClass::kHash, "hincrbyfloat");
+  save_and_notify_change(call, hash, KeyspaceEventClass::kHash, "hincrbyfloat");
   call.reply.bulk(sum);
 }
 
-void hget(Call& call) { tell_value(call.reply, Hash(call, call[1]).find(call[2])); }
+void hget(Call& call) { write_value(call.reply, Hash(call, call[1]).find(call[2])); }
 
 void hmget(Call& call) {
   Hash hash(call, call[1]);
   call.reply.array(call.size() - 2);
   for (const std::string_view name : call.arguments.subspan(2)) {
-    tell_value(call.reply, hash.find(name));
+    write_value(call.reply, hash.find(name));
   }
 }
 
@@ -97,7 +97,7 @@ void hkeys(Call& call) {
 
 bool has_novalues(Arguments arguments) {
   size_t at = 3;
-  while (at < arguments.size() && !is_word(arguments[at], "novalues")) {
+  while (at < arguments.size() && !equals_ignore_case(arguments[at], "novalues")) {
     at += 2;
   }
   return at < arguments.size();
@@ -123,20 +123,20 @@ void hscan(Call& call) {
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   size_t count = 0;
   hash.for_each([&](auto name, auto value) {
     if (options.pattern.matches(name)) {
       count += write(name, value);
     }
   });
-  call.reply.array_since(mark, count);
+  call.reply.insert_array_header(savepoint, count);
 }
 
 void hrandfield(Call& call) {
   const bool has_count = call.size() > 2;
   const int64_t count = has_count ? integer_between(call, 2, -INT64_MAX, INT64_MAX) : 1;
-  const bool with_values = call.size() == 4 && call.is(3, "withvalues");
+  const bool with_values = call.size() == 4 && call.is_keyword(3, "withvalues");
   Call::require(call.size() <= 3 || with_values, kSyntaxError);
   Call::require(!with_values || std::abs(count) <= INT64_MAX / 2, "ERR value is out of range");
   Hash hash(call, call[1]);

@@ -47,7 +47,7 @@ uint64_t murmur(std::string_view bytes) {
   const auto fold = [](uint64_t number) { return number ^ number >> 47; };
   uint64_t hash = 0xadc83b19 ^ bytes.size() * kFactor;
   Reader reader(bytes);
-  while (reader.left() >= sizeof(uint64_t)) {
+  while (reader.remaining() >= sizeof(uint64_t)) {
     hash = (hash ^ fold(reader.u64() * kFactor) * kFactor) * kFactor;
   }
   if (const std::string_view rest = reader.rest(); !rest.empty()) {
@@ -72,16 +72,16 @@ HllRegister register_of(Call& call, std::string_view element) {
 
 // ---- the dense form -----------------------------------------------------------------------------
 
-// Raises a register of the dense value to `wanted.rank`. Returns true if the value has changed.
-bool raise_dense(StringEditor& value, HllRegister wanted) {
-  const size_t offset = kHeaderBytes + wanted.index * 6 / 8;
-  const size_t shift = wanted.index * 6 % 8;
+// Raises a register of the dense value to `update.rank`. Returns true if the value has changed.
+bool raise_dense(StringEditor& value, HllRegister update) {
+  const size_t offset = kHeaderBytes + update.index * 6 / 8;
+  const size_t shift = update.index * 6 % 8;
   int bytes = value.get(offset) | value.get(offset + 1) << 8;
   const int old = bytes >> shift & 63;
-  if (wanted.rank <= old) {
+  if (update.rank <= old) {
     return false;
   }
-  bytes += (wanted.rank - old) << shift;
+  bytes += (update.rank - old) << shift;
   value.set(offset, static_cast<uint8_t>(bytes));
   if (shift + 6 > 8) {
     value.set(offset + 1, static_cast<uint8_t>(bytes >> 8));
@@ -91,7 +91,7 @@ bool raise_dense(StringEditor& value, HllRegister wanted) {
 
 // These convert eight registers between the lowest 48 bits of a word and one byte each. The steps
 // move groups of four, two and one registers.
-uint64_t spread_registers(uint64_t bits) {
+uint64_t unpack_registers(uint64_t bits) {
   bits = (bits & 0xff'ffff) | (bits << 8 & 0x00ff'ffff'0000'0000);
   bits = (bits & 0x0000'0fff'0000'0fff) | (bits << 4 & 0x0fff'0000'0fff'0000);
   return (bits & 0x003f'003f'003f'003f) | (bits << 2 & 0x3f00'3f00'3f00'3f00);
@@ -130,21 +130,23 @@ struct SparseRun {
 // REQUIRES: the rank is at most kSparseRankMax.
 void append_run(SparseRun run, std::string& value) {
   while (run.length > 0) {
-    const size_t more = std::min<size_t>(run.length, run.rank == 0 ? kRegisters : 4) - 1;
-    if (more >= 64) {
-      value.push_back(static_cast<char>(0x40 | more >> 8));
+    const size_t length_minus_one =
+        std::min<size_t>(run.length, run.rank == 0 ? kRegisters : 4) - 1;
+    if (length_minus_one >= 64) {
+      value.push_back(static_cast<char>(0x40 | length_minus_one >> 8));
     }
-    value.push_back(static_cast<char>(run.rank == 0 ? more : 0x80 | (run.rank - 1u) << 2 | more));
-    run.length -= more + 1;
+    value.push_back(static_cast<char>(
+        run.rank == 0 ? length_minus_one : 0x80 | (run.rank - 1u) << 2 | length_minus_one));
+    run.length -= length_minus_one + 1;
   }
 }
 
 // Like raise_dense(). It splits the register's run, and joins the register with neighbouring runs
 // of the same rank. REQUIRES: the rank is at most kSparseRankMax.
-bool raise_sparse(std::string& value, HllRegister wanted) {
+bool raise_sparse(std::string& value, HllRegister update) {
   size_t begin = kHeaderBytes;
   size_t end = begin;
-  size_t before = wanted.index;
+  size_t before = update.index;
   SparseRun previous;
   SparseRun run = read_run(value, end);
   while (before >= run.length) {
@@ -152,17 +154,17 @@ bool raise_sparse(std::string& value, HllRegister wanted) {
     begin = end;
     previous = std::exchange(run, read_run(value, end));
   }
-  if (wanted.rank <= run.rank) {
+  if (update.rank <= run.rank) {
     return false;
   }
   const size_t after = run.length - before - 1;
-  SparseRun raised{wanted.rank, 1};
-  if (before == 0 && previous.rank == wanted.rank) {
+  SparseRun raised{update.rank, 1};
+  if (before == 0 && previous.rank == update.rank) {
     raised.length += previous.length;
     --begin;
   }
   if (size_t next_end = end; after == 0 && end < value.size()) {
-    if (const SparseRun next = read_run(value, next_end); next.rank == wanted.rank) {
+    if (const SparseRun next = read_run(value, next_end); next.rank == update.rank) {
       raised.length += next.length;
       end = next_end;
     }
@@ -209,18 +211,18 @@ class HyperLogLog {
     }
   }
 
-  // Sets register `wanted.index` to `wanted.rank` if that is larger. Returns true if it changed.
-  bool raise(HllRegister wanted) {
-    uint8_t& rank = ranks_[wanted.index];
-    return std::exchange(rank, std::max(rank, wanted.rank)) < wanted.rank;
+  // Sets register `update.index` to `update.rank` if that is larger. Returns true if it changed.
+  bool raise_register(HllRegister update) {
+    uint8_t& rank = ranks_[update.index];
+    return std::exchange(rank, std::max(rank, update.rank)) < update.rank;
   }
 
   [[nodiscard]] int64_t count(Call& call) const {
     call.maybe_yield(kStepsPerSketch);
     std::array<uint32_t, 64> histogram{};
     for (size_t index = 0; index < kRegisters; index += 8) {
-      for (uint64_t eight = eight_at(index); eight != 0; eight >>= 8) {
-        ++histogram[eight & 63];
+      for (uint64_t registers = load_eight_registers(index); registers != 0; registers >>= 8) {
+        ++histogram[registers & 63];
       }
     }
     // The loop has skipped most zeros.
@@ -234,28 +236,28 @@ class HyperLogLog {
     if (is_dense_ || !append_sparse(bytes)) {
       bytes.assign("HYLL").resize(kDenseBytes);
       for (size_t index = 0; index < kRegisters; index += 8) {
-        const uint64_t eight = pack_registers(eight_at(index));
-        std::memcpy(&bytes[kHeaderBytes + index / 8 * 6], &eight, 6);
+        const uint64_t registers = pack_registers(load_eight_registers(index));
+        std::memcpy(&bytes[kHeaderBytes + index / 8 * 6], &registers, 6);
       }
     }
     return bytes;
   }
 
  private:
-  [[nodiscard]] uint64_t eight_at(size_t index) const {
-    uint64_t eight = 0;
-    std::memcpy(&eight, &ranks_[index], sizeof(eight));
-    return eight;
+  [[nodiscard]] uint64_t load_eight_registers(size_t index) const {
+    uint64_t registers = 0;
+    std::memcpy(&registers, &ranks_[index], sizeof(registers));
+    return registers;
   }
 
   void merge_dense(std::string_view value) {
     std::array<uint8_t, kRegisters> other;
     for (size_t index = 0; index < kRegisters; index += 8) {
       // The word begins two bytes early, so that the last one ends within the value.
-      uint64_t eight = 0;
-      std::memcpy(&eight, &value[kHeaderBytes + index / 8 * 6 - 2], sizeof(eight));
-      eight = spread_registers(eight >> 16);
-      std::memcpy(&other[index], &eight, sizeof(eight));
+      uint64_t registers = 0;
+      std::memcpy(&registers, &value[kHeaderBytes + index / 8 * 6 - 2], sizeof(registers));
+      registers = unpack_registers(registers >> 16);
+      std::memcpy(&other[index], &registers, sizeof(registers));
     }
     for (size_t index = 0; index < kRegisters; ++index) {
       ranks_[index] = std::max(ranks_[index], other[index]);
@@ -268,7 +270,7 @@ class HyperLogLog {
       const SparseRun run = read_run(value, at);
       Call::require(index + run.length <= kRegisters, kCorruptedSketch);
       for (size_t each = 0; run.rank > 0 && each < run.length; ++each) {
-        raise({index + each, run.rank});
+        raise_register({index + each, run.rank});
       }
       index += run.length;
     }
@@ -318,7 +320,7 @@ bool add_to_decoded(Call& call, const KeyEntry& key) {
   sketch.merge(call, key);
   bool has_changed = !key.found;
   for (const std::string_view element : call.arguments.subspan(2)) {
-    has_changed |= sketch.raise(register_of(call, element));
+    has_changed |= sketch.raise_register(register_of(call, element));
   }
   if (has_changed) {
     put_sketch(call, sketch.value(call), key.expires);
@@ -338,11 +340,11 @@ bool add_to_sparse(Call& call, const KeyEntry& key) {
   bool has_changed = !key.found;
   for (const std::string_view element : call.arguments.subspan(2)) {
     call.maybe_yield(value.size() / 16);
-    const HllRegister wanted = register_of(call, element);
-    if (wanted.rank > kSparseRankMax) {
+    const HllRegister update = register_of(call, element);
+    if (update.rank > kSparseRankMax) {
       return add_to_decoded(call, key);
     }
-    has_changed |= raise_sparse(value, wanted);
+    has_changed |= raise_sparse(value, update);
   }
   if (value.size() > kSparseBytesMax) {
     return add_to_decoded(call, key);
@@ -369,11 +371,11 @@ HyperLogLog merge_all(Call& call) {
 
 void pfcount(Call& call) {
   // Only a read uses the cache, because a hit costs fewer steps, and the caches of replicas differ.
-  if (call.size() > 2 || call.session.store != nullptr) {
+  if (call.size() > 2 || call.context.store != nullptr) {
     return call.reply.integer(merge_all(call).count(call));
   }
   const KeyEntry key = find_sketch(call, call[1]);
-  CardinalityCache& cache = call.session.view.cardinalities();
+  CardinalityCache& cache = call.context.view.cardinalities();
   std::optional<int64_t> count = cache.find(key.modified);
   if (!count.has_value()) {
     HyperLogLog sketch;
@@ -391,8 +393,8 @@ void pfmerge(Call& call) {
 }
 
 constexpr Command kHyperLogLogCommands[] = {
-    {"pfadd", -2, kStoreFast | kBlind, kOneKey.with(nothing_copied), "hyperloglog", "2.8.9",
-     kLevel1, "Adds elements to a HyperLogLog.", pfadd},
+    {"pfadd", -2, kStoreFast | kBlind, kOneKey.with_copy_estimator(nothing_copied), "hyperloglog",
+     "2.8.9", kLevel1, "Adds elements to a HyperLogLog.", pfadd},
     {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel1,
      "Estimates the number of distinct elements in the union of HyperLogLogs.", pfcount},
     {"pfmerge", -2, kStore, KeyPositions{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9",

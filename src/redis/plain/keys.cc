@@ -24,7 +24,7 @@ void exists(Call& call) {
                                            [&](auto key) { return call.find(key).found; }));
 }
 
-void tell_type(Call& call) {
+void key_type(Call& call) {
   const KeyEntry key = call.find(call[1]);
   call.reply.simple(key.found ? name_of(key.type) : "none");
 }
@@ -35,23 +35,24 @@ template <ExpiryFormat kForm>
 void expire(Call& call) {
   const Arguments options = call.arguments.subspan(3);
   for (const std::string_view word : options) {
-    if (!is_word(word, "nx") && !is_word(word, "xx") && !is_word(word, "gt") &&
-        !is_word(word, "lt")) {
+    if (!equals_ignore_case(word, "nx") && !equals_ignore_case(word, "xx") &&
+        !equals_ignore_case(word, "gt") && !equals_ignore_case(word, "lt")) {
       Call::fail("ERR Unsupported option " + std::string(word.substr(0, 128)));
     }
   }
-  const auto has = [options](std::string_view option) {
-    return std::ranges::any_of(options, [option](auto word) { return is_word(word, option); });
+  const auto has_option = [options](std::string_view option) {
+    return std::ranges::any_of(options,
+                               [option](auto word) { return equals_ignore_case(word, option); });
   };
-  Call::require(!(has("nx") && (has("xx") || has("gt") || has("lt"))),
+  Call::require(!(has_option("nx") && (has_option("xx") || has_option("gt") || has_option("lt"))),
                 "ERR NX and XX, GT or LT options at the same time are not compatible");
-  Call::require(!(has("gt") && has("lt")),
+  Call::require(!(has_option("gt") && has_option("lt")),
                 "ERR GT and LT options at the same time are not compatible");
-  const Stamp expires = expiry_at(call, 2, kForm, false);
+  const Stamp expires = parse_expiry(call, 2, kForm, false);
   const Stamp old = call.find(call[1]).expires;
-  const bool is_refused = has(old == Stamp::never() ? "xx" : "nx") ||
-                          (has("gt") && expires.millis() <= old.millis()) ||
-                          (has("lt") && expires.millis() >= old.millis());
+  const bool is_refused = has_option(old == Stamp::never() ? "xx" : "nx") ||
+                          (has_option("gt") && expires.millis() <= old.millis()) ||
+                          (has_option("lt") && expires.millis() >= old.millis());
   call.reply.integer(!is_refused && expire_key(call, call[1], expires));
 }
 
@@ -69,7 +70,7 @@ void persist(Call& call) { call.reply.integer(persist_key(call, call[1])); }
 
 // ---- moving and copying -------------------------------------------------------------------------
 
-DbIndex database_at(const Call& call, size_t at) {
+DbIndex parse_database(const Call& call, size_t at) {
   const int64_t db = integer_between(call, at, INT32_MIN, INT32_MAX);
   Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
   return static_cast<DbIndex>(db);
@@ -80,7 +81,7 @@ void rename_key(Call& call) {
   Call::require(call.find(call[1]).found, kNoSuchKey);
   const bool moves = call[1] != call[2] && (kReplaces || !call.find(call[2]).found);
   if (moves) {
-    call.move(call.address(call[1]), call.address(call[2]));
+    call.move(call.db_key(call[1]), call.db_key(call[2]));
     call.notify(KeyspaceEventClass::kGeneric, "rename_from", call[1]);
     call.notify(KeyspaceEventClass::kGeneric, "rename_to", call[2]);
   }
@@ -92,11 +93,11 @@ void rename_key(Call& call) {
 }
 
 void move_key(Call& call) {
-  const DbKey target{database_at(call, 2), call[1]};
-  Call::require(target.db != call.session.db, kSameKey);
+  const DbKey target{parse_database(call, 2), call[1]};
+  Call::require(target.db != call.context.db, kSameKey);
   const bool moves = call.find(call[1]).found && !call.find(target).found;
   if (moves) {
-    call.move(call.address(call[1]), target);
+    call.move(call.db_key(call[1]), target);
     call.notify(KeyspaceEventClass::kGeneric, "move_from", call[1]);
     call.notify(KeyspaceEventClass::kGeneric, "move_to", target);
   }
@@ -104,21 +105,21 @@ void move_key(Call& call) {
 }
 
 void copy_key(Call& call) {
-  DbKey target = call.address(call[2]);
+  DbKey target = call.db_key(call[2]);
   bool replaces = false;
   for (size_t at = 3; at < call.size(); ++at) {
-    if (call.is(at, "replace")) {
+    if (call.is_keyword(at, "replace")) {
       replaces = true;
     } else {
-      Call::require(call.is(at, "db"), kSyntaxError);
-      target.db = database_at(call, ++at);
+      Call::require(call.is_keyword(at, "db"), kSyntaxError);
+      target.db = parse_database(call, ++at);
     }
   }
-  Call::require(target.db != call.session.db || call[1] != call[2], kSameKey);
+  Call::require(target.db != call.context.db || call[1] != call[2], kSameKey);
   call.count_lookups(1);
   const bool copies = call.find(call[1]).found && (replaces || !call.find(target).found);
   if (copies) {
-    call.copy(call.address(call[1]), target);
+    call.copy(call.db_key(call[1]), target);
     call.notify(KeyspaceEventClass::kGeneric, "copy_to", target);
   }
   call.reply.integer(copies);
@@ -131,7 +132,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const KeyEntry& 
   constexpr size_t kEmbeddedBytesMax = 44;
   if (key.type == Type::kString) {
     int64_t number = 0;
-    if (state::parse_whole(key.value, number)) {
+    if (state::parse_int64(key.value, number)) {
       return "int";
     }
     if (key.value.size() <= kEmbeddedBytesMax) {
@@ -163,7 +164,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const KeyEntry& 
 
 void object_encoding(Call& call) {
   call.count_lookups(1);
-  const KeyEntry key = call.peek(call.address(call[2]), true);
+  const KeyEntry key = call.peek(call.db_key(call[2]), true);
   if (key.found) {
     call.reply.bulk(encoding_of(call, call[2], key));
   } else {
@@ -188,14 +189,14 @@ void object_idletime(Call& call) {
 // single node executes it: as a plain read, or in a Lua script, which only the leader runs. It
 // fails in a transaction that every replica executes, because the results would differ.
 void object_freq(Call& call) {
-  const StoreView& view = call.session.view;
+  const StoreView& view = call.context.view;
   const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");
-  if (is_lfu && (call.session.store == nullptr || call.session.effects != nullptr) &&
+  if (is_lfu && (call.context.store == nullptr || call.context.effects != nullptr) &&
       key_error(call[2]).empty()) {
     call.maybe_yield(kSeekSteps + call[2].size() / 128);
     // Avoid Call::find(), which would count as an access. frequency_of() returns UINT8_MAX for a
     // missing key.
-    if (const uint8_t count = view.frequency_of(call.address(call[2])); count != UINT8_MAX) {
+    if (const uint8_t count = view.frequency_of(call.db_key(call[2])); count != UINT8_MAX) {
       return call.reply.integer(count);
     }
   }
@@ -212,7 +213,7 @@ void object_freq(Call& call) {
 void memory_usage(Call& call) {
   constexpr uint64_t kKeyOverheadBytes = 56;
   for (size_t at = 3; at < call.size(); at += 2) {
-    Call::require(call.is(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
+    Call::require(call.is_keyword(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
   }
   call.count_lookups(0);
   const KeyEntry key = call.find(call[2]);
@@ -235,10 +236,10 @@ void list_subcommands(Call& call) {
 using VisitKey = std::function<bool(std::string_view name, Type type)>;
 bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey& visit) {
   call.count_lookups(0);
-  const StoreView& view = call.session.view;
+  const StoreView& view = call.context.view;
   const std::string prefix = view.keys_prefix(db);
-  std::string place = prefix + std::string(first);
-  state::Table::Cursor at = view.table().at_or_after(place);
+  std::string start_key = prefix + std::string(first);
+  state::Table::Cursor at = view.table().at_or_after(start_key);
   // Each lookup is a cache miss in a large table. A second cursor runs ahead and prefetches them.
   constexpr size_t kKeysAhead = 4;
   state::Table::Cursor ahead = at;
@@ -246,8 +247,8 @@ bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey
     for (; wanted > 0 && ahead.valid() && ahead.key().starts_with(prefix); --wanted, ahead.next()) {
       (void)view.table().prefetch(ahead.key());
     }
-    place = at.key();
-    const std::string_view name = std::string_view(place).substr(prefix.size());
+    start_key = at.key();
+    const std::string_view name = std::string_view(start_key).substr(prefix.size());
     const uint64_t revision = view.revision();
     if (const KeyEntry key = call.find(DbKey{db, name}); key.found && !visit(name, key.type)) {
       return false;
@@ -255,7 +256,7 @@ bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey
     if (revision == view.revision()) {
       at.next();
     } else {
-      at = view.table().at_or_after(place + '\0');  // the change has invalidated the cursors
+      at = view.table().at_or_after(start_key + '\0');  // the change has invalidated the cursors
       ahead = {};
     }
   }
@@ -265,26 +266,26 @@ bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey
 // The keys of the selected database are adjacent in the sorted table. This returns the range of
 // their positions. As in Redis, expired keys are included until they are removed.
 IndexRange ranks_of_keys(const Call& call) {
-  const std::string prefix = call.session.view.keys_prefix(call.session.db);
-  const state::Table& table = call.session.view.table();
+  const std::string prefix = call.context.view.keys_prefix(call.context.db);
+  const state::Table& table = call.context.view.table();
   return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
 }
 
-void tell_keys(Call& call, const ScanOptions& options) {
-  const ReplyWriter::Savepoint mark = call.reply.mark();
+void write_keys(Call& call, const ScanOptions& options) {
+  const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   size_t count = 0;
-  for_each_key(call, call.session.db, {}, [&](std::string_view name, Type type) {
-    if ((!options.type.has_value() || is_word(*options.type, name_of(type))) &&
+  for_each_key(call, call.context.db, {}, [&](std::string_view name, Type type) {
+    if ((!options.type.has_value() || equals_ignore_case(*options.type, name_of(type))) &&
         options.pattern.matches(name)) {
       call.reply.bulk(name);
       ++count;
     }
     return true;
   });
-  call.reply.array_since(mark, count);
+  call.reply.insert_array_header(savepoint, count);
 }
 
-void match_keys(Call& call) { tell_keys(call, {GlobPattern(call, call[1])}); }
+void match_keys(Call& call) { write_keys(call, {GlobPattern(call, call[1])}); }
 
 // Implements SCAN inside a script or transaction, where it returns all keys in one page. Any other
 // SCAN is handled by the connection layer, which supports cursors.
@@ -293,7 +294,7 @@ void scan_keys(Call& call) {
   const ScanOptions options = scan_options(call, 2, true);
   call.reply.array(2);
   call.reply.bulk("0");
-  tell_keys(call, options);
+  write_keys(call, options);
 }
 
 void dbsize(Call& call) {
@@ -306,27 +307,28 @@ void randomkey(Call& call) {
   if (ranks.begin == ranks.end) {
     return call.reply.null();
   }
-  const StoreView& view = call.session.view;
-  const DbIndex db = call.session.db;
+  const StoreView& view = call.context.view;
+  const DbIndex db = call.context.db;
   const uint64_t rank = ranks.begin + call.random() % (ranks.end - ranks.begin);
-  const std::string drawn(view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));
-  const auto tell = [&call](std::string_view name, Type) {
+  const std::string random_key(
+      view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));
+  const auto write_key = [&call](std::string_view name, Type) {
     call.reply.bulk(name);
     return false;
   };
   // The chosen key may have expired. Take the next live key, wrapping around at the end.
-  if (for_each_key(call, db, drawn, tell) && for_each_key(call, db, {}, tell)) {
+  if (for_each_key(call, db, random_key, write_key) && for_each_key(call, db, {}, write_key)) {
     call.reply.null();
   }
 }
 
 template <bool kEveryDatabase>
 void flush(Call& call) {
-  Call::require(
-      call.size() == 1 || (call.size() == 2 && (call.is(1, "sync") || call.is(1, "async"))),
-      kSyntaxError);
+  Call::require(call.size() == 1 || (call.size() == 2 &&
+                                     (call.is_keyword(1, "sync") || call.is_keyword(1, "async"))),
+                kSyntaxError);
   for (DbIndex db = 0; db < kDatabases; ++db) {
-    if (kEveryDatabase || db == call.session.db) {
+    if (kEveryDatabase || db == call.context.db) {
       for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(DbKey{db, name}); });
     }
   }
@@ -358,24 +360,26 @@ constexpr Command kMemoryCommands[] = {
 };
 
 constexpr Command kKeyCommands[] = {
-    {"del", -2, kWrite | kBlind, kEachKey.with(nothing_copied), "generic", "1.0.0", kLevel1,
-     "Deletes keys.", del},
-    {"unlink", -2, kQuickBlind, kEachKey.with(nothing_copied), "generic", "4.0.0", kLevel1,
-     "Deletes keys.", del},
+    {"del", -2, kWrite | kBlind, kEachKey.with_copy_estimator(nothing_copied), "generic", "1.0.0",
+     kLevel1, "Deletes keys.", del},
+    {"unlink", -2, kQuickBlind, kEachKey.with_copy_estimator(nothing_copied), "generic", "4.0.0",
+     kLevel1, "Deletes keys.", del},
     {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", kLevel1,
      "Returns how many of the given keys exist.", exists},
     {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", kLevel1,
      "Returns how many of the given keys exist, like EXISTS.", exists},
     {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1, "Returns the type of a key.",
-     tell_type},
-    {"expire", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "1.0.0", kLevel1,
-     "Sets the TTL of a key in seconds.", expire<ExpiryFormat::kEx>},
-    {"pexpire", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "2.6.0", kLevel1,
-     "Sets the TTL of a key in milliseconds.", expire<ExpiryFormat::kPx>},
-    {"expireat", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "1.2.0", kLevel1,
-     "Sets the expiry time of a key, as a Unix time in seconds.", expire<ExpiryFormat::kExAt>},
-    {"pexpireat", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "2.6.0", kLevel1,
-     "Sets the expiry time of a key, as a Unix time in milliseconds.", expire<ExpiryFormat::kPxAt>},
+     key_type},
+    {"expire", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "1.0.0",
+     kLevel1, "Sets the TTL of a key in seconds.", expire<ExpiryFormat::kEx>},
+    {"pexpire", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "2.6.0",
+     kLevel1, "Sets the TTL of a key in milliseconds.", expire<ExpiryFormat::kPx>},
+    {"expireat", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "1.2.0",
+     kLevel1, "Sets the expiry time of a key, as a Unix time in seconds.",
+     expire<ExpiryFormat::kExAt>},
+    {"pexpireat", -3, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "2.6.0",
+     kLevel1, "Sets the expiry time of a key, as a Unix time in milliseconds.",
+     expire<ExpiryFormat::kPxAt>},
     {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1,
      "Returns the seconds until a key expires.", ttl<ExpiryFormat::kEx>},
     {"pttl", 2, kReadFast, kOneKey, "generic", "2.6.0", kLevel1,
@@ -384,8 +388,8 @@ constexpr Command kKeyCommands[] = {
      "Returns the Unix time of a key's expiry in seconds.", ttl<ExpiryFormat::kExAt>},
     {"pexpiretime", 2, kReadFast, kOneKey, "generic", "7.0.0", kLevel1,
      "Returns the Unix time of a key's expiry in milliseconds.", ttl<ExpiryFormat::kPxAt>},
-    {"persist", 2, kQuickBlind, kOneKey.with(nothing_copied), "generic", "2.2.0", kLevel1,
-     "Removes a key's expiry.", persist},
+    {"persist", 2, kQuickBlind, kOneKey.with_copy_estimator(nothing_copied), "generic", "2.2.0",
+     kLevel1, "Removes a key's expiry.", persist},
     {"rename", 3, kWrite, kRenamed.using_reserve(), "generic", "1.0.0", kLevel1, "Renames a key.",
      rename_key<true>},
     {"renamenx", 3, kWrite | kFast, kRenamed.using_reserve(), "generic", "1.0.0", kLevel1,

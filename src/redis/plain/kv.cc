@@ -23,7 +23,7 @@ void require_valid_keys(const Call& call) {
   fail_on_error(check_kv_keys(uses));
 }
 
-KvCommandOptions options_from(const Call& call, size_t at, uint32_t accepted) {
+KvCommandOptions parse_options(const Call& call, size_t at, uint32_t accepted) {
   KvCommandOptions options;
   fail_on_error(parse_kv_options(call.arguments, at, accepted, options));
   Call::require(key_error(call[1]).empty(), key_error(call[1]));
@@ -41,7 +41,7 @@ bool is_internal(const Call& call) { return (call.command.flags & kInternal) != 
 
 // Adds a key's data to the reply of a _KV.* command, which the HTTP and embedded APIs use
 // internally. Unlike a public KV.* reply, it has all fields, and the expiry time in microseconds.
-void write_whole_key(const KeyEntry& key, bool with_value, ReplyWriter& reply) {
+void write_internal_item(const KeyEntry& key, bool with_value, ReplyWriter& reply) {
   if (!key.found) {
     return reply.null();
   }
@@ -59,9 +59,9 @@ void write_whole_key(const KeyEntry& key, bool with_value, ReplyWriter& reply) {
 void write_previous(Call& call, const KeyEntry& previous) {
   call.reply.bulk("previous");
   if (is_internal(call)) {
-    write_whole_key(previous, true, call.reply);
+    write_internal_item(previous, true, call.reply);
   } else {
-    tell_value(call.reply, value_of(previous));
+    write_value(call.reply, value_of(previous));
   }
 }
 
@@ -72,7 +72,7 @@ void write_previous(Call& call, const KeyEntry& previous) {
 KeyEntry find_for_write(Call& call, const KvCommandOptions& options, std::string& copy) {
   const bool with_value =
       options.with_previous || options.condition.kind == WriteCondition::Kind::kValue;
-  KeyEntry key = call.find(call.address(call[1]), with_value);
+  KeyEntry key = call.find(call.db_key(call[1]), with_value);
   Call::require(!options.with_previous || key.type == Type::kString, kWrongType);
   Call::require_ok(options.condition.check(key));
   key.value = copy.assign(options.with_previous ? key.value : std::string_view());
@@ -91,15 +91,15 @@ uint64_t notify_write(Call& call, std::string_view key, std::string_view event,
   if (written.found) {
     return written.modified;
   }
-  return call.session.view.revision();
+  return call.context.view.revision();
 }
 
 // KV.PUT key value [options]
 void kv_put(Call& call) {
   const KvCommandOptions options =
-      options_from(call, 3,
-                   KvCommandOptions::kTtl | KvCommandOptions::kIfAbsent |
-                       KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
+      parse_options(call, 3,
+                    KvCommandOptions::kTtl | KvCommandOptions::kIfAbsent |
+                        KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
   std::string copy;
   const KeyEntry old = find_for_write(call, options, copy);
   call.put_string(call[1], call[2], expiry_of(call, options.ttl, old.expires));
@@ -118,11 +118,11 @@ void kv_put(Call& call) {
 // KV.GET key [NOVALUE]. A client's standalone KV.GET has its own handler (send_get), so this one
 // serves transactions and scripts. They always read the newest state, so the staleness is 0.
 void kv_get(Call& call) {
-  const bool with_value = options_from(call, 2, KvCommandOptions::kNoValue).with_value;
+  const bool with_value = parse_options(call, 2, KvCommandOptions::kNoValue).with_value;
   const KeyEntry key = with_value ? call.find_string(call[1]) : call.find(call[1]);
   if (is_internal(call)) {
     Call::require_ok(WriteCondition{WriteCondition::Kind::kPresent}.check(key));
-    write_whole_key(key, with_value, call.reply);
+    write_internal_item(key, with_value, call.reply);
   } else {
     write_kv_get_reply(key, with_value, 0, call.reply);
   }
@@ -131,13 +131,13 @@ void kv_get(Call& call) {
 // KV.DEL key [options]
 void kv_del(Call& call) {
   const KvCommandOptions options =
-      options_from(call, 2, KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
+      parse_options(call, 2, KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
   std::string copy;
   const KeyEntry old = find_for_write(call, options, copy);
   const bool was_deleted = delete_key(call, call[1]);
   call.reply.map(options.with_previous ? 3 : 2);
   call.reply.field("count", was_deleted ? 1 : 0);
-  call.reply.field("revision", call.session.view.revision());
+  call.reply.field("revision", call.context.view.revision());
   if (options.with_previous) {
     write_previous(call, old);
   }
@@ -147,12 +147,12 @@ void kv_del(Call& call) {
 // variant _KV.INCR, which the HTTP and embedded APIs use, removes the TTL in that case.
 void kv_incr(Call& call) {
   const int64_t delta = call.integer(2);
-  RequestedTtl ttl = options_from(call, 3, KvCommandOptions::kTtl).ttl;
+  RequestedTtl ttl = parse_options(call, 3, KvCommandOptions::kTtl).ttl;
   if (ttl.kind == RequestedTtl::Kind::kNone && !is_internal(call)) {
     ttl.kind = RequestedTtl::Kind::kKeep;
   }
   const KeyEntry old = call.find_string(call[1]);
-  const Result<int64_t> sum = state::add_whole(value_of(old).value_or("0"), delta);
+  const Result<int64_t> sum = state::add_to_integer_text(value_of(old).value_or("0"), delta);
   Call::require_ok(sum.status());
   call.put_string(call[1], std::to_string(*sum), expiry_of(call, ttl, old.expires));
   const uint64_t revision = notify_write(call, call[1], "incrby", ttl);
@@ -162,7 +162,7 @@ void kv_incr(Call& call) {
   call.reply.field("revision", revision);
 }
 
-void write_part(Call& call, const KeyEntry& old, uint64_t offset, std::string_view event) {
+void overwrite_range(Call& call, const KeyEntry& old, uint64_t offset, std::string_view event) {
   const uint64_t bytes = overwrite(call, old, offset, call.arguments.back());
   const uint64_t revision = notify_write(call, call[1], event, {});
   call.reply.map(3);
@@ -174,13 +174,13 @@ void write_part(Call& call, const KeyEntry& old, uint64_t offset, std::string_vi
 // _KV.APPEND key value
 void kv_append(Call& call) {
   const KeyEntry old = call.find_string(call[1]);
-  write_part(call, old, old.value.size(), "append");
+  overwrite_range(call, old, old.value.size(), "append");
 }
 
 // _KV.SETRANGE key offset value. It writes the key even if `value` is empty; SETRANGE does not.
 void kv_setrange(Call& call) {
   const auto offset = static_cast<uint64_t>(integer_between(call, 2, 0, INT64_MAX));
-  write_part(call, call.find_string(call[1]), offset, "setrange");
+  overwrite_range(call, call.find_string(call[1]), offset, "setrange");
 }
 
 // Sets the key's expiry time, or removes its TTL if `expires` is never(). Returns false if the key
@@ -195,14 +195,14 @@ bool set_expiry(Call& call, std::string_view key, Stamp expires) {
 // _KV.TOUCH key ALWAYS|NX|XX|GT|LT [options]. Sets the key's TTL, or removes the TTL if the options
 // specify none. NX, XX, GT and LT work as in EXPIRE.
 void kv_touch(Call& call) {
-  const RequestedTtl ttl = options_from(call, 3, KvCommandOptions::kTtl).ttl;
+  const RequestedTtl ttl = parse_options(call, 3, KvCommandOptions::kTtl).ttl;
   const KeyEntry key = call.find(call[1]);
   Call::require_ok(WriteCondition{WriteCondition::Kind::kPresent}.check(key));
   const Stamp old = key.expires;
   const Stamp expires = expiry_of(call, ttl, old);
-  const bool is_refused = call.is(2, old == Stamp::never() ? "xx" : "nx") ||
-                          (call.is(2, "gt") && expires <= old) ||
-                          (call.is(2, "lt") && expires >= old);
+  const bool is_refused = call.is_keyword(2, old == Stamp::never() ? "xx" : "nx") ||
+                          (call.is_keyword(2, "gt") && expires <= old) ||
+                          (call.is_keyword(2, "lt") && expires >= old);
   const bool is_set = !is_refused && set_expiry(call, call[1], expires);
   call.reply.map(2);
   call.reply.field("count", is_set ? 1 : 0);
@@ -235,7 +235,7 @@ void kv_mget(Call& call) {
   require_valid_keys(call);
   call.reply.array(call.size() - 1);
   for (const std::string_view name : call.arguments.subspan(1)) {
-    write_kv_get_reply(call.find(call.address(name), true), true, 0, call.reply);
+    write_kv_get_reply(call.find(call.db_key(name), true), true, 0, call.reply);
   }
 }
 
@@ -263,7 +263,7 @@ void kv_mtouch(Call& call) {
 template <size_t kOptionsAt>
 void keys_of_conditional_write(Arguments arguments, KeyUses& uses) {
   const bool reads = std::ranges::any_of(arguments.subspan(kOptionsAt), [](auto word) {
-    return is_word(word, "get") || is_word(word, "ifvalue");
+    return equals_ignore_case(word, "get") || equals_ignore_case(word, "ifvalue");
   });
   uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
 }
@@ -290,39 +290,40 @@ constexpr Command kVersionedCommands[] = {
      "Sets a key, and returns its version. Options: a TTL (EX, PX, EXAT, PXAT or KEEPTTL), a "
      "condition (NX, XX, IFVERSION, IFREVISION or IFVALUE), and GET.",
      kv_put},
-    {"kv.get", -2, kReadFast, kOneKey.with(copied_unless_no_value), "kv", "0.1.0", kLevel1,
+    {"kv.get", -2, kReadFast, kOneKey.with_copy_estimator(copied_unless_no_value), "kv", "0.1.0",
+     kLevel1,
      "Returns the value, version and revisions of a key. The option NOVALUE omits the value.",
      kv_get},
     {"kv.del", -2, kWrite | kFast, kKeyOfDel, "kv", "0.1.0", kLevel1,
      "Deletes a key. Options: a condition (XX, IFVERSION, IFREVISION or IFVALUE), and GET.",
      kv_del},
-    {"kv.incr", -3, kStoreFast, kOneKey.with(nothing_copied), "kv", "0.1.0", kLevel1,
+    {"kv.incr", -3, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "kv", "0.1.0", kLevel1,
      "Increments an integer, and returns its new value and version. Options: EX, PX, EXAT, PXAT.",
      kv_incr},
-    {"kv.mput", -4, kStore, KeyPositions{0, 0, 0, keys_of_mput}.with(nothing_copied), "kv", "0.1.0",
-     kLevel1,
+    {"kv.mput", -4, kStore, KeyPositions{0, 0, 0, keys_of_mput}.with_copy_estimator(nothing_copied),
+     "kv", "0.1.0", kLevel1,
      "Sets several keys: KV.MPUT count key value [key value ...]. Options: EX, PX, EXAT, PXAT, NX.",
      kv_mput},
-    {"kv.mget", -2, kReadOnly, kEachKey.with(all_copied), "kv", "0.1.0", kLevel1,
+    {"kv.mget", -2, kReadOnly, kEachKey.with_copy_estimator(all_copied), "kv", "0.1.0", kLevel1,
      "Returns several keys with their versions and revisions.", kv_mget},
-    {"kv.mdel", -2, kWrite | kBlind, kEachKey.with(nothing_copied), "kv", "0.1.0", kLevel1,
-     "Deletes several keys.", kv_mdel},
-    {"kv.mtouch", -3, kWrite | kBlind, KeyPositions{2, -1, 1}.with(nothing_copied), "kv", "0.1.0",
-     kLevel1,
+    {"kv.mdel", -2, kWrite | kBlind, kEachKey.with_copy_estimator(nothing_copied), "kv", "0.1.0",
+     kLevel1, "Deletes several keys.", kv_mdel},
+    {"kv.mtouch", -3, kWrite | kBlind, KeyPositions{2, -1, 1}.with_copy_estimator(nothing_copied),
+     "kv", "0.1.0", kLevel1,
      "Sets or removes the TTL of several keys: KV.MTOUCH milliseconds|PERSIST key [key ...].",
      kv_mtouch},
     {"_kv.put", -3, kInternal | kStore, kKeyOfPut, "kv", "", kLevel1, "", kv_put},
-    {"_kv.get", -2, kInternal | kReadOnly, kOneKey.with(copied_unless_no_value), "kv", "", kLevel1,
-     "", kv_get},
+    {"_kv.get", -2, kInternal | kReadOnly, kOneKey.with_copy_estimator(copied_unless_no_value),
+     "kv", "", kLevel1, "", kv_get},
     {"_kv.del", -2, kInternal | kWrite, kKeyOfDel, "kv", "", kLevel1, "", kv_del},
-    {"_kv.incr", -3, kInternal | kStore, kOneKey.with(nothing_copied), "kv", "", kLevel1, "",
-     kv_incr},
-    {"_kv.append", 3, kInternal | kStore, kOneKey.with(nothing_copied), "kv", "", kLevel1, "",
-     kv_append},
-    {"_kv.setrange", 4, kInternal | kStore, kOneKey.with(copied_up_to_byte), "kv", "", kLevel1, "",
-     kv_setrange},
-    {"_kv.touch", -3, kInternal | kWrite, kOneKey.with(nothing_copied), "kv", "", kLevel1, "",
-     kv_touch},
+    {"_kv.incr", -3, kInternal | kStore, kOneKey.with_copy_estimator(nothing_copied), "kv", "",
+     kLevel1, "", kv_incr},
+    {"_kv.append", 3, kInternal | kStore, kOneKey.with_copy_estimator(nothing_copied), "kv", "",
+     kLevel1, "", kv_append},
+    {"_kv.setrange", 4, kInternal | kStore, kOneKey.with_copy_estimator(copied_up_to_byte), "kv",
+     "", kLevel1, "", kv_setrange},
+    {"_kv.touch", -3, kInternal | kWrite, kOneKey.with_copy_estimator(nothing_copied), "kv", "",
+     kLevel1, "", kv_touch},
 };
 
 }  // namespace

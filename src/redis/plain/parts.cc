@@ -16,7 +16,7 @@ constexpr char kFloatTooLarge[] =
 
 bool is_infinite(std::string_view text) {
   text.remove_prefix(text.starts_with('+') || text.starts_with('-') ? 1 : 0);
-  return is_word(text, "inf") || is_word(text, "infinity");
+  return equals_ignore_case(text, "inf") || equals_ignore_case(text, "infinity");
 }
 
 }  // namespace
@@ -30,14 +30,14 @@ int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max) {
   return number;
 }
 
-Stamp expiry_at(const Call& call, size_t at, ExpiryFormat form, bool must_be_positive) {
+Stamp parse_expiry(const Call& call, size_t at, ExpiryFormat format, bool must_be_positive) {
   const int64_t number = call.integer(at);
-  if (is_absolute(form)) {
+  if (is_absolute(format)) {
     call.require_accurate_clock();
   }
-  const Stamp base = is_absolute(form) ? Stamp() : call.now();
+  const Stamp base = is_absolute(format) ? Stamp() : call.now();
   int64_t millis = 0;
-  if (__builtin_mul_overflow(number, millis_of(form), &millis) ||
+  if (__builtin_mul_overflow(number, millis_of(format), &millis) ||
       millis > INT64_MAX - base.millis() || (must_be_positive && number <= 0)) {
     Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
   }
@@ -50,16 +50,16 @@ Stamp expiry_at(const Call& call, size_t at, ExpiryFormat form, bool must_be_pos
 }
 
 IndexRange span_of(int64_t first, int64_t last, uint64_t size) {
-  const auto place = [size](int64_t position) {
+  const auto resolve_index = [size](int64_t position) {
     const int64_t from_start = position < 0 ? position + static_cast<int64_t>(size) : position;
     return static_cast<uint64_t>(std::max<int64_t>(from_start, 0));
   };
-  const uint64_t end = std::min(place(last) + 1, size);
-  return {std::min(place(first), end), end};
+  const uint64_t end = std::min(resolve_index(last) + 1, size);
+  return {std::min(resolve_index(first), end), end};
 }
 
 int64_t add_integer(Value value, int64_t delta, std::string_view error) {
-  const Result<int64_t> sum = state::add_whole(value.value_or("0"), delta, error);
+  const Result<int64_t> sum = state::add_to_integer_text(value.value_or("0"), delta, error);
   if (!sum.ok()) {
     Call::fail("ERR " + sum.status().message());
   }
@@ -88,7 +88,7 @@ std::string add_decimal(Call& call, Value value, std::string_view delta, std::st
   return sum->text();
 }
 
-void tell_value(ReplyWriter& reply, Value value) {
+void write_value(ReplyWriter& reply, Value value) {
   if (value.has_value()) {
     reply.bulk(*value);
   } else {
@@ -158,11 +158,11 @@ bool persist_key(Call& call, std::string_view key) {
   return true;
 }
 
-void save_changed(Call& call, Collection& collection, KeyspaceEventClass event,
-                  std::string_view name) {
-  const bool stays = collection.save();
+void save_and_notify_change(Call& call, Collection& collection, KeyspaceEventClass event,
+                            std::string_view name) {
+  const bool still_exists = collection.save();
   call.notify(event, name, collection.key());
-  if (!stays) {
+  if (!still_exists) {
     call.notify(KeyspaceEventClass::kGeneric, "del", collection.key());
   }
 }
@@ -171,7 +171,7 @@ void save_result(Call& call, Collection& result, KeyspaceEventClass event, std::
   if (result.count == 0) {
     delete_key(call, result.key());
   } else {
-    save_changed(call, result, event, name);
+    save_and_notify_change(call, result, event, name);
   }
   call.reply.integer(static_cast<int64_t>(result.count));
 }

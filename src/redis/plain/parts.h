@@ -33,13 +33,15 @@ void source_and_target(Arguments arguments, KeyUses& uses) {
 
 // The forms of an expiry time, named after the options of SET.
 enum class ExpiryFormat : uint8_t { kEx, kPx, kExAt, kPxAt };
-[[nodiscard]] constexpr int64_t millis_of(ExpiryFormat form) {
-  return form == ExpiryFormat::kEx || form == ExpiryFormat::kExAt ? 1'000 : 1;
+[[nodiscard]] constexpr int64_t millis_of(ExpiryFormat format) {
+  return format == ExpiryFormat::kEx || format == ExpiryFormat::kExAt ? 1'000 : 1;
 }
-[[nodiscard]] constexpr bool is_absolute(ExpiryFormat form) { return form >= ExpiryFormat::kExAt; }
+[[nodiscard]] constexpr bool is_absolute(ExpiryFormat format) {
+  return format >= ExpiryFormat::kExAt;
+}
 // Parses an expiry time, which may be in the past.
-[[nodiscard]] Stamp expiry_at(const Call& call, size_t at, ExpiryFormat form,
-                              bool must_be_positive);
+[[nodiscard]] Stamp parse_expiry(const Call& call, size_t at, ExpiryFormat format,
+                                 bool must_be_positive);
 
 // The half-open range [begin, end).
 struct IndexRange {
@@ -70,7 +72,7 @@ using Value = std::optional<std::string_view>;
   }
   return Value(key.value);
 }
-void tell_value(ReplyWriter& reply, Value value);
+void write_value(ReplyWriter& reply, Value value);
 // Writes `part` into a string at `offset`, and returns the string's new size. The string's key is
 // the command's first argument, and `key` must be the result of looking it up.
 [[nodiscard]] uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset,
@@ -101,8 +103,8 @@ class StringEditor {
 bool delete_key(Call& call, std::string_view key);
 bool expire_key(Call& call, std::string_view key, Stamp expires);
 bool persist_key(Call& call, std::string_view key);
-void save_changed(Call& call, Collection& collection, KeyspaceEventClass event,
-                  std::string_view name);
+void save_and_notify_change(Call& call, Collection& collection, KeyspaceEventClass event,
+                            std::string_view name);
 // Stores the result of a command such as SUNIONSTORE, and replies with its number of elements.
 // REQUIRES: `result` was opened with kReplace, so that saving it overwrites the destination key.
 void save_result(Call& call, Collection& result, KeyspaceEventClass event, std::string_view name);

@@ -40,94 +40,95 @@ TEST(plain, each_key_needs_only_the_rights_for_its_use) {
 }
 
 TEST(plain, sort_follows_patterns_only_for_a_client_that_may_read_every_key) {
-  Harness rig;
-  rig("sadd s 1");
-  rig("set secret1 v");
-  EXPECT_EQ(rig("sort s get secret*"), "*1 v");
-  rig.access = {.is_limited = true, .grants = {{"s", kReadWrite}}};
-  EXPECT_EQ(rig("sort s by nosort get #"), "*1 1");
-  EXPECT_EQ(rig("sort s get secret*"),
+  Harness harness;
+  harness("sadd s 1");
+  harness("set secret1 v");
+  EXPECT_EQ(harness("sort s get secret*"), "*1 v");
+  harness.access = {.is_limited = true, .grants = {{"s", kReadWrite}}};
+  EXPECT_EQ(harness("sort s by nosort get #"), "*1 1");
+  EXPECT_EQ(harness("sort s get secret*"),
             "-ERR GET option of SORT denied due to insufficient ACL permissions.");
-  rig.access = {.end_slot = kSlots / 2};
-  EXPECT_EQ(rig("sort s by secret*"), "-ERR BY option of SORT denied in Cluster mode.");
+  harness.access = {.end_slot = kSlots / 2};
+  EXPECT_EQ(harness("sort s by secret*"), "-ERR BY option of SORT denied in Cluster mode.");
 }
 
 // Redis sends two replies here, so it cannot be compared.
 TEST(plain, set_with_get_and_a_malformed_digest_returns_only_the_error) {
-  Harness rig;
-  rig("set k v");
-  EXPECT_EQ(rig("set k w get ifdne 1"), "-ERR must be exactly 16 hexadecimal characters");
+  Harness harness;
+  harness("set k v");
+  EXPECT_EQ(harness("set k w get ifdne 1"), "-ERR must be exactly 16 hexadecimal characters");
 }
 
 TEST(plain, an_expired_key_is_missing_before_it_is_removed) {
-  Harness rig;
+  Harness harness;
   for (const char* line : {"set a 1 px 1500", "hset b f v", "sadd c m", "set d v", "pexpire b 1500",
                            "pexpire c 1500"}) {
-    rig(line);
+    harness(line);
   }
-  EXPECT_EQ(rig("ttl a"), ":2");
-  rig.now = rig.now + Duration::millis(1'499);
-  EXPECT_EQ(rig("pttl a"), ":1");
-  rig.now = rig.now + Duration::millis(1);
-  EXPECT_EQ(rig("keys *"), "*1 d");
+  EXPECT_EQ(harness("ttl a"), ":2");
+  harness.now = harness.now + Duration::millis(1'499);
+  EXPECT_EQ(harness("pttl a"), ":1");
+  harness.now = harness.now + Duration::millis(1);
+  EXPECT_EQ(harness("keys *"), "*1 d");
   for (int draw = 0; draw < 10; ++draw) {
-    EXPECT_EQ(rig("randomkey"), "d");
+    EXPECT_EQ(harness("randomkey"), "d");
   }
-  EXPECT_EQ(rig("incr a"), ":1");
-  EXPECT_EQ(rig("ttl a"), ":-1");
-  EXPECT_EQ(rig("sadd b m"), ":1");
-  EXPECT_EQ(rig("flushall"), "+OK");
-  EXPECT_EQ(rig("randomkey"), "_");
+  EXPECT_EQ(harness("incr a"), ":1");
+  EXPECT_EQ(harness("ttl a"), ":-1");
+  EXPECT_EQ(harness("sadd b m"), ":1");
+  EXPECT_EQ(harness("flushall"), "+OK");
+  EXPECT_EQ(harness("randomkey"), "_");
 }
 
 TEST(plain, an_argument_or_result_over_a_limit_is_refused) {
-  Harness rig;
+  Harness harness;
   const std::string too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-  EXPECT_EQ(rig("setrange k 9223372036854775807 x"), too_long);
-  EXPECT_EQ(rig("setbit k 4294967295 1"), "-TOOLARGE a string has at most 8 MiB");
-  EXPECT_EQ(rig("bitfield k set i64 67108801 1"), "-TOOLARGE a string has at most 8 MiB");
-  EXPECT_EQ(rig("set k v exat 253402300799"), "+OK");
-  EXPECT_TRUE(rig("expireat k 253402300800").starts_with("-TOOLARGE"));
-  EXPECT_EQ(rig("pexpire k 9223372036854775807"), "-ERR invalid expire time in 'pexpire' command");
-  EXPECT_EQ(rig("mset a 1  2"), "-ERR a key must not be empty");
-  EXPECT_EQ(rig("msetex 2 a 1  2 ex 5"), "-ERR a key must not be empty");
-  EXPECT_EQ(rig("setrange k 20000 x"), ":20001");
-  EXPECT_TRUE(rig("lcs k k").starts_with("-ERR Insufficient memory"));
+  EXPECT_EQ(harness("setrange k 9223372036854775807 x"), too_long);
+  EXPECT_EQ(harness("setbit k 4294967295 1"), "-TOOLARGE a string has at most 8 MiB");
+  EXPECT_EQ(harness("bitfield k set i64 67108801 1"), "-TOOLARGE a string has at most 8 MiB");
+  EXPECT_EQ(harness("set k v exat 253402300799"), "+OK");
+  EXPECT_TRUE(harness("expireat k 253402300800").starts_with("-TOOLARGE"));
+  EXPECT_EQ(harness("pexpire k 9223372036854775807"),
+            "-ERR invalid expire time in 'pexpire' command");
+  EXPECT_EQ(harness("mset a 1  2"), "-ERR a key must not be empty");
+  EXPECT_EQ(harness("msetex 2 a 1  2 ex 5"), "-ERR a key must not be empty");
+  EXPECT_EQ(harness("setrange k 20000 x"), ":20001");
+  EXPECT_TRUE(harness("lcs k k").starts_with("-ERR Insufficient memory"));
   EXPECT_TRUE(
-      rig.run({"hset", "h", "a", "1", std::string(2 * limits::kRedisMemberBytesMax, 'f'), "v"})
+      harness.run({"hset", "h", "a", "1", std::string(2 * limits::kRedisMemberBytesMax, 'f'), "v"})
           .starts_with("-TOOLARGE"));
-  rig("sadd s m");
-  EXPECT_TRUE(rig("srandmember s -9223372036854775807").starts_with("-TOOLARGE"));
+  harness("sadd s m");
+  EXPECT_TRUE(harness("srandmember s -9223372036854775807").starts_with("-TOOLARGE"));
 }
 
 TEST(plain, a_scan_finds_each_field_of_a_hash_that_changes) {
-  Harness rig;
-  rig.checks_invariants = false;
+  Harness harness;
+  harness.checks_invariants = false;
   for (int field = 0; field < 300; ++field) {
-    rig("hset h kept" + std::to_string(field) + " v");
+    harness("hset h kept" + std::to_string(field) + " v");
   }
   std::set<std::string> found;
   std::string cursor = "0";
   int pages = 0;
   do {
-    std::istringstream parts(rig("hscan h " + cursor + " match kept*"));
+    std::istringstream parts(harness("hscan h " + cursor + " match kept*"));
     std::string word;
     parts >> word >> cursor >> word;
     for (std::string value; parts >> word >> value;) {
       EXPECT_TRUE(found.insert(word).second);
     }
-    rig("hset h new" + std::to_string(++pages) + " v");
+    harness("hset h new" + std::to_string(++pages) + " v");
   } while (cursor != "0");
   EXPECT_EQ(found.size(), 300u);
   EXPECT_GE(pages, 30);
 }
 
 TEST(plain, a_scan_of_a_small_set_has_one_page_only_for_integers) {
-  Harness rig;
-  rig("sadd k 1 2 3");
-  EXPECT_EQ(rig("sscan k 0 count 1"), "*2 0 *3 1 2 3");
-  rig("sadd k a");
-  EXPECT_FALSE(rig("sscan k 0 count 1").starts_with("*2 0 "));
+  Harness harness;
+  harness("sadd k 1 2 3");
+  EXPECT_EQ(harness("sscan k 0 count 1"), "*2 0 *3 1 2 3");
+  harness("sadd k a");
+  EXPECT_FALSE(harness("sscan k 0 count 1").starts_with("*2 0 "));
 }
 
 TEST(plain, a_scan_of_few_members_has_one_page_unless_a_member_is_long) {
@@ -135,12 +136,12 @@ TEST(plain, a_scan_of_few_members_has_one_page_unless_a_member_is_long) {
   for (const auto& [fill, add, scan, bytes] :
        {std::tuple("zadd k 1 a 2 b 3 c", "zadd k 4 ", "zscan k 0 count 1", 65u),
         std::tuple("hset k a 1 b 2 c 3", "hset k d ", "hscan k 0 count 1", 4'096u)}) {
-    Harness rig;
-    rig(fill);
-    rig(add + std::string(64, 'x'));
-    EXPECT_TRUE(rig(scan).starts_with("*2 0 ")) << rig(scan);
-    rig(add + std::string(bytes, 'x'));
-    EXPECT_FALSE(rig(scan).starts_with("*2 0 ")) << rig(scan);
+    Harness harness;
+    harness(fill);
+    harness(add + std::string(64, 'x'));
+    EXPECT_TRUE(harness(scan).starts_with("*2 0 ")) << harness(scan);
+    harness(add + std::string(bytes, 'x'));
+    EXPECT_FALSE(harness(scan).starts_with("*2 0 ")) << harness(scan);
   }
 }
 

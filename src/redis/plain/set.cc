@@ -34,7 +34,7 @@ std::vector<int64_t> Set::integers() {
   std::vector<int64_t> numbers;
   for (CollectionRows::Cursor at = members.first(); count <= kOrderedIntegersMax && at.valid();
        at.next()) {
-    if (!state::parse_whole(member_of(at.name()), numbers.emplace_back())) {
+    if (!state::parse_int64(member_of(at.name()), numbers.emplace_back())) {
       return {};
     }
   }
@@ -67,7 +67,7 @@ void open_sets(Call& call, Arguments keys, Sets& sets) {
     if (const auto [seen, is_new] = is_found.try_emplace(key); is_new) {
       seen->second = sets.emplace_back(call, key).count > 0;
     } else {
-      ++(seen->second ? call.session.lookups.hits : call.session.lookups.misses);
+      ++(seen->second ? call.context.lookups.hits : call.context.lookups.misses);
     }
   }
   for (; !is_found.empty(); is_found.erase(is_found.begin())) {
@@ -133,11 +133,11 @@ class SetMerger {
 };
 
 void unite(Call& call, Arguments keys, const TakeRow& take) {
-  SetMerger all(call, keys);
-  for (std::string next; all.valid() && take(all.row()); all.skip_to(next)) {
-    next.assign(all.row()).push_back('\0');
+  SetMerger merger(call, keys);
+  for (std::string next; merger.valid() && take(merger.row()); merger.skip_to(next)) {
+    next.assign(merger.row()).push_back('\0');
   }
-  all.close();
+  merger.close();
 }
 
 void subtract(Call& call, Arguments keys, const TakeRow& take) {
@@ -163,11 +163,11 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
     }
   }
   for (CollectionRows::Cursor at = smallest.members.first(); at.valid(); at.next()) {
-    const auto has_it = [&at](auto& other) {
+    const auto contains_member = [&at](auto& other) {
       auto& [set, lookup] = other;
       return lookup.find(set->members, at.name()).has_value();
     };
-    if (std::ranges::all_of(others, has_it) && !take(at.name())) {
+    if (std::ranges::all_of(others, contains_member) && !take(at.name())) {
       break;
     }
   }
@@ -176,14 +176,14 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
 
 using Combine = void (*)(Call& call, Arguments keys, const TakeRow& take);
 
-void tell_set(Call& call, Combine combine, Arguments keys) {
+void write_set(Call& call, Combine combine, Arguments keys) {
   ReplyWriter& reply = call.reply;
-  const ReplyWriter::Savepoint mark = reply.mark();
+  const ReplyWriter::Savepoint savepoint = reply.savepoint();
   size_t count = 0;
   std::vector<int64_t> numbers;
   combine(call, keys, [&](std::string_view row) {
     int64_t number = 0;
-    if (++count <= kOrderedIntegersMax && state::parse_whole(member_of(row), number)) {
+    if (++count <= kOrderedIntegersMax && state::parse_int64(member_of(row), number)) {
       numbers.push_back(number);
     }
     reply.bulk(member_of(row));
@@ -191,16 +191,16 @@ void tell_set(Call& call, Combine combine, Arguments keys) {
   });
   // A small set of integers is returned in ascending order, like an intset in Redis.
   if (numbers.size() == count) {
-    reply.return_to(mark);
+    reply.roll_back_to(savepoint);
     std::ranges::sort(numbers);
     std::ranges::for_each(numbers, [&](int64_t number) { reply.bulk(std::to_string(number)); });
   }
-  reply.set_since(mark, count);
+  reply.insert_set_header(savepoint, count);
 }
 
 template <Combine kCombine>
-void tell_combined(Call& call) {
-  tell_set(call, kCombine, call.arguments.subspan(1));
+void write_combined(Call& call) {
+  write_set(call, kCombine, call.arguments.subspan(1));
 }
 
 template <Combine kCombine>
@@ -226,7 +226,7 @@ void sintercard(Call& call) {
   Call::require(keys <= call.size() - 2, "ERR Number of keys can't be greater than number of args");
   int64_t limit = 0;
   for (size_t at = 2 + keys; at < call.size(); at += 2) {
-    Call::require(call.is(at, "limit"), kSyntaxError);
+    Call::require(call.is_keyword(at, "limit"), kSyntaxError);
     limit = call.integer(at + 1, kNegative);
     Call::require(limit >= 0, kNegative);
   }
@@ -249,7 +249,7 @@ void change_members(Call& call) {
     changed += (members.*kChange)(member);
   }
   if (changed > 0) {
-    save_changed(call, members, KeyspaceEventClass::kSet, call.command.name);
+    save_and_notify_change(call, members, KeyspaceEventClass::kSet, call.command.name);
   }
   call.reply.integer(changed);
 }
@@ -262,9 +262,9 @@ void smove(Call& call) {
   Set target(call, call[2]);
   call.reply.integer(source.has(call[3]));
   if (call[1] != call[2] && source.erase(call[3])) {
-    save_changed(call, source, KeyspaceEventClass::kSet, "srem");
+    save_and_notify_change(call, source, KeyspaceEventClass::kSet, "srem");
     if (target.add(call[3])) {
-      save_changed(call, target, KeyspaceEventClass::kSet, "sadd");
+      save_and_notify_change(call, target, KeyspaceEventClass::kSet, "sadd");
     }
   }
 }
@@ -298,16 +298,16 @@ void spop(Call& call) {
   if (has_count && count == source.count &&
       source.bytes() + count * kFramingBytesMax <= ReplyAllowance::kWriteBytes) {
     call.count_lookups(count > 0 ? 1 : 0);  // Redis counts a hit only if it pops the whole set
-    tell_set(call, intersect, call.arguments.subspan(1, 1));
+    write_set(call, intersect, call.arguments.subspan(1, 1));
     source.count = 0;  // removes the key and its rows
   } else if (has_count) {
-    const ReplyWriter::Savepoint mark = call.reply.mark();
-    call.reply.set_since(mark, pop_random_members(call, source, count));
+    const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
+    call.reply.insert_set_header(savepoint, pop_random_members(call, source, count));
   } else if (pop_random_members(call, source, count) == 0) {
     call.reply.null();
   }
   if (count > 0) {
-    save_changed(call, source, KeyspaceEventClass::kSet, "spop");
+    save_and_notify_change(call, source, KeyspaceEventClass::kSet, "spop");
   }
 }
 
@@ -382,15 +382,15 @@ constexpr Command kSetCommands[] = {
     {"smismember", -3, kReadFast, kOneKey, "set", "6.2.0", kLevel1,
      "Checks for each of several values whether it is a member of a set.", smismember},
     {"smembers", 2, kReadOnly, kOneKey, "set", "1.0.0", kLevel1, "Returns all members of a set.",
-     tell_combined<intersect>},
+     write_combined<intersect>},
     {"sscan", -3, kReadOnly, kOneKey, "set", "2.8.0", kLevel1,
      "Iterates over the members of a set with a cursor.", sscan},
     {"sinter", -2, kReadOnly, kEachKey, "set", "1.0.0", kLevel1,
-     "Returns the intersection of sets.", tell_combined<intersect>},
+     "Returns the intersection of sets.", write_combined<intersect>},
     {"sunion", -2, kReadOnly, kEachKey, "set", "1.0.0", kLevel1, "Returns the union of sets.",
-     tell_combined<unite>},
+     write_combined<unite>},
     {"sdiff", -2, kReadOnly, kEachKey, "set", "1.0.0", kLevel1, "Returns the difference of sets.",
-     tell_combined<subtract>},
+     write_combined<subtract>},
     {"sinterstore", -3, kStore, kSetFromSets, "set", "1.0.0", kLevel1,
      "Stores the intersection of sets.", store_combined<intersect>},
     {"sunionstore", -3, kStore, kSetFromSets, "set", "1.0.0", kLevel1, "Stores the union of sets.",

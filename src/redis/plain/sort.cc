@@ -23,20 +23,20 @@ class SortCommand {
  public:
   explicit SortCommand(Call& call) : call_(call) {
     for (size_t at = 2; at < call.size(); ++at) {
-      if (call.is(at, "asc") || call.is(at, "desc")) {
-        descends_ = call.is(at, "desc");
-      } else if (call.is(at, "alpha")) {
+      if (call.is_keyword(at, "asc") || call.is_keyword(at, "desc")) {
+        descends_ = call.is_keyword(at, "desc");
+      } else if (call.is_keyword(at, "alpha")) {
         is_alpha_ = true;
-      } else if (call.is(at, "limit") && at + 2 < call.size()) {
+      } else if (call.is_keyword(at, "limit") && at + 2 < call.size()) {
         offset_ = call.integer(++at);
         limit_ = call.integer(++at);
-      } else if (call.is(at, "store") && call.command.may_change()) {
+      } else if (call.is_keyword(at, "store") && call.command.may_change()) {
         target_ = call[++at];
-      } else if (call.is(at, "by")) {
+      } else if (call.is_keyword(at, "by")) {
         by_ = pattern_at(++at);
         keeps_order_ = keeps_order_ || !has_star(*by_);
       } else {
-        Call::require(call.is(at, "get"), kSyntaxError);
+        Call::require(call.is_keyword(at, "get"), kSyntaxError);
         gets_.push_back(pattern_at(++at));
       }
     }
@@ -48,13 +48,13 @@ class SortCommand {
   void run() {
     const Type type = load();
     if (type == Type::kSet && keeps_order_ &&
-        (target_.has_value() || call_.session.interpreter != nullptr)) {
+        (target_.has_value() || call_.context.interpreter != nullptr)) {
       keeps_order_ = false;  // as in Redis, sort the set to get a deterministic order
       is_alpha_ = true;
       by_.reset();
     }
     if (!keeps_order_) {
-      arrange();
+      sort_items();
     } else if (descends_ && type != Type::kSet) {
       std::ranges::reverse(items_);
     }
@@ -64,7 +64,7 @@ class SortCommand {
     if (target_.has_value()) {
       store(page);
     } else {
-      tell(page);
+      write_reply(page);
     }
   }
 
@@ -83,8 +83,8 @@ class SortCommand {
   // permissions and hash slots could not be checked in advance. Such a pattern is therefore only
   // allowed if the client may read all keys, and this Raft group owns all hash slots.
   [[nodiscard]] std::string_view pattern_at(size_t at) const {
-    const ClientAccess& access = call_.session.access;
-    if (has_star(call_[at]) && !(access.has_all_slots() && access.may(rights::kRead, {}))) {
+    const ClientAccess& access = call_.context.access;
+    if (has_star(call_[at]) && !(access.has_all_slots() && access.has_rights(rights::kRead, {}))) {
       Call::fail(
           "ERR " + upper_case(call_[at - 1]) + " option of SORT denied " +
           (access.has_all_slots() ? "due to insufficient ACL permissions." : "in Cluster mode."));
@@ -92,7 +92,7 @@ class SortCommand {
     return call_[at];
   }
 
-  std::string_view counted(std::string_view text) {
+  std::string_view charged(std::string_view text) {
     call_.maybe_yield_for(text.size());
     return text;
   }
@@ -108,7 +108,7 @@ class SortCommand {
     items_.reserve(key.count);
     const auto add = [this](std::string_view element) {
       call_.allocate(element.size());
-      items_.push_back({std::string(counted(element))});
+      items_.push_back({std::string(charged(element))});
     };
     if (type == Type::kList) {
       ordered::List list(call_, call_[1]);
@@ -131,34 +131,34 @@ class SortCommand {
   // Resolves a BY or GET pattern. "#" is the element itself. Otherwise the element replaces the
   // star: "a*b" names a string, and "a*b->field" a field of a hash.
   std::optional<std::string> fetch(std::string_view pattern, std::string_view element) {
-    const size_t star = counted(pattern).find('*');
+    const size_t star = charged(pattern).find('*');
     if (star == std::string_view::npos) {
       if (pattern != "#") {
         return std::nullopt;
       }
-      return std::string(counted(element));
+      return std::string(charged(element));
     }
     const size_t arrow = pattern.find("->", star);
     const bool has_field = arrow != std::string_view::npos && arrow + 2 < pattern.size();
     std::string name(has_field ? pattern.substr(0, arrow) : pattern);
-    name.replace(star, 1, counted(element));
+    name.replace(star, 1, charged(element));
     call_.count_lookups(1);
-    const KeyEntry key = call_.find(call_.address(name), true);
+    const KeyEntry key = call_.find(call_.db_key(name), true);
     if (!key.found || key.type != (has_field ? Type::kHash : Type::kString)) {
       return std::nullopt;
     }
     if (!has_field) {
-      return std::string(counted(key.value));
+      return std::string(charged(key.value));
     }
     Hash hash(call_, name);
     const Value value = hash.find(pattern.substr(arrow + 2));
     if (!value.has_value()) {
       return std::nullopt;
     }
-    return std::string(counted(*value));
+    return std::string(charged(*value));
   }
 
-  void arrange() {
+  void sort_items() {
     uint64_t steps_per_pass = 0;
     for (Item& item : items_) {
       item.text = by_.has_value() ? fetch(*by_, item.element) : std::nullopt;
@@ -191,11 +191,11 @@ class SortCommand {
     return a.number < b.number;
   }
 
-  void tell(std::span<const Item> page) {
+  void write_reply(std::span<const Item> page) {
     call_.reply.array(page.size() * gets_.size());
     for (const Item& item : page) {
       for (const std::string_view pattern : gets_) {
-        tell_value(call_.reply, fetch(pattern, item.element));
+        write_value(call_.reply, fetch(pattern, item.element));
       }
     }
   }
@@ -231,12 +231,12 @@ void keys_of_sort(Arguments arguments, KeyUses& uses) {
   std::optional<std::string_view> target;
   for (size_t at = 2; at + 1 < arguments.size(); ++at) {
     const std::string_view word = arguments[at];
-    if (is_word(word, "store")) {
+    if (equals_ignore_case(word, "store")) {
       target = arguments[++at];
     }
-    if (is_word(word, "limit")) {
+    if (equals_ignore_case(word, "limit")) {
       at += 2;
-    } else if (is_word(word, "by") || is_word(word, "get")) {
+    } else if (equals_ignore_case(word, "by") || equals_ignore_case(word, "get")) {
       ++at;
     }
   }

@@ -53,7 +53,7 @@ struct ValueCondition {
       return (key.value == operand) == wants_equal;
     }
     Call::require(operand.size() == kDigestDigits, "ERR must be exactly 16 hexadecimal characters");
-    return is_word(operand, digest_of(call, key.value)) == wants_equal;
+    return equals_ignore_case(operand, digest_of(call, key.value)) == wants_equal;
   }
 };
 
@@ -65,7 +65,7 @@ const ValueCondition* find_value_condition(std::string_view word) {
       {.word = "ifdeq", .level = kLevel2, .wants_equal = true, .is_by_digest = true},
       {.word = "ifdne", .level = kLevel2, .is_by_digest = true}};
   for (const ValueCondition& condition : kConditions) {
-    if (is_word(word, condition.word)) {
+    if (equals_ignore_case(word, condition.word)) {
       return &condition;
     }
   }
@@ -92,7 +92,7 @@ struct SetOptions {
   const ValueCondition* condition = nullptr;
   std::string_view operand = {};  // of the condition
   bool with_old = false;
-  bool has_no_time = false;  // KEEPTTL or PERSIST
+  bool is_keep_or_persist = false;  // KEEPTTL or PERSIST
   std::optional<ExpiryFormat> time = {};
   size_t time_at = 0;
 
@@ -105,7 +105,7 @@ struct SetOptions {
     if (!time.has_value()) {
       return Stamp::never();
     }
-    return expiry_at(call, time_at, *time, true);
+    return parse_expiry(call, time_at, *time, true);
   }
 };
 
@@ -116,35 +116,37 @@ SetOptions set_options(const Call& call, SetSyntax syntax, size_t first) {
   SetOptions options;
   size_t conditions = 0;
   for (size_t at = first; at < call.size(); ++at) {
-    if (stores && call.is(at, "nx")) {
+    if (stores && call.is_keyword(at, "nx")) {
       options.if_absent = true;
-    } else if (stores && call.is(at, "xx")) {
+    } else if (stores && call.is_keyword(at, "xx")) {
       options.if_present = true;
     } else if (const ValueCondition* const condition = find_value_condition(call[at])) {
-      Call::require(is_set && condition->level.number() <= call.session.level, kSyntaxError);
+      Call::require(is_set && condition->level.number() <= call.context.level, kSyntaxError);
       Call::require(!options.checks_existence(), kSyntaxError);
       Call::require(++conditions == 1 || options.condition == condition, kSyntaxError);
       options.condition = condition;
       options.operand = call[++at];
-    } else if (is_set && call.is(at, "get")) {
+    } else if (is_set && call.is_keyword(at, "get")) {
       options.with_old = true;
-    } else if (call.is(at, stores ? "keepttl" : "persist")) {
-      options.has_no_time = true;
+    } else if (call.is_keyword(at, stores ? "keepttl" : "persist")) {
+      options.is_keep_or_persist = true;
     } else {
-      const auto word = std::ranges::find_if(kTimes, [&](auto each) { return call.is(at, each); });
-      const auto form = static_cast<ExpiryFormat>(word - kTimes.begin());
+      const auto word =
+          std::ranges::find_if(kTimes, [&](auto each) { return call.is_keyword(at, each); });
+      const auto format = static_cast<ExpiryFormat>(word - kTimes.begin());
       options.time_at = ++at;
-      Call::require(word != kTimes.end() && options.time.value_or(form) == form && at < call.size(),
-                    kSyntaxError);
-      options.time = form;
+      Call::require(
+          word != kTimes.end() && options.time.value_or(format) == format && at < call.size(),
+          kSyntaxError);
+      options.time = format;
     }
   }
   // Redis lets a condition be repeated, or followed by NX or XX. Level 1 does not.
-  if (call.session.level < kLevel2.number()) {
+  if (call.context.level < kLevel2.number()) {
     Call::require(conditions + options.checks_existence() <= 1, kSyntaxError);
   }
   Call::require(!(options.if_absent && options.if_present), kSyntaxError);
-  Call::require(!(options.has_no_time && options.time.has_value()), kSyntaxError);
+  Call::require(!(options.is_keep_or_persist && options.time.has_value()), kSyntaxError);
   return options;
 }
 
@@ -154,33 +156,33 @@ void set_string(Call& call, std::string_view key, std::string_view value,
   call.notify(KeyspaceEventClass::kString, "set", key);
 }
 
-void get(Call& call) { tell_value(call.reply, value_of(call.find_string(call[1]))); }
+void get(Call& call) { write_value(call.reply, value_of(call.find_string(call[1]))); }
 
 void set(Call& call) {
   const SetOptions options = set_options(call, SetSyntax::kSet, 3);
   const Stamp expires = options.expiry(call);
   const bool compares = options.condition != nullptr;
   call.count_lookups(options.with_old ? 1 : 0);
-  const KeyEntry old = call.find(call.address(call[1]), options.with_old || compares);
+  const KeyEntry old = call.find(call.db_key(call[1]), options.with_old || compares);
   Call::require(!options.with_old || old.type == Type::kString, kWrongType);
   bool is_refused = options.excludes(old);
   if (compares && !is_refused) {
     Call::require(old.type == Type::kString, kWrongType);
     is_refused = !options.condition->holds(call, old, options.operand);
     // Redis counts a hit here. The counters are stored with the reply, so level 1 keeps its own.
-    if (old.found && call.session.level >= kLevel2.number()) {
-      ++call.session.lookups.hits;
+    if (old.found && call.context.level >= kLevel2.number()) {
+      ++call.context.lookups.hits;
     }
   }
   if (options.with_old) {
-    tell_value(call.reply, value_of(old));
+    write_value(call.reply, value_of(old));
   } else if (is_refused) {
     call.reply.null();
   } else {
     call.reply.ok();
   }
   if (!is_refused) {
-    set_string(call, call[1], call[2], options.has_no_time ? old.expires : expires);
+    set_string(call, call[1], call[2], options.is_keep_or_persist ? old.expires : expires);
     if (options.time.has_value()) {
       call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
     }
@@ -207,7 +209,7 @@ void delex(Call& call) {
     Call::fail(wrong_arity(call.command.name));
   }
   call.count_lookups(1);
-  const KeyEntry key = call.peek(call.address(call[1]), true);
+  const KeyEntry key = call.peek(call.db_key(call[1]), true);
   if (!key.found) {
     return call.reply.integer(0);
   }
@@ -228,7 +230,7 @@ void delifeq(Call& call) {
 
 template <ExpiryFormat kForm>
 void setex(Call& call) {
-  set_string(call, call[1], call[3], expiry_at(call, 2, kForm, true));
+  set_string(call, call[1], call[3], parse_expiry(call, 2, kForm, true));
   call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
   call.reply.ok();
 }
@@ -249,10 +251,10 @@ void getex(Call& call) {
   call.count_lookups(1);
   const SetOptions options = set_options(call, SetSyntax::kGetex, 2);
   const KeyEntry key = call.find_string(call[1]);
-  tell_value(call.reply, value_of(key));
+  write_value(call.reply, value_of(key));
   if (key.found && options.time.has_value()) {
     expire_key(call, call[1], options.expiry(call));
-  } else if (options.has_no_time) {
+  } else if (options.is_keep_or_persist) {
     persist_key(call, call[1]);
   }
 }
@@ -260,8 +262,8 @@ void getex(Call& call) {
 void mget(Call& call) {
   call.reply.array(call.size() - 1);
   for (const std::string_view name : call.arguments.subspan(1)) {
-    const KeyEntry key = call.find(call.address(name), true);
-    tell_value(call.reply, key.type == Type::kString ? value_of(key) : Value());
+    const KeyEntry key = call.find(call.db_key(name), true);
+    write_value(call.reply, key.type == Type::kString ? value_of(key) : Value());
   }
 }
 
@@ -289,7 +291,7 @@ void mset(Call& call) {
 Arguments pairs_of_msetex(Arguments arguments) {
   const Arguments rest = arguments.subspan(2);
   int64_t count = 0;
-  if (!state::parse_whole(arguments[1], count) || count < 0 || count > std::ssize(rest) / 2) {
+  if (!state::parse_int64(arguments[1], count) || count < 0 || count > std::ssize(rest) / 2) {
     return {};
   }
   return rest.first(2 * static_cast<size_t>(count));
@@ -310,7 +312,8 @@ void msetex(Call& call) {
   }
   for (size_t at = 0; at < pairs.size(); at += 2) {
     const std::string_view key = pairs[at];
-    call.put_string(key, pairs[at + 1], options.has_no_time ? call.find(key).expires : expires);
+    call.put_string(key, pairs[at + 1],
+                    options.is_keep_or_persist ? call.find(key).expires : expires);
     // Redis sends these two events in the opposite order for SET.
     if (options.time.has_value()) {
       call.notify(KeyspaceEventClass::kGeneric, "expire", key);
@@ -391,7 +394,7 @@ void getrange(Call& call) {
 uint64_t range_copied(Arguments arguments, uint64_t size) {
   int64_t first = 0;
   int64_t last = 0;
-  if (!state::parse_whole(arguments[2], first) || !state::parse_whole(arguments[3], last)) {
+  if (!state::parse_int64(arguments[2], first) || !state::parse_int64(arguments[3], last)) {
     return 0;
   }
   const IndexRange span = span_of(first, last, size);
@@ -402,15 +405,15 @@ uint64_t range_copied(Arguments arguments, uint64_t size) {
 
 // One match of LCS: a run of bytes that is contiguous in both strings.
 struct LcsMatch {
-  size_t in_a;
-  size_t in_b;
+  size_t offset_a;
+  size_t offset_b;
   size_t length;
 };
 
 // Computes the longest common subsequence (LCS) of `a` and `b`, and returns its contiguous pieces
 // from last to first. To save memory, only one row of the dynamic programming table is kept, plus
 // one bit per cell for backtracking.
-std::vector<LcsMatch> common_pieces(Call& call, std::string_view a, std::string_view b) {
+std::vector<LcsMatch> lcs_matches(Call& call, std::string_view a, std::string_view b) {
   constexpr uint64_t kCellsMax = 128 * 1024 * 1024;  // as in Redis
   Call::require((a.size() + 1) * (b.size() + 1) <= kCellsMax,
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
@@ -441,11 +444,11 @@ std::vector<LcsMatch> common_pieces(Call& call, std::string_view a, std::string_
   return matches;
 }
 
-void tell_matches(ReplyWriter& reply, const std::vector<LcsMatch>& matches, bool with_lengths) {
+void write_matches(ReplyWriter& reply, const std::vector<LcsMatch>& matches, bool with_lengths) {
   reply.array(matches.size());
   for (const LcsMatch& match : matches) {
     reply.array(with_lengths ? 3 : 2);
-    for (const size_t begin : {match.in_a, match.in_b}) {
+    for (const size_t begin : {match.offset_a, match.offset_b}) {
       reply.array(2);
       reply.integer(static_cast<int64_t>(begin));
       reply.integer(static_cast<int64_t>(begin + match.length - 1));
@@ -458,7 +461,7 @@ void tell_matches(ReplyWriter& reply, const std::vector<LcsMatch>& matches, bool
 
 void lcs(Call& call) {
   const auto string_at = [&call](size_t at) {
-    const KeyEntry key = call.find(call.address(call[at]), true);
+    const KeyEntry key = call.find(call.db_key(call[at]), true);
     Call::require(key.type == Type::kString, "ERR The specified keys must contain string values");
     call.maybe_yield(key.value.size() / 64);
     return std::string(key.value);
@@ -466,39 +469,39 @@ void lcs(Call& call) {
   const std::string a = string_at(1);
   const std::string b = string_at(2);
   bool wants_length = false;
-  bool wants_places = false;
+  bool wants_indexes = false;
   bool with_lengths = false;
-  int64_t shortest = 0;
+  int64_t match_length_min = 0;
   for (size_t at = 3; at < call.size(); ++at) {
-    if (call.is(at, "len")) {
+    if (call.is_keyword(at, "len")) {
       wants_length = true;
-    } else if (call.is(at, "idx")) {
-      wants_places = true;
-    } else if (call.is(at, "withmatchlen")) {
+    } else if (call.is_keyword(at, "idx")) {
+      wants_indexes = true;
+    } else if (call.is_keyword(at, "withmatchlen")) {
       with_lengths = true;
     } else {
-      Call::require(call.is(at, "minmatchlen"), kSyntaxError);
-      shortest = call.integer(++at);
+      Call::require(call.is_keyword(at, "minmatchlen"), kSyntaxError);
+      match_length_min = call.integer(++at);
     }
   }
-  Call::require(!(wants_length && wants_places),
+  Call::require(!(wants_length && wants_indexes),
                 "ERR If you want both the length and indexes, please just use IDX.");
-  std::vector<LcsMatch> matches = common_pieces(call, a, b);
+  std::vector<LcsMatch> matches = lcs_matches(call, a, b);
   std::string common;
   for (auto match = matches.rbegin(); match != matches.rend(); ++match) {
-    common.append(a, match->in_a, match->length);
+    common.append(a, match->offset_a, match->length);
   }
-  if (!wants_places) {
+  if (!wants_indexes) {
     if (wants_length) {
       return call.reply.integer(std::ssize(common));
     }
     return call.reply.bulk(common);
   }
   std::erase_if(matches,
-                [&](const LcsMatch& each) { return std::cmp_less(each.length, shortest); });
+                [&](const LcsMatch& each) { return std::cmp_less(each.length, match_length_min); });
   call.reply.map(2);
   call.reply.bulk("matches");
-  tell_matches(call.reply, matches, with_lengths);
+  write_matches(call.reply, matches, with_lengths);
   call.reply.field("len", common.size());
 }
 
@@ -513,15 +516,15 @@ constexpr Command kStringCommands[] = {
      delex},
     {"digest", 2, kReadFast, kOneKey, "string", "8.4.0", kLevel2,
      "Returns the XXH3 hash of the value of a key.", string_digest},
-    {"delifeq", 3, kWrite | kFast, kOneKey.with(nothing_copied), "string", "9.0.0", kLevel1,
-     "Deletes a key, only if it has the given value.", delifeq},
+    {"delifeq", 3, kWrite | kFast, kOneKey.with_copy_estimator(nothing_copied), "string", "9.0.0",
+     kLevel1, "Deletes a key, only if it has the given value.", delifeq},
     {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", kLevel1,
      "Sets the value of a key, only if the key does not exist.", mset<true>},
-    {"setex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.0.0", kLevel1,
-     "Sets the value of a key, with a TTL in seconds.", setex<ExpiryFormat::kEx>},
-    {"psetex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.6.0", kLevel1,
-     "Sets the value of a key, with a TTL in milliseconds.", setex<ExpiryFormat::kPx>},
-    {"get", 2, kReadFast, kOneKey.with(all_copied), "string", "1.0.0", kLevel1,
+    {"setex", 4, kStore | kBlind, kOneKey.with_copy_estimator(nothing_copied), "string", "2.0.0",
+     kLevel1, "Sets the value of a key, with a TTL in seconds.", setex<ExpiryFormat::kEx>},
+    {"psetex", 4, kStore | kBlind, kOneKey.with_copy_estimator(nothing_copied), "string", "2.6.0",
+     kLevel1, "Sets the value of a key, with a TTL in milliseconds.", setex<ExpiryFormat::kPx>},
+    {"get", 2, kReadFast, kOneKey.with_copy_estimator(all_copied), "string", "1.0.0", kLevel1,
      "Returns the value of a key.", get},
     {"getset", 3, kStoreFast, kOneKey, "string", "1.0.0", kLevel1,
      "Sets a key and returns its old value.", getset},
@@ -529,35 +532,35 @@ constexpr Command kStringCommands[] = {
      "Deletes a key and returns its value.", getdel},
     {"getex", -2, kWrite | kFast, kOneKey, "string", "6.2.0", kLevel1,
      "Returns the value of a key and sets its expiry.", getex},
-    {"mget", -2, kReadFast, kEachKey.with(all_copied), "string", "1.0.0", kLevel1,
+    {"mget", -2, kReadFast, kEachKey.with_copy_estimator(all_copied), "string", "1.0.0", kLevel1,
      "Returns the values of keys.", mget},
-    {"mset", -3, kStore | kBlind, kKeysOfPairs.with(nothing_copied), "string", "1.0.1", kLevel1,
-     "Sets several keys at once.", mset<false>},
+    {"mset", -3, kStore | kBlind, kKeysOfPairs.with_copy_estimator(nothing_copied), "string",
+     "1.0.1", kLevel1, "Sets several keys at once.", mset<false>},
     {"msetnx", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1", kLevel1,
      "Sets several keys if none of them exists.", mset<true>},
-    {"msetex", -4, kStore | kBlind, KeyPositions{.find = keys_of_msetex, .copied = nothing_copied},
-     "string", "8.4.0", kLevel2,
-     "Sets several keys at once, optionally with a condition and a TTL.", msetex},
-    {"incr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
+    {"msetex", -4, kStore | kBlind,
+     KeyPositions{.find = keys_of_msetex, .copy_estimator = nothing_copied}, "string", "8.4.0",
+     kLevel2, "Sets several keys at once, optionally with a condition and a TTL.", msetex},
+    {"incr", 2, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0", kLevel1,
      "Adds 1 to the integer that a key holds.", incrby<1>},
-    {"decr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
+    {"decr", 2, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0", kLevel1,
      "Subtracts 1 from the integer that a key holds.", incrby<-1>},
-    {"incrby", 3, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
-     "Increments the integer value of a key by a given amount.", incrby<1>},
-    {"decrby", 3, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
-     "Decrements the integer value of a key by a given amount.", incrby<-1>},
+    {"incrby", 3, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
+     kLevel1, "Increments the integer value of a key by a given amount.", incrby<1>},
+    {"decrby", 3, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
+     kLevel1, "Decrements the integer value of a key by a given amount.", incrby<-1>},
     {"incrbyfloat", 3, kStoreFast, kOneKey, "string", "2.6.0", kLevel1,
      "Increments the value of a key by a decimal number.", incrbyfloat},
-    {"append", 3, kStoreFast | kBlind, kOneKey.with(nothing_copied), "string", "2.0.0", kLevel1,
-     "Adds bytes at the end of a string value.", append},
+    {"append", 3, kStoreFast | kBlind, kOneKey.with_copy_estimator(nothing_copied), "string",
+     "2.0.0", kLevel1, "Adds bytes at the end of a string value.", append},
     {"strlen", 2, kReadFast, kOneKey, "string", "2.2.0", kLevel1, "Returns the length of a value.",
      string_length},
-    {"getrange", 4, kReadOnly, kOneKey.with(range_copied), "string", "2.4.0", kLevel1,
-     "Returns a substring of the value of a key.", getrange},
-    {"substr", 4, kReadOnly, kOneKey.with(range_copied), "string", "1.0.0", kLevel1,
+    {"getrange", 4, kReadOnly, kOneKey.with_copy_estimator(range_copied), "string", "2.4.0",
+     kLevel1, "Returns a substring of the value of a key.", getrange},
+    {"substr", 4, kReadOnly, kOneKey.with_copy_estimator(range_copied), "string", "1.0.0", kLevel1,
      "Returns a substring of the value of a key, like GETRANGE.", getrange},
-    {"setrange", 4, kStore | kBlind, kOneKey.with(copied_up_to_byte), "string", "2.2.0", kLevel1,
-     "Overwrites part of a string, starting at an offset.", setrange},
+    {"setrange", 4, kStore | kBlind, kOneKey.with_copy_estimator(copied_up_to_byte), "string",
+     "2.2.0", kLevel1, "Overwrites part of a string, starting at an offset.", setrange},
     {"lcs", -3, kReadOnly, KeyPositions{1, 2, 1}, "string", "7.0.0", kLevel1,
      "Finds the longest common subsequence of two values.", lcs},
 };

@@ -22,7 +22,7 @@ void ReplyWriter::set_limit(size_t weight_max, GrowthObserver* observer) {
   observer_ = observer;
 }
 
-void ReplyWriter::head(char kind, size_t size) {
+void ReplyWriter::write_header(char kind, size_t size) {
   char text[24];
   text[0] = kind;
   char* end = std::to_chars(text + 1, text + sizeof(text) - 2, size).ptr;
@@ -36,22 +36,22 @@ void ReplyWriter::append(std::string_view bytes) {
   out_.append(bytes);
 }
 
-void ReplyWriter::return_to(Savepoint mark) {
-  out_.resize(mark.bytes);
-  weight_ = mark.weight;
+void ReplyWriter::roll_back_to(Savepoint savepoint) {
+  out_.resize(savepoint.bytes);
+  weight_ = savepoint.weight;
 }
 
-void ReplyWriter::array_since(Savepoint mark, size_t size) {
+void ReplyWriter::insert_array_header(Savepoint savepoint, size_t size) {
   const size_t end = out_.size();
   array(size);
   const std::string header = out_.substr(end);
   out_.resize(end);
-  out_.insert(mark.bytes, header);
+  out_.insert(savepoint.bytes, header);
 }
 
-void ReplyWriter::set_since(Savepoint mark, size_t size) {
-  array_since(mark, size);
-  out_[mark.bytes] = protocol_ == kResp3 ? '~' : '*';
+void ReplyWriter::insert_set_header(Savepoint savepoint, size_t size) {
+  insert_array_header(savepoint, size);
+  out_[savepoint.bytes] = protocol_ == kResp3 ? '~' : '*';
 }
 
 void ReplyWriter::simple(std::string_view text) {
@@ -90,8 +90,8 @@ void ReplyWriter::bulk(std::string_view bytes) {
     }
   }
   if (!is_full()) {
-    head('$', bytes.size());
-    append_part(bytes, out_);
+    write_header('$', bytes.size());
+    append_with_headroom(bytes, out_);
     append("\r\n");
   }
 }
@@ -123,7 +123,7 @@ void ReplyWriter::verbatim(std::string_view text) {
     bulk(text);
     return;
   }
-  head('=', text.size() + 4);
+  write_header('=', text.size() + 4);
   append("txt:");
   append(text);
   append("\r\n");
@@ -131,14 +131,14 @@ void ReplyWriter::verbatim(std::string_view text) {
 
 void ReplyWriter::map(size_t pairs) {
   if (protocol_ == kResp3) {
-    head('%', pairs);
+    write_header('%', pairs);
   } else {
-    head('*', pairs * 2);
+    write_header('*', pairs * 2);
   }
 }
 
-void ReplyWriter::push(size_t size) { head(protocol_ == kResp3 ? '>' : '*', size); }
+void ReplyWriter::push(size_t size) { write_header(protocol_ == kResp3 ? '>' : '*', size); }
 
-void ReplyWriter::set(size_t size) { head(protocol_ == kResp3 ? '~' : '*', size); }
+void ReplyWriter::set(size_t size) { write_header(protocol_ == kResp3 ? '~' : '*', size); }
 
 }  // namespace quorate::redis

@@ -48,7 +48,7 @@ class ReplyWriter {
   void number(std::string_view digits);
   // A verbatim string: text for people to read, such as the reply of INFO.
   void verbatim(std::string_view text);
-  void array(size_t size) { head('*', size); }
+  void array(size_t size) { write_header('*', size); }
   void map(size_t pairs);
   void set(size_t size);
   // Writes one name and value of a map.
@@ -63,16 +63,16 @@ class ReplyWriter {
   // An out-of-band push message. In RESP2 it is an array.
   void push(size_t size);
 
-  // A saved position in the reply. return_to() discards everything that was written after it.
+  // A saved position in the reply. roll_back_to() discards everything that was written after it.
   struct Savepoint {
     size_t bytes;
     size_t weight;
   };
-  [[nodiscard]] Savepoint mark() const { return {out_.size(), weight_}; }
-  void return_to(Savepoint mark);
-  // Inserts an array header at `mark`, for the `size` elements that were written after it.
-  void array_since(Savepoint mark, size_t size);
-  void set_since(Savepoint mark, size_t size);
+  [[nodiscard]] Savepoint savepoint() const { return {out_.size(), weight_}; }
+  void roll_back_to(Savepoint savepoint);
+  // Inserts an array header at `savepoint`, for the `size` elements that were written after it.
+  void insert_array_header(Savepoint savepoint, size_t size);
+  void insert_set_header(Savepoint savepoint, size_t size);
   // The approximate size of the reply so far, in bytes. It decides whether a command fails with
   // TOOLARGE, so all replicas must compute the same value. Error texts may differ between releases,
   // so each error counts as a fixed number of bytes.
@@ -85,7 +85,7 @@ class ReplyWriter {
   [[nodiscard]] std::string& out() { return out_; }
 
  private:
-  void head(char kind, size_t size);
+  void write_header(char kind, size_t size);
   void append(std::string_view bytes);
 
   std::string& out_;

@@ -18,7 +18,7 @@ struct ReplyElement {
 
 // Consumes the next part from the front of `bytes`. Returns false, and consumes nothing, if that
 // part is incomplete or malformed.
-[[nodiscard]] inline bool take_part(std::string_view& bytes, ReplyElement& element) {
+[[nodiscard]] inline bool consume_element(std::string_view& bytes, ReplyElement& element) {
   constexpr std::string_view kEnd = "\r\n";
   const size_t line = bytes.find(kEnd);
   if (line == std::string_view::npos || line == 0) {
@@ -27,7 +27,7 @@ struct ReplyElement {
   element = {.kind = bytes.front(), .text = bytes.substr(1, line - 1)};
   size_t size = line + kEnd.size();
   if (std::string_view(":$=*%~>|").find(element.kind) != std::string_view::npos &&
-      !read_whole(element.text, element.number)) {
+      !parse_whole_number(element.text, element.number)) {
     return false;
   }
   if (element.kind != ':' && element.number < 0) {

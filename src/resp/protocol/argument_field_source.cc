@@ -25,7 +25,7 @@ Status not_an_integer() {
 }
 
 bool read_count(std::string_view text, uint64_t& number) {
-  return read_whole(text, number) && number <= INT64_MAX;
+  return parse_whole_number(text, number) && number <= INT64_MAX;
 }
 
 bool has_structs(const FieldInfo& field) {
@@ -40,20 +40,22 @@ class ListItemFieldSource final : public verb::FieldSource {
   std::optional<uint64_t> number(const Field&) override {
     uint64_t number = 0;
     if (!read_count(word_, number)) {
-      note(not_an_integer());
+      record_error(not_an_integer());
     }
     return number;
   }
   std::optional<Duration> duration(const Field&) override { return refuse<Duration>(); }
   std::optional<bool> flag(const Field&) override { return refuse<bool>(); }
-  void list(const Field&, UniqueFunction<void(FieldSource&)>) override { note(syntax_error()); }
-  void pairs(const Field&, Pairs) override { note(syntax_error()); }
-  Status finish() override { return noted(); }
+  void list(const Field&, UniqueFunction<void(FieldSource&)>) override {
+    record_error(syntax_error());
+  }
+  void pairs(const Field&, Pairs) override { record_error(syntax_error()); }
+  Status finish() override { return first_error(); }
 
  private:
   template <class T>
   std::optional<T> refuse() {
-    note(syntax_error());
+    record_error(syntax_error());
     return std::nullopt;
   }
   const std::string_view word_;
@@ -61,7 +63,7 @@ class ListItemFieldSource final : public verb::FieldSource {
 
 }  // namespace
 
-std::string_view word_of(const FieldInfo& field) {
+std::string_view keyword_of(const FieldInfo& field) {
   return field.rule->word.empty() ? field.name : field.rule->word;
 }
 
@@ -82,27 +84,27 @@ ArgumentFieldSource::ArgumentFieldSource(Arguments arguments, std::span<const Fi
     }
     given_.push_back({field.name, arguments.subspan(begin, at - begin)});
   }
-  take_options(arguments.subspan(at));
+  parse_options(arguments.subspan(at));
 }
 
 const FieldInfo* ArgumentFieldSource::option(std::string_view word) const {
   for (const FieldInfo& field : fields_) {
-    if (!field.is_required && is_word(word, word_of(field))) {
+    if (!field.is_required && equals_ignore_case(word, keyword_of(field))) {
       return &field;
     }
   }
   return nullptr;
 }
 
-void ArgumentFieldSource::take_options(Arguments arguments) {
+void ArgumentFieldSource::parse_options(Arguments arguments) {
   for (size_t at = 0; at < arguments.size(); ++at) {
     const FieldInfo* const field = option(arguments[at]);
     if (field == nullptr) {
-      return note(syntax_error());
+      return record_error(syntax_error());
     }
     const bool has_many = field->type == FieldType::kPairs || field->type == FieldType::kList;
     if (!has_many && find({.name = field->name}) != nullptr) {
-      return note(syntax_error(", " + std::string(word_of(*field)) + " is given twice"));
+      return record_error(syntax_error(", " + std::string(keyword_of(*field)) + " is given twice"));
     }
     const bool is_bare = field->type == FieldType::kFlag && !field->is_optional;
     uint64_t values = 1;
@@ -112,10 +114,10 @@ void ArgumentFieldSource::take_options(Arguments arguments) {
       values = 2;
     }
     if (has_structs(*field) && (++at == arguments.size() || !read_count(arguments[at], values))) {
-      return note(syntax_error());
+      return record_error(syntax_error());
     }
     if (at + values >= arguments.size()) {
-      return note(syntax_error());
+      return record_error(syntax_error());
     }
     given_.push_back({field->name, arguments.subspan(at + 1, values)});
     at += values;
@@ -144,7 +146,7 @@ std::optional<uint64_t> ArgumentFieldSource::number(const Field& field) {
   const auto word = text(field);
   uint64_t number = 0;
   if (word.has_value() && !read_count(*word, number)) {
-    note(not_an_integer());
+    record_error(not_an_integer());
   }
   if (!word.has_value()) {
     return std::nullopt;
@@ -155,7 +157,7 @@ std::optional<uint64_t> ArgumentFieldSource::number(const Field& field) {
 std::optional<Duration> ArgumentFieldSource::duration(const Field& field) {
   const std::optional<uint64_t> millis = number(field);
   if (millis.has_value() && *millis > static_cast<uint64_t>(limits::kTtlMillisMax)) {
-    note(not_an_integer());
+    record_error(not_an_integer());
     return std::nullopt;
   }
   if (!millis.has_value()) {
@@ -173,19 +175,19 @@ std::optional<bool> ArgumentFieldSource::flag(const Field& field) {
     return true;
   }
   const std::string_view choice = field.rule.choice.empty() ? "no|yes" : field.rule.choice;
-  const size_t middle = choice.find('|');
-  const bool is_yes = is_word(given->words.front(), choice.substr(middle + 1));
-  if (!is_yes && !is_word(given->words.front(), choice.substr(0, middle))) {
-    note(syntax_error());
+  const size_t separator_at = choice.find('|');
+  const bool is_yes = equals_ignore_case(given->words.front(), choice.substr(separator_at + 1));
+  if (!is_yes && !equals_ignore_case(given->words.front(), choice.substr(0, separator_at))) {
+    record_error(syntax_error());
   }
   return is_yes;
 }
 
-void ArgumentFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+void ArgumentFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)> read_item) {
   const auto info = std::ranges::find(fields_, field.name, &FieldInfo::name);
   const auto read = [&](FieldSource&& item) {
-    each(item);
-    note(item.finish());
+    read_item(item);
+    record_error(item.finish());
   };
   for (const NamedArguments& given : given_) {
     if (given.name != field.name) {

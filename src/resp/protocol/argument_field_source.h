@@ -31,9 +31,9 @@ class ArgumentFieldSource final : public verb::FieldSource {
   std::optional<uint64_t> number(const verb::Field& field) override;
   std::optional<Duration> duration(const verb::Field& field) override;
   std::optional<bool> flag(const verb::Field& field) override;
-  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> read_item) override;
   void pairs(const verb::Field& field, Pairs each) override;
-  [[nodiscard]] Status finish() override { return noted(); }
+  [[nodiscard]] Status finish() override { return first_error(); }
 
  private:
   struct NamedArguments {
@@ -42,7 +42,7 @@ class ArgumentFieldSource final : public verb::FieldSource {
   };
 
   [[nodiscard]] const verb::FieldInfo* option(std::string_view word) const;
-  void take_options(Arguments arguments);
+  void parse_options(Arguments arguments);
   // Returns the arguments that were given for this field, or null if there are none.
   [[nodiscard]] const NamedArguments* find(const verb::Field& field) const;
 
@@ -52,7 +52,7 @@ class ArgumentFieldSource final : public verb::FieldSource {
 
 // Parses `arguments`, which must not include the command's name, into the request struct `value`.
 template <class T>
-[[nodiscard]] Status read_words(Arguments arguments, T& value) {
+[[nodiscard]] Status parse_arguments(Arguments arguments, T& value) {
   static const std::vector<verb::FieldInfo> kFields = verb::fields_of_struct<T>();
   ArgumentFieldSource source(arguments, kFields);
   verb::RequestFieldReader input(source);
@@ -61,6 +61,6 @@ template <class T>
 }
 
 // Returns the keyword by which a Redis command names this field, in lower case.
-[[nodiscard]] std::string_view word_of(const verb::FieldInfo& field);
+[[nodiscard]] std::string_view keyword_of(const verb::FieldInfo& field);
 
 }  // namespace quorate::resp

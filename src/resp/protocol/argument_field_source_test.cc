@@ -27,7 +27,7 @@ struct Route {
 };
 
 Status read_route(std::vector<std::string_view> words, Route& route) {
-  return read_words(words, route);
+  return parse_arguments(words, route);
 }
 
 TEST(words_source, a_struct_item_begins_with_its_argument_count) {

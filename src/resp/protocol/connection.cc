@@ -24,31 +24,31 @@ constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
 constexpr size_t kRequestBytesOfStrangers = 16 * 1024;
 constexpr int64_t kArgumentsOfStrangers = 10;
 
-Parser::SizeLimits bounds_of(const ServerOptions& options, bool known) {
-  Parser::SizeLimits bounds;
-  bounds.request_bytes = options.request_bytes_max;
-  if (!known) {
-    bounds.request_bytes = bounds.inline_bytes = kRequestBytesOfStrangers;
-    bounds.arguments = kArgumentsOfStrangers;
-    bounds.is_known = false;
+Parser::SizeLimits size_limits_of(const ServerOptions& options, bool is_authenticated) {
+  Parser::SizeLimits size_limits;
+  size_limits.request_bytes = options.request_bytes_max;
+  if (!is_authenticated) {
+    size_limits.request_bytes = size_limits.inline_bytes = kRequestBytesOfStrangers;
+    size_limits.arguments = kArgumentsOfStrangers;
+    size_limits.is_authenticated = false;
   }
-  return bounds;
+  return size_limits;
 }
 
 }  // namespace
 
 Connection::Connection(std::shared_ptr<Server::SharedState> shared,
-                       std::unique_ptr<listener::Stream> stream, AcceptInfo origin)
-    : listener::Connection(shared, std::move(stream), origin),
+                       std::unique_ptr<listener::Stream> stream, AcceptInfo accept_info)
+    : listener::Connection(shared, std::move(stream), accept_info),
       shared_(std::move(shared)),
-      parser_(bounds_of(shared_->options, true)) {}
+      parser_(size_limits_of(shared_->options, true)) {}
 
 Connection::~Connection() = default;
 
 void Connection::begin_session() { session_ = shared_->make_session(*this); }
 
-void Connection::refuse(RejectReason why) {
-  switch (why) {
+void Connection::refuse(RejectReason reason) {
+  switch (reason) {
     case RejectReason::kTlsExpected: return fail("ERR this port speaks TLS");
     case RejectReason::kTooManyConnections: return fail("ERR max number of clients reached");
     case RejectReason::kTooMuchInput:
@@ -58,31 +58,33 @@ void Connection::refuse(RejectReason why) {
 
 // ---- commands -----------------------------------------------------------------------------------
 
-void Connection::set_known(bool known) {
-  is_known_ = known;
-  if (known) {
-    note_login();
+void Connection::set_authenticated(bool is_authenticated) {
+  is_authenticated_ = is_authenticated;
+  if (is_authenticated) {
+    on_authenticated();
   }
-  parser_.set_bounds(bounds_of(shared_->options, known));
+  parser_.set_limits(size_limits_of(shared_->options, is_authenticated));
 }
 
 // Until a client has logged in, its commands run one at a time. The size limits for the input after
 // an AUTH depend on whether the AUTH succeeds, so that input cannot be parsed earlier.
-bool Connection::may_take() const {
-  return (is_known_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax &&
-         asked_bytes_ < kAskedBytesMax;
+bool Connection::is_ready_for_request() const {
+  return (is_authenticated_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax &&
+         pending_request_bytes_ < kAskedBytesMax;
 }
 
-bool Connection::take_next() {
-  if (held_) {
-    offer(parser_.arguments());
-    return !held_;
+bool Connection::process_next_request() {
+  if (is_command_deferred_) {
+    dispatch_command(parser_.arguments());
+    return !is_command_deferred_;
   }
   if (input().empty()) {
     return false;
   }
   switch (parser_.next(input())) {
-    case Parser::Outcome::kCommand: offer(parser_.arguments()); return !held_;
+    case Parser::Outcome::kCommand:
+      dispatch_command(parser_.arguments());
+      return !is_command_deferred_;
     case Parser::Outcome::kTooLarge: refuse_oversized(); return true;
     case Parser::Outcome::kNothing:
       if (parser_.is_skipping()) {
@@ -99,7 +101,7 @@ bool Connection::take_next() {
 // The rest of a command must arrive in time.
 void Connection::start_request_timer() {
   if (deadline() == Instant::never()) {
-    set_deadline(used_at() + shared_->options.request_timeout);
+    set_deadline(last_active_at() + shared_->options.request_timeout);
   }
 }
 
@@ -116,21 +118,21 @@ void Connection::refuse_oversized() {
   end_command();
 }
 
-void Connection::offer(Arguments arguments) {
+void Connection::dispatch_command(Arguments arguments) {
   ASSERT(is_open() && !arguments.empty());
   if (skip_ == ReplySkip::kNext) {
     skip_ = ReplySkip::kThis;
   }
   const ReplyTicket first = next_;
-  held_ = session_->take_command(arguments) == Session::AcceptResult::kLater;
-  ASSERT(!held_ || in_flight() > 0,
+  is_command_deferred_ = session_->accept_command(arguments) == Session::AcceptResult::kLater;
+  ASSERT(!is_command_deferred_ || in_flight() > 0,
          "a command may be deferred only while an earlier one is in flight");
-  if (held_) {
+  if (is_command_deferred_) {
     return;
   }
-  if (next_ != first && is_awaited(next_ - 1)) {
-    slot(next_ - 1).asked = parser_.consumed();
-    asked_bytes_ += parser_.consumed();
+  if (next_ != first && is_pending(next_ - 1)) {
+    slot(next_ - 1).request_bytes = parser_.consumed();
+    pending_request_bytes_ += parser_.consumed();
   }
   end_command();
 }
@@ -151,7 +153,7 @@ void Connection::fail(const std::string& text) {
   const ReplyTicket ticket = begin(nullptr);
   end_requests();
   drop_input();
-  session_->on_gone();
+  session_->on_disconnect();
   finish(ticket, [&text](ReplyWriter& reply) { reply.error(text); });
   flush();
 }
@@ -159,7 +161,7 @@ void Connection::fail(const std::string& text) {
 void Connection::end() {
   if (is_open()) {
     end_requests();
-    session_->on_gone();
+    session_->on_disconnect();
     wake();
   }
 }
@@ -169,30 +171,31 @@ void Connection::end() {
 ReplyWriter Connection::reply() {
   ASSERT(in_flight() == 0, "an immediate reply must not overtake a pending one");
   if (muted_ || skip_ == ReplySkip::kThis) {
-    dropped_.clear();
-    return {dropped_, protocol_, limits::kRedisReplyBytesMax};
+    discard_buffer_.clear();
+    return {discard_buffer_, protocol_, limits::kRedisReplyBytesMax};
   }
   return {output().end(), protocol_, limits::kRedisReplyBytesMax};
 }
 
-ReplyTicket Connection::begin(CommandStats* stats, size_t expected) {
+ReplyTicket Connection::begin(CommandStats* stats, size_t expected_bytes) {
   ASSERT(in_flight() <= slots_.size());
-  ASSERT(in_flight() > 0 || is_closed() || (asked_bytes_ == 0 && expected_bytes_ == 0),
+  ASSERT(in_flight() > 0 || is_closed() ||
+             (pending_request_bytes_ == 0 && pending_response_bytes_ == 0),
          "finished commands must not count against the limits");
   if (in_flight() == slots_.size()) {
     grow_slots();
   }
-  ReplySlot& place = slot(next_);
-  place.stats = stats;
-  place.expected = expected;
-  expected_bytes_ += expected;
-  if (expected > 0) {
-    count_output();
+  ReplySlot& reply_slot = slot(next_);
+  reply_slot.stats = stats;
+  reply_slot.expected_bytes = expected_bytes;
+  pending_response_bytes_ += expected_bytes;
+  if (expected_bytes > 0) {
+    update_output_reservation();
   }
-  place.begun = used_at();
-  place.done = false;
-  place.muted = muted_ || skip_ == ReplySkip::kThis;
-  place.is_part = false;
+  reply_slot.started_at = last_active_at();
+  reply_slot.done = false;
+  reply_slot.muted = muted_ || skip_ == ReplySkip::kThis;
+  reply_slot.is_part = false;
   return next_++;
 }
 
@@ -200,13 +203,13 @@ ReplyTicket Connection::begin(CommandStats* stats, size_t expected) {
 // flight, the finished replies of later commands do not count. Those replies are sent only after
 // the reply for `ticket`, so making `ticket` wait until the client has read them would deadlock.
 bool Connection::is_congested(ReplyTicket ticket) const {
-  return output_memory_bytes() - (ticket == head_ ? early_bytes_ : 0) >=
+  return output_memory_bytes() - (ticket == head_ ? out_of_order_bytes_ : 0) >=
          shared_->options.unread_bytes_max;
 }
 
 ReplyTicket Connection::begin_part() {
   if (in_flight() == 0 || !slot(next_ - 1).is_part) {
-    parts_room_ = limits::kRedisReplyBytesMax;
+    parts_bytes_left_ = limits::kRedisReplyBytesMax;
   }
   const ReplyTicket ticket = begin(nullptr);
   slot(ticket).is_part = true;
@@ -228,16 +231,16 @@ void Connection::grow_slots() {
   slots_ = std::move(larger);
 }
 
-std::string& Connection::place_of(ReplyTicket ticket) {
-  ReplySlot& place = slot(ticket);
-  if (place.muted) {
-    dropped_.clear();
-    return dropped_;
+std::string& Connection::buffer_of(ReplyTicket ticket) {
+  ReplySlot& reply_slot = slot(ticket);
+  if (reply_slot.muted) {
+    discard_buffer_.clear();
+    return discard_buffer_;
   }
   if (ticket == head_) {
     return output().end();
   }
-  return place.bytes;
+  return reply_slot.bytes;
 }
 
 void Connection::end_reply_with(std::string_view bytes, ReplyWriter& reply) {
@@ -245,26 +248,26 @@ void Connection::end_reply_with(std::string_view bytes, ReplyWriter& reply) {
       bytes.size() == offered_buffer_->size()) {
     return end_reply_with(std::move(*offered_buffer_));
   }
-  append_part(bytes, reply.out());
+  append_with_headroom(bytes, reply.out());
 }
 
 void Connection::append_tail(ReplyTicket ticket) {
   std::string tail = std::exchange(reply_tail_, {});
-  ReplySlot& place = slot(ticket);
-  if (place.muted) {
+  ReplySlot& reply_slot = slot(ticket);
+  if (reply_slot.muted) {
     return;
   }
   if (ticket == head_) {
     output().add(std::move(tail));
   } else {
-    early_bytes_ += tail.size();
-    place.bytes = std::move(tail.insert(0, place.bytes));
+    out_of_order_bytes_ += tail.size();
+    reply_slot.bytes = std::move(tail.insert(0, reply_slot.bytes));
   }
-  count_output();
+  update_output_reservation();
 }
 
 void Connection::replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint start) {
-  reply.return_to(start);
+  reply.roll_back_to(start);
   reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
 }
 
@@ -274,7 +277,8 @@ void Connection::replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint sta
 // tell the client that its command has taken effect.
 void Connection::charge_part(size_t bytes) {
   constexpr size_t kShortPartBytes = 256;
-  parts_room_ = std::max(parts_room_ - std::min(parts_room_, bytes), kShortPartBytes);
+  parts_bytes_left_ =
+      std::max(parts_bytes_left_ - std::min(parts_bytes_left_, bytes), kShortPartBytes);
 }
 
 void Connection::report_error(CommandStats* stats, std::string_view text) {
@@ -287,9 +291,9 @@ void Connection::report_error(CommandStats* stats, std::string_view text) {
   session_->on_error(stats == nullptr ? std::string_view() : stats->name, text);
 }
 
-void Connection::note_error(ReplyTicket ticket, std::string_view text) {
+void Connection::record_error(ReplyTicket ticket, std::string_view text) {
   report_error(slot(ticket).stats, text);
-  shared_->note_error(text);
+  shared_->record_error(text);
 }
 
 void Connection::push_shared(std::shared_ptr<const std::string> bytes) {
@@ -297,29 +301,29 @@ void Connection::push_shared(std::shared_ptr<const std::string> bytes) {
     push([&bytes](ReplyWriter& reply) { reply.out().append(*bytes); });
   } else if (is_open()) {
     output().add_shared(std::move(bytes));
-    pushed();
+    on_pushed();
   }
 }
 
-void Connection::pushed() {
+void Connection::on_pushed() {
   wake();
-  note_use(shared_->woken_at());
+  mark_active(shared_->woken_at());
 }
 
-void Connection::finished(ReplyTicket ticket) {
+void Connection::on_reply_finished(ReplyTicket ticket) {
   slot(ticket).done = true;
-  expected_bytes_ -= slot(ticket).expected;
-  asked_bytes_ -= std::exchange(slot(ticket).asked, 0);
+  pending_response_bytes_ -= slot(ticket).expected_bytes;
+  pending_request_bytes_ -= std::exchange(slot(ticket).request_bytes, 0);
   wake();
   if (const CommandStats* const stats = slot(ticket).stats;
       stats != nullptr && stats->seconds != nullptr) {
-    stats->seconds->record(shared_->woken_at() - slot(ticket).begun);
+    stats->seconds->record(shared_->woken_at() - slot(ticket).started_at);
   }
   while (head_ != next_ && slot(head_).done) {
-    ReplySlot& place = slot(head_);
-    if (!place.bytes.empty()) {
-      early_bytes_ -= place.bytes.size();
-      output().add(std::move(place.bytes));
+    ReplySlot& reply_slot = slot(head_);
+    if (!reply_slot.bytes.empty()) {
+      out_of_order_bytes_ -= reply_slot.bytes.size();
+      output().add(std::move(reply_slot.bytes));
     }
     ++head_;
   }
@@ -327,17 +331,17 @@ void Connection::finished(ReplyTicket ticket) {
 
 // ---- input, time and end ------------------------------------------------------------------------
 
-Connection::InputBufferSizes Connection::plan_room() {
+Connection::InputBufferSizes Connection::input_buffer_sizes() {
   if (input().empty() && is_open()) {
     parser_.shrink();
   }
   // While a large command arrives, limit the buffer to the size that it needs. Otherwise the buffer
   // could double just for the last few bytes.
   const size_t max = shared_->options.request_bytes_max + kInputBytesIdle;
-  const size_t needed = parser_.wanted() + kInputBytesIdle;
-  return {.wanted = was_filled() ? kInputBytesBusy : kInputBytesIdle,
-          .kept_max = kInputBytesBusy,
-          .max = needed > kInputBytesBusy && input_bytes() < parser_.wanted() ? needed : max};
+  const size_t needed = parser_.bytes_needed() + kInputBytesIdle;
+  return {.preferred = read_filled_buffer() ? kInputBytesBusy : kInputBytesIdle,
+          .shrink_threshold = kInputBytesBusy,
+          .max = needed > kInputBytesBusy && input_bytes() < parser_.bytes_needed() ? needed : max};
 }
 
 void Connection::on_input_end() {
@@ -345,11 +349,11 @@ void Connection::on_input_end() {
     close();
     return;
   }
-  session_->on_gone();
-  advance();  // the commands that have arrived still get their replies
+  session_->on_disconnect();
+  process_requests();  // the commands that have arrived still get their replies
 }
 
-void Connection::check_time(Instant now) {
+void Connection::check_timeouts(Instant now) {
   if (in_flight() > 0) {
     session_->on_sweep();
   }
@@ -357,13 +361,13 @@ void Connection::check_time(Instant now) {
     return;
   }
   if (in_flight() > 0) {
-    if (has_left_unnoticed()) {
-      session_->on_gone();
+    if (has_silently_disconnected()) {
+      session_->on_disconnect();
     }
     return;
   }
   const Duration idle = shared_->options.idle_timeout;
-  if (now >= deadline() || (idle > Duration() && now >= used_at() + idle)) {
+  if (now >= deadline() || (idle > Duration() && now >= last_active_at() + idle)) {
     close();
   }
 }
@@ -373,14 +377,14 @@ void Connection::on_drain() {
     close();
     return;
   }
-  session_->on_gone();
-  advance();
+  session_->on_disconnect();
+  process_requests();
 }
 
 // Drops the pending replies. Callbacks of commands in flight may still call finish(), which then
 // does nothing.
 void Connection::on_closed() {
-  session_->on_gone();
+  session_->on_disconnect();
   slots_ = {};
   head_ = next_;
 }

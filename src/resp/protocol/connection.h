@@ -43,7 +43,7 @@ struct CommandStats {
 class Connection final : public listener::Connection {
  public:
   Connection(std::shared_ptr<Server::SharedState> shared, std::unique_ptr<listener::Stream> stream,
-             AcceptInfo origin);
+             AcceptInfo accept_info);
   ~Connection() override;
   // Must be called before the connection is started.
   void begin_session();
@@ -64,7 +64,7 @@ class Connection final : public listener::Connection {
       return finish(begin(stats), std::forward<Write>(write));
     }
     ReplyWriter direct = reply();
-    const ReplyWriter::Savepoint start = direct.mark();
+    const ReplyWriter::Savepoint start = direct.savepoint();
     std::forward<Write>(write)(direct);
     if (direct.is_full()) {
       replace_by_error(direct, start);
@@ -78,10 +78,11 @@ class Connection final : public listener::Connection {
       report_error(stats, std::string_view(out).substr(begin + 1));
     }
   }
-  // Reserves the slot of a future reply, and returns its ticket. `stats` may be null. `expected` is
-  // the estimated size of the reply. These bytes count as unsent output from now on, so that the
-  // connection stops accepting commands before their replies use too much memory.
-  [[nodiscard]] ReplyTicket begin(CommandStats* stats, size_t expected = 0);
+  // Reserves the slot of a future reply, and returns its ticket. `stats` may be null.
+  // `expected_bytes` is the estimated size of the reply. These bytes count as unsent output from
+  // now on, so that the connection stops accepting commands before their replies use too much
+  // memory.
+  [[nodiscard]] ReplyTicket begin(CommandStats* stats, size_t expected_bytes = 0);
   // Reserves a slot that continues the previous reply, such as an element of the reply of EXEC. No
   // push message is sent between the parts of one reply.
   [[nodiscard]] ReplyTicket begin_part();
@@ -90,13 +91,13 @@ class Connection final : public listener::Connection {
   // when a command is cancelled and then completes anyway.
   template <class Write>
   void finish(ReplyTicket ticket, Write&& write) {
-    if (is_closed() || !is_awaited(ticket)) {
+    if (is_closed() || !is_pending(ticket)) {
       return;
     }
-    std::string& place = place_of(ticket);
-    const size_t begin = place.size();
+    std::string& buffer = buffer_of(ticket);
+    const size_t begin = buffer.size();
     const bool is_part = slot(ticket).is_part;
-    ReplyWriter reply(place, protocol_, is_part ? parts_room_ : limits::kRedisReplyBytesMax);
+    ReplyWriter reply(buffer, protocol_, is_part ? parts_bytes_left_ : limits::kRedisReplyBytesMax);
     std::forward<Write>(write)(reply);
     if (is_part) {
       charge_part(reply.weight());
@@ -104,16 +105,16 @@ class Connection final : public listener::Connection {
     if (reply.is_full()) {
       replace_by_error(reply, {begin, 0});
     }
-    if (place.size() > begin && place[begin] == '-') {
-      note_error(ticket, std::string_view(place).substr(begin + 1));
+    if (buffer.size() > begin && buffer[begin] == '-') {
+      record_error(ticket, std::string_view(buffer).substr(begin + 1));
     }
-    if (&place == &slot(ticket).bytes) {
-      early_bytes_ += place.size();
+    if (&buffer == &slot(ticket).bytes) {
+      out_of_order_bytes_ += buffer.size();
     }
     if (!reply_tail_.empty()) {
       append_tail(ticket);
     }
-    finished(ticket);
+    on_reply_finished(ticket);
   }
   // These two end a reply with bytes that are already encoded, and that do not count against its
   // limit. They must be the last step of the `write` function of finish(). The first never copies
@@ -129,11 +130,11 @@ class Connection final : public listener::Connection {
       std::string bytes;
       ReplyWriter reply(bytes, protocol_);
       std::forward<Write>(write)(reply);
-      finish(begin_push(), [&bytes](ReplyWriter& place) { place.out().append(bytes); });
+      finish(begin_push(), [&bytes](ReplyWriter& writer) { writer.out().append(bytes); });
     } else if (is_open()) {
       ReplyWriter reply(output().end(), protocol_);
       std::forward<Write>(write)(reply);
-      pushed();
+      on_pushed();
     }
   }
   // Appends bytes to the message of the last push(). Several connections can share one copy of
@@ -154,7 +155,7 @@ class Connection final : public listener::Connection {
   void set_protocol(int protocol) { protocol_ = protocol; }
   // Sets whether the client is logged in. If it is not, it may only send small commands, one at a
   // time. Without access control, all clients count as logged in.
-  void set_known(bool known);
+  void set_authenticated(bool is_authenticated);
 
   [[nodiscard]] size_t in_flight() const { return static_cast<size_t>(next_ - head_); }
   // Returns the range [first, second) of the tickets whose replies are not in the output yet.
@@ -162,19 +163,19 @@ class Connection final : public listener::Connection {
   // True if the client has too many unread replies. The reply for `ticket`, and all later ones,
   // should not be produced until the client has read some.
   [[nodiscard]] bool is_congested(ReplyTicket ticket) const;
-  [[nodiscard]] bool is_awaited(ReplyTicket ticket) {
+  [[nodiscard]] bool is_pending(ReplyTicket ticket) {
     return ticket - head_ < in_flight() && !slot(ticket).done;
   }
-  // REQUIRES: is_awaited(ticket).
-  [[nodiscard]] Instant begun_at(ReplyTicket ticket) {
-    ASSERT(is_awaited(ticket));
-    return slot(ticket).begun;
+  // REQUIRES: is_pending(ticket).
+  [[nodiscard]] Instant started_at(ReplyTicket ticket) {
+    ASSERT(is_pending(ticket));
+    return slot(ticket).started_at;
   }
   using listener::Connection::is_closed;
   // True if the client has disconnected while its input waits for earlier commands to finish. The
   // socket is not read during that time, so this polls it explicitly.
-  [[nodiscard]] bool has_left_unnoticed() {
-    return (held_ || awaits_input_memory()) && has_peer_left();
+  [[nodiscard]] bool has_silently_disconnected() {
+    return (is_command_deferred_ || awaits_input_memory()) && has_peer_left();
   }
   [[nodiscard]] int protocol() const { return protocol_; }
   // True if the current command was a line of words instead of an array.
@@ -192,32 +193,34 @@ class Connection final : public listener::Connection {
   enum class ReplySkip : uint8_t { kNone, kNext, kThis };
   struct ReplySlot {
     std::string bytes;
-    size_t expected = 0;
-    size_t asked = 0;  // the size of the command in bytes
+    size_t expected_bytes = 0;
+    size_t request_bytes = 0;  // the size of the command in bytes
     CommandStats* stats = nullptr;
-    Instant begun;
+    Instant started_at;
     bool done = false;
     bool muted = false;
     bool is_part = false;  // continues the reply of the previous slot
   };
 
-  [[nodiscard]] bool needs_login() const override { return !is_known_; }
-  void refuse(RejectReason why) override;
-  [[nodiscard]] bool may_take() const override;
-  [[nodiscard]] bool take_next() override;
-  [[nodiscard]] bool on_pause() override { return session_->send_gathered(); }
-  [[nodiscard]] bool wants_input() const override { return !held_ && may_take(); }
+  [[nodiscard]] bool needs_login() const override { return !is_authenticated_; }
+  void refuse(RejectReason reason) override;
+  [[nodiscard]] bool is_ready_for_request() const override;
+  [[nodiscard]] bool process_next_request() override;
+  [[nodiscard]] bool on_input_paused() override { return session_->flush_batches(); }
+  [[nodiscard]] bool wants_input() const override {
+    return !is_command_deferred_ && is_ready_for_request();
+  }
   [[nodiscard]] bool has_pending_responses() const override { return in_flight() > 0; }
   void on_input_end() override;
-  void check_time(Instant now) override;
+  void check_timeouts(Instant now) override;
   void on_drain() override;
   void on_closed() override;
-  [[nodiscard]] InputBufferSizes plan_room() override;
+  [[nodiscard]] InputBufferSizes input_buffer_sizes() override;
   [[nodiscard]] size_t request_bytes() const override {
-    return parser_.held_bytes() + asked_bytes_;
+    return parser_.held_bytes() + pending_request_bytes_;
   }
 
-  void offer(Arguments arguments);
+  void dispatch_command(Arguments arguments);
   void refuse_oversized();
   void end_command();
   void start_request_timer();
@@ -226,13 +229,13 @@ class Connection final : public listener::Connection {
   // True if some parts of a multi-part reply are in the output, and the others are still to come.
   [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
   [[nodiscard]] ReplyTicket begin_push();
-  [[nodiscard]] std::string& place_of(ReplyTicket ticket);
+  [[nodiscard]] std::string& buffer_of(ReplyTicket ticket);
   static void replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint start);
   void charge_part(size_t bytes);
   void report_error(CommandStats* stats, std::string_view text);
-  void note_error(ReplyTicket ticket, std::string_view text);
-  void finished(ReplyTicket ticket);
-  void pushed();
+  void record_error(ReplyTicket ticket, std::string_view text);
+  void on_reply_finished(ReplyTicket ticket);
+  void on_pushed();
   void grow_slots();
   [[nodiscard]] ReplySlot& slot(ReplyTicket ticket) { return slots_[ticket & (slots_.size() - 1)]; }
 
@@ -241,19 +244,19 @@ class Connection final : public listener::Connection {
   Parser parser_;
   int protocol_ = 2;
   ReplySkip skip_ = ReplySkip::kNone;
-  bool is_known_ = true;
+  bool is_authenticated_ = true;
   bool muted_ = false;
   // True while the current command must wait for an earlier one to finish (kLater). Its arguments
   // point into the input buffer, so that buffer must not move.
-  bool held_ = false;
+  bool is_command_deferred_ = false;
 
   std::vector<ReplySlot> slots_;  // a ring; its size is a power of two, or zero
   ReplyTicket head_ = 0;
   ReplyTicket next_ = 0;
-  size_t asked_bytes_ = 0;  // the total size of the commands that have no reply yet
-  size_t parts_room_ = 0;   // bytes that the remaining parts of a reply may have
-  std::string dropped_;     // receives muted replies
-  std::string reply_tail_;  // empty outside finish()
+  size_t pending_request_bytes_ = 0;  // the total size of the commands that have no reply yet
+  size_t parts_bytes_left_ = 0;       // bytes that the remaining parts of a reply may have
+  std::string discard_buffer_;        // receives muted replies
+  std::string reply_tail_;            // empty outside finish()
   std::string* offered_buffer_ = nullptr;
 };
 

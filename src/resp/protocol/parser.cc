@@ -112,7 +112,7 @@ class InlineCommandTokenizer {
 
 // The fast path for a header line such as "*3" or "$12", with up to four digits. Returns the number
 // and moves `at` past the line. Returns -1 for anything else, including an incomplete line.
-int64_t read_short(std::string_view input, size_t& at, char kind, int64_t max) {
+int64_t read_short_header(std::string_view input, size_t& at, char kind, int64_t max) {
   constexpr size_t kDigitsMax = 4;
   const std::string_view text = input.substr(at);
   if (text.size() < 4 || text.front() != kind) {
@@ -139,13 +139,13 @@ int64_t read_short(std::string_view input, size_t& at, char kind, int64_t max) {
   constexpr int64_t kWordsMax = 16;
   size_t at = 0;
   for (size_t count = 0; count < arguments.size(); ++count) {
-    const int64_t words = read_short(input, at, '*', kWordsMax);
+    const int64_t words = read_short_header(input, at, '*', kWordsMax);
     if (words < 0) {
       return count;
     }
     arguments[count] = {};
     for (int64_t word = 0; word < words; ++word) {
-      const int64_t length = read_short(input, at, '$', INT64_MAX);
+      const int64_t length = read_short_header(input, at, '$', INT64_MAX);
       const auto bytes = static_cast<size_t>(length);
       if (length < 0 || input.size() - at < bytes + 2) {
         return count;
@@ -191,16 +191,16 @@ Parser::Outcome Parser::next(std::string_view input) {
     at_ = 0;
     scanned_ = 0;
     if (!is_skipping_) {
-      left_ = -1;
-      piece_bytes_ = -1;
+      arguments_left_ = -1;
+      bulk_length_ = -1;
     }
-    pieces_.clear();
+    spans_.clear();
     arguments_.clear();
   }
   ASSERT(at_ <= input.size(), "the caller must pass an incomplete command again");
-  if (left_ < 0) {
+  if (arguments_left_ < 0) {
     if (input.empty()) {
-      return more(1);
+      return need_more(1);
     }
     if (input.front() != '*') {
       return next_inline(input);
@@ -209,18 +209,18 @@ Parser::Outcome Parser::next(std::string_view input) {
       return outcome;
     }
   }
-  while (left_ > 0 && !is_skipping_) {
-    if (const Outcome outcome = read_piece(input); outcome != Outcome::kCommand) {
+  while (arguments_left_ > 0 && !is_skipping_) {
+    if (const Outcome outcome = read_bulk(input); outcome != Outcome::kCommand) {
       return outcome;
     }
   }
   if (is_skipping_) {
-    return skip_pieces(input);
+    return skip_bulks(input);
   }
-  for (const ArgumentSpan& piece : pieces_) {
-    arguments_.push_back(input.substr(piece.begin, piece.size));
+  for (const ArgumentSpan& span : spans_) {
+    arguments_.push_back(input.substr(span.begin, span.size));
   }
-  return end(pieces_.empty() ? Outcome::kNothing : Outcome::kCommand);
+  return end(spans_.empty() ? Outcome::kNothing : Outcome::kCommand);
 }
 
 Parser::Outcome Parser::end(Outcome outcome) {
@@ -240,8 +240,8 @@ Parser::Outcome Parser::fail_as_http() {
   return Outcome::kError;
 }
 
-Parser::Outcome Parser::more(size_t wanted) {
-  wanted_ = wanted;
+Parser::Outcome Parser::need_more(size_t bytes_needed) {
+  bytes_needed_ = bytes_needed;
   return Outcome::kMore;
 }
 
@@ -249,12 +249,12 @@ Parser::Outcome Parser::more(size_t wanted) {
 Parser::LineStatus Parser::find_line(std::string_view input, std::string_view& line) {
   scanned_ = std::max(scanned_, at_);
   const size_t end = input.find('\r', scanned_);
-  if (end != std::string_view::npos && end - at_ > bounds_.inline_bytes) {
+  if (end != std::string_view::npos && end - at_ > limits_.inline_bytes) {
     return LineStatus::kTooLong;
   }
   if (end == std::string_view::npos || end + 1 >= input.size()) {
     scanned_ = end == std::string_view::npos ? input.size() : end;
-    if (input.size() - at_ > bounds_.inline_bytes) {
+    if (input.size() - at_ > limits_.inline_bytes) {
       return LineStatus::kTooLong;
     }
     return LineStatus::kMore;
@@ -265,8 +265,8 @@ Parser::LineStatus Parser::find_line(std::string_view input, std::string_view& l
 }
 
 Parser::Outcome Parser::read_count(std::string_view input) {
-  left_ = read_short(input, at_, '*', bounds_.arguments);
-  if (left_ >= 0) {
+  arguments_left_ = read_short_header(input, at_, '*', limits_.arguments);
+  if (arguments_left_ >= 0) {
     return Outcome::kCommand;
   }
   std::string_view line;
@@ -275,16 +275,16 @@ Parser::Outcome Parser::read_count(std::string_view input) {
     if (found != LineStatus::kMore) {
       return fail("too big mbulk count string");
     }
-    return more(input.size() + 1);
+    return need_more(input.size() + 1);
   }
   int64_t count = 0;
-  const int64_t max = bounds_.is_known ? kProtocolArgumentsMax : bounds_.arguments;
+  const int64_t max = limits_.is_authenticated ? kProtocolArgumentsMax : limits_.arguments;
   if (!parse_integer(line.substr(1), count) || count > max) {
-    return fail(std::string(bounds_.is_known ? "invalid" : "unauthenticated") +
+    return fail(std::string(limits_.is_authenticated ? "invalid" : "unauthenticated") +
                 " multibulk length");
   }
-  left_ = count > 0 ? count : 0;
-  is_skipping_ = count > bounds_.arguments;
+  arguments_left_ = count > 0 ? count : 0;
+  is_skipping_ = count > limits_.arguments;
   return Outcome::kCommand;
 }
 
@@ -295,54 +295,55 @@ Parser::Outcome Parser::read_length(std::string_view input) {
     if (found != LineStatus::kMore) {
       return fail("too big bulk count string");
     }
-    return more(input.size() + 1);
+    return need_more(input.size() + 1);
   }
   if (line.empty() || line.front() != '$') {
     const char got = line.empty() ? '\r' : line.front();
-    const bool is_shown = static_cast<uint8_t>(got) >= 0x20 && static_cast<uint8_t>(got) < 0x7f;
-    return fail(std::string("expected '$', got '") + (is_shown ? got : '?') + "'");
+    const bool is_printable = static_cast<uint8_t>(got) >= 0x20 && static_cast<uint8_t>(got) < 0x7f;
+    return fail(std::string("expected '$', got '") + (is_printable ? got : '?') + "'");
   }
   int64_t bytes = 0;
-  const size_t max = bounds_.is_known ? kProtocolBulkBytesMax : bounds_.request_bytes;
+  const size_t max = limits_.is_authenticated ? kProtocolBulkBytesMax : limits_.request_bytes;
   if (!parse_integer(line.substr(1), bytes) || bytes < 0 || static_cast<uint64_t>(bytes) > max) {
-    return fail(std::string(bounds_.is_known ? "invalid" : "unauthenticated") + " bulk length");
+    return fail(std::string(limits_.is_authenticated ? "invalid" : "unauthenticated") +
+                " bulk length");
   }
-  piece_bytes_ = bytes;
+  bulk_length_ = bytes;
   return Outcome::kCommand;
 }
 
-Parser::Outcome Parser::read_piece(std::string_view input) {
-  if (piece_bytes_ < 0) {
-    piece_bytes_ = read_short(input, at_, '$', static_cast<int64_t>(bounds_.request_bytes));
-    if (piece_bytes_ < 0) {
+Parser::Outcome Parser::read_bulk(std::string_view input) {
+  if (bulk_length_ < 0) {
+    bulk_length_ = read_short_header(input, at_, '$', static_cast<int64_t>(limits_.request_bytes));
+    if (bulk_length_ < 0) {
       if (const Outcome outcome = read_length(input); outcome != Outcome::kCommand) {
         return outcome;
       }
     }
-    if (at_ + static_cast<size_t>(piece_bytes_) + 2 > bounds_.request_bytes) {
-      if (!bounds_.is_known) {
-        return fail("the request is over " + std::to_string(bounds_.request_bytes) + " bytes");
+    if (at_ + static_cast<size_t>(bulk_length_) + 2 > limits_.request_bytes) {
+      if (!limits_.is_authenticated) {
+        return fail("the request is over " + std::to_string(limits_.request_bytes) + " bytes");
       }
       is_skipping_ = true;
       return Outcome::kCommand;
     }
   }
-  const auto size = static_cast<size_t>(piece_bytes_);
-  ASSERT(left_ > 0 && at_ <= input.size());
+  const auto size = static_cast<size_t>(bulk_length_);
+  ASSERT(arguments_left_ > 0 && at_ <= input.size());
   if (input.size() - at_ < size + 2) {
-    return more(at_ + size + 2);
+    return need_more(at_ + size + 2);
   }
-  pieces_.push_back({at_, size});
+  spans_.push_back({at_, size});
   at_ += size + 2;
-  piece_bytes_ = -1;
-  --left_;
+  bulk_length_ = -1;
+  --arguments_left_;
   return Outcome::kCommand;
 }
 
 // Consumes as much of an oversized command as has arrived.
-Parser::Outcome Parser::skip_pieces(std::string_view input) {
-  while (left_ > 0 && at_ < input.size()) {
-    if (piece_bytes_ < 0) {
+Parser::Outcome Parser::skip_bulks(std::string_view input) {
+  while (arguments_left_ > 0 && at_ < input.size()) {
+    if (bulk_length_ < 0) {
       const Outcome outcome = read_length(input);
       if (outcome == Outcome::kError) {
         return outcome;
@@ -351,33 +352,33 @@ Parser::Outcome Parser::skip_pieces(std::string_view input) {
         break;
       }
     }
-    const size_t size = static_cast<size_t>(piece_bytes_) + 2;
+    const size_t size = static_cast<size_t>(bulk_length_) + 2;
     const size_t bytes = std::min(size - skipped_bytes_, input.size() - at_);
     at_ += bytes;
     skipped_bytes_ += bytes;
     if (skipped_bytes_ == size) {
       skipped_bytes_ = 0;
-      piece_bytes_ = -1;
-      --left_;
+      bulk_length_ = -1;
+      --arguments_left_;
     }
   }
   if (at_ == 0) {
-    return more(input.size() + 1);
+    return need_more(input.size() + 1);
   }
-  is_skipping_ = left_ > 0;
+  is_skipping_ = arguments_left_ > 0;
   return end(is_skipping_ ? Outcome::kNothing : Outcome::kTooLarge);
 }
 
 Parser::Outcome Parser::next_inline(std::string_view input) {
   scanned_ = std::max(scanned_, at_);
   const size_t line_end = input.find('\n', scanned_);
-  const size_t known = line_end == std::string_view::npos ? input.size() : line_end;
-  if (known - at_ > bounds_.inline_bytes) {
+  const size_t line_limit = line_end == std::string_view::npos ? input.size() : line_end;
+  if (line_limit - at_ > limits_.inline_bytes) {
     return fail("too big inline request");
   }
   if (line_end == std::string_view::npos) {
     scanned_ = input.size();
-    return more(input.size() + 1);
+    return need_more(input.size() + 1);
   }
   // Defend against cross-protocol attacks. A web page can make a browser send an HTTP request or a
   // TLS handshake to this port, and can put Redis commands into its later lines. So fail as soon as
@@ -389,8 +390,9 @@ Parser::Outcome Parser::next_inline(std::string_view input) {
   if (!split_words(line)) {
     return fail("unbalanced quotes in request");
   }
-  if (!words_.empty() && ((is_first_ && words_.back().starts_with("HTTP/")) ||
-                          is_word(words_[0], "post") || is_word(words_[0], "host:"))) {
+  if (!words_.empty() &&
+      ((is_first_ && words_.back().starts_with("HTTP/")) || equals_ignore_case(words_[0], "post") ||
+       equals_ignore_case(words_[0], "host:"))) {
     return fail_as_http();
   }
   at_ = line_end + 1;
@@ -410,14 +412,14 @@ bool Parser::split_words(std::string_view line) {
 }
 
 size_t Parser::held_bytes() const {
-  return pieces_.capacity() * sizeof(ArgumentSpan) +
+  return spans_.capacity() * sizeof(ArgumentSpan) +
          arguments_.capacity() * sizeof(std::string_view);
 }
 
 void Parser::shrink() {
   ASSERT(done_, "the parser must not shrink in the middle of a command");
-  if (std::max(pieces_.capacity(), arguments_.capacity()) > kPiecesKept) {
-    pieces_ = std::vector<ArgumentSpan>();  // assigning {} would keep the memory
+  if (std::max(spans_.capacity(), arguments_.capacity()) > kPiecesKept) {
+    spans_ = std::vector<ArgumentSpan>();  // assigning {} would keep the memory
     arguments_ = std::vector<std::string_view>();
     words_ = std::vector<std::string>();
   }

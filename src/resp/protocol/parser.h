@@ -38,7 +38,7 @@ class Parser {
     size_t inline_bytes = limits::kRespInlineBytesMax;
     int64_t arguments = limits::kRespArgumentsMax;
     // True if the client has logged in. If not, length errors say "unauthenticated", as in Redis.
-    bool is_known = true;
+    bool is_authenticated = true;
   };
   enum class Outcome : uint8_t {
     kCommand,   // arguments() and consumed() are valid
@@ -49,7 +49,7 @@ class Parser {
   };
 
   Parser() : Parser(SizeLimits{}) {}
-  explicit Parser(const SizeLimits& bounds) : bounds_(bounds) {}
+  explicit Parser(const SizeLimits& size_limits) : limits_(size_limits) {}
 
   // Parses the next command. `input` must begin where the last command ended. After the outcome
   // kMore, pass the same bytes again, followed by the new ones.
@@ -59,17 +59,17 @@ class Parser {
   // parser, and are valid until the next call of next().
   [[nodiscard]] Arguments arguments() const { return arguments_; }
   // True if the command was a line of words instead of an array.
-  [[nodiscard]] bool is_inline() const { return pieces_.empty(); }
+  [[nodiscard]] bool is_inline() const { return spans_.empty(); }
   [[nodiscard]] bool is_skipping() const { return is_skipping_; }
   // The number of bytes that the command used from the front of the input.
   [[nodiscard]] size_t consumed() const { return at_; }
   // After kMore, this is the size that the input must reach before the parser can continue.
-  [[nodiscard]] size_t wanted() const { return wanted_; }
+  [[nodiscard]] size_t bytes_needed() const { return bytes_needed_; }
   [[nodiscard]] const std::string& error() const { return error_; }
   // The memory that the parser uses, not counting the caller's input buffer.
   [[nodiscard]] size_t held_bytes() const;
   // Changes the size limits, for all input that is not parsed yet.
-  void set_bounds(const SizeLimits& bounds) { bounds_ = bounds; }
+  void set_limits(const SizeLimits& size_limits) { limits_ = size_limits; }
   // Frees memory that an unusually large command needed.
   void shrink();
 
@@ -83,26 +83,26 @@ class Parser {
   Outcome next_inline(std::string_view input);
   Outcome read_count(std::string_view input);
   Outcome read_length(std::string_view input);
-  Outcome read_piece(std::string_view input);
-  Outcome skip_pieces(std::string_view input);
+  Outcome read_bulk(std::string_view input);
+  Outcome skip_bulks(std::string_view input);
   Outcome end(Outcome outcome);
   Outcome fail(std::string text);
   Outcome fail_as_http();
-  Outcome more(size_t wanted);
+  Outcome need_more(size_t bytes_needed);
   [[nodiscard]] LineStatus find_line(std::string_view input, std::string_view& line);
   [[nodiscard]] bool split_words(std::string_view line);
 
-  SizeLimits bounds_;
+  SizeLimits limits_;
   size_t at_ = 0;       // the offset up to which the input has been parsed
   size_t scanned_ = 0;  // the offset up to which the end of the line has been searched
-  size_t wanted_ = 0;
-  int64_t left_ = -1;         // arguments that are missing; -1 before the count
-  int64_t piece_bytes_ = -1;  // the length of the next argument; -1 before it is read
-  bool done_ = true;          // the next call starts a new command
-  bool is_first_ = true;      // no command has been parsed yet
-  bool is_skipping_ = false;  // the rest of an oversized command is still to come
-  size_t skipped_bytes_ = 0;  // the part of the current argument that was skipped
-  std::vector<ArgumentSpan> pieces_;
+  size_t bytes_needed_ = 0;
+  int64_t arguments_left_ = -1;  // arguments that are missing; -1 before the count
+  int64_t bulk_length_ = -1;     // the length of the next argument; -1 before it is read
+  bool done_ = true;             // the next call starts a new command
+  bool is_first_ = true;         // no command has been parsed yet
+  bool is_skipping_ = false;     // the rest of an oversized command is still to come
+  size_t skipped_bytes_ = 0;     // the part of the current argument that was skipped
+  std::vector<ArgumentSpan> spans_;
   std::vector<std::string_view> arguments_;
   std::vector<std::string> words_;  // the unquoted words of an inline command
   std::string error_;

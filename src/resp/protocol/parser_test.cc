@@ -27,7 +27,7 @@ std::string parsed(std::string_view text, size_t step, Parser::SizeLimits bounds
       return printed + parser.error();
     }
     if (outcome == Parser::Outcome::kMore) {
-      EXPECT_GT(parser.wanted(), input.size());
+      EXPECT_GT(parser.bytes_needed(), input.size());
       if (end == text.size()) {
         return begin == end ? printed : printed + "...";
       }

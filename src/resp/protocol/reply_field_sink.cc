@@ -45,36 +45,36 @@ void ReplyFieldSink::write_page(const verb::AnyAnswerRef& answer, std::string_vi
   write(answer, list, reply);
 }
 
-void ReplyFieldSink::write(const verb::AnyAnswerRef& answer, std::string_view only,
+void ReplyFieldSink::write(const verb::AnyAnswerRef& answer, std::string_view only_field,
                            ReplyWriter& reply) {
-  if (only == "ok") {
+  if (only_field == "ok") {
     reply.ok();
     return;
   }
-  ReplyFieldSink sink(only, reply);
+  ReplyFieldSink sink(only_field, reply);
   sink.open();
   answer.print(sink);
-  if (only.empty()) {
+  if (only_field.empty()) {
     sink.close_map();
   } else {
-    sink.take_back_unwanted();
+    sink.erase_unwanted_field();
   }
 }
 
-// Some commands reply with only one field of their result (`only_`). The other top-level fields are
-// first written as usual and then removed here, so that the functions that write a field need no
-// special case.
-void ReplyFieldSink::take_back_unwanted() {
-  if (unwanted_ != kNone) {
-    reply_.out().resize(unwanted_);
-    unwanted_ = kNone;
+// Some commands reply with only one field of their result (`only_field_`). The other top-level
+// fields are first written as usual and then removed here, so that the functions that write a field
+// need no special case.
+void ReplyFieldSink::erase_unwanted_field() {
+  if (unwanted_offset_ != kNone) {
+    reply_.out().resize(unwanted_offset_);
+    unwanted_offset_ = kNone;
   }
 }
 
 void ReplyFieldSink::enter(const Field& field, std::string_view suffix) {
-  if (levels_.size() == 1 && !only_.empty()) {
-    take_back_unwanted();
-    unwanted_ = field.name == only_ ? kNone : reply_.out().size();
+  if (levels_.size() == 1 && !only_field_.empty()) {
+    erase_unwanted_field();
+    unwanted_offset_ = field.name == only_field_ ? kNone : reply_.out().size();
   } else if (!field.name.empty()) {
     ++levels_.back().fields;
     reply_.bulk(std::string(field.name) + std::string(suffix));
@@ -118,18 +118,18 @@ void ReplyFieldSink::begin_pairs(const Field& field, size_t size) {
 }
 
 void ReplyFieldSink::begin_object(const Field& field) {
-  flat_.push_back(!field.name.empty());
-  if (!flat_.back()) {
+  is_flattened_.push_back(!field.name.empty());
+  if (!is_flattened_.back()) {
     enter(field);
     open();
   }
 }
 
 void ReplyFieldSink::end_object() {
-  if (!flat_.back()) {
+  if (!is_flattened_.back()) {
     close_map();
   }
-  flat_.pop_back();
+  is_flattened_.pop_back();
 }
 
 void ReplyFieldSink::close_map() {

@@ -16,8 +16,9 @@ namespace quorate::resp {
 
 class ReplyFieldSink final : public verb::FieldSink {
  public:
-  // Writes the answer. If `only` is not empty, it writes only the field with that name.
-  static void write(const verb::AnyAnswerRef& answer, std::string_view only, ReplyWriter& reply);
+  // Writes the answer. If `only_field` is not empty, it writes only the field with that name.
+  static void write(const verb::AnyAnswerRef& answer, std::string_view only_field,
+                    ReplyWriter& reply);
 
   // Writes a page in the format of SCAN: the cursor of the next page (empty if there is none), and
   // the items of the answer's field `list`.
@@ -45,21 +46,22 @@ class ReplyFieldSink final : public verb::FieldSink {
     size_t fields = 0;
   };
 
-  ReplyFieldSink(std::string_view only, ReplyWriter& reply) : only_(only), reply_(reply) {}
+  ReplyFieldSink(std::string_view only_field, ReplyWriter& reply)
+      : only_field_(only_field), reply_(reply) {}
 
   void enter(const verb::Field& field, std::string_view suffix = {});
   void open() { levels_.push_back({reply_.out().size(), 0}); }
   void leave() { levels_.pop_back(); }
   void close_map();
-  void take_back_unwanted();
+  void erase_unwanted_field();
 
-  const std::string_view only_;  // the name of a top-level field; empty for all fields
+  const std::string_view only_field_;  // the name of a top-level field; empty for all fields
   ReplyWriter& reply_;
   std::vector<OpenObject> levels_;
-  std::vector<bool> flat_;  // for each open object, whether it is flattened into its parent
-  // If only one field is wanted (`only_`), other top-level fields are written and then removed.
-  // This is the offset of the field to remove next, or kNone.
-  size_t unwanted_ = kNone;
+  std::vector<bool> is_flattened_;  // for each open object, whether it is flattened into its parent
+  // If only one field is wanted (`only_field_`), other top-level fields are written and then
+  // removed. This is the offset of the field to remove next, or kNone.
+  size_t unwanted_offset_ = kNone;
   static constexpr size_t kNone = SIZE_MAX;
 };
 

@@ -39,22 +39,22 @@ Server::SharedState::SharedState(listener::EventLoop loop, const env::Clock& clo
                                        "Connections refused because there were too many.");
     too_large_total = &metrics->counter("quorate_resp_too_large_total",
                                         "Commands of Redis clients that failed with TOOLARGE.");
-    for (const StatusCodeInfo& row : code_table()) {
-      if (row.http >= 500 || row.code == Code::kResourceExhausted) {
+    for (const StatusCodeInfo& info : code_table()) {
+      if (info.http >= 500 || info.code == Code::kResourceExhausted) {
         Counter& failed = metrics->counter(
             "quorate_resp_failed_total",
             "Commands of Redis clients that failed in the cluster, or whose outcome is unknown.",
-            {{"error", std::string(row.name)}});
-        failed_total.emplace_back(row.resp, &failed);
+            {{"error", std::string(info.name)}});
+        failed_total.emplace_back(info.resp, &failed);
       }
     }
   }
 }
 
-void Server::SharedState::note_error(std::string_view text) {
+void Server::SharedState::record_error(std::string_view text) {
   const std::string_view word = text.substr(0, text.find(' '));
-  for (const auto& [known, counter] : failed_total) {
-    if (known == word) {
+  for (const auto& [known_code, counter] : failed_total) {
+    if (known_code == word) {
       counter->add();
       return;
     }
@@ -62,16 +62,16 @@ void Server::SharedState::note_error(std::string_view text) {
 }
 
 std::shared_ptr<listener::Connection> Server::SharedState::make(
-    std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) {
+    std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo accept_info) {
   auto connection = std::make_shared<Connection>(
-      std::static_pointer_cast<SharedState>(shared_from_this()), std::move(stream), origin);
+      std::static_pointer_cast<SharedState>(shared_from_this()), std::move(stream), accept_info);
   connection->begin_session();
   return connection;
 }
 
 Server::Server(listener::EventLoop loop, const env::Clock& clock, ServerOptions options,
                Metrics* metrics) {
-  auto at_end_of_turn = std::move(options.at_end_of_turn);
+  auto at_end_of_turn = std::move(options.defer_to_end_of_turn);
   shared_ = std::make_shared<SharedState>(std::move(loop), clock, std::move(options), metrics);
   shared_->set_end_of_turn(std::move(at_end_of_turn));
   shared_->start_sweeping();
@@ -79,7 +79,9 @@ Server::Server(listener::EventLoop loop, const env::Clock& clock, ServerOptions 
 
 Server::~Server() { shared_->stop(); }
 
-void Server::set_sessions(SessionFactory maker) { shared_->make_session = std::move(maker); }
+void Server::set_session_factory(SessionFactory factory) {
+  shared_->make_session = std::move(factory);
+}
 
 Result<uint16_t> Server::listen(const listener::ListenOptions& options) {
   ASSERT(shared_->make_session, "set_sessions() must be called first");
@@ -93,9 +95,9 @@ void Server::adopt(std::unique_ptr<listener::Stream> stream, uint16_t port) {
 
 void Server::drain(UniqueFunction<void()> done) { shared_->drain(std::move(done)); }
 
-std::vector<std::shared_ptr<Connection>> Server::all() const {
+std::vector<std::shared_ptr<Connection>> Server::all_connections() const {
   std::vector<std::shared_ptr<Connection>> all;
-  for (const std::shared_ptr<listener::Connection>& connection : shared_->all()) {
+  for (const std::shared_ptr<listener::Connection>& connection : shared_->connections()) {
     all.push_back(std::static_pointer_cast<Connection>(connection));
   }
   return all;
@@ -107,14 +109,16 @@ uint64_t Server::refused() const { return shared_->refused(); }
 uint64_t Server::received_bytes() const { return shared_->traffic.received; }
 uint64_t Server::sent_bytes() const { return shared_->traffic.sent; }
 size_t Server::connections_max() const { return shared_->options.connections_max; }
-listener::ByteReservation Server::input_share() const {
-  return listener::ByteReservation(shared_->input());
+listener::ByteReservation Server::reserve_input() const {
+  return listener::ByteReservation(shared_->input_budget());
 }
-std::shared_ptr<listener::ByteBudget> Server::output_budget() const { return shared_->output(); }
+std::shared_ptr<listener::ByteBudget> Server::output_budget() const {
+  return shared_->output_budget();
+}
 
 void Server::close_stuck_clients() {
   const Instant now = shared_->now();
-  for (const std::shared_ptr<listener::Connection>& connection : shared_->all()) {
+  for (const std::shared_ptr<listener::Connection>& connection : shared_->connections()) {
     if (connection->is_stuck(now)) {
       connection->close();
     }

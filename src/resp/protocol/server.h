@@ -56,7 +56,7 @@ struct ServerOptions {
   // Schedules a callback for the end of the current iteration of the event loop, before the loop
   // blocks. Replies are written then, in one write per connection. If this is empty, they are
   // written in the next iteration.
-  UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn;
+  UniqueFunction<void(UniqueFunction<void()>)> defer_to_end_of_turn;
 };
 
 class Server {
@@ -69,7 +69,7 @@ class Server {
   Server& operator=(const Server&) = delete;
 
   // Sets the function that creates the Session of each new connection. Call it before listen().
-  void set_sessions(SessionFactory maker);
+  void set_session_factory(SessionFactory factory);
   // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // Serves a connection that was accepted elsewhere. `port` is the local port on which it arrived.
@@ -80,7 +80,7 @@ class Server {
 
   [[nodiscard]] size_t connections() const;
   // Returns the open connections, oldest first.
-  [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
+  [[nodiscard]] std::vector<std::shared_ptr<Connection>> all_connections() const;
   [[nodiscard]] uint64_t accepted() const;
   [[nodiscard]] uint64_t refused() const;
   [[nodiscard]] uint64_t received_bytes() const;
@@ -88,7 +88,7 @@ class Server {
   [[nodiscard]] size_t connections_max() const;
   // Returns a share of the memory limit for buffered input. A session uses it to account for
   // commands that it keeps, such as those queued in a MULTI.
-  [[nodiscard]] listener::ByteReservation input_share() const;
+  [[nodiscard]] listener::ByteReservation reserve_input() const;
   // The memory limit for unsent replies.
   [[nodiscard]] std::shared_ptr<listener::ByteBudget> output_budget() const;
   // Frees memory of that budget by disconnecting the clients that have stopped reading.

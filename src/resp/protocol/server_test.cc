@@ -25,7 +25,7 @@ class EchoSession final : public Session {
   EchoSession(Connection& connection, Held& held, int& gone)
       : connection_(connection), held_(held), gone_(gone) {}
 
-  AcceptResult take_command(Arguments arguments) override {
+  AcceptResult accept_command(Arguments arguments) override {
     const std::string_view verb = arguments[0];
     if (verb == "later" || verb == "much") {
       const size_t expected = verb == "much" ? limits::kRespOutputBytesMax : 0;
@@ -50,7 +50,7 @@ class EchoSession final : public Session {
     return AcceptResult::kYes;
   }
 
-  void on_gone() override { ++gone_; }
+  void on_disconnect() override { ++gone_; }
 
  private:
   Connection& connection_;
@@ -71,7 +71,7 @@ class RespServer : public ::testing::Test {
 
   void open(ServerOptions options) {
     server_ = std::make_unique<Server>(loop_, clock_, std::move(options), &metrics_);
-    server_->set_sessions([this](Connection& connection) {
+    server_->set_session_factory([this](Connection& connection) {
       return std::make_unique<EchoSession>(connection, held_, gone_);
     });
   }
@@ -82,7 +82,7 @@ class RespServer : public ::testing::Test {
     connection->finish(ticket, [&](ReplyWriter& reply) { reply.simple(name); });
   }
   void sweep() {
-    for (const std::shared_ptr<Connection>& connection : server_->all()) {
+    for (const std::shared_ptr<Connection>& connection : server_->all_connections()) {
       connection->on_sweep(clock_.now());
     }
   }
@@ -91,7 +91,7 @@ class RespServer : public ::testing::Test {
   TestClock clock_;
   Metrics metrics_;
   EchoSession::Held held_;
-  int gone_ = 0;  // calls of on_gone()
+  int gone_ = 0;  // calls of on_disconnect()
   std::unique_ptr<Server> server_;
 };
 
@@ -161,7 +161,7 @@ TEST_F(RespServer, a_client_that_does_not_read_gets_backpressure_and_is_then_dis
     asked += "big\r\n";
   }
   peer.say(asked);
-  const std::vector<std::shared_ptr<Connection>> all = server_->all();
+  const std::vector<std::shared_ptr<Connection>> all = server_->all_connections();
   ASSERT_EQ(all.size(), 1u);
   EXPECT_LE(all.front()->output_bytes(), limits::kRespOutputBytesMax + 600'003);
   EXPECT_GT(all.front()->input_bytes(), 0u);
@@ -187,7 +187,7 @@ TEST_F(RespServer, a_whole_pipeline_is_processed_before_the_client_reads_any_rep
     asked += "big\r\n";
   }
   peer.say(asked);
-  EXPECT_EQ(server_->all().front()->input_bytes(), 0u);
+  EXPECT_EQ(server_->all_connections().front()->input_bytes(), 0u);
   peer.set_reading(true);
   EXPECT_EQ(peer.hear().size(), 50u * 600'003);
 }
@@ -218,7 +218,8 @@ TEST_F(RespServer, replies_queued_behind_a_pending_reply_count_against_the_outpu
     asked += "big\r\n";
   }
   peer.say(asked);
-  EXPECT_LE(server_->all().front()->output_bytes(), limits::kRespOutputBytesMax + 600'003);
+  EXPECT_LE(server_->all_connections().front()->output_bytes(),
+            limits::kRespOutputBytesMax + 600'003);
   release("a");
   EXPECT_EQ(peer.hear().size(), 4u + 10 * 600'003);
 }
@@ -383,7 +384,7 @@ TEST_F(RespServer, a_disconnect_is_detected_while_a_command_is_deferred) {
 TEST_F(RespServer, a_reply_to_a_closed_connection_is_dropped) {
   TestPeer peer(loop_, *server_);
   peer.say("later x\r\n");
-  server_->all().front()->close();
+  server_->all_connections().front()->close();
   EXPECT_EQ(server_->connections(), 0u);
   release("x");
   EXPECT_EQ(peer.hear(), "");
@@ -418,7 +419,7 @@ TEST_F(RespServer, a_server_destroyed_during_a_loop_iteration_leaves_no_callback
   auto kept = std::make_shared<int>();
   const std::weak_ptr<int> left = kept;
   ServerOptions options;
-  options.at_end_of_turn = [kept = std::move(kept)](const auto&) {};
+  options.defer_to_end_of_turn = [kept = std::move(kept)](const auto&) {};
   open(std::move(options));
   TestPeer peer(loop_, *server_);
   peer.say("later x\r\n");

@@ -23,15 +23,15 @@ class Session {
   // Handles one command. The arguments are only valid during the call. The session may postpone the
   // command (kLater) only while another command is in flight, because that command's completion
   // triggers the retry.
-  [[nodiscard]] virtual AcceptResult take_command(Arguments arguments) = 0;
-  // Called instead of take_command() if the connection has refused a command for its size.
+  [[nodiscard]] virtual AcceptResult accept_command(Arguments arguments) = 0;
+  // Called instead of accept_command() if the connection has refused a command for its size.
   virtual void on_oversized_command() {}
   // Called when the connection has no more commands to offer for now. The session should then send
   // the commands that it has batched. Returns true if it has sent any, and so may accept more.
-  [[nodiscard]] virtual bool send_gathered() { return false; }
+  [[nodiscard]] virtual bool flush_batches() { return false; }
   // Called, possibly several times, when no more commands will be read: the client has
   // disconnected, or the server stops. Commands that wait for an event must end now.
-  virtual void on_gone() {}
+  virtual void on_disconnect() {}
   // Called about once a second while commands are in flight.
   virtual void on_sweep() {}
   // Called for every error reply. `command` is the name of the failed command, or empty if the

@@ -18,13 +18,14 @@ struct Server::SharedState final : listener::ConnectionSet {
               Metrics* metrics);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
-      std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) override;
+      std::unique_ptr<listener::Stream> stream,
+      listener::Connection::AcceptInfo accept_info) override;
   // Counts an error reply in the metrics, if the failure is the cluster's and not the client's.
-  void note_error(std::string_view text);
+  void record_error(std::string_view text);
 
   const ServerOptions options;
   SessionFactory make_session;
-  // The counters that note_error() increments, by the error code at the start of the reply.
+  // The counters that record_error() increments, by the error code at the start of the reply.
   std::vector<std::pair<std::string_view, Counter*>> failed_total;
   Counter* too_large_total = nullptr;
 };

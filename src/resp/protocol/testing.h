@@ -36,7 +36,7 @@ struct FakeSocket {
   size_t writes = 0;
   bool delays = false;    // if true, written bytes stay in on_the_way
   bool reads = true;      // if false, the peer does not read, so writes never complete
-  bool at_once = false;   // if true, write_now() accepts all bytes
+  bool at_once = false;   // if true, try_write() accepts all bytes
   bool hung_up = false;   // the peer has closed the connection
   bool finished = false;  // the server has shut down its sending side
   bool closed = false;    // the server has closed the connection
@@ -60,20 +60,20 @@ class TestStream final : public listener::Stream {
     written_ = std::move(done);
     pump();
   }
-  [[nodiscard]] size_t write_now(boost::asio::const_buffer bytes) override {
+  [[nodiscard]] size_t try_write(boost::asio::const_buffer bytes) override {
     if (!wire_->at_once) {
       return 0;
     }
     tell(bytes);
     return bytes.size();
   }
-  void finish_writing() override { wire_->finished = true; }
+  void shutdown_write() override { wire_->finished = true; }
   void close() override {
     wire_->closed = true;
     pump();
   }
-  [[nodiscard]] bool peer_left() override { return wire_->hung_up; }
-  [[nodiscard]] size_t unacknowledged() override { return wire_->on_the_way.size(); }
+  [[nodiscard]] bool is_peer_closed() override { return wire_->hung_up; }
+  [[nodiscard]] size_t unacknowledged_bytes() override { return wire_->on_the_way.size(); }
   [[nodiscard]] std::string peer() const override { return "192.0.2.1:4000"; }
 
   // Completes the server's pending read or write, if possible. Call it after changing the state of

@@ -59,12 +59,12 @@ void ChangeFeed::leave(GroupId group, Listener& listener) {
   }
 }
 
-void ChangeFeed::reach(GroupId group, Revision revision, Listener& listener,
-                       UniqueFunction<void()> done) {
+void ChangeFeed::wait_for_revision(GroupId group, Revision revision, Listener& listener,
+                                   UniqueFunction<void()> done) {
   if (find(group, listener) == nullptr) {
     follow(group, revision, listener);
   }
-  find(group, listener)->goals.emplace(revision, std::move(done));
+  find(group, listener)->revision_waiters.emplace(revision, std::move(done));
   read_soon(group);
 }
 
@@ -123,11 +123,11 @@ void ChangeFeed::read(GroupId group) {
   for (const std::unique_ptr<FeedCursor>& follower : followers) {
     after = std::min(after, follower->after);
   }
-  const state::LocalReadView here =
+  const state::LocalReadView view =
       kv_.proposer().read_here(group, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
-  const kv::State* const state = state::typed<kv::State>(here.machine);
+  const kv::State* const state = state::machine_cast<kv::State>(view.machine);
   if (state == nullptr || history_of(*state).begin() > after) {
-    return ask_leader(group, after);
+    return query_leader(group, after);
   }
   read_within(group, kCheckInterval);
   if (state->history().end() > after) {
@@ -146,11 +146,11 @@ void ChangeFeed::read_replica(GroupId group, const kv::State& state, Revision af
   }
   kv::ChangeFeedPage page{.through = after, .revision = end};
   std::deque<std::string> texts;
-  kv::PageBudget room(kPageBytes);
+  kv::PageBudget budget(kPageBytes);
   const bool is_complete = history.visit(after, [&](const kv::ChangeHistory::Entry& entry) {
     kv::Change change = entry.change;
     const std::string_view value = is_message(change.kind) ? change.value : "";
-    if (!room.try_reserve(kPageBytes / kPageChanges + change.key.size() + value.size())) {
+    if (!budget.try_reserve(kPageBytes / kPageChanges + change.key.size() + value.size())) {
       return false;
     }
     page.through = change.revision;
@@ -168,9 +168,9 @@ void ChangeFeed::read_replica(GroupId group, const kv::State& state, Revision af
   deliver(group, after, page);
 }
 
-void ChangeFeed::ask_leader(GroupId group, Revision after) {
+void ChangeFeed::query_leader(GroupId group, Revision after) {
   GroupFeed& source = sources_[group];
-  source.is_stale = std::exchange(source.is_asking, true);
+  source.is_stale = std::exchange(source.is_query_in_flight, true);
   if (source.is_stale) {
     return;
   }
@@ -182,10 +182,10 @@ void ChangeFeed::ask_leader(GroupId group, Revision after) {
     if (page.ok()) {
       deliver(group, after, *page);
     }
-    end_question(group, page.ok());
+    end_query(group, page.ok());
   };
-  kv_.trail(group, {after, kPageChanges, kPageBytes, only_messages_},
-            {.mode = state::kWithNotification}, lifetime_.guard(on_answer));
+  kv_.read_change_feed(group, {after, kPageChanges, kPageBytes, only_messages_},
+                       {.mode = state::kWithNotification}, lifetime_.guard(on_answer));
 }
 
 // Handles the case that the leader no longer has the changes after the revision `after`. Listeners
@@ -200,15 +200,15 @@ void ChangeFeed::skip_lost(GroupId group, Revision after) {
       }
     }
     sources_[group].is_stale = true;
-    end_question(group, usage.ok());
+    end_query(group, usage.ok());
   };
   kv_.stats_of(group, {}, {}, lifetime_.guard(on_answer));
 }
 
-void ChangeFeed::end_question(GroupId group, bool is_answered) {
+void ChangeFeed::end_query(GroupId group, bool is_answered) {
   GroupFeed& source = sources_[group];
-  ASSERT(source.is_asking);
-  source.is_asking = false;
+  ASSERT(source.is_query_in_flight);
+  source.is_query_in_flight = false;
   source.backoff_until = clock_.now() + kAskPause;
   if (!is_answered) {
     read_within(group, kRetryPause);
@@ -238,10 +238,10 @@ void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage
   const Instant end = clock_.now() + kTurnTime;
   // Check the clock after every Pub/Sub message, since each is matched against all patterns and may
   // take long. Key changes are cheap, so the clock is read less often for them.
-  const uint64_t changes_per_clock = only_messages_ ? 1 : kChangesPerClock;
+  const uint64_t clock_check_interval = only_messages_ ? 1 : kChangesPerClock;
   uint64_t count = 0;
   for (const kv::ChangeFeedPage::Entry& entry : page.entries) {
-    if (count > 0 && count % changes_per_clock == 0 && clock_.now() > end) {
+    if (count > 0 && count % clock_check_interval == 0 && clock_.now() > end) {
       return read_soon(group);
     }
     advance(entry.change.revision, &entry);
@@ -255,7 +255,7 @@ void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage
 }
 
 // Calls on_gap() for each listener that has missed changes. Also notifies the listeners that wait
-// for a revision (see reach()) and have now received it.
+// for a revision (see wait_for_revision()) and have now received it.
 void ChangeFeed::report(GroupId group) {
   const auto& followers = sources_[group].followers;
   for (size_t at = 0; at < followers.size(); ++at) {
@@ -263,9 +263,9 @@ void ChangeFeed::report(GroupId group) {
     if (follower.listener != nullptr && std::exchange(follower.has_gap, false)) {
       follower.listener->on_gap(group);
     }
-    while (follower.listener != nullptr && !follower.goals.empty() &&
-           follower.goals.begin()->first <= follower.after) {
-      follower.goals.extract(follower.goals.begin()).mapped()();
+    while (follower.listener != nullptr && !follower.revision_waiters.empty() &&
+           follower.revision_waiters.begin()->first <= follower.after) {
+      follower.revision_waiters.extract(follower.revision_waiters.begin()).mapped()();
     }
   }
 }

@@ -55,23 +55,24 @@ class ChangeFeed final : private state::AppliedListener {
   // Calls `done` once the listener has received the group's changes up to `revision`. `done` is not
   // called if the listener leaves the group first. A listener that does not follow the group yet is
   // subscribed to the changes after `revision`.
-  void reach(GroupId group, Revision revision, Listener& listener, UniqueFunction<void()> done);
+  void wait_for_revision(GroupId group, Revision revision, Listener& listener,
+                         UniqueFunction<void()> done);
 
  private:
   struct FeedCursor {
     Listener* listener = nullptr;  // null after leave()
     Revision after = {};
     bool has_gap = false;
-    std::multimap<Revision, UniqueFunction<void()>> goals = {};
+    std::multimap<Revision, UniqueFunction<void()>> revision_waiters = {};
   };
   struct GroupFeed {
     // The listeners of this group (not Raft followers). leave() only marks an element, and read()
     // removes it later. So a loop by index stays valid even if a callback calls leave().
     std::vector<std::unique_ptr<FeedCursor>> followers;
     bool is_deferred = false;
-    bool is_asking = false;  // a query to the leader is in flight
-    bool is_stale = false;   // the group has changed since that query was sent
-    Instant backoff_until;   // no new query goes to the leader before this time
+    bool is_query_in_flight = false;  // a query to the leader is in flight
+    bool is_stale = false;            // the group has changed since that query was sent
+    Instant backoff_until;            // no new query goes to the leader before this time
     Instant timer_at = Instant::never();
   };
 
@@ -87,9 +88,9 @@ class ChangeFeed final : private state::AppliedListener {
     }
     return state.history();
   }
-  void ask_leader(GroupId group, Revision after);
+  void query_leader(GroupId group, Revision after);
   void skip_lost(GroupId group, Revision after);
-  void end_question(GroupId group, bool is_answered);
+  void end_query(GroupId group, bool is_answered);
   void deliver(GroupId group, Revision after, const kv::ChangeFeedPage& page);
   void report(GroupId group);
 

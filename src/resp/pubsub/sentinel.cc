@@ -37,7 +37,7 @@ const NodeView* Sentinel::master(const ClusterView& view) {
   }
   const NodeView* const leader = view.node(slots.leader);
   const NodeView* const node = is_reachable(leader) ? leader : view.node(view.self);
-  named_.insert(node->id);
+  reported_masters_.insert(node->id);
   return node;
 }
 
@@ -64,10 +64,10 @@ void Sentinel::check_failover() {
   const ClusterView view = topology_.view();
   if (const NodeView* const next = master(view)) {
     for (const NodeView& node : view.nodes) {
-      if (!node.alive && named_.erase(node.id) > 0) {
+      if (!node.alive && reported_masters_.erase(node.id) > 0) {
         for (const std::string& name : names_) {
-          subscribers_.announce("+switch-master",
-                                name + " " + address_of(node) + " " + address_of(*next));
+          subscribers_.publish_locally("+switch-master",
+                                       name + " " + address_of(node) + " " + address_of(*next));
         }
       }
     }
@@ -135,11 +135,11 @@ void run_master_address(Client& client, Arguments arguments, ReplyWriter& reply)
 }
 
 void start_sentinels(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   if (!is_master_name(client, arguments[2])) {
     return target.fail(kNoSuchMaster);
   }
-  client.context().topology.ask_for_sentinels([target](const std::vector<NodeView>& others) {
+  client.context().topology.request_sentinels([target](const std::vector<NodeView>& others) {
     target.finish([&](ReplyWriter& reply) {
       const ClusterView view = target.client().context().topology.view();
       reply.array(others.size());
@@ -171,11 +171,11 @@ void run_sentinel_role(Client& client, Arguments, ReplyWriter& reply) {
   }
 }
 
-std::vector<CommandSpec> rows_named(std::span<const CommandSpec> rows,
-                                    std::initializer_list<std::string_view> names) {
+std::vector<CommandSpec> filter_specs(std::span<const CommandSpec> rows,
+                                      std::initializer_list<std::string_view> names) {
   std::vector<CommandSpec> found;
-  std::ranges::copy_if(rows, std::back_inserter(found), [names](const CommandSpec& row) {
-    return std::ranges::find(names, row.name) != names.end();
+  std::ranges::copy_if(rows, std::back_inserter(found), [names](const CommandSpec& spec) {
+    return std::ranges::find(names, spec.name) != names.end();
   });
   return found;
 }
@@ -209,17 +209,17 @@ constexpr CommandSpec kSentinelCommands[] = {
 
 std::span<const std::span<const CommandSpec>> sentinel_families() {
   static const std::vector<CommandSpec> kConnection =
-      rows_named(connection_rows(), {"ping", "auth", "hello", "quit"});
-  static const std::vector<CommandSpec> kServer = rows_named(server_rows(), {"info", "command"});
+      filter_specs(connection_specs(), {"ping", "auth", "hello", "quit"});
+  static const std::vector<CommandSpec> kServer = filter_specs(server_specs(), {"info", "command"});
   static const std::vector<CommandSpec> kChannels =
-      rows_named(subscriber_rows(), {"subscribe", "psubscribe", "unsubscribe", "punsubscribe"});
-  static const CommandSpec kWholeClient = rows_named(connection_rows(), {"client"}).front();
-  static const std::vector<CommandSpec> kClientSubcommands = rows_named(
+      filter_specs(subscriber_specs(), {"subscribe", "psubscribe", "unsubscribe", "punsubscribe"});
+  static const CommandSpec kWholeClient = filter_specs(connection_specs(), {"client"}).front();
+  static const std::vector<CommandSpec> kClientSubcommands = filter_specs(
       kWholeClient.action.subcommands, {"id", "getname", "setname", "setinfo", "info", "help"});
   static const CommandSpec kClient = [] {
-    CommandSpec row = kWholeClient;
-    row.action.subcommands = kClientSubcommands;
-    return row;
+    CommandSpec spec = kWholeClient;
+    spec.action.subcommands = kClientSubcommands;
+    return spec;
   }();
   static const std::span<const CommandSpec> kFamilies[] = {
       kSentinelCommands, kConnection, kServer, kChannels, {&kClient, 1}};

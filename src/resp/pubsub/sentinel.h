@@ -40,7 +40,7 @@ class Sentinel {
   Topology& topology_;
   Subscribers& subscribers_;
   std::vector<std::string> names_;
-  std::set<NodeId> named_;  // the nodes that were reported as the master
+  std::set<NodeId> reported_masters_;  // the nodes that were reported as the master
   bool is_watching_ = false;
 };
 

@@ -38,11 +38,11 @@ std::string topic_of(SubscriptionKind kind, std::string_view name) {
   return std::string(1, static_cast<char>(kind)).append(name);
 }
 SubscriptionKind kind_of(std::string_view topic) { return static_cast<SubscriptionKind>(topic[0]); }
-std::string_view name_in(std::string_view topic) { return topic.substr(1); }
+std::string_view name_of_topic(std::string_view topic) { return topic.substr(1); }
 
 // Prefixes `word` with the letter of the subscription kind. For example, "message" becomes
 // "pmessage" for a pattern and "smessage" for a shard channel.
-std::string with_letter(SubscriptionKind kind, std::string_view word) {
+std::string with_kind_prefix(SubscriptionKind kind, std::string_view word) {
   if (kind == SubscriptionKind::kChannel) {
     return std::string(word);
   }
@@ -50,7 +50,7 @@ std::string with_letter(SubscriptionKind kind, std::string_view word) {
 }
 
 bool is_for_invalidations(std::string_view topic) {
-  return kind_of(topic) == SubscriptionKind::kChannel && name_in(topic) == kInvalidations;
+  return kind_of(topic) == SubscriptionKind::kChannel && name_of_topic(topic) == kInvalidations;
 }
 
 // Returns the entries of this kind in a set or map of topics. A topic is a channel name or a
@@ -75,7 +75,7 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
   ASSERT(state_ == State::kIdle && pending_ == nullptr);
   ASSERT(topics_.size() == count(Kind::kChannel) + count(Kind::kPattern) + count(Kind::kShard));
   if (topics_.empty()) {
-    keyspace_ = scope_.keyspace();
+    keyspace_ = login_.keyspace();
   }
   state_ = state;
   pending_ = std::make_unique<PendingSubscribe>(ticket);
@@ -83,7 +83,7 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
   ReplyWriter reply(pending_->confirmations, connection_.protocol());
   const auto add_confirmation = [&](std::optional<std::string_view> name) {
     reply.push(3);
-    reply.bulk(with_letter(kind, subscribes ? "subscribe" : "unsubscribe"));
+    reply.bulk(with_kind_prefix(kind, subscribes ? "subscribe" : "unsubscribe"));
     if (name.has_value()) {
       reply.bulk(*name);
     } else {
@@ -118,7 +118,7 @@ Subscriber::Topics Subscriber::confirm(const SubscriptionRegistrar::Revisions& r
   const auto send_messages = [&](bool after_command) {
     for (const BufferedMessage& message : pending->messages) {
       const bool is_after = message.revision > revisions.at(message.group);
-      if (is_after == after_command && (!message.is_changing || is_after == subscribes)) {
+      if (is_after == after_command && (!message.is_topic_changing || is_after == subscribes)) {
         push_bytes(connection_, message.bytes);
       }
     }
@@ -146,9 +146,9 @@ bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& m
   }
   const auto write = [&, kind = kind_of(topic)](ReplyWriter& reply) {
     reply.push(kind == Kind::kPattern ? 4 : 3);
-    reply.bulk(with_letter(kind, "message"));
+    reply.bulk(with_kind_prefix(kind, "message"));
     if (kind == Kind::kPattern) {
-      reply.bulk(name_in(topic));
+      reply.bulk(name_of_topic(topic));
     }
     reply.bulk(message.key);
     reply.bulk(message.value);
@@ -186,18 +186,18 @@ bool Subscribers::is_local(std::string_view topic) const {
   return backend_.is_sentinel || is_for_invalidations(topic);
 }
 
-bool Subscribers::may_subscribe(const LoginState& scope, std::string_view topic) const {
-  const std::string_view name = name_in(topic);
+bool Subscribers::may_subscribe(const LoginState& login, std::string_view topic) const {
+  const std::string_view name = name_of_topic(topic);
   return is_local(topic) ||
-         (kind_of(topic) == Kind::kPattern ? scope.may(rights::kRead, literal_prefix(name))
-                                           : scope.may(rights::kRead, name));
+         (kind_of(topic) == Kind::kPattern ? login.has_rights(rights::kRead, literal_prefix(name))
+                                           : login.has_rights(rights::kRead, name));
 }
 
 std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kind,
                                           Arguments names) const {
   size_t bytes = bytes_;
   size_t weight = pattern_weight_;
-  size_t own = subscriber.topics().size();
+  size_t topic_count = subscriber.topics().size();
   for (const std::string_view name : names) {
     if (name.size() > limits::kRedisPatternBytesMax) {
       return "TOOLARGE a channel or a pattern must have at most 4096 bytes";
@@ -207,10 +207,10 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
       weight += weight_of(name);
     }
     if (!subscriber.topics().contains(topic_of(kind, name))) {
-      ++own;
+      ++topic_count;
     }
   }
-  if (own > kConnectionSubscriptionsMax) {
+  if (topic_count > kConnectionSubscriptionsMax) {
     return "TOOLARGE a connection can have at most 65536 subscriptions; use another connection";
   }
   const size_t patterns = pattern_subscriptions_ + (kind == Kind::kPattern ? names.size() : 0);
@@ -218,14 +218,15 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
       patterns > kPatternSubscriptionsMax) {
     return "OOM too many subscriptions at this node";
   }
-  const kv::KeyspaceId keyspace = subscriber.scope().keyspace();
+  const kv::KeyspaceId keyspace = subscriber.login().keyspace();
   if (!subscriber.topics().empty() && subscriber.keyspace() != keyspace) {
     return "ERR this connection has subscriptions in another keyspace";
   }
-  const auto audience = audiences_.find(keyspace);
-  const bool is_behind = audience != audiences_.end() &&
-                         audience->second.subscriptions != nullptr &&
-                         audience->second.subscriptions->batches() > kUnwrittenBatchesMax;
+  const auto keyspace_subscribers = keyspaces_.find(keyspace);
+  const bool is_behind =
+      keyspace_subscribers != keyspaces_.end() &&
+      keyspace_subscribers->second.subscriptions != nullptr &&
+      keyspace_subscribers->second.subscriptions->batches() > kUnwrittenBatchesMax;
   if (is_behind) {
     return "BUSY too many subscriptions are pending on this node; try again later";
   }
@@ -234,7 +235,7 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
 
 void Subscribers::subscribe(Subscriber& subscriber, Kind kind, Arguments names,
                             ReplyTicket ticket) {
-  change(subscriber, Subscriber::State::kSubscribing, kind, names, ticket);
+  change_subscriptions(subscriber, Subscriber::State::kSubscribing, kind, names, ticket);
 }
 
 void Subscribers::unsubscribe(Subscriber& subscriber, Kind kind, Arguments names,
@@ -242,15 +243,15 @@ void Subscribers::unsubscribe(Subscriber& subscriber, Kind kind, Arguments names
   std::vector<std::string_view> all;
   if (names.empty()) {
     for (const std::string& topic : all_of_kind(subscriber.topics(), kind)) {
-      all.push_back(name_in(topic));
+      all.push_back(name_of_topic(topic));
     }
     names = all;
   }
-  change(subscriber, Subscriber::State::kUnsubscribing, kind, names, ticket);
+  change_subscriptions(subscriber, Subscriber::State::kUnsubscribing, kind, names, ticket);
 }
 
-void Subscribers::change(Subscriber& subscriber, Subscriber::State state, Kind kind,
-                         Arguments names, ReplyTicket ticket) {
+void Subscribers::change_subscriptions(Subscriber& subscriber, Subscriber::State state, Kind kind,
+                                       Arguments names, ReplyTicket ticket) {
   members_.emplace(subscriber.connection().id(), &subscriber);
   const bool subscribes = state == Subscriber::State::kSubscribing;
   bool needs_groups = false;
@@ -263,7 +264,7 @@ void Subscribers::change(Subscriber& subscriber, Subscriber::State state, Kind k
   if (!needs_groups) {
     return confirm(subscriber, {});
   }
-  audiences_[subscriber.keyspace()].subscriptions->when_written(subscriber.while_pending(
+  keyspaces_[subscriber.keyspace()].subscriptions->when_written(subscriber.while_pending(
       [this, &subscriber](const SubscriptionRegistrar::Revisions& revisions) {
         confirm(subscriber, revisions);
       }));
@@ -281,7 +282,7 @@ void Subscribers::confirm(Subscriber& subscriber,
 
 void Subscribers::remove(Subscriber& subscriber) {
   for (const std::string& topic : subscriber.topics()) {
-    if (!subscriber.is_leaving(topic)) {
+    if (!subscriber.is_unsubscribing_from(topic)) {
       update_count(subscriber.keyspace(), topic, false);
     }
     remove_from_topic(subscriber, topic);
@@ -293,36 +294,36 @@ void Subscribers::remove(Subscriber& subscriber) {
 // ---- Subscribers: topics ------------------------------------------------------------------------
 
 void Subscribers::add_to_topic(Subscriber& subscriber, const std::string& topic) {
-  Topic& entry = audiences_[subscriber.keyspace()].topics[topic];
+  Topic& entry = keyspaces_[subscriber.keyspace()].topics[topic];
   if (entry.members.empty() && kind_of(topic) == Kind::kPattern) {
-    entry.pattern = Glob::compile(name_in(topic));
+    entry.pattern = Glob::compile(name_of_topic(topic));
     ASSERT(entry.pattern.has_value(), "cannot compile a pattern that passed the size check");
-    pattern_weight_ += weight_of(name_in(topic));
+    pattern_weight_ += weight_of(name_of_topic(topic));
   }
   entry.members.emplace(subscriber.connection().id(), &subscriber);
   if (entry.pattern) {
     ++pattern_subscriptions_;
   }
-  bytes_ += bytes_of(name_in(topic));
+  bytes_ += bytes_of(name_of_topic(topic));
   if (!std::exchange(has_timer_, true)) {
     backend_.run_after(kRenewInterval, [this] { tick(); });
   }
 }
 
 void Subscribers::remove_from_topic(Subscriber& subscriber, const std::string& topic) {
-  auto& topics = audiences_[subscriber.keyspace()].topics;
+  auto& topics = keyspaces_[subscriber.keyspace()].topics;
   const auto found = topics.find(topic);
-  ASSERT(found != topics.end() && bytes_ >= bytes_of(name_in(topic)));
+  ASSERT(found != topics.end() && bytes_ >= bytes_of(name_of_topic(topic)));
   Topic& entry = found->second;
   entry.members.erase(subscriber.connection().id());
   if (entry.pattern) {
     --pattern_subscriptions_;
   }
-  bytes_ -= bytes_of(name_in(topic));
+  bytes_ -= bytes_of(name_of_topic(topic));
   if (entry.members.empty()) {
-    ASSERT(entry.staying == 0, "PUBLISH must not count subscribers that have left");
+    ASSERT(entry.active_count == 0, "PUBLISH must not count subscribers that have left");
     if (entry.pattern) {
-      pattern_weight_ -= weight_of(name_in(topic));
+      pattern_weight_ -= weight_of(name_of_topic(topic));
     }
     topics.erase(found);
   }
@@ -336,29 +337,30 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
   if (is_local(topic)) {
     return false;
   }
-  KeyspaceSubscribers& audience = audiences_[keyspace];
-  if (audience.subscriptions == nullptr) {
+  KeyspaceSubscribers& keyspace_subscribers = keyspaces_[keyspace];
+  if (keyspace_subscribers.subscriptions == nullptr) {
     // The Raft groups store this node's subscriptions under a listener id, which must be unique in
     // the cluster. Mix in the node's id, because nodes that start at about the same time may draw
     // the same random numbers.
     const uint64_t listener = mix64(backend_.random() + topology_.view().self.value());
-    audience.subscriptions = std::make_unique<SubscriptionRegistrar>(
+    keyspace_subscribers.subscriptions = std::make_unique<SubscriptionRegistrar>(
         backend_, feed_, keyspace, listener,
-        [this, &audience](GroupId group, const kv::Change& message) {
-          deliver(audience, group, message);
+        [this, &keyspace_subscribers](GroupId group, const kv::Change& message) {
+          deliver(keyspace_subscribers, group, message);
         });
   }
-  size_t& staying = audience.topics.at(topic).staying;
-  ASSERT(is_increase || staying > 0);
-  staying = is_increase ? staying + 1 : staying - 1;
-  audience.subscriptions->set(topic, staying);
+  size_t& active_count = keyspace_subscribers.topics.at(topic).active_count;
+  ASSERT(is_increase || active_count > 0);
+  active_count = is_increase ? active_count + 1 : active_count - 1;
+  keyspace_subscribers.subscriptions->set(topic, active_count);
   return true;
 }
 
 size_t Subscribers::topics(Kind kind) const {
   size_t sum = 0;
-  for (const auto& [keyspace, audience] : audiences_) {
-    sum += static_cast<size_t>(std::ranges::distance(all_of_kind(audience.topics, kind)));
+  for (const auto& [keyspace, keyspace_subscribers] : keyspaces_) {
+    sum +=
+        static_cast<size_t>(std::ranges::distance(all_of_kind(keyspace_subscribers.topics, kind)));
   }
   return sum;
 }
@@ -366,7 +368,8 @@ size_t Subscribers::topics(Kind kind) const {
 // ---- Subscribers: messages ----------------------------------------------------------------------
 
 // The receivers are collected first, because sending may close any connection.
-void Subscribers::deliver(KeyspaceSubscribers& audience, GroupId group, const kv::Change& message) {
+void Subscribers::deliver(KeyspaceSubscribers& keyspace_subscribers, GroupId group,
+                          const kv::Change& message) {
   struct Receiver {
     std::shared_ptr<Connection> connection;  // owns the subscriber
     Subscriber* subscriber;
@@ -379,12 +382,12 @@ void Subscribers::deliver(KeyspaceSubscribers& audience, GroupId group, const kv
     }
   };
   const bool is_sharded = message.kind == kv::Change::Kind::kShardMessage;
-  const auto exact =
-      audience.topics.find(topic_of(is_sharded ? Kind::kShard : Kind::kChannel, message.key));
-  if (exact != audience.topics.end() && !is_for_invalidations(exact->first)) {
+  const auto exact = keyspace_subscribers.topics.find(
+      topic_of(is_sharded ? Kind::kShard : Kind::kChannel, message.key));
+  if (exact != keyspace_subscribers.topics.end() && !is_for_invalidations(exact->first)) {
     collect(*exact);
   }
-  for (const auto& entry : all_of_kind(audience.topics, Kind::kPattern)) {
+  for (const auto& entry : all_of_kind(keyspace_subscribers.topics, Kind::kPattern)) {
     if (!is_sharded && entry.second.pattern->matches(message.key)) {
       collect(entry);
     }
@@ -398,9 +401,10 @@ void Subscribers::deliver(KeyspaceSubscribers& audience, GroupId group, const kv
   }
 }
 
-void Subscribers::announce(std::string_view channel, std::string_view message) {
-  for (auto& [keyspace, audience] : audiences_) {
-    deliver(audience, {}, {.kind = kv::Change::Kind::kMessage, .key = channel, .value = message});
+void Subscribers::publish_locally(std::string_view channel, std::string_view message) {
+  for (auto& [keyspace, keyspace_subscribers] : keyspaces_) {
+    deliver(keyspace_subscribers, {},
+            {.kind = kv::Change::Kind::kMessage, .key = channel, .value = message});
   }
 }
 
@@ -412,16 +416,16 @@ void Subscribers::disconnect(Subscriber& subscriber) {
   connection->close();
 }
 
-void Subscribers::report_dropped(size_t count, std::string_view why) const {
+void Subscribers::report_dropped(size_t count, std::string_view reason) const {
   if (count > 0 && backend_.on_subscribers_dropped) {
-    backend_.on_subscribers_dropped(count, why);
+    backend_.on_subscribers_dropped(count, reason);
   }
 }
 
 void Subscribers::tick() {
-  renew_audiences();
-  check_members();
-  has_timer_ = !audiences_.empty();
+  renew_keyspaces();
+  check_subscribers();
+  has_timer_ = !keyspaces_.empty();
   if (has_timer_) {
     backend_.run_after(kRenewInterval, [this] { tick(); });
   }
@@ -431,22 +435,22 @@ void Subscribers::tick() {
 // heartbeats. Sends those heartbeats. Stops listening to a keyspace that has no subscribers left.
 // If this node may have missed messages of a keyspace, disconnects that keyspace's subscribers and
 // stops listening to it.
-void Subscribers::renew_audiences() {
+void Subscribers::renew_keyspaces() {
   std::vector<kv::KeyspaceId> ended;
-  for (auto& [keyspace, audience] : audiences_) {
-    SubscriptionRegistrar* const subscriptions = audience.subscriptions.get();
+  for (auto& [keyspace, keyspace_subscribers] : keyspaces_) {
+    SubscriptionRegistrar* const subscriptions = keyspace_subscribers.subscriptions.get();
     if (subscriptions != nullptr) {
       subscriptions->renew();
     }
-    const bool is_unused =
-        audience.topics.empty() && (subscriptions == nullptr || subscriptions->batches() == 0);
+    const bool is_unused = keyspace_subscribers.topics.empty() &&
+                           (subscriptions == nullptr || subscriptions->batches() == 0);
     if (is_unused || (subscriptions != nullptr && subscriptions->is_lost())) {
       ended.push_back(keyspace);
     }
   }
   for (const kv::KeyspaceId keyspace : ended) {
     const size_t before = members_.size();
-    close_audience(keyspace, nullptr);
+    close_keyspace(keyspace, nullptr);
     report_dropped(before - members_.size(),
                    "this node may have missed messages, for example because it cannot reach a "
                    "leader or because the keyspace was dropped or restored");
@@ -454,20 +458,20 @@ void Subscribers::renew_audiences() {
 }
 
 // Disconnects the subscribers that have lost their rights.
-void Subscribers::check_members() {
+void Subscribers::check_subscribers() {
   std::vector<std::pair<std::shared_ptr<Connection>, Subscriber*>> denied;
   for (const auto& [id, subscriber] : members_) {
     if (backend_.idle_timeout > Duration()) {
       // An empty push resets the idle timer. As in Redis, a subscriber never times out.
       push_bytes(subscriber->connection(), "");
     }
-    if (backend_.gate == nullptr) {
+    if (backend_.authenticator == nullptr) {
       continue;
     }
-    LoginState& scope = subscriber->scope();
-    scope.recheck();
-    const auto is_allowed = [&](const std::string& topic) { return may_subscribe(scope, topic); };
-    if (scope.is_anonymous() || scope.keyspace() != subscriber->keyspace() ||
+    LoginState& login = subscriber->login();
+    login.recheck();
+    const auto is_allowed = [&](const std::string& topic) { return may_subscribe(login, topic); };
+    if (login.is_anonymous() || login.keyspace() != subscriber->keyspace() ||
         !std::ranges::all_of(subscriber->topics(), is_allowed)) {
       denied.emplace_back(subscriber->connection().shared_from_this(), subscriber);
     }
@@ -478,20 +482,21 @@ void Subscribers::check_members() {
 }
 
 // Disconnects the subscribers of a keyspace, and asks its groups to remove this node's
-// subscriptions. References to `keep` are held until all groups have responded, so the caller can
-// use the deleter of `keep` as a completion callback.
-void Subscribers::close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep) {
-  KeyspaceSubscribers& audience = audiences_.at(keyspace);
-  const bool has_rows = audience.subscriptions != nullptr &&
-                        (!audience.topics.empty() || audience.subscriptions->batches() > 0);
-  while (!audience.topics.empty()) {
-    disconnect(*audience.topics.begin()->second.members.begin()->second);
+// subscriptions. References to `keep_alive` are held until all groups have responded, so the caller
+// can use the deleter of `keep_alive` as a completion callback.
+void Subscribers::close_keyspace(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep_alive) {
+  KeyspaceSubscribers& keyspace_subscribers = keyspaces_.at(keyspace);
+  const bool is_registered =
+      keyspace_subscribers.subscriptions != nullptr &&
+      (!keyspace_subscribers.topics.empty() || keyspace_subscribers.subscriptions->batches() > 0);
+  while (!keyspace_subscribers.topics.empty()) {
+    disconnect(*keyspace_subscribers.topics.begin()->second.members.begin()->second);
   }
-  if (has_rows) {
-    audience.subscriptions->forget(keep);
+  if (is_registered) {
+    keyspace_subscribers.subscriptions->unregister_all(keep_alive);
   }
-  audiences_.erase(keyspace);
-  ASSERT(!audiences_.empty() ||
+  keyspaces_.erase(keyspace);
+  ASSERT(!keyspaces_.empty() ||
          (bytes_ == 0 && pattern_weight_ == 0 && pattern_subscriptions_ == 0));
 }
 
@@ -500,8 +505,8 @@ void Subscribers::stop(UniqueFunction<void()> done) {
   // is when all groups have answered.
   const std::shared_ptr<void> last(
       nullptr, lifetime_.guard([done = std::move(done)](void*) mutable { done(); }));
-  while (!audiences_.empty()) {
-    close_audience(audiences_.begin()->first, last);
+  while (!keyspaces_.empty()) {
+    close_keyspace(keyspaces_.begin()->first, last);
   }
 }
 
@@ -514,8 +519,8 @@ void start_subscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
   const Arguments names = arguments.subspan(1);
   for (const std::string_view name : names) {
-    if (!context.subscribers.may_subscribe(client.scope(), topic_of(kKind, name))) {
-      return place_of(client, ticket)
+    if (!context.subscribers.may_subscribe(client.login(), topic_of(kKind, name))) {
+      return reply_target_of(client, ticket)
           .fail(
               "NOPERM this user has no permissions to access one of the channels used as "
               "arguments");
@@ -523,7 +528,7 @@ void start_subscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   const std::string_view error = context.subscribers.limit_error(client.subscriber(), kKind, names);
   if (!error.empty()) {
-    return place_of(client, ticket).fail(error);
+    return reply_target_of(client, ticket).fail(error);
   }
   context.subscribers.subscribe(client.subscriber(), kKind, names, ticket);
   if (context.is_sentinel) {
@@ -557,6 +562,6 @@ constexpr CommandSpec kSubscriberCommands[] = {
 
 }  // namespace
 
-std::span<const CommandSpec> subscriber_rows() { return kSubscriberCommands; }
+std::span<const CommandSpec> subscriber_specs() { return kSubscriberCommands; }
 
 }  // namespace quorate::resp

@@ -47,7 +47,7 @@ class Subscriber {
   using Topics = std::set<std::string, std::less<>>;
   enum class State : uint8_t { kIdle, kSubscribing, kUnsubscribing };
 
-  Subscriber(Connection& connection, LoginState& scope) : connection_(connection), scope_(scope) {}
+  Subscriber(Connection& connection, LoginState& login) : connection_(connection), login_(login) {}
 
   // Starts a SUBSCRIBE or UNSUBSCRIBE, as `state` says, and returns the topics that it adds or
   // removes. REQUIRES: state() is kIdle.
@@ -71,7 +71,7 @@ class Subscriber {
   [[nodiscard]] State state() const { return state_; }
   // The subscribed channels and patterns, including those that a pending command adds or removes.
   [[nodiscard]] const Topics& topics() const { return topics_; }
-  [[nodiscard]] bool is_leaving(std::string_view topic) const {
+  [[nodiscard]] bool is_unsubscribing_from(std::string_view topic) const {
     return state_ == State::kUnsubscribing && pending_->topics.contains(topic);
   }
   // The number of subscriptions of this kind, without those that a pending UNSUBSCRIBE removes.
@@ -79,13 +79,13 @@ class Subscriber {
   // The keyspace that the connection's subscriptions belong to.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] Connection& connection() const { return connection_; }
-  [[nodiscard]] LoginState& scope() const { return scope_; }
+  [[nodiscard]] LoginState& login() const { return login_; }
 
  private:
   struct BufferedMessage {
     GroupId group;
     Revision revision;
-    bool is_changing;  // the pending command adds or removes its topic
+    bool is_topic_changing;  // the pending command adds or removes its topic
     std::string bytes;
   };
   struct PendingSubscribe {
@@ -98,7 +98,7 @@ class Subscriber {
   };
 
   Connection& connection_;
-  LoginState& scope_;
+  LoginState& login_;
   State state_ = State::kIdle;
   kv::KeyspaceId keyspace_;
   Topics topics_;
@@ -124,12 +124,12 @@ class Subscribers {
   // Ends all subscriptions without a confirmation. Must be called before a connection is destroyed.
   void remove(Subscriber& subscriber);
   // Sends a message to the subscribers on this node only, without involving a group.
-  void announce(std::string_view channel, std::string_view message);
+  void publish_locally(std::string_view channel, std::string_view message);
   // Disconnects all subscribers, and removes this node's subscriptions from the groups. `done` runs
   // when the groups have answered or timed out.
   void stop(UniqueFunction<void()> done);
 
-  [[nodiscard]] bool may_subscribe(const LoginState& scope, std::string_view topic) const;
+  [[nodiscard]] bool may_subscribe(const LoginState& login, std::string_view topic) const;
   // The number of distinct channels or patterns on this node.
   [[nodiscard]] size_t topics(Kind kind) const;
   [[nodiscard]] size_t clients() const { return members_.size(); }
@@ -141,7 +141,7 @@ class Subscribers {
     Members members;
     // The number of subscribers without a pending UNSUBSCRIBE. The Raft groups store this count, so
     // that PUBLISH can return the number of receivers.
-    size_t staying = 0;
+    size_t active_count = 0;
     std::optional<Glob> pattern;
   };
   // The subscribers of one keyspace.
@@ -154,25 +154,25 @@ class Subscribers {
 
   // True if only this node publishes on the topic: Sentinel events and tracking invalidations.
   [[nodiscard]] bool is_local(std::string_view topic) const;
-  void change(Subscriber& subscriber, Subscriber::State state, Kind kind, Arguments names,
-              ReplyTicket ticket);
+  void change_subscriptions(Subscriber& subscriber, Subscriber::State state, Kind kind,
+                            Arguments names, ReplyTicket ticket);
   void confirm(Subscriber& subscriber, const SubscriptionRegistrar::Revisions& revisions);
   void add_to_topic(Subscriber& subscriber, const std::string& topic);
   void remove_from_topic(Subscriber& subscriber, const std::string& topic);
   bool update_count(kv::KeyspaceId keyspace, const std::string& topic, bool is_increase);
-  void deliver(KeyspaceSubscribers& audience, GroupId group, const kv::Change& message);
+  void deliver(KeyspaceSubscribers& keyspace_subscribers, GroupId group, const kv::Change& message);
   void disconnect(Subscriber& subscriber);
-  void report_dropped(size_t count, std::string_view why) const;
+  void report_dropped(size_t count, std::string_view reason) const;
   void tick();
-  void renew_audiences();
-  void check_members();
-  void close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep);
+  void renew_keyspaces();
+  void check_subscribers();
+  void close_keyspace(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep_alive);
 
   Backend& backend_;
   Topology& topology_;
   ChangeFeed feed_{backend_, ChangeFeed::FeedKind::kMessages};
   std::map<kv::KeyspaceId, KeyspaceSubscribers>
-      audiences_;  // only close_audience() removes entries
+      keyspaces_;  // only close_keyspace() removes entries
   Members members_;
   size_t bytes_ = 0;                  // the estimated memory of all subscriptions
   size_t pattern_weight_ = 0;         // the cost of matching a message against all patterns

@@ -23,16 +23,16 @@ class SubscriberTest : public ::testing::Test {
   size_t confirm(uint64_t revision) {
     return subscriber_.confirm({{kGroup, Revision(revision)}}).size();
   }
-  std::string received() { return rig_.peer("a").hear(); }
+  std::string received() { return harness_.peer("a").hear(); }
   static std::string message(const std::string& channel, const std::string& text) {
     return command_of({"message", channel, text});
   }
 
   static constexpr GroupId kGroup{1};
 
-  Harness rig_;
-  Client& client_ = rig_.client("a");
-  Subscriber subscriber_{client_.connection(), client_.scope()};
+  Harness harness_;
+  Client& client_ = harness_.client("a");
+  Subscriber subscriber_{client_.connection(), client_.login()};
 };
 
 TEST_F(SubscriberTest, a_new_subscription_gets_the_messages_after_its_revision) {
@@ -50,7 +50,7 @@ TEST_F(SubscriberTest, an_ending_subscription_gets_the_messages_before_its_revis
   confirm(1);
   received();
   EXPECT_EQ(begin(SubscriberState::kUnsubscribing, {"x"}), 1u);
-  EXPECT_TRUE(subscriber_.is_leaving("cx"));
+  EXPECT_TRUE(subscriber_.is_unsubscribing_from("cx"));
   EXPECT_TRUE(send("x", 5, "early") && send("x", 7, "late") && send("y", 8, "other"));
   EXPECT_EQ(confirm(6), 1u);
   EXPECT_EQ(received(), message("x", "early") + "*3\r\n$11\r\nunsubscribe\r\n$1\r\nx\r\n:1\r\n" +
@@ -66,27 +66,28 @@ TEST_F(SubscriberTest, messages_buffered_while_subscribing_count_against_the_out
 }
 
 TEST(subscribers, patterns_per_node_are_limited_because_each_message_is_matched_against_all) {
-  Harness rig;
+  Harness harness;
   std::vector<std::string> words = {"PSUBSCRIBE"};
   for (int pattern = 0; pattern <= 10'000; ++pattern) {
     words.push_back("*" + std::to_string(pattern));
   }
-  EXPECT_EQ(rig.peer("a").ask(command_of(words)), "-OOM too many subscriptions at this node\r\n");
+  EXPECT_EQ(harness.peer("a").ask(command_of(words)),
+            "-OOM too many subscriptions at this node\r\n");
 }
 
 TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
-  Harness rig;
+  Harness harness;
   for (int first = 0; first < 65'536; first += 16'384) {
     std::vector<std::string> words = {"SUBSCRIBE"};
     for (int channel = first; channel < first + 16'384; ++channel) {
       words.push_back(std::to_string(channel));
     }
-    rig.peer("a").ask(command_of(words));
-    rig.run();
+    harness.peer("a").ask(command_of(words));
+    harness.run();
   }
-  EXPECT_NE(rig.ask("SUBSCRIBE more").find("-TOOLARGE"), std::string::npos);
-  EXPECT_EQ(rig.ask("SUBSCRIBE 7").find("-TOOLARGE"), std::string::npos);
-  EXPECT_EQ(rig.ask("SUBSCRIBE more", "b").find("-TOOLARGE"), std::string::npos);
+  EXPECT_NE(harness.ask("SUBSCRIBE more").find("-TOOLARGE"), std::string::npos);
+  EXPECT_EQ(harness.ask("SUBSCRIBE 7").find("-TOOLARGE"), std::string::npos);
+  EXPECT_EQ(harness.ask("SUBSCRIBE more", "b").find("-TOOLARGE"), std::string::npos);
 }
 
 TEST(subscribers, message_delivery_yields_to_the_event_loop_after_a_slow_subscriber) {
@@ -100,42 +101,44 @@ TEST(subscribers, message_delivery_yields_to_the_event_loop_after_a_slow_subscri
     TestClock& clock;
     int messages = 0;
   };
-  Harness rig;
-  rig.ask("SUBSCRIBE x");
-  rig.run();
-  ChangeFeed feed(rig.context(), ChangeFeed::FeedKind::kMessages);
-  SlowListener listener(rig.clock);
-  rig.ask("PUBLISH x 1\r\nPUBLISH x 2\r\nPUBLISH x 3", "b");
-  feed.follow(rig.groups.group_of_slot(slot_of("x")), {}, listener);
-  rig.timer.fire(rig.clock.now());
+  Harness harness;
+  harness.ask("SUBSCRIBE x");
+  harness.run();
+  ChangeFeed feed(harness.context(), ChangeFeed::FeedKind::kMessages);
+  SlowListener listener(harness.clock);
+  harness.ask("PUBLISH x 1\r\nPUBLISH x 2\r\nPUBLISH x 3", "b");
+  feed.follow(harness.groups.group_of_slot(slot_of("x")), {}, listener);
+  harness.timer.fire(harness.clock.now());
   EXPECT_EQ(listener.messages, 1);
-  rig.run();
+  harness.run();
   EXPECT_EQ(listener.messages, 3);
 }
 
 TEST(subscribers, a_stopping_node_disconnects_subscribers_and_removes_their_subscriptions) {
-  Harness rig;
-  rig.ask("SUBSCRIBE x");
-  rig.run();
+  Harness harness;
+  harness.ask("SUBSCRIBE x");
+  harness.run();
   bool has_stopped = false;
-  rig.context().subscribers.stop([&] { has_stopped = true; });
+  harness.context().subscribers.stop([&] { has_stopped = true; });
   EXPECT_TRUE(has_stopped);
-  EXPECT_TRUE(rig.peer("a").wire().closed);
-  EXPECT_EQ(rig.ask("PUBLISH x 1", "b"), ":0\r\n");
+  EXPECT_TRUE(harness.peer("a").wire().closed);
+  EXPECT_EQ(harness.ask("PUBLISH x 1", "b"), ":0\r\n");
 }
 
 TEST(subscribers, subscribers_are_disconnected_if_the_node_cannot_renew_their_subscriptions) {
-  Harness rig;
+  Harness harness;
   size_t dropped = 0;
-  rig.context().on_subscribers_dropped = [&](size_t count, std::string_view) { dropped += count; };
-  rig.ask("SUBSCRIBE x");
-  rig.run();
-  rig.groups.failure = Status(Code::kUnavailable, "no leader");
-  rig.run(Duration::seconds(9));
+  harness.context().on_subscribers_dropped = [&](size_t count, std::string_view) {
+    dropped += count;
+  };
+  harness.ask("SUBSCRIBE x");
+  harness.run();
+  harness.groups.failure = Status(Code::kUnavailable, "no leader");
+  harness.run(Duration::seconds(9));
   EXPECT_EQ(dropped, 0u);
-  rig.run(Duration::seconds(2));
+  harness.run(Duration::seconds(2));
   EXPECT_EQ(dropped, 1u);
-  EXPECT_TRUE(rig.peer("a").wire().closed);
+  EXPECT_TRUE(harness.peer("a").wire().closed);
 }
 
 }  // namespace

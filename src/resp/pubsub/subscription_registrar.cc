@@ -74,30 +74,31 @@ void SubscriptionRegistrar::send_batch() {
 
 void SubscriptionRegistrar::send_to(GroupId group) {
   ASSERT(!batches_.empty() && !batches_.front().commands.empty());
-  const auto on_answer = [this, group](const Result<kv::RedisBatchResult>& ran,
+  const auto on_answer = [this, group](const Result<kv::RedisBatchResult>& result,
                                        const state::AnswerOrigin&) {
-    if (row_of(ran.status().code()).retry != RetrySafety::kNo) {
+    if (info_of(result.status().code()).retry != RetrySafety::kNo) {
       backend_.timer.start(backend_.clock.now() + kRepeatAfter,
                            lifetime_.guard([this, group] { send_to(group); }));
-    } else if (!ran.ok() || ran->replies.find('-') != std::string_view::npos) {
+    } else if (!result.ok() || result->replies.find('-') != std::string_view::npos) {
       is_lost_ = true;
     } else {
-      feed_.reach(group, ran->revision, *this,
-                  [this, group, revision = ran->revision] { on_reached(group, revision); });
+      feed_.wait_for_revision(
+          group, result->revision, *this,
+          [this, group, revision = result->revision] { on_reached(group, revision); });
     }
   };
-  const kv::RedisBatch run = {.kind = kv::RedisBatch::Kind::kAtomic,
-                              .keyspace = keyspace_,
-                              .commands = batches_.front().commands};
+  const kv::RedisBatch batch = {.kind = kv::RedisBatch::Kind::kAtomic,
+                                .keyspace = keyspace_,
+                                .commands = batches_.front().commands};
   const state::IdempotencyKey key =
       state::scoped_key({"", "_subscribe", std::to_string(listener_)}, std::to_string(sent_));
-  backend_.kv.run(group, run, {.key = key}, lifetime_.guard(on_answer));
+  backend_.kv.run(group, batch, {.key = key}, lifetime_.guard(on_answer));
 }
 
 void SubscriptionRegistrar::on_reached(GroupId group, Revision revision) {
-  ASSERT(!batches_.empty() && !batches_.front().reached.contains(group));
-  batches_.front().reached[group] = revision;
-  if (is_lost_ || batches_.front().reached.size() < renewed_.size()) {
+  ASSERT(!batches_.empty() && !batches_.front().reached_revisions.contains(group));
+  batches_.front().reached_revisions[group] = revision;
+  if (is_lost_ || batches_.front().reached_revisions.size() < renewed_.size()) {
     return;
   }
   RegistrationBatch batch = std::move(batches_.front());
@@ -106,19 +107,19 @@ void SubscriptionRegistrar::on_reached(GroupId group, Revision revision) {
     send_batch();
   }
   for (auto& done : batch.waiting) {
-    done(batch.reached);
+    done(batch.reached_revisions);
   }
 }
 
 void SubscriptionRegistrar::on_change(GroupId group, kv::KeyspaceId keyspace,
                                       const kv::Change& change) {
   using Kind = kv::Change::Kind;
-  const bool is_ours = kv::parent_keyspace(keyspace) == keyspace_;
+  const bool is_own_keyspace = kv::parent_keyspace(keyspace) == keyspace_;
   if ((change.kind == Kind::kForgotten && change.version == listener_) ||
-      (change.kind == Kind::kDrop && is_ours)) {
+      (change.kind == Kind::kDrop && is_own_keyspace)) {
     is_lost_ = true;
-  } else if ((change.kind == Kind::kMessage || change.kind == Kind::kShardMessage) && is_ours &&
-             !is_lost_) {
+  } else if ((change.kind == Kind::kMessage || change.kind == Kind::kShardMessage) &&
+             is_own_keyspace && !is_lost_) {
     on_message_(group, change);
   }
 }
@@ -136,14 +137,14 @@ void SubscriptionRegistrar::renew() {
         renewed = std::max(renewed, now);
       }
     };
-    backend_.kv.listen(group, {listener_}, lifetime_.guard(on_answer));
+    backend_.kv.renew_subscriptions(group, {listener_}, lifetime_.guard(on_answer));
   }
 }
 
-void SubscriptionRegistrar::forget(const std::shared_ptr<void>& keep) {
+void SubscriptionRegistrar::unregister_all(const std::shared_ptr<void>& keep_alive) {
   for (const auto& [group, at] : renewed_) {
     backend_.kv.send_control(group, kv::DropSubscriptions{listener_}, {.timeout = kForgetTime},
-                             [keep](const auto&, const auto&) {});
+                             [keep_alive](const auto&, const auto&) {});
   }
 }
 

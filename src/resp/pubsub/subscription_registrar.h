@@ -40,10 +40,10 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
   void when_written(UniqueFunction<void(const Revisions&)> done);
   // Sends a heartbeat to each group, which keeps the subscriptions alive. Call it every second.
   void renew();
-  // Removes this node's subscriptions from the Raft groups that store them. Copies of `keep` are
-  // held until all groups have responded, so the deleter of `keep` can serve as a completion
-  // callback.
-  void forget(const std::shared_ptr<void>& keep);
+  // Removes this node's subscriptions from the Raft groups that store them. Copies of `keep_alive`
+  // are held until all groups have responded, so the deleter of `keep_alive` can serve as a
+  // completion callback.
+  void unregister_all(const std::shared_ptr<void>& keep_alive);
 
   [[nodiscard]] size_t batches() const { return batches_.size(); }
   // True if messages may have been missed. The object then delivers no more, and must be replaced.
@@ -54,7 +54,7 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
     std::map<std::string, size_t> counts;
     std::vector<UniqueFunction<void(const Revisions&)>> waiting;
     std::string commands;  // empty until it is sent
-    Revisions reached;
+    Revisions reached_revisions;
   };
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;

@@ -53,28 +53,28 @@ void ClientTrackingState::set_options(Options options) {
 }
 
 void ClientTrackingState::set_caching(uint64_t command) {
-  caching_at_ = command;
-  cached_at_.reset();
+  caching_command_ = command;
+  cached_read_command_.reset();
 }
 
 // CLIENT CACHING applies to the next command. If other commands came between CLIENT CACHING and the
 // read, the client's intent is unclear. Tracking too much is harmless, so such a read is tracked in
 // both OPTIN and OPTOUT mode.
 bool ClientTrackingState::tracks(uint64_t command) {
-  if (caching_at_.has_value() && !cached_at_.has_value()) {
-    cached_at_ = command;
+  if (caching_command_.has_value() && !cached_read_command_.has_value()) {
+    cached_read_command_ = command;
   }
   if (options_.mode == Mode::kOptIn) {
-    return cached_at_ == command;
+    return cached_read_command_ == command;
   }
   return options_.mode != Mode::kOptOut || !is_caching(command);
 }
 
 void ClientTrackingState::invalidate(const std::string& message, std::string_view key) {
-  if (!fresh_.is_all && fresh_.keys[message].emplace(key).second) {
-    fresh_.bytes += kTrackedBytes + key.size();
+  if (!queued_.is_all && queued_.keys[message].emplace(key).second) {
+    queued_.bytes += kTrackedBytes + key.size();
   }
-  if (fresh_.bytes > kInvalidationBytesMax) {
+  if (queued_.bytes > kInvalidationBytesMax) {
     invalidate_all();
   }
   state_ = std::max(state_, State::kPending);
@@ -89,20 +89,20 @@ bool ClientTrackingState::invalidate_change(const std::string& message, GroupId 
   if (may_be_own && has_written(group, change.revision)) {
     return false;
   }
-  if (!may_be_own || connection_.in_flight() == 0 || fresh_.is_all) {
+  if (!may_be_own || connection_.in_flight() == 0 || queued_.is_all) {
     invalidate(message, change.key);
     return true;
   }
-  fresh_.undecided.push_back({group, change.revision, message, std::string(change.key)});
-  fresh_.bytes += kTrackedBytes + message.size() + change.key.size();
-  if (fresh_.bytes > kInvalidationBytesMax) {
+  queued_.undecided.push_back({group, change.revision, message, std::string(change.key)});
+  queued_.bytes += kTrackedBytes + message.size() + change.key.size();
+  if (queued_.bytes > kInvalidationBytesMax) {
     invalidate_all();
   }
   state_ = std::max(state_, State::kPending);
   return false;
 }
 
-void ClientTrackingState::note_write(const Backend::WrittenRevisions& write) {
+void ClientTrackingState::record_write(const Backend::WrittenRevisions& write) {
   if (options_.is_noloop) {
     writes_.push_front(write);
     writes_.resize(std::min(writes_.size(), kOwnWritesMax));
@@ -116,30 +116,30 @@ bool ClientTrackingState::has_written(GroupId group, Revision revision) const {
 }
 
 void ClientTrackingState::invalidate_all() {
-  fresh_ = {.is_all = true};
+  queued_ = {.is_all = true};
   state_ = std::max(state_, State::kPending);
 }
 
 // Sends the pending invalidations. They must not overtake a reply that may contain the old value,
-// so the batch in waiting_ is held until the replies in flight are written. Newer invalidations
-// collect in fresh_, so that steady traffic cannot delay that batch forever. The batch does not
+// so the batch in held_back_ is held until the replies in flight are written. Newer invalidations
+// collect in queued_, so that steady traffic cannot delay that batch forever. The batch does not
 // wait for a blocked command such as BLPOP: all earlier replies have been written, and the command
 // has not read its keys yet.
 void ClientTrackingState::flush(const Subscribers& subscribers, env::Timer& timer) {
   const auto [first, end] = connection_.open_tickets();
   ASSERT(waits_until_ <= end, "invariant 2: invalidations wait only for earlier replies");
-  ASSERT(fresh_.bytes <= kInvalidationBytesMax, "invariant 3: too many keys invalidate all keys");
-  ASSERT(state_ != State::kIdle || (waiting_.empty() && fresh_.empty()));
-  while (!waiting_.empty() || !fresh_.empty()) {
-    if (waiting_.empty()) {
-      waiting_ = std::exchange(fresh_, {});
+  ASSERT(queued_.bytes <= kInvalidationBytesMax, "invariant 3: too many keys invalidate all keys");
+  ASSERT(state_ != State::kIdle || (held_back_.empty() && queued_.empty()));
+  while (!held_back_.empty() || !queued_.empty()) {
+    if (held_back_.empty()) {
+      held_back_ = std::exchange(queued_, {});
       waits_until_ = end;
     }
     if (first < waits_until_ && !connection_.session()->is_waiting()) {
       state_ = State::kAwaitingReply;
       return;
     }
-    send(std::exchange(waiting_, {}), subscribers, timer);
+    send(std::exchange(held_back_, {}), subscribers, timer);
   }
   state_ = State::kIdle;
 }
@@ -148,7 +148,7 @@ bool ClientTrackingState::resume() {
   if (state_ != State::kAwaitingReply) {
     return false;
   }
-  ASSERT(!waiting_.empty());
+  ASSERT(!held_back_.empty());
   state_ = State::kPending;
   return true;
 }
@@ -190,7 +190,7 @@ void ClientTrackingState::send(Invalidations invalidations, const Subscribers& s
 
 // ---- TrackingTable: clients ---------------------------------------------------------------------
 
-void TrackingTable::start(Connection& connection, LoginState& scope,
+void TrackingTable::start(Connection& connection, LoginState& login,
                           ClientTrackingState::Options options, LoginState::Done done) {
   struct FanOut {
     std::shared_ptr<Connection> connection;
@@ -199,21 +199,21 @@ void TrackingTable::start(Connection& connection, LoginState& scope,
     size_t groups_left;
     Status status = {};
   };
-  const std::vector<GroupId> groups = backend_.kv.groups_of(scope.keyspace(), {});
+  const std::vector<GroupId> groups = backend_.kv.groups_of(login.keyspace(), {});
   const auto fan_out = std::make_shared<FanOut>(connection.shared_from_this(), std::move(options),
                                                 std::move(done), groups.size());
-  const auto on_group_done = [this, fan_out, &scope] {
-    ASSERT(fan_out->groups_left > 0 && starting_ > 0);
+  const auto on_group_done = [this, fan_out, &login] {
+    ASSERT(fan_out->groups_left > 0 && pending_starts_ > 0);
     if (--fan_out->groups_left > 0) {
       return;
     }
-    --starting_;
+    --pending_starts_;
     if (fan_out->status.ok() && fan_out->connection->is_open()) {
-      add(*fan_out->connection, scope, std::move(fan_out->options));
+      add(*fan_out->connection, login, std::move(fan_out->options));
     }
     fan_out->done(fan_out->status);
   };
-  ++starting_;
+  ++pending_starts_;
   // Ask each group's leader for its current revision, and follow the changes from there on.
   for (const GroupId group : groups) {
     const auto on_usage = [this, fan_out, on_group_done, group](
@@ -223,22 +223,22 @@ void TrackingTable::start(Connection& connection, LoginState& scope,
         return on_group_done();
       }
       followed_.insert(group);
-      feed_.reach(group, usage->revision, *this, on_group_done);
+      feed_.wait_for_revision(group, usage->revision, *this, on_group_done);
     };
-    backend_.kv.stats_of(group, {.keyspace = scope.keyspace()}, {}, lifetime_.guard(on_usage));
+    backend_.kv.stats_of(group, {.keyspace = login.keyspace()}, {}, lifetime_.guard(on_usage));
   }
   if (!std::exchange(has_timer_, true)) {
     backend_.run_after(kTrackingTick, [this] { tick(); });
   }
 }
 
-void TrackingTable::add(Connection& connection, LoginState& scope,
+void TrackingTable::add(Connection& connection, LoginState& login,
                         ClientTrackingState::Options options) {
   if (options.mode == ClientTrackingState::Mode::kBroadcast) {
     broadcast_.insert(connection.id());
   }
   ClientTrackingState& tracker =
-      trackers_.try_emplace(connection.id(), connection, scope).first->second;
+      trackers_.try_emplace(connection.id(), connection, login).first->second;
   tracker.set_options(std::move(options));
 }
 
@@ -253,10 +253,10 @@ void TrackingTable::stop(uint64_t connection) {
 // clients' access rights. It also stops following the groups' changes when no tracking client is
 // left.
 void TrackingTable::tick() {
-  has_timer_ = !trackers_.empty() || starting_ > 0;
+  has_timer_ = !trackers_.empty() || pending_starts_ > 0;
   if (has_timer_) {
     for (const auto& [id, tracker] : trackers_) {
-      tracker.scope().recheck();
+      tracker.login().recheck();
       if (tracker.has_lost_rights()) {
         backend_.timer.defer([owner = tracker.connection().shared_from_this()] { owner->close(); });
       }
@@ -296,16 +296,16 @@ void TrackingTable::before_read(uint64_t connection, uint64_t command, const red
     return;
   }
   ASSERT(!followed_.empty(), "invariant 1: the change feed must run before a key is read");
-  const LoginState& scope = tracker->scope();
+  const LoginState& login = tracker->login();
   for (const redis::KeyUse& use : uses) {
-    if (scope.keyspace() != tracker->keyspace()) {
+    if (login.keyspace() != tracker->keyspace()) {
       // The client has switched to another keyspace since it turned tracking on. Changes there are
       // not followed, so invalidate the key at once to keep the client from caching it.
       tracker->invalidate("", use.key);
       flush_soon(connection);
     } else if (tracker->options().mode != ClientTrackingState::Mode::kBroadcast &&
-               scope.may(rights::kRead, use.key)) {
-      std::set<uint64_t>& readers = readers_[{scope.keyspace(), std::string(use.key)}];
+               login.has_rights(rights::kRead, use.key)) {
+      std::set<uint64_t>& readers = readers_[{login.keyspace(), std::string(use.key)}];
       if (readers.empty()) {
         key_bytes_ += kTrackedBytes + use.key.size();
       }
@@ -317,9 +317,9 @@ void TrackingTable::before_read(uint64_t connection, uint64_t command, const red
   set_keys_max(keys_max_);
 }
 
-void TrackingTable::note_write(uint64_t connection, const Backend::WrittenRevisions& write) {
+void TrackingTable::record_write(uint64_t connection, const Backend::WrittenRevisions& write) {
   if (ClientTrackingState* const tracker = find(connection)) {
-    tracker->note_write(write);
+    tracker->record_write(write);
   }
 }
 
@@ -338,7 +338,7 @@ void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
     return;
   }
   const kv::KeyspaceId parent = kv::parent_keyspace(keyspace);
-  const bool was_idle = due_.empty();
+  const bool was_idle = to_flush_.empty();
   if (const auto entry = readers_.find({parent, std::string(change.key)});
       entry != readers_.end()) {
     invalidate(entry, group, &change);
@@ -350,8 +350,8 @@ void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
     const auto& prefixes = tracker.options().prefixes;
     auto prefix = prefixes.upper_bound(change.key);
     if (prefix != prefixes.begin() && change.key.starts_with(*--prefix) &&
-        tracker.keyspace() == parent && tracker.scope().keyspace() == parent &&
-        tracker.scope().may(rights::kRead, change.key)) {
+        tracker.keyspace() == parent && tracker.login().keyspace() == parent &&
+        tracker.login().has_rights(rights::kRead, change.key)) {
       tracker.invalidate_change(*prefix, group, change);
       flush_soon(id);
     }
@@ -359,8 +359,8 @@ void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
   // Changes arrive from the group in batches. Flush at the end of this batch, instead of in the
   // next iteration of the event loop. A client then gets the invalidation for a write before the
   // replies to any later commands.
-  if (was_idle && !due_.empty()) {
-    feed_.reach(group, change.revision, *this, [this] { flush(); });
+  if (was_idle && !to_flush_.empty()) {
+    feed_.wait_for_revision(group, change.revision, *this, [this] { flush(); });
   }
 }
 
@@ -383,7 +383,7 @@ void TrackingTable::invalidate(Readers::iterator entry, GroupId group, const kv:
     }
     flush_soon(id);
     // A client that has lost the right to the key must not learn that this key has changed.
-    if (!tracker->scope().may(rights::kRead, key)) {
+    if (!tracker->login().has_rights(rights::kRead, key)) {
       tracker->invalidate_all();
     } else if (change == nullptr) {
       tracker->invalidate(key, key);
@@ -401,14 +401,14 @@ void TrackingTable::invalidate(Readers::iterator entry, GroupId group, const kv:
 // ---- TrackingTable: sending ---------------------------------------------------------------------
 
 void TrackingTable::flush_soon(uint64_t connection) {
-  if (due_.empty()) {
+  if (to_flush_.empty()) {
     backend_.timer.defer(lifetime_.guard([this] { flush(); }));
   }
-  due_.insert(connection);
+  to_flush_.insert(connection);
 }
 
 void TrackingTable::flush() {
-  for (const uint64_t id : std::exchange(due_, {})) {
+  for (const uint64_t id : std::exchange(to_flush_, {})) {
     ClientTrackingState* const tracker = find(id);
     if (tracker == nullptr || !tracker->connection().is_open()) {
       continue;

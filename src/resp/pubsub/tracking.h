@@ -52,15 +52,15 @@ class ClientTrackingState {
     bool is_noloop = false;  // the client's own writes cause no invalidation
   };
 
-  ClientTrackingState(Connection& connection, LoginState& scope)
+  ClientTrackingState(Connection& connection, LoginState& login)
       : connection_(connection),
-        scope_(scope),
-        keyspace_(scope.keyspace()),
-        revocations_(scope.revocations()) {}
+        login_(login),
+        keyspace_(login.keyspace()),
+        revocations_(login.revocations()) {}
 
   // True if the user has lost a grant. The connection must then be closed, because even an
   // invalidation without a key would reveal when a tracked key changes.
-  [[nodiscard]] bool has_lost_rights() const { return revocations_ != scope_.revocations(); }
+  [[nodiscard]] bool has_lost_rights() const { return revocations_ != login_.revocations(); }
 
   void set_options(Options options);
   // Records a CLIENT CACHING, which applies to the next read. A connection numbers its commands,
@@ -79,7 +79,7 @@ class ClientTrackingState {
   // then postponed. Returns true if the invalidation was queued now.
   bool invalidate_change(const std::string& message, GroupId group, const kv::Change& change);
   void invalidate_all();
-  void note_write(const Backend::WrittenRevisions& write);
+  void record_write(const Backend::WrittenRevisions& write);
   // Sends the queued invalidations, except those that must wait for replies in flight (invariant 2
   // above). RESP2 has no push messages, so a RESP2 connection receives invalidations only if it is
   // the REDIRECT target and a Pub/Sub subscriber.
@@ -92,13 +92,13 @@ class ClientTrackingState {
   [[nodiscard]] const Options& options() const { return options_; }
   // True if the previous command was CLIENT CACHING.
   [[nodiscard]] bool is_caching(uint64_t command) const {
-    return caching_at_.has_value() && *caching_at_ + 1 == command;
+    return caching_command_.has_value() && *caching_command_ + 1 == command;
   }
   [[nodiscard]] bool has_lost_target() const { return has_lost_target_; }
   // The keyspace in which tracking was turned on.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] Connection& connection() const { return connection_; }
-  [[nodiscard]] LoginState& scope() const { return scope_; }
+  [[nodiscard]] LoginState& login() const { return login_; }
 
  private:
   // A change that arrived while a NOLOOP client had commands in flight. The results of those
@@ -122,19 +122,19 @@ class ClientTrackingState {
   void send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer);
 
   Connection& connection_;
-  LoginState& scope_;
+  LoginState& login_;
   const kv::KeyspaceId keyspace_;
   const uint64_t revocations_;  // LoginState::revocations() when tracking began
   Options options_;
   State state_ = State::kIdle;
   bool has_lost_target_ = false;
-  std::optional<uint64_t> caching_at_;  // the sequence number of the last CLIENT CACHING
-  std::optional<uint64_t> cached_at_;   // the sequence number of the first read after that
-  // The invalidations in waiting_ are held back until all earlier replies have been written. A
+  std::optional<uint64_t> caching_command_;      // the sequence number of the last CLIENT CACHING
+  std::optional<uint64_t> cached_read_command_;  // the sequence number of the first read after that
+  // The invalidations in held_back_ are held back until all earlier replies have been written. A
   // reply is earlier if its sequence number (ticket) is below waits_until_.
-  Invalidations waiting_;
+  Invalidations held_back_;
   ReplyTicket waits_until_ = 0;
-  Invalidations fresh_;  // the invalidations that were queued after those in waiting_
+  Invalidations queued_;  // the invalidations that were queued after those in held_back_
   std::deque<Backend::WrittenRevisions> writes_;  // with NOLOOP: the client's latest writes
 };
 
@@ -151,8 +151,8 @@ class TrackingTable final : private ChangeFeed::Listener {
       : backend_(backend), feed_(feed), subscribers_(subscribers) {}
 
   // Turns tracking on or replaces its options. This takes effect once this node receives the key
-  // changes of all groups of the keyspace, so that none is missed. `connection` must own `scope`.
-  void start(Connection& connection, LoginState& scope, ClientTrackingState::Options options,
+  // changes of all groups of the keyspace, so that none is missed. `connection` must own `login`.
+  void start(Connection& connection, LoginState& login, ClientTrackingState::Options options,
              LoginState::Done done);
   // Turns tracking off. Must be called before a connection is destroyed.
   void stop(uint64_t connection);
@@ -163,7 +163,7 @@ class TrackingTable final : private ChangeFeed::Listener {
   // Sends the invalidations that were held back behind the reply to a command. Call this when that
   // reply has been written, or when the command starts to block, as BLPOP may.
   void resume(uint64_t connection);
-  void note_write(uint64_t connection, const Backend::WrittenRevisions& write);
+  void record_write(uint64_t connection, const Backend::WrittenRevisions& write);
   // Sets the maximum number of tracked keys, and invalidates any keys in excess of it. With 0, the
   // number is unlimited, and only the memory limit applies.
   void set_keys_max(size_t count);
@@ -183,7 +183,7 @@ class TrackingTable final : private ChangeFeed::Listener {
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
-  void add(Connection& connection, LoginState& scope, ClientTrackingState::Options options);
+  void add(Connection& connection, LoginState& login, ClientTrackingState::Options options);
   // Invalidates a tracked key for the clients that have read it. `change` is null if the key has
   // not changed, but is being evicted from the tracking table.
   void invalidate(Readers::iterator entry, GroupId group = {}, const kv::Change* change = nullptr);
@@ -196,14 +196,14 @@ class TrackingTable final : private ChangeFeed::Listener {
   const Subscribers& subscribers_;
   std::map<uint64_t, ClientTrackingState> trackers_;  // by the id of the connection
   std::set<uint64_t> broadcast_;                      // trackers in Mode::kBroadcast
-  std::set<uint64_t> due_;  // the trackers with invalidations to send; flush() is scheduled
+  std::set<uint64_t> to_flush_;  // the trackers with invalidations to send; flush() is scheduled
   Readers readers_;
   size_t items_ = 0;
   size_t key_bytes_ = 0;
   size_t keys_max_ = 1'000'000;
   uint64_t state_bytes_max_ = UINT64_MAX;
   std::set<GroupId> followed_;
-  size_t starting_ = 0;  // calls of start() that have not ended
+  size_t pending_starts_ = 0;  // calls of start() that have not ended
   bool has_timer_ = false;
   ObjectLifetime lifetime_;
 };

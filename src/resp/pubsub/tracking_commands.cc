@@ -40,20 +40,20 @@ std::string parse_tracking(Arguments arguments, TrackingArguments& words) {
     const std::string_view word = arguments[at];
     const bool has_more = at + 1 < arguments.size();
     bool* flag = nullptr;
-    if (is_word(word, "bcast")) {
+    if (equals_ignore_case(word, "bcast")) {
       flag = &words.bcast;
-    } else if (is_word(word, "optin")) {
+    } else if (equals_ignore_case(word, "optin")) {
       flag = &words.optin;
-    } else if (is_word(word, "optout")) {
+    } else if (equals_ignore_case(word, "optout")) {
       flag = &words.optout;
-    } else if (is_word(word, "noloop")) {
+    } else if (equals_ignore_case(word, "noloop")) {
       flag = &words.noloop;
     }
     if (flag != nullptr) {
       *flag = true;
-    } else if (is_word(word, "prefix") && has_more) {
+    } else if (equals_ignore_case(word, "prefix") && has_more) {
       words.prefixes.push_back(arguments[++at]);
-    } else if (!is_word(word, "redirect") || !has_more) {
+    } else if (!equals_ignore_case(word, "redirect") || !has_more) {
       return kSyntaxError;
     } else if (words.redirect) {
       return "ERR A client can only redirect to a single other client";
@@ -61,7 +61,7 @@ std::string parse_tracking(Arguments arguments, TrackingArguments& words) {
       return kNotAnInteger;
     }
   }
-  if (is_word(arguments[2], "on") || is_word(arguments[2], "off")) {
+  if (equals_ignore_case(arguments[2], "on") || equals_ignore_case(arguments[2], "off")) {
     return "";
   }
   return kSyntaxError;
@@ -102,8 +102,8 @@ std::string add_prefixes(Arguments added, ClientTrackingState::Options& options)
     const auto overlaps = [prefix](std::string_view other) {
       return prefix.starts_with(other) || other.starts_with(prefix);
     };
-    const auto error = [prefix](std::string_view which, std::string_view other) {
-      return "ERR Prefix '" + std::string(prefix) + "' overlaps with " + std::string(which) +
+    const auto error = [prefix](std::string_view kind, std::string_view other) {
+      return "ERR Prefix '" + std::string(prefix) + "' overlaps with " + std::string(kind) +
              " prefix '" + std::string(other) + "'. Prefixes for a single client must not overlap.";
     };
     if (const auto old = std::ranges::find_if(options.prefixes, overlaps);
@@ -132,7 +132,7 @@ std::string find_target(Client& client, int64_t id, ClientTrackingState::Options
            "(HELLO 3) without REDIRECT";
   }
   const auto user = [](Client& it) { return it.caller() == nullptr ? "" : it.caller()->name(); };
-  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
+  for (const std::shared_ptr<Connection>& each : client.context().server.all_connections()) {
     if (each->id() == static_cast<uint64_t>(id) && user(client_of(*each)) == user(client)) {
       options.redirect = each->id();
       options.target = each;
@@ -168,7 +168,7 @@ std::string plan_tracking(Client& client, const TrackingArguments& words,
 
 void start_client_tracking(Client& client, Arguments arguments, ReplyTicket ticket) {
   TrackingTable& tracking = client.context().tracking;
-  const bool is_on = is_word(arguments[2], "on");
+  const bool is_on = equals_ignore_case(arguments[2], "on");
   TrackingArguments words;
   ClientTrackingState::Options options;
   std::string error = parse_tracking(arguments, words);
@@ -176,29 +176,29 @@ void start_client_tracking(Client& client, Arguments arguments, ReplyTicket tick
     error = plan_tracking(client, words, options);
   }
   if (!error.empty()) {
-    place_of(client, ticket).fail(error);
+    reply_target_of(client, ticket).fail(error);
   } else if (is_on) {
-    tracking.start(client.connection(), client.scope(), std::move(options),
-                   [place = place_of(client, ticket)](const Status& status) {
+    tracking.start(client.connection(), client.login(), std::move(options),
+                   [target = reply_target_of(client, ticket)](const Status& status) {
                      if (!status.ok()) {
-                       return place.fail(status);
+                       return target.fail(status);
                      }
-                     place.finish([](ReplyWriter& reply) { reply.ok(); });
+                     target.finish([](ReplyWriter& reply) { reply.ok(); });
                    });
   } else {
     tracking.stop(client.connection().id());
-    place_of(client, ticket).finish([](ReplyWriter& reply) { reply.ok(); });
+    reply_target_of(client, ticket).finish([](ReplyWriter& reply) { reply.ok(); });
   }
 }
 
 void run_client_caching(Client& client, Arguments arguments, ReplyWriter& reply) {
   ClientTrackingState* const tracker = client.context().tracking.find(client.connection().id());
-  const bool is_yes = is_word(arguments[2], "yes");
+  const bool is_yes = equals_ignore_case(arguments[2], "yes");
   if (tracker == nullptr) {
     reply.error(
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with "
         "OPTIN or OPTOUT mode enabled");
-  } else if (!is_yes && !is_word(arguments[2], "no")) {
+  } else if (!is_yes && !equals_ignore_case(arguments[2], "no")) {
     reply.error(kSyntaxError);
   } else if (is_yes && tracker->options().mode != Mode::kOptIn) {
     reply.error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.");

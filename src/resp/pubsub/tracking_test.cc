@@ -13,16 +13,16 @@ class TrackerTest : public ::testing::Test {
   TrackerTest() { connection_.set_protocol(3); }
 
   std::string flush() {
-    tracker_.flush(rig_.context().subscribers, rig_.timer);
-    return rig_.peer("a").hear();
+    tracker_.flush(harness_.context().subscribers, harness_.timer);
+    return harness_.peer("a").hear();
   }
   static std::string invalidation(const std::string& key) {
     return ">2\r\n$10\r\ninvalidate\r\n" + command_of({key});
   }
 
-  Harness rig_;
-  Connection& connection_ = rig_.client("a").connection();
-  ClientTrackingState tracker_{connection_, rig_.client("a").scope()};
+  Harness harness_;
+  Connection& connection_ = harness_.client("a").connection();
+  ClientTrackingState tracker_{connection_, harness_.client("a").login()};
 };
 
 TEST_F(TrackerTest, an_invalidation_waits_only_for_the_replies_that_were_in_flight) {

@@ -37,7 +37,7 @@ Status file_error(const std::string& path) {
 }
 
 // Names and paths are untrusted, so they are truncated, and escaped unless they are valid UTF-8.
-std::string audit_text(std::string_view text) {
+std::string sanitize(std::string_view text) {
   const std::string bounded(text.substr(0, kFieldBytesMax));
   if (is_utf8(bounded)) {
     return bounded;
@@ -48,25 +48,25 @@ std::string audit_text(std::string_view text) {
 // A line of the audit log, split into its body and its hash in the hash chain.
 struct AuditLine {
   std::string_view body;
-  std::string_view chain;
+  std::string_view chain_hash;
 };
 
-bool take_apart(std::string_view line, AuditLine& parts) {
+bool split_line(std::string_view line, AuditLine& parts) {
   const size_t at = line.rfind(kChainField);
   if (at == std::string_view::npos || !line.ends_with("\"}")) {
     return false;
   }
   parts.body = line.substr(0, at);
-  parts.chain = line.substr(at + kChainField.size());
-  parts.chain.remove_suffix(2);
-  return parts.chain.size() == kAuditStart.size();
+  parts.chain_hash = line.substr(at + kChainField.size());
+  parts.chain_hash.remove_suffix(2);
+  return parts.chain_hash.size() == kAuditStart.size();
 }
 
-std::string next_chain(std::string_view before, std::string_view body) {
-  return hex(sha256(std::string(before).append(body)));
+std::string next_chain_hash(std::string_view previous_hash, std::string_view body) {
+  return hex(sha256(std::string(previous_hash).append(body)));
 }
 
-uint64_t number_of(std::string_view body) {
+uint64_t line_number_of(std::string_view body) {
   boost::system::error_code error;
   const json::value value = json::parse(std::string(body) + "}", error);
   const json::value* number = nullptr;
@@ -83,15 +83,15 @@ uint64_t number_of(std::string_view body) {
 struct AuditTail {
   uint64_t bytes = 0;   // excluding a partial line left by a power cut
   uint64_t number = 0;  // the last line's number; 0 if there is none
-  std::string chain{kAuditStart};
+  std::string chain_hash{kAuditStart};
 };
 
-Result<AuditTail> read_end(int file, const std::string& path) {
-  struct stat about {};
-  if (file < 0 || ::fstat(file, &about) != 0) {
+Result<AuditTail> read_tail(int file, const std::string& path) {
+  struct stat file_stat {};
+  if (file < 0 || ::fstat(file, &file_stat) != 0) {
     return file_error(path);
   }
-  const auto size = static_cast<uint64_t>(about.st_size);
+  const auto size = static_cast<uint64_t>(file_stat.st_size);
   const uint64_t begin = size > 2 * kLineBytesMax ? size - 2 * kLineBytesMax : 0;
   std::string tail(size - begin, '\0');
   if (::pread(file, tail.data(), tail.size(), static_cast<off_t>(begin)) !=
@@ -106,13 +106,13 @@ Result<AuditTail> read_end(int file, const std::string& path) {
   const size_t before = tail.rfind('\n');
   AuditLine line;
   const bool read =
-      take_apart(std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
-  const uint64_t number = read ? number_of(line.body) : 0;
+      split_line(std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
+  const uint64_t number = read ? line_number_of(line.body) : 0;
   if (number == 0) {
     return Status(Code::kCorrupted,
                   path + ": its last line is not an audit record; move the file away");
   }
-  return AuditTail{begin + last + 1, number, std::string(line.chain)};
+  return AuditTail{begin + last + 1, number, std::string(line.chain_hash)};
 }
 
 uint64_t log_file_number(std::string_view name) {
@@ -132,12 +132,12 @@ uint64_t log_file_number(std::string_view name) {
 
 // Reads the last line of the newest rotated file. The hash chain continues from that line if
 // audit.log is empty, as after a crash right after a rotation.
-Result<AuditTail> read_newest_kept(const std::string& directory) {
+Result<AuditTail> read_newest_rotated(const std::string& directory) {
   const std::vector<std::string> files = audit_files(directory);
   for (auto path = files.rbegin(); path != files.rend(); ++path) {
     if (!path->ends_with("/audit.log")) {
       const int file = ::open(path->c_str(), O_RDONLY | O_CLOEXEC);
-      Result<AuditTail> end = read_end(file, *path);
+      Result<AuditTail> end = read_tail(file, *path);
       ::close(file);
       return end;
     }
@@ -167,36 +167,38 @@ Result<std::unique_ptr<AuditLog>> AuditLog::open(const env::Clock& clock,
 Status AuditLog::open_file() {
   const std::string path = directory_ + "/audit.log";
   file_ = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-  const Result<AuditTail> end = read_end(file_, path);
+  const Result<AuditTail> end = read_tail(file_, path);
   RETURN_IF_ERROR(end);
   if (::ftruncate(file_, static_cast<off_t>(end->bytes)) != 0) {
     return file_error(path);
   }
   file_bytes_ = end->bytes;
-  const Result<AuditTail> before = end->number == 0 ? read_newest_kept(directory_) : end;
+  const Result<AuditTail> before = end->number == 0 ? read_newest_rotated(directory_) : end;
   RETURN_IF_ERROR(before);
   next_ = before->number + 1;
-  chain_ = before->chain;
+  chain_hash_ = before->chain_hash;
   return Status::success();
 }
 
-void AuditLog::note(const AuditEvent& event) {
+void AuditLog::record(const AuditEvent& event) {
   const int64_t second = clock_.wall().millis() / 1000;
-  const int64_t passed = std::max<int64_t>(second - std::exchange(second_, second), 0);
-  refusals_ = std::min(refusals_ + std::min(passed, kRefusalsAtOnce), kRefusalsAtOnce);
-  if (event.turned_away && refusals_ == 0) {
-    ++left_out_;
+  const int64_t elapsed_seconds =
+      std::max<int64_t>(second - std::exchange(current_second_, second), 0);
+  denial_tokens_ =
+      std::min(denial_tokens_ + std::min(elapsed_seconds, kRefusalsAtOnce), kRefusalsAtOnce);
+  if (event.is_denied && denial_tokens_ == 0) {
+    ++dropped_;
     return;
   }
-  if (event.turned_away) {
-    --refusals_;
+  if (event.is_denied) {
+    --denial_tokens_;
     return append(event);
   }
   AuditEvent logged = event;
   std::string summary;
-  const auto key_of = [](const AuditEvent& one) {
-    return std::array{audit_text(one.caller), audit_text(one.peer), audit_text(one.action),
-                      audit_text(one.outcome)};
+  const auto key_of = [](const AuditEvent& audit_event) {
+    return std::array{sanitize(audit_event.caller), sanitize(audit_event.peer),
+                      sanitize(audit_event.action), sanitize(audit_event.outcome)};
   };
   if (event.outcome == "asked" && !repeats_.contains(key_of(event)) &&
       !take_request_token(event.caller, second)) {
@@ -219,7 +221,7 @@ void AuditLog::note(const AuditEvent& event) {
 // Rate-limits logging with a token bucket per caller. Returns false if no token is left. Requests
 // are logged before they are authorized, so without this limit any user could fill the disk.
 bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
-  int64_t& full_at = requests_full_at_[std::string(caller)];
+  int64_t& full_at = bucket_full_at_[std::string(caller)];
   full_at = std::clamp(full_at, second, second + kRequestsAtOnce);
   if (full_at == second + kRequestsAtOnce) {
     return false;
@@ -230,45 +232,45 @@ bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
 
 void AuditLog::append(const AuditEvent& event) {
   if (file_bytes_ + kLineBytesMax > kFileBytesMax) {
-    begin_new_file();
+    rotate();
   }
   const json::object object = {{"line", next_},
                                {"at_ms", clock_.wall().millis()},
                                {"node", node_},
-                               {"caller", audit_text(event.caller)},
-                               {"peer", audit_text(event.peer)},
-                               {"deed", audit_text(event.action)},
-                               {"outcome", audit_text(event.outcome)}};
+                               {"caller", sanitize(event.caller)},
+                               {"peer", sanitize(event.peer)},
+                               {"deed", sanitize(event.action)},
+                               {"outcome", sanitize(event.outcome)}};
   std::string body = json::serialize(object);
   body.pop_back();  // the closing brace
-  std::string chain = next_chain(chain_, body);
-  const std::string line = body + std::string(kChainField) + chain + "\"}\n";
+  std::string chain_hash = next_chain_hash(chain_hash_, body);
+  const std::string line = body + std::string(kChainField) + chain_hash + "\"}\n";
   if (::write(file_, line.data(), line.size()) != static_cast<ssize_t>(line.size())) {
     failed_ = true;
     // Remove what was written of the line. An incomplete line would break the hash chain for all
     // later ones.
     (void)!::ftruncate(file_, static_cast<off_t>(file_bytes_));
-    ++left_out_;
+    ++dropped_;
     return;
   }
   failed_ = false;
   file_bytes_ += line.size();
   ++next_;
-  chain_ = std::move(chain);
+  chain_hash_ = std::move(chain_hash);
   unsynced_ = true;
 }
 
-void AuditLog::begin_new_file() {
+void AuditLog::rotate() {
   make_durable();
   const std::string path = directory_ + "/audit.log";
-  const std::string kept =
+  const std::string rotated_path =
       directory_ + "/" + std::string(kKeptName) + std::to_string(next_ - 1) + std::string(kKeptEnd);
-  if (::rename(path.c_str(), kept.c_str()) != 0) {
+  if (::rename(path.c_str(), rotated_path.c_str()) != 0) {
     return;  // keep writing to the old file
   }
   const int file = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
   if (file < 0) {
-    (void)::rename(kept.c_str(), path.c_str());
+    (void)::rename(rotated_path.c_str(), path.c_str());
     return;
   }
   ::close(file_);
@@ -286,11 +288,11 @@ void AuditLog::sync() {
       append({fields[0], fields[1], fields[2], fields[3] + ", " + std::to_string(count) + " more"});
     }
   }
-  if (left_out_ > 0) {
-    const uint64_t count = std::exchange(left_out_, 0);
+  if (dropped_ > 0) {
+    const uint64_t count = std::exchange(dropped_, 0);
     const std::string action = std::to_string(count) + " more events were not logged";
     append({.caller = "", .peer = "", .action = action, .outcome = "flood"});
-    left_out_ = failed_ ? count : 0;
+    dropped_ = failed_ ? count : 0;
   }
   make_durable();
 }
@@ -322,7 +324,8 @@ std::vector<std::string> audit_files(const std::string& directory) {
 }
 
 AuditLogVerifier::AuditLogVerifier(KnownHashes known)
-    : known_(std::move(known)), chain_(known_.before.empty() ? kAuditStart : known_.before) {}
+    : known_(std::move(known)),
+      chain_hash_(known_.initial.empty() ? kAuditStart : known_.initial) {}
 
 Status AuditLogVerifier::add(std::string_view text) {
   while (!text.empty()) {
@@ -337,20 +340,20 @@ Status AuditLogVerifier::add(std::string_view text) {
   return Status::success();
 }
 
-Status AuditLogVerifier::add_line(std::string_view whole) {
-  const auto broken = [](uint64_t number, const std::string& how) {
+Status AuditLogVerifier::add_line(std::string_view raw_line) {
+  const auto chain_error = [](uint64_t number, const std::string& reason) {
     return Status(Code::kCorrupted,
-                  "line " + std::to_string(number) + " " + how + ": the log was tampered with");
+                  "line " + std::to_string(number) + " " + reason + ": the log was tampered with");
   };
   AuditLine line;
-  const uint64_t number = take_apart(whole, line) ? number_of(line.body) : 0;
+  const uint64_t number = split_line(raw_line, line) ? line_number_of(line.body) : 0;
   if (number == 0) {
-    return broken(last_ + 1, "cannot be read");
+    return chain_error(last_ + 1, "cannot be read");
   }
-  const bool may_be_any = first_ == 0 && !known_.before.empty();
-  const uint64_t expected = may_be_any ? number : last_ + 1;
+  const bool any_number_allowed = first_ == 0 && !known_.initial.empty();
+  const uint64_t expected = any_number_allowed ? number : last_ + 1;
   if (number < expected) {
-    return broken(number, "comes after line " + std::to_string(last_));
+    return chain_error(number, "comes after line " + std::to_string(last_));
   }
   if (number > expected) {
     return Status(Code::kCorrupted,
@@ -359,15 +362,15 @@ Status AuditLogVerifier::add_line(std::string_view whole) {
                                                 std::to_string(number - 1) + " are missing") +
                       ": the log was tampered with, or not all of its files were given");
   }
-  if (next_chain(chain_, line.body) != line.chain) {
-    return broken(number, "does not match the hash chain");
+  if (next_chain_hash(chain_hash_, line.body) != line.chain_hash) {
+    return chain_error(number, "does not match the hash chain");
   }
   if (first_ == 0) {
     first_ = number;
   }
   last_ = number;
-  chain_ = line.chain;
-  is_within_ = is_within_ || chain_ == known_.within;
+  chain_hash_ = line.chain_hash;
+  found_required_hash_ = found_required_hash_ || chain_hash_ == known_.required;
   return Status::success();
 }
 
@@ -376,8 +379,8 @@ Status AuditLogVerifier::finish() const {
     return Status(Code::kCorrupted,
                   "the log is empty, although a node writes a line each time it starts");
   }
-  if (!known_.within.empty() && !is_within_) {
-    return Status(Code::kCorrupted, "no line has the chain hash " + known_.within +
+  if (!known_.required.empty() && !found_required_hash_) {
+    return Status(Code::kCorrupted, "no line has the chain hash " + known_.required +
                                         ": the log was truncated before that line");
   }
   return Status::success();

@@ -6,7 +6,7 @@
 // alone cannot show that its newest lines were cut off: store the last chain value elsewhere (GET
 // /access/audit).
 //
-// A line is in the file when note() returns, and durable after the next sync(), at most a second
+// A line is in the file when record() returns, and durable after the next sync(), at most a second
 // later. Denials are rate-limited, and the excess is only counted, so that failed logins cannot
 // fill the disk. Likewise, identical events between two calls of sync() are logged once and then
 // only counted. At kFileBytesMax the file is rotated to audit-<number of its last line>.log, and
@@ -34,7 +34,7 @@ struct AuditEvent {
   std::string_view peer;
   std::string_view action;
   std::string_view outcome;
-  bool turned_away = false;
+  bool is_denied = false;
 };
 
 class AuditLog {
@@ -55,13 +55,13 @@ class AuditLog {
   AuditLog(const AuditLog&) = delete;
   AuditLog& operator=(const AuditLog&) = delete;
 
-  void note(const AuditEvent& event);
+  void record(const AuditEvent& event);
   // Syncs all lines to the disk. Must be called regularly. It first adds lines that say how many
   // events were only counted, because they were repeats or exceeded the rate limit.
   void sync();
 
   [[nodiscard]] uint64_t lines() const { return next_ - 1; }
-  [[nodiscard]] const std::string& chain() const { return chain_; }
+  [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
   [[nodiscard]] bool failed() const { return failed_; }
 
  private:
@@ -71,7 +71,7 @@ class AuditLog {
   [[nodiscard]] bool take_request_token(std::string_view caller, int64_t second);
   void append(const AuditEvent& event);
   void make_durable();
-  void begin_new_file();
+  void rotate();
 
   const env::Clock& clock_;
   const std::string directory_;
@@ -79,13 +79,13 @@ class AuditLog {
   int file_ = -1;
   uint64_t file_bytes_ = 0;
   uint64_t next_ = 1;
-  std::string chain_{kAuditStart};
-  int64_t second_ = 0;
-  int64_t refusals_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
-  uint64_t left_out_ = 0;
+  std::string chain_hash_{kAuditStart};
+  int64_t current_second_ = 0;
+  int64_t denial_tokens_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
+  uint64_t dropped_ = 0;
   // The state of the per-caller rate limit (see kRequestsAtOnce): the time, in seconds, at which
   // each caller's token bucket will be full again.
-  std::map<std::string, int64_t> requests_full_at_;
+  std::map<std::string, int64_t> bucket_full_at_;
   // Counts how often each event has repeated since the last sync(). The key is the event's caller,
   // peer, action and outcome.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
@@ -102,8 +102,8 @@ class AuditLog {
 class AuditLogVerifier {
  public:
   struct KnownHashes {
-    std::string before;  // chain value before the first line; empty for line 1
-    std::string within;  // chain value that some line must have; may be empty
+    std::string initial;   // chain value before the first line; empty for line 1
+    std::string required;  // chain value that some line must have; may be empty
   };
   explicit AuditLogVerifier(KnownHashes known);
 
@@ -113,7 +113,7 @@ class AuditLogVerifier {
 
   [[nodiscard]] uint64_t first() const { return first_; }
   [[nodiscard]] uint64_t last() const { return last_; }
-  [[nodiscard]] const std::string& chain() const { return chain_; }
+  [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
 
  private:
   [[nodiscard]] Status add_line(std::string_view line);
@@ -121,8 +121,8 @@ class AuditLogVerifier {
   const KnownHashes known_;
   uint64_t first_ = 0;
   uint64_t last_ = 0;
-  std::string chain_;  // after the last line
-  bool is_within_ = false;
+  std::string chain_hash_;  // after the last line
+  bool found_required_hash_ = false;
 };
 
 }  // namespace quorate::server

@@ -44,10 +44,10 @@ class AuditTest : public ::testing::Test {
   }
   // Writes three lines, with a restart after the first.
   void fill() {
-    open()->note({"ada", "127.0.0.1:1", "PUT /access/users/bob", "200"});
+    open()->record({"ada", "127.0.0.1:1", "PUT /access/users/bob", "200"});
     const auto audit = open();
-    audit->note({"", "127.0.0.1:2", "GET /v1/kv/\"a\"\n\xff", "401"});
-    audit->note({"bob", "127.0.0.1:3", "DELETE /cluster/nodes/1", "403"});
+    audit->record({"", "127.0.0.1:2", "GET /v1/kv/\"a\"\n\xff", "401"});
+    audit->record({"bob", "127.0.0.1:3", "DELETE /cluster/nodes/1", "403"});
   }
 
   os::Clock clock_;
@@ -60,7 +60,7 @@ TEST_F(AuditTest, the_hash_chain_continues_across_restarts) {
   ASSERT_TRUE(report.ok()) << report.status().message();
   EXPECT_EQ(report->first(), 1u);
   EXPECT_EQ(report->last(), 3u);
-  EXPECT_EQ(report->chain(), open()->chain());
+  EXPECT_EQ(report->chain_hash(), open()->chain_hash());
 }
 
 TEST_F(AuditTest, any_changed_byte_is_detected) {
@@ -101,28 +101,28 @@ TEST_F(AuditTest, a_log_that_continues_a_known_chain_hash_is_valid) {
   const std::string good = text();
   const size_t first = good.find('\n') + 1;
   const size_t second = good.find('\n', first) + 1;
-  const std::string chain = verify_audit(good.substr(0, first))->chain();
-  const auto report = verify_audit(good.substr(first), {.before = chain, .within = ""});
+  const std::string chain = verify_audit(good.substr(0, first))->chain_hash();
+  const auto report = verify_audit(good.substr(first), {.initial = chain, .required = ""});
   ASSERT_TRUE(report.ok()) << report.status().message();
   EXPECT_EQ(report->first(), 2u);
-  EXPECT_FALSE(verify_audit(good.substr(second), {.before = chain, .within = ""}).ok());
+  EXPECT_FALSE(verify_audit(good.substr(second), {.initial = chain, .required = ""}).ok());
 }
 
 TEST_F(AuditTest, a_truncated_end_is_detected_given_a_later_chain_hash) {
   fill();
   const std::string good = text();
-  const std::string chain = verify_audit(good)->chain();
-  EXPECT_TRUE(verify_audit(good, {.before = "", .within = chain}).ok());
+  const std::string chain = verify_audit(good)->chain_hash();
+  EXPECT_TRUE(verify_audit(good, {.initial = "", .required = chain}).ok());
   const std::string cut = good.substr(0, good.rfind('\n', good.size() - 2) + 1);
   EXPECT_TRUE(verify_audit(cut).ok());
-  EXPECT_FALSE(verify_audit(cut, {.before = "", .within = chain}).ok());
+  EXPECT_FALSE(verify_audit(cut, {.initial = "", .required = chain}).ok());
 }
 
 TEST_F(AuditTest, the_hash_chain_continues_across_files_despite_interruptions) {
   fill();
   // Simulate a crash after the old file was rotated, but before the new one got its first line.
   std::filesystem::rename(directory_ + "/audit.log", directory_ + "/audit-3.log");
-  open()->note({"ada", "", "again", "200"});
+  open()->record({"ada", "", "again", "200"});
   std::string all;
   for (const std::string& path : audit_files(directory_)) {
     all += text_of(path);
@@ -148,7 +148,7 @@ TEST_F(AuditTest, a_full_file_is_rotated_during_a_flood_of_events) {
     const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7).value();
     while (audit_files(directory_).size() == 1) {
       for (int64_t i = 0; i < AuditLog::kRefusalsAtOnce + 1; ++i) {
-        audit->note({rude, rude, rude, "401", true});  // the last is counted, not written
+        audit->record({rude, rude, rude, "401", true});  // the last is counted, not written
       }
       clock.seconds += AuditLog::kRefusalsAtOnce;
     }
@@ -166,16 +166,16 @@ TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the
   FastClock clock;
   const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7).value();
   for (int i = 0; i < 1'000; ++i) {
-    audit->note({"", "", "GET /v1/kv/x", "401", true});
+    audit->record({"", "", "GET /v1/kv/x", "401", true});
   }
-  audit->note({"ada", "", "POST /access/tokens", "200"});
+  audit->record({"ada", "", "POST /access/tokens", "200"});
   audit->sync();
   EXPECT_EQ(audit->lines(), uint64_t{AuditLog::kRefusalsAtOnce} + 2);
   EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
   EXPECT_NE(text().find("900 more events were not logged"), std::string::npos);
   clock.seconds += 3;
   for (int i = 0; i < 10; ++i) {
-    audit->note({"", "", "GET /v1/kv/x", "401", true});
+    audit->record({"", "", "GET /v1/kv/x", "401", true});
   }
   EXPECT_EQ(audit->lines(), uint64_t{AuditLog::kRefusalsAtOnce} + 5);
 }
@@ -183,9 +183,9 @@ TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the
 TEST_F(AuditTest, repeated_actions_of_one_user_are_logged_as_a_count) {
   const auto audit = open();
   for (int i = 0; i < 1'000; ++i) {
-    audit->note({"ada", "127.0.0.1:9", "resp flushdb default", "asked"});
+    audit->record({"ada", "127.0.0.1:9", "resp flushdb default", "asked"});
   }
-  audit->note({"bob", "127.0.0.1:8", "resp flushdb default", "asked"});
+  audit->record({"bob", "127.0.0.1:8", "resp flushdb default", "asked"});
   EXPECT_EQ(audit->lines(), 2u);
   audit->sync();
   EXPECT_EQ(audit->lines(), 3u);
@@ -195,7 +195,7 @@ TEST_F(AuditTest, repeated_actions_of_one_user_are_logged_as_a_count) {
 TEST_F(AuditTest, a_half_written_line_is_dropped_at_open) {
   fill();
   store(text() + "{\"line\":4,\"at");
-  open()->note({"ada", "", "again", "200"});
+  open()->record({"ada", "", "again", "200"});
   const auto report = verify_audit(text());
   ASSERT_TRUE(report.ok()) << report.status().message();
   EXPECT_EQ(report->last(), 4u);
@@ -210,7 +210,7 @@ TEST_F(AuditTest, a_file_that_is_not_an_audit_log_is_not_appended_to) {
 TEST_F(AuditTest, events_over_the_rate_limit_are_counted_and_not_written) {
   const auto audit = open();
   for (int i = 0; i < 5'000; ++i) {
-    audit->note({"", "127.0.0.1:9", "GET /", "401", true});
+    audit->record({"", "127.0.0.1:9", "GET /", "401", true});
   }
   audit->sync();
   EXPECT_LT(audit->lines(), 1'000u);

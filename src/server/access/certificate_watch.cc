@@ -15,20 +15,22 @@ constexpr Duration kCertificateRetryInterval = Duration::seconds(60);
 }  // namespace
 
 CertificateWatch::CertificateWatch(std::vector<std::string> paths)
-    : paths_(std::move(paths)), loaded_(fingerprint()), previous_(loaded_) {}
+    : paths_(std::move(paths)),
+      loaded_fingerprint_(fingerprint()),
+      previous_fingerprint_(loaded_fingerprint_) {}
 
 bool CertificateWatch::poll(Instant now) {
   // Wait until the files have stayed unchanged for two polls. A certificate and its key are
   // replaced one after the other, and loading them in between would log a warning that they do not
   // match.
   const std::string current = fingerprint();
-  if (std::exchange(previous_, current) != current) {
+  if (std::exchange(previous_fingerprint_, current) != current) {
     return false;
   }
-  if (current == loaded_ && (!retry_at_.has_value() || now < *retry_at_)) {
+  if (current == loaded_fingerprint_ && (!retry_at_.has_value() || now < *retry_at_)) {
     return false;
   }
-  loaded_ = current;
+  loaded_fingerprint_ = current;
   retry_at_.reset();
   return true;
 }

@@ -29,8 +29,8 @@ class CertificateWatch {
   [[nodiscard]] std::string fingerprint() const;
 
   const std::vector<std::string> paths_;
-  std::string loaded_;    // the fingerprint at the last attempt to load the files
-  std::string previous_;  // the fingerprint at the last poll
+  std::string loaded_fingerprint_;    // the fingerprint at the last attempt to load the files
+  std::string previous_fingerprint_;  // the fingerprint at the last poll
   std::optional<Instant> retry_at_;
 };
 

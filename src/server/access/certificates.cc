@@ -61,7 +61,7 @@ bool is_ip_address(const std::string& host) {
   return !error;
 }
 
-Status write_pair(const std::string& stem, X509* certificate, EVP_PKEY* key) {
+Status write_key_and_certificate(const std::string& stem, X509* certificate, EVP_PKEY* key) {
   const Bio key_text(BIO_new(BIO_s_mem()));
   const Bio certificate_text(BIO_new(BIO_s_mem()));
   if (PEM_write_bio_PrivateKey(key_text.get(), key, nullptr, nullptr, 0, nullptr, nullptr) != 1 ||
@@ -100,7 +100,7 @@ bool add_extension(X509* certificate, X509* issuer, int id, const std::string& v
 }
 
 // Creates a certificate that still lacks its extensions and its signature.
-Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
+Result<Certificate> new_unsigned_certificate(EVP_PKEY* key, const std::string& name, int days) {
   Certificate certificate(X509_new());
   unsigned char serial[16];
   if (certificate == nullptr || RAND_bytes(serial, sizeof serial) != 1) {
@@ -108,18 +108,19 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
   }
   serial[0] &= 0x7f;  // a serial number must be positive
   BIGNUM* const number = BN_bin2bn(serial, sizeof serial, nullptr);
-  const bool numbered = BN_to_ASN1_INTEGER(number, X509_get_serialNumber(certificate.get()));
+  const bool has_serial = BN_to_ASN1_INTEGER(number, X509_get_serialNumber(certificate.get()));
   BN_free(number);
   X509_NAME* const subject = X509_get_subject_name(certificate.get());
-  const bool named =
+  const bool has_subject =
       X509_NAME_add_entry_by_txt(subject, "O", MBSTRING_UTF8,
                                  reinterpret_cast<const unsigned char*>("Quorate"), -1, -1, 0) &&
       X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8,
                                  reinterpret_cast<const unsigned char*>(name.c_str()), -1, -1, 0);
   // Valid from an hour ago, to tolerate clock skew.
-  const bool dated = X509_gmtime_adj(X509_getm_notBefore(certificate.get()), -3600) != nullptr &&
-                     X509_time_adj_ex(X509_getm_notAfter(certificate.get()), days, 0, nullptr);
-  if (!numbered || !named || !dated || X509_set_version(certificate.get(), 2) != 1 ||
+  const bool has_validity =
+      X509_gmtime_adj(X509_getm_notBefore(certificate.get()), -3600) != nullptr &&
+      X509_time_adj_ex(X509_getm_notAfter(certificate.get()), days, 0, nullptr);
+  if (!has_serial || !has_subject || !has_validity || X509_set_version(certificate.get(), 2) != 1 ||
       X509_set_pubkey(certificate.get(), key) != 1) {
     return openssl_error("creating a certificate");
   }
@@ -127,7 +128,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
 }
 
 // Returns the subject alternative names in OpenSSL's syntax, such as "DNS:node-1,IP:10.0.0.1".
-std::string alternatives(const CertificateSpec& request) {
+std::string subject_alt_names(const CertificateSpec& request) {
   std::string text = "DNS:" + request.name;
   for (const std::string& host : request.hosts) {
     text += (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
@@ -205,18 +206,19 @@ Status ensure_authority(const std::string& directory) {
   if (key == nullptr) {
     return openssl_error("generating a private key");
   }
-  const Result<Certificate> certificate = draft(key.get(), "Quorate authority", kAuthorityDays);
+  const Result<Certificate> certificate =
+      new_unsigned_certificate(key.get(), "Quorate authority", kAuthorityDays);
   RETURN_IF_ERROR(certificate);
   X509* const x509 = certificate->get();
   X509_set_issuer_name(x509, X509_get_subject_name(x509));
-  const bool extended =
+  const bool has_extensions =
       add_extension(x509, x509, NID_basic_constraints, "critical,CA:TRUE,pathlen:0") &&
       add_extension(x509, x509, NID_key_usage, "critical,keyCertSign,cRLSign") &&
       add_extension(x509, x509, NID_subject_key_identifier, "hash");
-  if (!extended || X509_sign(x509, key.get(), EVP_sha256()) == 0) {
+  if (!has_extensions || X509_sign(x509, key.get(), EVP_sha256()) == 0) {
     return openssl_error("signing the authority");
   }
-  return write_pair(stem, x509, key.get());
+  return write_key_and_certificate(stem, x509, key.get());
 }
 
 Status make_certificate(const std::string& directory, const CertificateSpec& request) {
@@ -237,23 +239,24 @@ Status make_certificate(const std::string& directory, const CertificateSpec& req
   if (key == nullptr) {
     return openssl_error("generating a private key");
   }
-  const Result<Certificate> certificate = draft(key.get(), request.name, kCertificateDays);
+  const Result<Certificate> certificate =
+      new_unsigned_certificate(key.get(), request.name, kCertificateDays);
   RETURN_IF_ERROR(certificate);
   X509* const x509 = certificate->get();
   X509_set_issuer_name(x509, X509_get_subject_name(authority->get()));
   // A node's certificate must also be valid as a TLS client certificate, because nodes connect to
   // each other.
-  const char* const usage = request.server ? "serverAuth,clientAuth" : "clientAuth";
-  const bool extended =
+  const char* const usage = request.is_server ? "serverAuth,clientAuth" : "clientAuth";
+  const bool has_extensions =
       add_extension(x509, authority->get(), NID_basic_constraints, "critical,CA:FALSE") &&
       add_extension(x509, authority->get(), NID_key_usage, "critical,digitalSignature") &&
       add_extension(x509, authority->get(), NID_ext_key_usage, usage) &&
       add_extension(x509, authority->get(), NID_authority_key_identifier, "keyid") &&
-      add_extension(x509, authority->get(), NID_subject_alt_name, alternatives(request));
-  if (!extended || X509_sign(x509, authority_key->get(), EVP_sha256()) == 0) {
+      add_extension(x509, authority->get(), NID_subject_alt_name, subject_alt_names(request));
+  if (!has_extensions || X509_sign(x509, authority_key->get(), EVP_sha256()) == 0) {
     return openssl_error("signing " + request.file);
   }
-  return write_pair(stem, x509, key.get());
+  return write_key_and_certificate(stem, x509, key.get());
 }
 
 Result<std::string> describe_certificate(const std::string& file) {
@@ -279,7 +282,7 @@ Result<bool> is_valid_for(const std::string& file, const std::string& host) {
   return X509_check_host(certificate->get(), host.data(), host.size(), 0, nullptr) == 1;
 }
 
-Result<Stamp> end_of_certificate(const std::string& file) {
+Result<Stamp> certificate_expiry(const std::string& file) {
   const Result<Certificate> certificate = read_certificate(file);
   RETURN_IF_ERROR(certificate);
   std::tm end = {};
@@ -296,7 +299,7 @@ int64_t days_until(Stamp end, Stamp now) {
 }
 
 Result<int64_t> days_left(const std::string& file) {
-  const Result<Stamp> end = end_of_certificate(file);
+  const Result<Stamp> end = certificate_expiry(file);
   RETURN_IF_ERROR(end);
   return days_until(*end, Stamp::from_millis(int64_t{std::time(nullptr)} * 1'000));
 }

@@ -37,7 +37,7 @@ struct CertificateSpec {
   std::string file;                // without the extension: "node-1"
   std::string name;                // the common name, also one of the hosts
   std::vector<std::string> hosts;  // DNS names and addresses
-  bool server = false;             // if false, valid only as a client
+  bool is_server = false;          // if false, valid only as a client
 };
 [[nodiscard]] Status make_certificate(const std::string& directory, const CertificateSpec& request);
 
@@ -45,7 +45,7 @@ struct CertificateSpec {
 [[nodiscard]] Result<std::string> describe_certificate(const std::string& file);
 // True if the certificate in `file` is valid for the host name or IP address `host`.
 [[nodiscard]] Result<bool> is_valid_for(const std::string& file, const std::string& host);
-[[nodiscard]] Result<Stamp> end_of_certificate(const std::string& file);
+[[nodiscard]] Result<Stamp> certificate_expiry(const std::string& file);
 // The whole days from `now` until `end`; negative after `end`.
 [[nodiscard]] int64_t days_until(Stamp end, Stamp now);
 // The days until the certificate expires; negative if it has expired.

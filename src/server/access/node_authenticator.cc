@@ -41,11 +41,11 @@ Status too_many_checks() {
   return {Code::kResourceExhausted, "too many passwords are being checked; try later"};
 }
 
-std::string key_of(meta::PrincipalKind kind, std::string_view name) {
+std::string cache_key(meta::PrincipalKind kind, std::string_view name) {
   return std::string(1, static_cast<char>(kind)).append(name);
 }
 
-std::string home_keyspace(const meta::Principal& principal) {
+std::string default_keyspace_of(const meta::Principal& principal) {
   for (const meta::Grant& grant : principal.grants) {
     if (grant.service == state::ServiceId::kKv || grant.service == state::ServiceId::kNode) {
       const bool is_named = grant.service == state::ServiceId::kKv && grant.scope != "*" &&
@@ -77,24 +77,24 @@ std::string make_token(std::string_view name, std::string_view secret) {
 CallerRef caller_of(const meta::Principal& principal, const meta::State& state) {
   std::vector<Caller::Grant> grants;
   for (const meta::Grant& grant : principal.grants) {
-    Caller::Grant made;
-    made.service = static_cast<uint8_t>(grant.service);
-    made.prefix = grant.prefix;
-    made.rights = grant.rights;
-    made.denied = grant.denied;
-    made.every_scope = grant.scope == "*" || grant.service == state::ServiceId::kNode;
-    if (made.every_scope && !grant.scope.empty() && grant.scope != "*") {
+    Caller::Grant caller_grant;
+    caller_grant.service = static_cast<uint8_t>(grant.service);
+    caller_grant.prefix = grant.prefix;
+    caller_grant.rights = grant.rights;
+    caller_grant.denied = grant.denied;
+    caller_grant.every_scope = grant.scope == "*" || grant.service == state::ServiceId::kNode;
+    if (caller_grant.every_scope && !grant.scope.empty() && grant.scope != "*") {
       continue;  // a scope without a service, which the API once accepted, grants nothing
     }
     const bool is_default = grant.scope.empty() || grant.scope == Caller::kDefaultScopeName;
-    if (!made.every_scope && !is_default) {
+    if (!caller_grant.every_scope && !is_default) {
       const auto object = state.object(grant.service, grant.scope);
       if (!object) {
         continue;  // grants nothing until the object exists
       }
-      made.scope = object->id;
+      caller_grant.scope = object->id;
     }
-    grants.push_back(std::move(made));
+    grants.push_back(std::move(caller_grant));
   }
   return std::make_shared<const Caller>(principal.name, std::move(grants));
 }
@@ -106,22 +106,22 @@ NodeAuthenticator::NodeAuthenticator(const Dependencies& deps, std::string_view 
           "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}})),
       salt_(random_bytes(32)) {}
 
-void NodeAuthenticator::note(std::string_view caller, std::string_view peer,
-                             std::string_view action, std::string_view outcome) {
-  const bool turned_away = outcome == "401" || outcome == "403" || outcome == "refused";
-  deps_.audit.note({caller, peer, action, outcome, turned_away});
+void NodeAuthenticator::audit(std::string_view caller, std::string_view peer,
+                              std::string_view action, std::string_view outcome) {
+  const bool is_denied = outcome == "401" || outcome == "403" || outcome == "refused";
+  deps_.audit.record({caller, peer, action, outcome, is_denied});
 }
 
 // The root token cannot be revoked, so it can save the data even if the meta group is lost.
-Status NodeAuthenticator::may_trust(const Caller& caller) const {
-  if (&caller != root_.get() && deps_.node.requests().refuses_clients()) {
+Status NodeAuthenticator::check_rights_current(const Caller& caller) const {
+  if (&caller != root_.get() && deps_.node.dispatcher().refuses_clients()) {
     return Status(Code::kUnavailable, node::RequestDispatcher::kRightsUnconfirmed +
                                           std::string(", or use the root token"));
   }
   return Status::success();
 }
 
-Status NodeAuthenticator::may_change() const {
+Status NodeAuthenticator::check_config_change_allowed() const {
   if (deps_.audit.failed()) {
     return Status(Code::kUnavailable,
                   "this node cannot write its audit log, so it rejects all changes");
@@ -136,26 +136,26 @@ void NodeAuthenticator::poll(Instant now) {
     const bool is_applied = last.index.has_value() && replica != nullptr &&
                             replica->applied() >= *last.index && deps_.placement.state() != nullptr;
     if (is_applied) {
-      on_confirmed(last.asked, now);
+      on_confirmed(last.requested_at, now);
     }
-    if (is_applied || !last.index.has_value() || now - last.asked >= kConfirmationLasts) {
+    if (is_applied || !last.index.has_value() || now - last.requested_at >= kConfirmationLasts) {
       confirmation_.reset();
     }
   }
-  node::RequestDispatcher& requests = deps_.node.requests();
+  node::RequestDispatcher& requests = deps_.node.dispatcher();
   if (confirmation_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
     confirmation_ = std::make_shared<MetaIndexRequest>(MetaIndexRequest{now});
-    const std::string nothing = state::encode_ready_query({});
+    const std::string ready_query = state::encode_ready_query({});
     requests.query({.group = meta::kMetaGroup,
                     .service = state::ServiceId::kMeta,
                     .mode = {},
-                    .body = nothing,
+                    .body = ready_query,
                     .timeout = kConfirmationLasts / 2,
                     .is_internal = true},
-                   [own = confirmation_](const Status& status, std::string_view,
-                                         const state::AnswerOrigin& origin) {
-                     own->is_answered = true;
-                     own->index = status.ok() ? std::optional(origin.index) : std::nullopt;
+                   [request = confirmation_](const Status& status, std::string_view,
+                                             const state::AnswerOrigin& origin) {
+                     request->is_answered = true;
+                     request->index = status.ok() ? std::optional(origin.index) : std::nullopt;
                    });
   }
   if (deps_.placement.state() != nullptr) {  // until then, the node must be able to join
@@ -168,9 +168,9 @@ void NodeAuthenticator::poll(Instant now) {
 void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
   confirmed_at_ = as_of;
   for (const auto& [principal, earlier] : std::exchange(unconfirmed_, {})) {
-    const CachedLogin* const known = load(principal.first, principal.second);
-    if (known == nullptr || known->hash != earlier.hash ||
-        !known->caller->keeps_grants_of(*earlier.caller)) {
+    const CachedLogin* const cached = load(principal.first, principal.second);
+    if (cached == nullptr || cached->hash != earlier.hash ||
+        !cached->caller->has_all_grants_of(*earlier.caller)) {
       resumes_at_ = now + kRecheckInterval * 2 + kRecheckTimeout;
     }
   }
@@ -180,12 +180,13 @@ void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
 }
 
 const NodeAuthenticator::CachedLogin* NodeAuthenticator::find(Kind kind, const std::string& name) {
-  const CachedLogin* const known = load(kind, name);
-  if (known != nullptr && deps_.clock.now() >= serves_until_) {
-    deps_.node.requests().serve_clients_until(serves_until_);  // the first poll may be yet to come
-    unconfirmed_.try_emplace({kind, name}, *known);
+  const CachedLogin* const cached = load(kind, name);
+  if (cached != nullptr && deps_.clock.now() >= serves_until_) {
+    deps_.node.dispatcher().serve_clients_until(
+        serves_until_);  // the first poll may be yet to come
+    unconfirmed_.try_emplace({kind, name}, *cached);
   }
-  return known;
+  return cached;
 }
 
 const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const std::string& name) {
@@ -193,22 +194,22 @@ const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const s
   if (state == nullptr) {
     return nullptr;
   }
-  const std::string key = key_of(kind, name);
-  const auto at = known_.find(key);
-  if (at != known_.end() && at->second.generation == state->map().generation) {
+  const std::string key = cache_key(kind, name);
+  const auto at = login_cache_.find(key);
+  if (at != login_cache_.end() && at->second.generation == state->map().generation) {
     return &at->second;
   }
   const std::optional<meta::Principal> principal = state->principal(kind, name);
   if (!principal) {
-    known_.erase(key);
+    login_cache_.erase(key);
     return nullptr;
   }
-  if (known_.size() >= kRememberedMax) {
-    known_.clear();
+  if (login_cache_.size() >= kRememberedMax) {
+    login_cache_.clear();
   }
-  CachedLogin& fresh = known_[key];
+  CachedLogin& fresh = login_cache_[key];
   fresh = {state->map().generation, caller_of(*principal, *state), principal->hash,
-           principal->expires_at, home_keyspace(*principal)};
+           principal->expires_at, default_keyspace_of(*principal)};
   return &fresh;
 }
 
@@ -221,21 +222,21 @@ bool NodeAuthenticator::is_token(const listener::Credentials& credentials) {
     return credentials.user.empty();
   }
   return (deps_.placement.state() != nullptr && find(Kind::kUser, credentials.user) == nullptr) ||
-         admit_token(credentials.secret).ok();
+         authenticate_token(credentials.secret).ok();
 }
 
-std::string NodeAuthenticator::home_of(const listener::Credentials& credentials,
-                                       const Caller& caller) {
-  const CachedLogin* const known =
+std::string NodeAuthenticator::login_keyspace(const listener::Credentials& credentials,
+                                              const Caller& caller) {
+  const CachedLogin* const cached =
       find(is_token(credentials) ? Kind::kToken : Kind::kUser, caller.name());
-  if (known == nullptr) {
+  if (cached == nullptr) {
     return "";
   }
-  return known->home;
+  return cached->default_keyspace;
 }
 
-void NodeAuthenticator::admit(const listener::Credentials& credentials, std::string_view peer,
-                              Admitted done) {
+void NodeAuthenticator::authenticate(const listener::Credentials& credentials,
+                                     std::string_view peer, Admitted done) {
   // A stale replica may lack a new user or token, so the client must try another node. A recheck,
   // which has no peer, still fails for good: this replica has known the user before.
   if (!peer.empty() && deps_.placement.state() != nullptr &&
@@ -243,7 +244,7 @@ void NodeAuthenticator::admit(const listener::Credentials& credentials, std::str
     done = [this, peer = std::string(peer),
             done = std::move(done)](Result<CallerRef> caller) mutable {
       if (caller.status().code() == Code::kUnauthenticated) {
-        note("", peer, "login", "refused");
+        audit("", peer, "login", "refused");
         caller = Status(Code::kUnavailable,
                         "the credentials may be wrong, but " +
                             std::string(node::RequestDispatcher::kRightsUnconfirmed));
@@ -252,7 +253,7 @@ void NodeAuthenticator::admit(const listener::Credentials& credentials, std::str
     };
   }
   if (is_token(credentials)) {
-    done(admit_token(credentials.secret));
+    done(authenticate_token(credentials.secret));
   } else if (deps_.placement.state() == nullptr) {
     done(Status(Code::kUnavailable, "this node does not know the cluster's users yet"));
   } else if (std::max(credentials.user.size(), credentials.secret.size()) >
@@ -260,13 +261,13 @@ void NodeAuthenticator::admit(const listener::Credentials& credentials, std::str
     // Oversized credentials are rejected at once, which bounds the memory of the queued checks.
     done(wrong_credentials());
   } else {
-    admit_user(credentials, peer, std::move(done));
+    authenticate_user(credentials, peer, std::move(done));
   }
 }
 
-Result<CallerRef> NodeAuthenticator::admit_token(std::string_view token) {
-  const std::string whole = hash_token(token);
-  if (!root_hash_.empty() && equal_in_constant_time(whole, root_hash_)) {
+Result<CallerRef> NodeAuthenticator::authenticate_token(std::string_view token) {
+  const std::string token_hash = hash_token(token);
+  if (!root_hash_.empty() && equal_in_constant_time(token_hash, root_hash_)) {
     return root_;
   }
   const std::optional<TokenParts> parts = parse_token(token);
@@ -276,78 +277,79 @@ Result<CallerRef> NodeAuthenticator::admit_token(std::string_view token) {
   if (deps_.placement.state() == nullptr) {
     return Status(Code::kUnavailable, "this node does not know the cluster's tokens yet");
   }
-  const CachedLogin* const known = find(Kind::kToken, std::string(parts->name));
-  if (known == nullptr || !equal_in_constant_time(hash_token(parts->secret), known->hash)) {
+  const CachedLogin* const cached = find(Kind::kToken, std::string(parts->name));
+  if (cached == nullptr || !equal_in_constant_time(hash_token(parts->secret), cached->hash)) {
     return wrong_credentials();
   }
-  if (known->expires_at <= deps_.clock.wall()) {
+  if (cached->expires_at <= deps_.clock.wall()) {
     return Status(Code::kUnauthenticated, "the token has expired");
   }
-  return known->caller;
+  return cached->caller;
 }
 
-void NodeAuthenticator::admit_user(const listener::Credentials& credentials, std::string_view peer,
-                                   Admitted done) {
-  const CachedLogin* const known = find(Kind::kUser, credentials.user);
-  const std::string hash = known == nullptr ? std::string(kNobodysHash) : known->hash;
+void NodeAuthenticator::authenticate_user(const listener::Credentials& credentials,
+                                          std::string_view peer, Admitted done) {
+  const CachedLogin* const cached = find(Kind::kUser, credentials.user);
+  const std::string hash = cached == nullptr ? std::string(kNobodysHash) : cached->hash;
   const std::string fingerprint = fingerprint_of(credentials);
   const std::string address(peer.substr(0, peer.rfind(':')));
-  const auto uncached = uncached_until_.find({address, credentials.user});
-  const bool uses_cache = known != nullptr && (uncached == uncached_until_.end() ||
-                                               uncached->second <= deps_.clock.now());
-  const auto remembered = verified_.find(fingerprint);
-  if (uses_cache && remembered != verified_.end() && remembered->second == hash) {
-    done(known->caller);
+  const auto bypass = cache_bypass_until_.find({address, credentials.user});
+  const bool uses_cache = cached != nullptr && (bypass == cache_bypass_until_.end() ||
+                                                bypass->second <= deps_.clock.now());
+  const auto verified = verified_passwords_.find(fingerprint);
+  if (uses_cache && verified != verified_passwords_.end() && verified->second == hash) {
+    done(cached->caller);
     return;
   }
-  size_t of_address = 0;
-  size_t of_user = 0;
-  for (PasswordCheck& check : checks_) {
+  size_t checks_for_address = 0;
+  size_t checks_for_user = 0;
+  for (PasswordCheck& check : password_checks_) {
     if (check.fingerprint == fingerprint && check.hash == hash) {
       return check.waiting.push_back(std::move(done));
     }
     if (check.address == address) {
-      ++of_address;
+      ++checks_for_address;
     }
     if (check.address == address && check.credentials.user == credentials.user) {
-      ++of_user;
+      ++checks_for_user;
     }
   }
-  if (checks_.size() >= kChecksMax || of_address >= kChecksPerAddress ||
-      of_user >= kChecksPerUser) {
+  if (password_checks_.size() >= kChecksMax || checks_for_address >= kChecksPerAddress ||
+      checks_for_user >= kChecksPerUser) {
     if (uses_cache && !peer.empty()) {
-      if (uncached_until_.size() >= kRememberedMax) {
-        uncached_until_.clear();
+      if (cache_bypass_until_.size() >= kRememberedMax) {
+        cache_bypass_until_.clear();
       }
-      uncached_until_[{address, credentials.user}] = deps_.clock.now() + kUncachedAfterRefusal;
+      cache_bypass_until_[{address, credentials.user}] = deps_.clock.now() + kUncachedAfterRefusal;
     }
     return done(too_many_checks());
   }
-  checks_.push_back({fingerprint, address, credentials, hash});
-  checks_.back().waiting.push_back(std::move(done));
-  if (checks_.size() == 1) {
-    start_check();
+  password_checks_.push_back({fingerprint, address, credentials, hash});
+  password_checks_.back().waiting.push_back(std::move(done));
+  if (password_checks_.size() == 1) {
+    start_password_check();
   }
 }
 
-void NodeAuthenticator::start_check() {
+void NodeAuthenticator::start_password_check() {
   const auto on_checked = [this](bool matches) {
     // The user may have been created or changed through another node during the check. If the
     // stored hash is different now, check the password again.
-    PasswordCheck& check = checks_.front();
-    const CachedLogin* const known = find(Kind::kUser, check.credentials.user);
-    if (!matches && known != nullptr && known->hash != check.hash) {
-      check.hash = known->hash;
-      return start_check();
+    PasswordCheck& check = password_checks_.front();
+    const CachedLogin* const cached = find(Kind::kUser, check.credentials.user);
+    if (!matches && cached != nullptr && cached->hash != check.hash) {
+      check.hash = cached->hash;
+      return start_password_check();
     }
-    end_check(result_of_check(matches));
+    finish_password_check(result_of_check(matches));
   };
-  if (deps_.passwords.check(checks_.front().credentials.secret, checks_.front().hash, on_checked)) {
+  if (deps_.password_hasher.check(password_checks_.front().credentials.secret,
+                                  password_checks_.front().hash, on_checked)) {
     return;
   }
   // The PasswordHashWorker has refused the job, because its queue is full of new passwords to hash.
   // Fail all waiting logins.
-  for (PasswordCheck& check : std::exchange(checks_, {})) {
+  for (PasswordCheck& check : std::exchange(password_checks_, {})) {
     for (Admitted& done : check.waiting) {
       done(too_many_checks());
     }
@@ -355,39 +357,39 @@ void NodeAuthenticator::start_check() {
 }
 
 Result<CallerRef> NodeAuthenticator::result_of_check(bool matches) {
-  const PasswordCheck& check = checks_.front();
+  const PasswordCheck& check = password_checks_.front();
   // Look the user up again: it may have been deleted, or got a new password, during the check.
-  const CachedLogin* const known = find(Kind::kUser, check.credentials.user);
-  if (!matches || known == nullptr || known->hash != check.hash) {
+  const CachedLogin* const cached = find(Kind::kUser, check.credentials.user);
+  if (!matches || cached == nullptr || cached->hash != check.hash) {
     return wrong_credentials();
   }
-  if (verified_.size() >= kRememberedMax) {
-    verified_.clear();
+  if (verified_passwords_.size() >= kRememberedMax) {
+    verified_passwords_.clear();
   }
-  verified_[check.fingerprint] = check.hash;
-  return known->caller;
+  verified_passwords_[check.fingerprint] = check.hash;
+  return cached->caller;
 }
 
-void NodeAuthenticator::end_check(const Result<CallerRef>& result) {
-  PasswordCheck ended = std::move(checks_.front());
-  checks_.pop_front();
+void NodeAuthenticator::finish_password_check(const Result<CallerRef>& result) {
+  PasswordCheck finished = std::move(password_checks_.front());
+  password_checks_.pop_front();
   // Serve addresses round-robin, and likewise the users of one address. The new order is: checks
   // from other addresses, then other users at this address, then the user who was just served.
-  const auto rank = [&ended](const PasswordCheck& check) -> int {
-    if (check.address != ended.address) {
+  const auto rank = [&finished](const PasswordCheck& check) -> int {
+    if (check.address != finished.address) {
       return 0;
     }
-    if (check.credentials.user != ended.credentials.user) {
+    if (check.credentials.user != finished.credentials.user) {
       return 1;
     }
     return 2;
   };
-  checks_.sort(
+  password_checks_.sort(
       [&rank](const PasswordCheck& a, const PasswordCheck& b) { return rank(a) < rank(b); });
-  if (!checks_.empty()) {
-    start_check();
+  if (!password_checks_.empty()) {
+    start_password_check();
   }
-  for (Admitted& done : ended.waiting) {
+  for (Admitted& done : finished.waiting) {
     done(result);
   }
 }

@@ -52,22 +52,22 @@ class NodeAuthenticator final : public listener::Authenticator {
     const env::Clock& clock;
     node::Node& node;
     node::PlacementDriver& placement;
-    PasswordHashWorker& passwords;
+    PasswordHashWorker& password_hasher;
     AuditLog& audit;
   };
   // `root_token` is empty if the node has no root token.
   NodeAuthenticator(const Dependencies& deps, std::string_view root_token);
 
-  void admit(const listener::Credentials& credentials, std::string_view peer,
-             Admitted done) override;
-  void note(std::string_view caller, std::string_view peer, std::string_view action,
-            std::string_view outcome) override;
+  void authenticate(const listener::Credentials& credentials, std::string_view peer,
+                    Admitted done) override;
+  void audit(std::string_view caller, std::string_view peer, std::string_view action,
+             std::string_view outcome) override;
   // Returns the keyspace that a Redis connection selects at login: the keyspace of the caller's
   // first grant that covers keys.
-  [[nodiscard]] std::string home_of(const listener::Credentials& credentials,
-                                    const Caller& caller) override;
-  [[nodiscard]] Status may_trust(const Caller& caller) const override;
-  [[nodiscard]] Status may_change() const override;
+  [[nodiscard]] std::string login_keyspace(const listener::Credentials& credentials,
+                                           const Caller& caller) override;
+  [[nodiscard]] Status check_rights_current(const Caller& caller) const override;
+  [[nodiscard]] Status check_config_change_allowed() const override;
   // Confirms the replica of the meta group. Must be called several times a second.
   void poll(Instant now);
 
@@ -78,7 +78,7 @@ class NodeAuthenticator final : public listener::Authenticator {
     CallerRef caller;
     std::string hash;
     Stamp expires_at;
-    std::string home;
+    std::string default_keyspace;
   };
 
   // Looks up a user or token in the local replica of the meta group. The result is cached until the
@@ -86,26 +86,27 @@ class NodeAuthenticator final : public listener::Authenticator {
   [[nodiscard]] const CachedLogin* find(Kind kind, const std::string& name);
   [[nodiscard]] const CachedLogin* load(Kind kind, const std::string& name);
   void on_confirmed(Instant as_of, Instant now);
-  [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
+  [[nodiscard]] Result<CallerRef> authenticate_token(std::string_view token);
   [[nodiscard]] bool is_token(const listener::Credentials& credentials);
-  void admit_user(const listener::Credentials& credentials, std::string_view peer, Admitted done);
-  void start_check();
+  void authenticate_user(const listener::Credentials& credentials, std::string_view peer,
+                         Admitted done);
+  void start_password_check();
   [[nodiscard]] Result<CallerRef> result_of_check(bool matches);
-  void end_check(const Result<CallerRef>& result);
+  void finish_password_check(const Result<CallerRef>& result);
   [[nodiscard]] std::string fingerprint_of(const listener::Credentials& credentials) const;
 
   Dependencies deps_;
   std::string root_hash_;
   CallerRef root_;
-  const std::string salt_;                              // for fingerprints; new in each process
-  std::unordered_map<std::string, CachedLogin> known_;  // by kind and name
+  const std::string salt_;  // for fingerprints; new in each process
+  std::unordered_map<std::string, CachedLogin> login_cache_;  // by kind and name
   // Caches successful password checks: maps the fingerprint (a salted hash of user and password) to
   // the stored hash that the password matched.
-  std::unordered_map<std::string, std::string> verified_;
-  // For an address and a user, the time until which logins bypass `verified_`. It is set when a
-  // login is refused because too many checks are queued. Without it, an attacker could fill the
-  // queue, and then test guesses against the cache at full speed.
-  std::map<std::pair<std::string, std::string>, Instant> uncached_until_;
+  std::unordered_map<std::string, std::string> verified_passwords_;
+  // For an address and a user, the time until which logins bypass `verified_passwords_`. It is set
+  // when a login is refused because too many checks are queued. Without it, an attacker could fill
+  // the queue, and then test guesses against the cache at full speed.
+  std::map<std::pair<std::string, std::string>, Instant> cache_bypass_until_;
   // A queued password check. Concurrent logins with the same credentials share one check.
   struct PasswordCheck {
     std::string fingerprint;
@@ -114,11 +115,12 @@ class NodeAuthenticator final : public listener::Authenticator {
     std::string hash;
     std::vector<Admitted> waiting = {};
   };
-  std::list<PasswordCheck> checks_;  // a queue; the PasswordHashWorker runs only the first check
+  std::list<PasswordCheck>
+      password_checks_;  // a queue; the PasswordHashWorker runs only the first check
 
   // The request for the meta group's log index. It is shared with the request's callback.
   struct MetaIndexRequest {
-    Instant asked;
+    Instant requested_at;
     bool is_answered = false;
     std::optional<Index> index = {};
   };

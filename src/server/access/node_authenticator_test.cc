@@ -26,22 +26,22 @@ CallerRef caller_in(const std::string& scope) {
 TEST(Gate, the_default_scope_may_be_named_or_left_out) {
   for (const char* scope : {"", "default"}) {
     const CallerRef ada = caller_in(scope);
-    EXPECT_TRUE(ada->may(rights::kRead, {kKv, Caller::kDefaultScope}, "app/1")) << scope;
-    EXPECT_FALSE(ada->may(rights::kRead, {kKv, 1}, "app/1")) << scope;
-    EXPECT_FALSE(ada->may(rights::kRead, {kKv, Caller::kDefaultScope}, "other")) << scope;
+    EXPECT_TRUE(ada->is_allowed(rights::kRead, {kKv, Caller::kDefaultScope}, "app/1")) << scope;
+    EXPECT_FALSE(ada->is_allowed(rights::kRead, {kKv, 1}, "app/1")) << scope;
+    EXPECT_FALSE(ada->is_allowed(rights::kRead, {kKv, Caller::kDefaultScope}, "other")) << scope;
   }
 }
 
 TEST(Gate, a_scope_that_does_not_exist_grants_nothing) {
   const CallerRef ada = caller_in("orders");
-  EXPECT_FALSE(ada->may(rights::kRead, {kKv, Caller::kDefaultScope}, "app/1"));
-  EXPECT_FALSE(ada->may(rights::kRead, {kKv, 1}, "app/1"));
+  EXPECT_FALSE(ada->is_allowed(rights::kRead, {kKv, Caller::kDefaultScope}, "app/1"));
+  EXPECT_FALSE(ada->is_allowed(rights::kRead, {kKv, 1}, "app/1"));
 }
 
 TEST(Gate, a_wildcard_matches_every_scope) {
   const CallerRef ada = caller_in("*");
-  EXPECT_TRUE(ada->may(rights::kRead, {kKv, Caller::kDefaultScope}, "app/1"));
-  EXPECT_TRUE(ada->may(rights::kRead, {kKv, 7}, "app/1"));
+  EXPECT_TRUE(ada->is_allowed(rights::kRead, {kKv, Caller::kDefaultScope}, "app/1"));
+  EXPECT_TRUE(ada->is_allowed(rights::kRead, {kKv, 7}, "app/1"));
 }
 
 }  // namespace

@@ -16,11 +16,11 @@ constexpr uint32_t kPageMax = 100;
 // Names appear in tokens, in headers ("user:password") and in the audit log, so only a few special
 // characters are allowed.
 Status check_name(std::string_view name) {
-  const bool plain = !name.empty() && name.size() <= 64 &&
-                     name.find_first_not_of(
-                         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-                         ".-_@") == std::string_view::npos;
-  if (!plain || name == "root") {
+  const bool is_valid = !name.empty() && name.size() <= 64 &&
+                        name.find_first_not_of(
+                            "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+                            ".-_@") == std::string_view::npos;
+  if (!is_valid || name == "root") {
     return Status(Code::kInvalidArgument,
                   "a name must consist of 1 to 64 letters, digits or "
                   "characters from '.-_@', and must not be 'root'");
@@ -95,18 +95,20 @@ void PrincipalAdmin::put_user(const std::string& name, const std::string& passwo
     propose(meta::PutPrincipal{principal}, std::move(done));
     return;
   }
-  auto shared = std::make_shared<UniqueFunction<void(Status)>>(std::move(done));
-  const bool taken = deps_.passwords.hash(password, [this, shared, principal](
-                                                        const Result<std::string>& hash) mutable {
-    if (!hash.ok()) {
-      (*shared)(hash.status());
-      return;
-    }
-    principal.hash = *hash;
-    propose(meta::PutPrincipal{principal}, [shared](const Status& status) { (*shared)(status); });
-  });
-  if (!taken) {
-    (*shared)(Status(Code::kResourceExhausted, "too many passwords are being checked; try later"));
+  auto shared_done = std::make_shared<UniqueFunction<void(Status)>>(std::move(done));
+  const bool accepted = deps_.password_hasher.hash(
+      password, [this, shared_done, principal](const Result<std::string>& hash) mutable {
+        if (!hash.ok()) {
+          (*shared_done)(hash.status());
+          return;
+        }
+        principal.hash = *hash;
+        propose(meta::PutPrincipal{principal},
+                [shared_done](const Status& status) { (*shared_done)(status); });
+      });
+  if (!accepted) {
+    (*shared_done)(
+        Status(Code::kResourceExhausted, "too many passwords are being checked; try later"));
   }
 }
 
@@ -135,11 +137,11 @@ void PrincipalAdmin::remove(Kind kind, const std::string& name, UniqueFunction<v
   propose(meta::DeletePrincipal{kind, name}, std::move(done));
 }
 
-http::AuditChainHead PrincipalAdmin::audit() {
+http::AuditChainHead PrincipalAdmin::audit_chain_head() {
   if (deps_.audit == nullptr) {
     return {};
   }
-  return {true, deps_.audit->lines(), deps_.audit->chain()};
+  return {true, deps_.audit->lines(), deps_.audit->chain_hash()};
 }
 
 }  // namespace quorate::server

@@ -25,7 +25,7 @@ class PrincipalAdmin final : public http::AccessAdmin {
     const env::Clock& clock;
     node::PlacementDriver& placement;
     state::Proposer& proposer;
-    PasswordHashWorker& passwords;
+    PasswordHashWorker& password_hasher;
     const AuditLog* audit = nullptr;
   };
   explicit PrincipalAdmin(const Dependencies& deps) : deps_(deps), meta_(deps.proposer) {}
@@ -41,7 +41,7 @@ class PrincipalAdmin final : public http::AccessAdmin {
   void create_token(const std::string& name, const Grants& grants, Duration ttl,
                     UniqueFunction<void(Result<std::string>)> done) override;
   void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) override;
-  [[nodiscard]] http::AuditChainHead audit() override;
+  [[nodiscard]] http::AuditChainHead audit_chain_head() override;
 
  private:
   void propose(const meta::Command& command, UniqueFunction<void(Status)> done);

@@ -36,9 +36,9 @@ std::string scrypt(std::string_view password, std::string_view salt, const Scryp
   return done == 1 ? out : "";
 }
 
-std::vector<std::string_view> split_hash(std::string_view text, char by) {
+std::vector<std::string_view> split_hash(std::string_view text, char separator) {
   std::vector<std::string_view> parts;
-  for (size_t at = text.find(by); at != std::string_view::npos; at = text.find(by)) {
+  for (size_t at = text.find(separator); at != std::string_view::npos; at = text.find(separator)) {
     parts.push_back(text.substr(0, at));
     text.remove_prefix(at + 1);
   }
@@ -47,7 +47,7 @@ std::vector<std::string_view> split_hash(std::string_view text, char by) {
 }
 
 bool read_number(std::string_view text, uint64_t max, uint64_t& number) {
-  return read_whole(text, number) && number > 0 && number <= max;
+  return parse_whole_number(text, number) && number > 0 && number <= max;
 }
 
 }  // namespace
@@ -106,8 +106,8 @@ bool password_matches(std::string_view password, std::string_view hash) {
   if (!salt || !expected || expected->size() != kHashBytes) {
     return false;
   }
-  const std::string got = scrypt(password, *salt, cost);
-  return !got.empty() && equal_in_constant_time(got, *expected);
+  const std::string actual = scrypt(password, *salt, cost);
+  return !actual.empty() && equal_in_constant_time(actual, *expected);
 }
 
 PasswordHashWorker::~PasswordHashWorker() {

@@ -23,24 +23,24 @@ Result<std::string> read_root_token(const std::string& path) {
   if (path.empty()) {
     return std::string();
   }
-  const auto wrong = [&path](const std::string& what) {
+  const auto make_error = [&path](const std::string& what) {
     return Status(Code::kInvalidArgument, "access.root_token_file: " + path + " " + what);
   };
   std::ifstream file(path);
-  struct stat about {};
-  if (!file || ::stat(path.c_str(), &about) != 0) {
-    return wrong("cannot be read");
+  struct stat file_stat {};
+  if (!file || ::stat(path.c_str(), &file_stat) != 0) {
+    return make_error("cannot be read");
   }
-  if (S_ISDIR(about.st_mode)) {
-    return wrong("is a directory");
+  if (S_ISDIR(file_stat.st_mode)) {
+    return make_error("is a directory");
   }
-  if ((about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
-    return wrong("is accessible to other users: restrict it with chmod 600");
+  if ((file_stat.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
+    return make_error("is accessible to other users: restrict it with chmod 600");
   }
   std::string token;
   std::getline(file, token);
   if (token.size() < kTokenBytesMin || token.size() > kTokenBytesMax) {
-    return wrong("must hold a line of 32 to 1024 characters");
+    return make_error("must hold a line of 32 to 1024 characters");
   }
   return token;
 }
@@ -55,14 +55,14 @@ Status check_directory(const std::string& data) {
   while (!std::filesystem::exists(path, error) && path.has_relative_path()) {
     path = path.parent_path();
   }
-  const auto wrong = [&](const std::string& what) {
+  const auto make_error = [&](const std::string& what) {
     return Status(Code::kInvalidArgument, "data: " + path.string() + " " + what);
   };
   if (!std::filesystem::is_directory(path, error)) {
-    return wrong("is not a directory");
+    return make_error("is not a directory");
   }
   if (::access(path.c_str(), W_OK | X_OK) != 0) {
-    return wrong("cannot be written");
+    return make_error("cannot be written");
   }
   return Status::success();
 }
@@ -70,14 +70,14 @@ Status check_directory(const std::string& data) {
 }  // namespace
 
 Status check_acceptance(const StartupFiles& files) {
-  const auto context = os::make_tls({files.authority, files.certificate, files.key});
+  const auto context = os::make_tls_context({files.authority, files.certificate, files.key});
   Status status;
   if (context.ok()) {
     status = os::check_own_certificate(**context, files.node);
   }
   if (!status.ok()) {
-    return status.saying("other nodes refuse the certificate " + files.certificate + ", because " +
-                         status.message());
+    return status.with_message("other nodes refuse the certificate " + files.certificate +
+                               ", because " + status.message());
   }
   return status;
 }
@@ -94,15 +94,16 @@ Status check_files(const StartupFiles& files) {
   };
   collect(check_directory(files.data), "");
   if (!files.certificate.empty()) {
-    const Status between = os::make_tls({files.authority, files.certificate, files.key}).status();
-    collect(between, "tls: ");
+    const Status peer_tls =
+        os::make_tls_context({files.authority, files.certificate, files.key}).status();
+    collect(peer_tls, "tls: ");
     const Result<int64_t> days = days_left(files.certificate);
     collect(days.ok() && *days < 0
                 ? Status(Code::kInvalidArgument,
                          files.certificate + " has expired: other nodes and clients refuse it")
                 : check_acceptance(files),
             "tls: ");
-    if (between.ok()) {
+    if (peer_tls.ok()) {
       collect(listener::TlsServerContext::load({files.certificate, files.key, files.authority})
                   .status(),
               "tls: ");

@@ -23,31 +23,34 @@ using StepKind = state::RestoreStep::Kind;
 constexpr size_t kRestorePieceBytesMax = 1024 * 1024;
 
 // Reads a query parameter that is a number up to `max`. A missing one is zero.
-Result<uint64_t> number_in(const Request& request, std::string_view name,
-                           uint64_t max = INT64_MAX) {
+Result<uint64_t> number_parameter(const Request& request, std::string_view name,
+                                  uint64_t max = INT64_MAX) {
   const Result<uint64_t> number = http::parse_number(request.query_value(name).value_or("0"), name);
   if (number.ok() && *number > max) {
-    return http::wrong("'" + std::string(name) + "' must be at most " + std::to_string(max));
+    return http::invalid_argument_error("'" + std::string(name) + "' must be at most " +
+                                        std::to_string(max));
   }
   return number;
 }
 
-Result<GroupId> group_in(const Backups& backups, const Request& request) {
-  const Result<uint64_t> number = number_in(request, "group", backups.node().groups());
+Result<GroupId> group_parameter(const Backups& backups, const Request& request) {
+  const Result<uint64_t> number = number_parameter(request, "group", backups.node().groups());
   RETURN_IF_ERROR(number);
   return GroupId(static_cast<uint32_t>(*number));
 }
 
-Result<Backups::Cutoffs> cutoffs_in(const Backups& backups, const Request& request) {
+Result<Backups::Cutoffs> cutoffs_parameter(const Backups& backups, const Request& request) {
   Backups::Cutoffs cutoffs;
   std::istringstream list(std::string(request.query_value("before").value_or("")));
   for (std::string item; std::getline(list, item, ',');) {
     const std::optional<node::CommandId> command = node::CommandId::parse(item);
     if (!command.has_value() || !cutoffs.emplace(command->group, *command).second) {
-      return http::wrong("'before' needs one command for each halted group, such as 1-57-0");
+      return http::invalid_argument_error(
+          "'before' needs one command for each halted group, such as 1-57-0");
     }
     if (command->group.value() > backups.node().groups()) {
-      return http::wrong("there is no group " + std::to_string(command->group.value()));
+      return http::invalid_argument_error("there is no group " +
+                                          std::to_string(command->group.value()));
     }
   }
   return cutoffs;
@@ -66,31 +69,31 @@ Backups::Done respond_when_done(const Responder& responder) {
 Status get_position(Backups& backups, const Request& request, const Responder& responder) {
   const Result<bool> is_survivor = http::read_flag(request, "survivor");
   RETURN_IF_ERROR(is_survivor);
-  const Result<Backups::Cutoffs> halted = cutoffs_in(backups, request);
+  const Result<Backups::Cutoffs> halted = cutoffs_parameter(backups, request);
   RETURN_IF_ERROR(halted);
-  backups.find_position(*is_survivor, *halted,
-                        [&backups, responder](Result<Backups::ClusterLogPosition> position) {
-                          if (!position.ok()) {
-                            return responder.fail(position.status());
-                          }
-                          http::send_object(responder, [&](http::JsonWriter& json) {
-                            json.field("cluster", std::to_string(backups.cluster()));
-                            json.field("partitions", backups.node().identity().partitions);
-                            json.field("at_ms", position->at.millis()).key("indexes").begin_array();
-                            for (const Index index : position->indexes) {
-                              json.number(index.value());
-                            }
-                            json.end_array().key("unchecked").begin_array();
-                            for (const NodeId node : position->unchecked) {
-                              json.number(node.value());
-                            }
-                            json.end_array();
-                          });
-                        });
+  backups.find_position(
+      *is_survivor, *halted, [&backups, responder](Result<Backups::ClusterLogPosition> position) {
+        if (!position.ok()) {
+          return responder.fail(position.status());
+        }
+        http::send_object(responder, [&](http::JsonWriter& json) {
+          json.field("cluster", std::to_string(backups.cluster_id()));
+          json.field("partitions", backups.node().identity().partitions);
+          json.field("at_ms", position->timestamp.millis()).key("indexes").begin_array();
+          for (const Index index : position->indexes) {
+            json.number(index.value());
+          }
+          json.end_array().key("unchecked").begin_array();
+          for (const NodeId node : position->unchecked_nodes) {
+            json.number(node.value());
+          }
+          json.end_array();
+        });
+      });
   return Status::success();
 }
 
-void send_read(ReadKind kind, std::string bytes, const Responder& responder) {
+void send_read_result(ReadKind kind, std::string bytes, const Responder& responder) {
   if (kind == ReadKind::kSnapshot || kind == ReadKind::kLog) {
     return responder.send({.content_type = "application/octet-stream", .body = std::move(bytes)});
   }
@@ -106,27 +109,30 @@ void send_read(ReadKind kind, std::string bytes, const Responder& responder) {
 
 template <ReadKind kKind>
 Status read_backup(Backups& backups, const Request& request, const Responder& responder) {
-  http::FirstError read;
-  Backups::ReadRequest wanted{
+  http::FirstError errors;
+  Backups::ReadRequest read_request{
       .kind = kKind,
-      .group = read(group_in(backups, request)),
-      .backup = read(number_in(request, "backup")),
-      .from = read(number_in(request, kKind == ReadKind::kLog ? "after" : "offset")),
-      .through = Index(read(number_in(request, "through"))),
-      .stamp = Stamp::from_micros(static_cast<int64_t>(read(number_in(request, "stamp")))),
-      .is_survivor = read(http::read_flag(request, "survivor"))};
-  const NodeId node(static_cast<uint32_t>(read(number_in(request, "node", UINT32_MAX))));
-  if (const Backups::Cutoffs all = read(cutoffs_in(backups, request)); all.contains(wanted.group)) {
-    wanted.cutoff = all.at(wanted.group);
+      .group = errors(group_parameter(backups, request)),
+      .backup_id = errors(number_parameter(request, "backup")),
+      .from = errors(number_parameter(request, kKind == ReadKind::kLog ? "after" : "offset")),
+      .through = Index(errors(number_parameter(request, "through"))),
+      .stamp = Stamp::from_micros(static_cast<int64_t>(errors(number_parameter(request, "stamp")))),
+      .is_survivor = errors(http::read_flag(request, "survivor"))};
+  const NodeId node(static_cast<uint32_t>(errors(number_parameter(request, "node", UINT32_MAX))));
+  if (const Backups::Cutoffs cutoffs = errors(cutoffs_parameter(backups, request));
+      cutoffs.contains(read_request.group)) {
+    read_request.cutoff = cutoffs.at(read_request.group);
   }
-  RETURN_IF_ERROR(read.status());
-  if (kKind == ReadKind::kLog ? wanted.through.value() <= wanted.from : wanted.backup == 0) {
-    return http::wrong(kKind == ReadKind::kLog ? "'through' must be greater than 'after'"
-                                               : "'backup' must be a positive number");
+  RETURN_IF_ERROR(errors.status());
+  if (kKind == ReadKind::kLog ? read_request.through.value() <= read_request.from
+                              : read_request.backup_id == 0) {
+    return http::invalid_argument_error(kKind == ReadKind::kLog
+                                            ? "'through' must be greater than 'after'"
+                                            : "'backup' must be a positive number");
   }
-  backups.read(wanted, node, [responder](Result<std::string> bytes) {
+  backups.read(read_request, node, [responder](Result<std::string> bytes) {
     if (bytes.ok()) {
-      send_read(kKind, std::move(*bytes), responder);
+      send_read_result(kKind, std::move(*bytes), responder);
     } else {
       responder.fail(bytes.status());
     }
@@ -135,34 +141,34 @@ Status read_backup(Backups& backups, const Request& request, const Responder& re
 }
 
 Status put_archive(Backups& backups, const Request& request, const Responder& responder) {
-  http::FirstError read;
-  const auto body = read(http::read_body(request, {"at_ms", "gap_ms", "indexes"}));
+  http::FirstError errors;
+  const auto body = errors(http::read_body(request, {"at_ms", "gap_ms", "indexes"}));
   const auto stamp_of = [&](std::string_view name) {
-    const uint64_t millis = read(http::number_field(body, name)).value_or(0);
+    const uint64_t millis = errors(http::number_field(body, name)).value_or(0);
     return Stamp::from_millis(static_cast<int64_t>(std::min<uint64_t>(millis, INT64_MAX / 2'000)));
   };
   Backups::ArchiveProgress archive{{stamp_of("at_ms")}, stamp_of("gap_ms")};
-  RETURN_IF_ERROR(read.status());
+  RETURN_IF_ERROR(errors.status());
   const boost::json::value* const list = body.if_contains("indexes");
   const auto is_index = [](const auto& each) { return each.is_int64() && each.get_int64() >= 0; };
   if (list == nullptr || !list->is_array() || !std::ranges::all_of(list->get_array(), is_index) ||
       list->get_array().size() > backups.node().groups() + 1) {
-    return http::wrong("'indexes' must be a list with a log index for each group");
+    return http::invalid_argument_error("'indexes' must be a list with a log index for each group");
   }
   for (const boost::json::value& index : list->get_array()) {
     archive.position.indexes.emplace_back(static_cast<uint64_t>(index.get_int64()));
   }
-  backups.store_archive(request.parameter("archive"), archive, respond_when_done(responder));
+  backups.store_archive(request.path_parameter("archive"), archive, respond_when_done(responder));
   return Status::success();
 }
 
 Status delete_archive(Backups& backups, const Request& request, const Responder& responder) {
-  backups.remove_archive(request.parameter("archive"), respond_when_done(responder));
+  backups.remove_archive(request.path_parameter("archive"), respond_when_done(responder));
   return Status::success();
 }
 
 Status get_revision(Backups& backups, const Request& request, const Responder& responder) {
-  const Result<GroupId> group = group_in(backups, request);
+  const Result<GroupId> group = group_parameter(backups, request);
   RETURN_IF_ERROR(group);
   backups.find_revision(*group, [responder](Result<Revision> revision) {
     if (!revision.ok()) {
@@ -176,18 +182,19 @@ Status get_revision(Backups& backups, const Request& request, const Responder& r
 
 template <StepKind kKind>
 Status restore_step(Backups& backups, const Request& request, const Responder& responder) {
-  http::FirstError read;
-  const GroupId group = read(group_in(backups, request));
-  const auto level = static_cast<uint8_t>(read(number_in(request, "level", state::kFormatLevel)));
+  http::FirstError errors;
+  const GroupId group = errors(group_parameter(backups, request));
+  const auto level =
+      static_cast<uint8_t>(errors(number_parameter(request, "level", state::kFormatLevel)));
   const state::RestoreStep step{.kind = kKind,
-                                .id = read(number_in(request, "restore")),
-                                .offset = read(number_in(request, "offset")),
-                                .is_last = read(http::read_flag(request, "last")),
-                                .only_users = read(http::read_flag(request, "only_users")),
+                                .id = errors(number_parameter(request, "restore")),
+                                .offset = errors(number_parameter(request, "offset")),
+                                .is_last = errors(http::read_flag(request, "last")),
+                                .only_users = errors(http::read_flag(request, "only_users")),
                                 .bytes = request.body};
-  RETURN_IF_ERROR(read.status());
+  RETURN_IF_ERROR(errors.status());
   if (step.id == 0) {
-    return http::wrong("'restore' must be a positive number");
+    return http::invalid_argument_error("'restore' must be a positive number");
   }
   if (step.bytes.size() > (kKind == StepKind::kLoad ? kRestorePieceBytesMax : 0)) {
     return Status(Code::kTooLarge,
@@ -256,13 +263,14 @@ constexpr http::RouteDoc backup_route(http::Method method, std::string_view patt
           .group = "Backups",
           .summary = summary,
           .parameters = parameters,
-          .answer_example = answer,
+          .response_example = answer,
           .access = http::RouteAccess::kAdmin,
-          .answers_raw = answer.empty()};
+          .returns_raw_value = answer.empty()};
 }
-constexpr http::RouteDoc routine(http::RouteDoc text, http::BodyKind body = http::BodyKind::kNone,
-                                 std::string_view body_example = {}) {
-  text.is_routine = true;
+constexpr http::RouteDoc mark_routine(http::RouteDoc text,
+                                      http::BodyKind body = http::BodyKind::kNone,
+                                      std::string_view body_example = {}) {
+  text.skips_audit = true;
   text.body = body;
   text.body_example = body_example;
   return text;
@@ -278,7 +286,7 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
                   R"({"cluster":"7","partitions":1,"at_ms":1700000000000,"indexes":[9,4],)"
                   R"("unchecked":[]})"),
      get_position},
-    {routine(backup_route(
+    {mark_routine(backup_route(
          Method::kPost, "/cluster/backup/open",
          "Take a snapshot of a group for a backup, and retain the snapshot and all later log "
          "entries. Repeat the request, passing the returned `node`, until `ready` is true. Until "
@@ -296,11 +304,12 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
     {backup_route(Method::kPost, "/cluster/backup/close",
                   "Release the snapshots that a node keeps for a backup.", kOpenParameters),
      read_backup<ReadKind::kClose>},
-    {routine(backup_route(Method::kPut, "/cluster/backup/archives/{archive}",
-                          "Record the log position that a backup archive has copied. All nodes "
-                          "retain the entries after that position.",
-                          kArchiveParameters),
-             http::BodyKind::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
+    {mark_routine(
+         backup_route(Method::kPut, "/cluster/backup/archives/{archive}",
+                      "Record the log position that a backup archive has copied. All nodes "
+                      "retain the entries after that position.",
+                      kArchiveParameters),
+         http::BodyKind::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
      put_archive},
     {backup_route(Method::kDelete, "/cluster/backup/archives/{archive}",
                   "Stop retaining log entries for a backup archive.", kArchiveParameters),
@@ -315,9 +324,10 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
                   "with already_exists if the group is not empty.",
                   kBeginParameters),
      restore_step<StepKind::kBegin>},
-    {routine(backup_route(Method::kPost, "/cluster/restore/load",
-                          "Upload the next piece of a group's backed-up state.", kLoadParameters),
-             http::BodyKind::kRaw),
+    {mark_routine(
+         backup_route(Method::kPost, "/cluster/restore/load",
+                      "Upload the next piece of a group's backed-up state.", kLoadParameters),
+         http::BodyKind::kRaw),
      restore_step<StepKind::kLoad>},
     {backup_route(Method::kPost, "/cluster/restore/commit",
                   "Finish restoring an empty group: replace its state with the uploaded backup.",

@@ -33,7 +33,7 @@ std::string encode_read(const Backups::ReadRequest& read) {
   writer.u8(kAsksForBackup);
   writer.u8(static_cast<uint8_t>(read.kind));
   writer.id(read.group);
-  writer.u64(read.backup);
+  writer.u64(read.backup_id);
   writer.varint(read.from);
   writer.id(read.through);
   writer.stamp(read.stamp);
@@ -44,7 +44,7 @@ std::string encode_read(const Backups::ReadRequest& read) {
 std::string encode_archive(const Backups::ArchiveProgress& archive) {
   std::string bytes;
   Writer writer(bytes);
-  writer.stamp(archive.position.at);
+  writer.stamp(archive.position.timestamp);
   writer.stamp(archive.gap_at);
   for (const Index index : archive.position.indexes) {
     writer.id(index);
@@ -55,7 +55,7 @@ std::string encode_archive(const Backups::ArchiveProgress& archive) {
 Backups::ArchiveProgress decode_archive(std::string_view bytes) {
   Reader reader(bytes);
   Backups::ArchiveProgress archive{{reader.stamp()}, reader.stamp()};
-  while (reader.ok() && reader.left() > 0) {
+  while (reader.ok() && reader.remaining() > 0) {
     archive.position.indexes.push_back(reader.id<Index>());
   }
   return archive;
@@ -66,18 +66,19 @@ Backups::ArchiveProgress decode_archive(std::string_view bytes) {
 // If `cutoff` is in this entry, it is left out too, with all commands after it.
 Result<std::string> without_skipped(const raft::Entry& entry, const node::CrashLoopGuard& guard,
                                     const std::optional<node::CommandId>& cutoff) {
-  const bool is_cut = cutoff.has_value() && cutoff->index == entry.index;
+  const bool contains_cutoff = cutoff.has_value() && cutoff->index == entry.index;
   const std::string_view payload = entry.payload.view();
   state::BatchReader reader(payload);
   state::BatchWriter kept;
   state::BatchCommand command;
   uint32_t position = 0;
   for (; reader.next(command); ++position) {
-    if (!guard.skips(entry.index, position) && !(is_cut && position >= cutoff->position)) {
+    if (!guard.should_skip(entry.index, position) &&
+        !(contains_cutoff && position >= cutoff->position)) {
       kept.add(command);
     }
   }
-  if (is_cut && position <= cutoff->position) {
+  if (contains_cutoff && position <= cutoff->position) {
     return Status(Code::kNotFound, "the log has no command " + cutoff->text());
   }
   if (kept.empty()) {
@@ -95,7 +96,7 @@ std::optional<node::CommandId> halted_at(node::Group& group) {
     return std::nullopt;
   }
   const node::CommandId first{group.id(), group.applied().next(), 0};
-  const node::CommandId suspect = group.crash_guard().suspect().value_or(first);
+  const node::CommandId suspect = group.crash_guard().suspect_command().value_or(first);
   return suspect.index == first.index ? suspect : first;
 }
 
@@ -103,7 +104,7 @@ std::optional<node::CommandId> halted_at(node::Group& group) {
 // been acknowledged. Fails if the replica on `node` gets further than `cutoff`, or may yet do so.
 Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeId node) {
   const std::string name = "node " + std::to_string(node.value());
-  const std::optional<node::CommandId> suspect = group.crash_guard().suspect();
+  const std::optional<node::CommandId> suspect = group.crash_guard().suspect_command();
   if (suspect > cutoff && suspect == halted_at(group)) {
     return Status(Code::kPreconditionFailed,
                   name + " has crashed at the later command " + suspect->text() +
@@ -117,7 +118,7 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
   }
   if (const auto& skip = group.crash_guard().awaited_skip(); skip.has_value() && skip != suspect) {
     return Status(Code::kPreconditionFailed,
-                  name + " is halted only by the file " + node::SkippedCommand::file_of(*skip) +
+                  name + " is halted only by the file " + node::SkippedCommand::file_name(*skip) +
                       "; unless a node has a skipped- file, delete it and restart the node");
   }
   if (!group.state().is_halted() && (suspect > cutoff || group.applied() < group.log().commit())) {
@@ -130,7 +131,7 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
 
 }  // namespace
 
-uint64_t Backups::cluster() const {
+uint64_t Backups::cluster_id() const {
   const meta::ClusterMap* const map = deps_.placement.map();
   if (map == nullptr) {
     return 0;
@@ -146,20 +147,21 @@ uint64_t Backups::cluster() const {
 // and the client retries.
 void Backups::find_position(bool is_survivor, const Cutoffs& halted,
                             UniqueFunction<void(Result<ClusterLogPosition>)> done) {
-  if (cluster() == 0) {
+  if (cluster_id() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
   }
   ClusterLogPosition position{deps_.node.clock().wall(),
                               std::vector<Index>(deps_.node.groups() + 1)};
   if (!is_survivor) {
-    return ask_index(meta::kMetaGroup, halted,
-                     [this, position, halted, done = std::move(done)](Result<Index> index) mutable {
-                       if (!index.ok()) {
-                         return done(index.status());
-                       }
-                       position.indexes[0] = *index;
-                       ask_data_groups(std::move(position), halted, std::move(done));
-                     });
+    return fetch_index(
+        meta::kMetaGroup, halted,
+        [this, position, halted, done = std::move(done)](Result<Index> index) mutable {
+          if (!index.ok()) {
+            return done(index.status());
+          }
+          position.indexes[0] = *index;
+          fetch_data_group_indexes(std::move(position), halted, std::move(done));
+        });
   }
   for (uint32_t number = 0; number < position.indexes.size(); ++number) {
     node::Group* const group = deps_.node.group(GroupId(number));
@@ -176,48 +178,49 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
       }
       position.indexes[number] = cutoff->second.index;
       const std::vector<NodeId>& voters = group->raft().config().voters;
-      position.unchecked.insert(voters.begin(), voters.end());
-      position.unchecked.erase(deps_.node.id());
+      position.unchecked_nodes.insert(voters.begin(), voters.end());
+      position.unchecked_nodes.erase(deps_.node.id());
     }
   }
   done(position);
 }
 
-void Backups::ask_data_groups(ClusterLogPosition position, const Cutoffs& halted,
-                              UniqueFunction<void(Result<ClusterLogPosition>)> done) {
+void Backups::fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& halted,
+                                       UniqueFunction<void(Result<ClusterLogPosition>)> done) {
   struct FanOut {
     ClusterLogPosition position;
     UniqueFunction<void(Result<ClusterLogPosition>)> done;
-    size_t left = 0;
+    size_t pending = 0;
     Status failure = {};
   };
   for (const auto& [group, cutoff] : halted) {
-    for (const NodeId node : holders_of(group)) {
+    for (const NodeId node : replicas_of(group)) {
       if (is_down(node)) {
-        position.unchecked.insert(node);
+        position.unchecked_nodes.insert(node);
       }
     }
   }
-  const auto all =
+  const auto fan_out =
       std::make_shared<FanOut>(FanOut{std::move(position), std::move(done), deps_.node.groups()});
-  const auto finish = [all](Result<Index> meta) {
-    if (meta.ok() && *meta != all->position.indexes[0]) {
+  const auto finish = [fan_out](Result<Index> meta) {
+    if (meta.ok() && *meta != fan_out->position.indexes[0]) {
       meta = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
     }
-    const Status failure = all->failure.ok() ? meta.status() : all->failure;
-    all->done(failure.ok() ? Result<ClusterLogPosition>(all->position)
-                           : Result<ClusterLogPosition>(failure));
+    const Status failure = fan_out->failure.ok() ? meta.status() : fan_out->failure;
+    fan_out->done(failure.ok() ? Result<ClusterLogPosition>(fan_out->position)
+                               : Result<ClusterLogPosition>(failure));
   };
   for (uint32_t number = 1; number <= deps_.node.groups(); ++number) {
-    ask_index(GroupId(number), halted, [this, all, number, halted, finish](Result<Index> index) {
-      all->position.indexes[number] = index.ok() ? *index : Index();
-      if (!index.ok()) {
-        all->failure = index.status();
-      }
-      if (--all->left == 0) {
-        ask_index(meta::kMetaGroup, halted, finish);
-      }
-    });
+    fetch_index(GroupId(number), halted,
+                [this, fan_out, number, halted, finish](Result<Index> index) {
+                  fan_out->position.indexes[number] = index.ok() ? *index : Index();
+                  if (!index.ok()) {
+                    fan_out->failure = index.status();
+                  }
+                  if (--fan_out->pending == 0) {
+                    fetch_index(meta::kMetaGroup, halted, finish);
+                  }
+                });
   }
 }
 
@@ -240,17 +243,17 @@ void Backups::check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> no
 
 // Finds a log index that covers all acknowledged writes of the group. The function sends an empty
 // linearizable query, and takes the index from the response.
-void Backups::ask_index(GroupId group, const Cutoffs& halted,
-                        UniqueFunction<void(Result<Index>)> done) {
+void Backups::fetch_index(GroupId group, const Cutoffs& halted,
+                          UniqueFunction<void(Result<Index>)> done) {
   if (halted.contains(group)) {
-    return check_cutoff(halted.at(group), sources_of(group), std::move(done));
+    return check_cutoff(halted.at(group), live_replicas_of(group), std::move(done));
   }
-  const std::string nothing = state::encode_ready_query({});
+  const std::string ready_query = state::encode_ready_query({});
   deps_.node.query(
       {.group = group,
        .service = group.none() ? state::ServiceId::kMeta : state::ServiceId::kKv,
        .mode = {},
-       .body = nothing,
+       .body = ready_query,
        .timeout = kReadTimeout,
        .is_internal = true},
       lifetime_.guard([done = std::move(done)](const Status& status, std::string_view,
@@ -263,16 +266,17 @@ void Backups::ask_index(GroupId group, const Cutoffs& halted,
 
 void Backups::read(const ReadRequest& read, NodeId node, Answered done) {
   if (read.is_survivor) {
-    return done(read_here(read));
+    return done(read_local(read));
   }
-  read_from(read, node.none() ? sources_of(read.group) : std::vector{node}, {}, std::move(done));
+  read_from(read, node.none() ? live_replicas_of(read.group) : std::vector{node}, {},
+            std::move(done));
 }
 
 // Returns the live nodes that have a replica of `group`, in the order in which to try them. This
 // node comes first, which avoids traffic between nodes. An operator can thus choose the node that
 // serves a backup by connecting to that node.
-std::vector<NodeId> Backups::sources_of(GroupId group) const {
-  std::vector<NodeId> nodes = holders_of(group);
+std::vector<NodeId> Backups::live_replicas_of(GroupId group) const {
+  std::vector<NodeId> nodes = replicas_of(group);
   std::erase_if(nodes, [this](NodeId node) { return is_down(node); });
   return nodes;
 }
@@ -281,7 +285,7 @@ bool Backups::is_down(NodeId node) const {
   return node != deps_.node.id() && !deps_.node.peers().is_alive(node);
 }
 
-std::vector<NodeId> Backups::holders_of(GroupId group) const {
+std::vector<NodeId> Backups::replicas_of(GroupId group) const {
   std::vector<NodeId> nodes;
   const auto add = [&](NodeId node) {
     if (!meta::contains(nodes, node)) {
@@ -320,15 +324,15 @@ void Backups::read_from(const ReadRequest& read, std::vector<NodeId> nodes, Stat
               failure.code() == Code::kUnavailable ? failure : result.status(), std::move(done));
   };
   if (node == deps_.node.id()) {
-    return on_result(read_here(read));
+    return on_result(read_local(read));
   }
-  deps_.node.requests().ask(
+  deps_.node.dispatcher().query_node(
       node, encode_read(read), kReadTimeout,
-      lifetime_.guard([node, on_result = std::move(on_result)](const Status& asked,
+      lifetime_.guard([node, on_result = std::move(on_result)](const Status& request_status,
                                                                std::string_view answer) mutable {
         Reader reader(answer);
         Status status;
-        if (asked.ok()) {
+        if (request_status.ok()) {
           status = state::decode_status(reader);
         } else {
           status = Status(Code::kUnavailable,
@@ -342,8 +346,8 @@ void Backups::read_from(const ReadRequest& read, std::vector<NodeId> nodes, Stat
       }));
 }
 
-std::string Backups::answer(std::string_view question) {
-  Reader reader(question.substr(1));
+std::string Backups::handle_peer_request(std::string_view request) {
+  Reader reader(request.substr(1));
   ReadRequest read{static_cast<ReadRequest::Kind>(reader.u8()),
                    reader.id<GroupId>(),
                    reader.u64(),
@@ -356,7 +360,7 @@ std::string Backups::answer(std::string_view question) {
   Result<std::string> result = Status(Code::kCorrupted, "cannot decode a request for a backup");
   if (reader.ok() && read.kind <= ReadRequest::Kind::kCheck &&
       read.cutoff.has_value() == needs_cutoff) {
-    result = read_here(read);
+    result = read_local(read);
   }
   std::string answer;
   state::encode_status(result.status(), answer);
@@ -368,14 +372,14 @@ std::string Backups::answer(std::string_view question) {
 
 // ---- reading the local replica ------------------------------------------------------------------
 
-Result<std::string> Backups::read_here(const ReadRequest& read) {
+Result<std::string> Backups::read_local(const ReadRequest& read) {
   if (read.kind == ReadRequest::Kind::kClose) {
-    backups_.erase(read.backup);
+    backups_.erase(read.backup_id);
     return std::string();
   }
-  const auto backup = backups_.find(read.backup);
+  const auto backup = backups_.find(read.backup_id);
   if (backup != backups_.end()) {
-    backup->second.ends = now_ + kBackupSilenceMax;
+    backup->second.expires_at = now_ + kBackupSilenceMax;
   }
   node::Group* const group = deps_.node.group(read.group);
   if (read.kind == ReadRequest::Kind::kCheck) {
@@ -412,21 +416,21 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
                                                  "; 'quorate cluster status' shows the number");
   }
   if (!read.is_survivor && !is_halted &&
-      (!group.state().is_whole() || group.raft().suspect() || group.raft().leader().none())) {
+      (!group.state().is_usable() || group.raft().is_suspect() || group.raft().leader().none())) {
     return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
   }
-  if (!backups_.contains(read.backup) && backups_.size() == kBackupsMax) {
-    backups_.erase(
-        std::ranges::min_element(backups_, {}, [](const auto& each) { return each.second.ends; }));
+  if (!backups_.contains(read.backup_id) && backups_.size() == kBackupsMax) {
+    backups_.erase(std::ranges::min_element(
+        backups_, {}, [](const auto& each) { return each.second.expires_at; }));
   }
   // The snapshot below lets the node compact its log. A continuous backup (an archive) may have
   // been registered just now, so first mark the entries that it has yet to copy as retained.
-  update_readers();
-  ActiveBackup& backup = backups_[read.backup];
-  backup.ends = now_ + kBackupSilenceMax;
-  const Index wanted = read.is_survivor || is_halted ? Index() : group.applied();
+  update_log_retention();
+  ActiveBackup& backup = backups_[read.backup_id];
+  backup.expires_at = now_ + kBackupSilenceMax;
+  const Index min_index = read.is_survivor || is_halted ? Index() : group.applied();
   Snapshot& snapshot =
-      backup.snapshots.try_emplace(read.group, Snapshot{wanted, now_ + kSnapshotStartTimeout})
+      backup.snapshots.try_emplace(read.group, Snapshot{min_index, now_ + kSnapshotStartTimeout})
           .first->second;
   if (!snapshot.is_open && !awaits_new_snapshot(snapshot, group)) {
     if (!snapshot_index(read.group).none()) {
@@ -435,13 +439,13 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
       snapshot.file = std::move(*file);
     }
     snapshot.is_open = true;
-    update_readers();
+    update_log_retention();
   }
   uint64_t bytes = snapshot.file == nullptr ? 0 : snapshot.file->info().bytes;
   if (node::Storage& storage = deps_.node.storage();
       !snapshot.is_open && storage.is_snapshotting()) {
-    storage.hurry_snapshot();
-    bytes = storage.backlog().written_bytes();
+    storage.expedite_snapshot();
+    bytes = storage.snapshot_throttle().written_bytes();
   }
   std::string answer;
   Writer writer(answer);
@@ -456,8 +460,8 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
 // A new snapshot leaves less log to copy, which keeps the backup small and its restore fast. The
 // backup falls back to the existing snapshot if the disk is nearly full or the new snapshot fails.
 bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
-  const bool is_disk_short = deps_.node.peers().report_of(deps_.node.id()).is_short_of_disk;
-  if (is_disk_short || snapshot_index(group.id()) >= snapshot.wanted) {
+  const bool is_disk_low = deps_.node.peers().report_of(deps_.node.id()).is_short_of_disk;
+  if (is_disk_low || snapshot_index(group.id()) >= snapshot.min_index) {
     return false;
   }
   if (group.is_snapshotting()) {
@@ -513,9 +517,9 @@ Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& grou
     return Status(Code::kUnavailable, entry_name + " has not reached this node yet");
   }
   if (read.stamp != Stamp() && after > compacted) {
-    const Result<raft::Entries> known = group.log().read_range(after, after, now_);
-    RETURN_IF_ERROR(known);
-    if (known->front().at != read.stamp) {
+    const Result<raft::Entries> entries = group.log().read_range(after, after, now_);
+    RETURN_IF_ERROR(entries);
+    if (entries->front().timestamp != read.stamp) {
       return Status(Code::kPreconditionFailed, "the cluster has lost writes before " + entry_name);
     }
   }
@@ -527,7 +531,7 @@ Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& grou
   Writer writer(page);
   for (const raft::Entry& entry : *entries) {
     writer.u8(static_cast<uint8_t>(entry.kind));
-    writer.stamp(entry.at);
+    writer.stamp(entry.timestamp);
     if (entry.kind == raft::EntryKind::kCommand && must_filter) {
       const Result<std::string> payload = without_skipped(entry, group.crash_guard(), read.cutoff);
       RETURN_IF_ERROR(payload);
@@ -578,8 +582,8 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
     return;
   }
   update_at_ = now + kReadersInterval;
-  std::erase_if(backups_, [now](const auto& each) { return each.second.ends <= now; });
-  update_readers();
+  std::erase_if(backups_, [now](const auto& each) { return each.second.expires_at <= now; });
+  update_log_retention();
 }
 
 // An archive is a continuous backup of the logs, and the meta group records how far each has been
@@ -589,10 +593,10 @@ void Backups::load_archives() {
   const meta::State* const catalogue = deps_.placement.state();
   const node::Group* const group = deps_.node.group(meta::kMetaGroup);
   if (catalogue == nullptr || catalogue->map().generation == generation_ ||
-      (!knows_archives_ && group->applied() < group->raft().commit())) {
+      (!archives_loaded_ && group->applied() < group->raft().commit())) {
     return;
   }
-  knows_archives_ = true;
+  archives_loaded_ = true;
   generation_ = catalogue->map().generation;
   archives_.clear();
   for (const meta::CatalogObject& object : catalogue->objects(state::ServiceId::kNode)) {
@@ -602,7 +606,7 @@ void Backups::load_archives() {
   }
 }
 
-void Backups::update_readers() {
+void Backups::update_log_retention() {
   load_archives();
   node::LogRetention::Readers readers;
   for (const auto& [name, archive] : archives_) {
@@ -619,12 +623,12 @@ void Backups::update_readers() {
   }
   // Right after a restart, this node does not know which entries the backup archives have yet to
   // copy. Retain the whole remaining log until it does.
-  for (const GroupId group : knows_archives_ ? std::vector<GroupId>() : deps_.node.group_ids()) {
+  for (const GroupId group : archives_loaded_ ? std::vector<GroupId>() : deps_.node.group_ids()) {
     readers.emplace(group, deps_.node.storage().wal().compacted(group));
   }
   const std::vector<GroupId> lost =
       deps_.node.storage().retention().set_readers(std::move(readers), log_bytes_max_);
-  for (const GroupId group : knows_archives_ ? lost : std::vector<GroupId>()) {
+  for (const GroupId group : archives_loaded_ ? lost : std::vector<GroupId>()) {
     ++log_drops_;
     deps_.log.warning(
         "backup", {{"group", group.value()},
@@ -651,7 +655,7 @@ void Backups::collect(Metrics& metrics) const {
         .gauge("quorate_archive_lag_seconds",
                "Age of the latest point in time that the archive is known to contain.",
                {{"archive", name}})
-        .set(std::max<int64_t>(now.millis() - archive.position.at.millis(), 0) / 1'000);
+        .set(std::max<int64_t>(now.millis() - archive.position.timestamp.millis(), 0) / 1'000);
     metrics
         .gauge("quorate_archive_gap_seconds",
                "Unix time at which the archiver last found that it had missed log entries; 0 if "
@@ -663,7 +667,8 @@ void Backups::collect(Metrics& metrics) const {
 
 void Backups::add_warnings(std::vector<std::string>& warnings) const {
   for (const auto& [name, archive] : archives_) {
-    const int64_t lag_millis = deps_.node.clock().wall().millis() - archive.position.at.millis();
+    const int64_t lag_millis =
+        deps_.node.clock().wall().millis() - archive.position.timestamp.millis();
     bool has_gap = false;
     for (uint32_t number = 0; number < archive.position.indexes.size(); ++number) {
       has_gap |=

@@ -47,11 +47,11 @@ class Backups {
     const Logger& log;
   };
   // One log index per group. The logs up to these indexes contain every write that was acknowledged
-  // before the time `at`.
+  // before the time `timestamp`.
   struct ClusterLogPosition {
-    Stamp at = {};
-    std::vector<Index> indexes = {};  // by group, beginning with the meta group
-    std::set<NodeId> unchecked = {};  // the replicas of halted groups that were not asked
+    Stamp timestamp = {};
+    std::vector<Index> indexes = {};        // by group, beginning with the meta group
+    std::set<NodeId> unchecked_nodes = {};  // the replicas of halted groups that were not asked
   };
   struct ArchiveProgress {
     ClusterLogPosition position = {};
@@ -67,7 +67,7 @@ class Backups {
     };
     Kind kind = Kind::kOpen;
     GroupId group = {};
-    uint64_t backup = 0;  // identifies the backup; zero for an archiver
+    uint64_t backup_id = 0;  // identifies the backup; zero for an archiver
     uint64_t from = 0;
     Index through = {};
     Stamp stamp = {};  // unless zero, the entry at `from` must have this timestamp
@@ -96,7 +96,7 @@ class Backups {
   // suitable node is chosen.
   void read(const ReadRequest& read, NodeId node, Answered done);
   // Serves a read that another node has forwarded.
-  [[nodiscard]] std::string answer(std::string_view question);
+  [[nodiscard]] std::string handle_peer_request(std::string_view request);
   void store_archive(const std::string& name, const ArchiveProgress& archive, Done done);
   void remove_archive(const std::string& name, Done done);
   // Finds the current key-value revision of a group. For the meta group, the result is zero.
@@ -114,12 +114,12 @@ class Backups {
   void add_warnings(std::vector<std::string>& warnings) const;
   [[nodiscard]] const node::Node& node() const { return deps_.node; }
   // The identity of the cluster, or zero while it is unknown.
-  [[nodiscard]] uint64_t cluster() const;
+  [[nodiscard]] uint64_t cluster_id() const;
 
  private:
   // The snapshot of one group that a backup reads.
   struct Snapshot {
-    Index wanted;        // a new snapshot is taken if the newest is below this index
+    Index min_index;     // a new snapshot is taken if the newest is below this index
     Instant give_up_at;  // when to stop waiting for the new snapshot to start
     bool is_open = false;
     std::unique_ptr<wal::SnapshotReader> file = {};  // null if the log begins at index 1
@@ -128,34 +128,34 @@ class Backups {
     bool needs_log = true;
   };
   struct ActiveBackup {
-    Instant ends;
+    Instant expires_at;
     std::map<GroupId, Snapshot> snapshots;
   };
 
-  void ask_index(GroupId group, const Cutoffs& halted, UniqueFunction<void(Result<Index>)> done);
-  void ask_data_groups(ClusterLogPosition position, const Cutoffs& halted,
-                       UniqueFunction<void(Result<ClusterLogPosition>)> done);
+  void fetch_index(GroupId group, const Cutoffs& halted, UniqueFunction<void(Result<Index>)> done);
+  void fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& halted,
+                                UniqueFunction<void(Result<ClusterLogPosition>)> done);
   void check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> nodes,
                     UniqueFunction<void(Result<Index>)> done);
-  [[nodiscard]] std::vector<NodeId> holders_of(GroupId group) const;
+  [[nodiscard]] std::vector<NodeId> replicas_of(GroupId group) const;
   [[nodiscard]] bool is_down(NodeId node) const;
-  [[nodiscard]] std::vector<NodeId> sources_of(GroupId group) const;
+  [[nodiscard]] std::vector<NodeId> live_replicas_of(GroupId group) const;
   void read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure, Answered done);
-  [[nodiscard]] Result<std::string> read_here(const ReadRequest& read);
+  [[nodiscard]] Result<std::string> read_local(const ReadRequest& read);
   [[nodiscard]] Result<std::string> open(const ReadRequest& read, node::Group& group);
   [[nodiscard]] bool awaits_new_snapshot(Snapshot& snapshot, node::Group& group);
   [[nodiscard]] Result<std::string> read_log(const ReadRequest& read, node::Group& group);
   [[nodiscard]] Index readable_end(const ReadRequest& read, node::Group& group) const;
   [[nodiscard]] Index snapshot_index(GroupId group) const;
   void load_archives();
-  void update_readers();
+  void update_log_retention();
 
   const Dependencies deps_;
   meta::Api meta_;
   std::map<uint64_t, ActiveBackup> backups_;
   std::map<std::string, ArchiveProgress> archives_;  // a copy from the local catalogue
   uint64_t generation_ = 0;                          // the map generation that archives_ reflects
-  bool knows_archives_ = false;                      // false until the catalogue has been replayed
+  bool archives_loaded_ = false;                     // false until the catalogue has been replayed
   uint64_t log_bytes_max_ = 0;
   uint64_t log_drops_ = 0;
   Instant now_;

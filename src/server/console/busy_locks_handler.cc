@@ -47,13 +47,13 @@ constexpr http::RouteDoc kText = {
         "used for this ranking. held_p50_ms and held_p99_ms are recent hold times, over all locks "
         "that share the name's prefix up to the last '/' or ':'.",
     .parameters = kParameters,
-    .answer_example =
+    .response_example =
         R"({"now_ms":1700000000000,"locks":2,"waits":1,"rows":[{"name":"a","mode":"exclusive",)"
         R"("holder_count":1,"waiter_count":1,"held_p50_ms":120,"held_p99_ms":900,)"
         R"("holders":[{"owner":"worker-7","mode":"exclusive",)"
         R"("count":1,"token":17,"since_ms":1700000000000,"lease_ms":20000}],)"
         R"("waiters":[{"owner":"worker-8","mode":"exclusive","since_ms":1700000000500}]}]})",
-    .exports = true};
+    .exports_data = true};
 
 // Reads the locks of one domain directly from the local state machine.
 class LockReader {
@@ -155,51 +155,51 @@ class LockReader {
 
 void BusyLocksHandler::bind(http::Router& router) {
   router.add(kText, [this](const http::Request& request, const http::Responder& responder) {
-    if (const Status status = ask(request, responder); !status.ok()) {
+    if (const Status status = handle_http_request(request, responder); !status.ok()) {
       responder.fail(status);
     }
   });
 }
 
-std::string BusyLocksHandler::encode(const LockFilter& question) {
+std::string BusyLocksHandler::encode(const LockFilter& filter) {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(kAsksForLocks);
-  writer.varint(question.domain.value());
-  writer.varint(question.limit);
-  writer.bytes(question.prefix);
+  writer.varint(filter.domain.value());
+  writer.varint(filter.limit);
+  writer.bytes(filter.prefix);
   return bytes;
 }
 
-std::string BusyLocksHandler::answer(std::string_view question) const {
-  Reader reader(question);
-  LockFilter asked;
-  const bool is_kind = reader.u8() == kAsksForLocks;
-  asked.domain = reader.id<lock::DomainId>();
-  asked.limit = std::min(reader.varint(), kRowsMax);
-  asked.prefix = std::string(reader.bytes());
-  if (is_kind && reader.done()) {
-    return query_local(asked);
+std::string BusyLocksHandler::handle_peer_request(std::string_view request) const {
+  Reader reader(request);
+  LockFilter filter;
+  const bool has_expected_kind = reader.u8() == kAsksForLocks;
+  filter.domain = reader.id<lock::DomainId>();
+  filter.limit = std::min(reader.varint(), kRowsMax);
+  filter.prefix = std::string(reader.bytes());
+  if (has_expected_kind && reader.done()) {
+    return query_local(filter);
   }
   return "";
 }
 
-std::string BusyLocksHandler::query_local(const LockFilter& question) const {
-  const GroupId id = locks_.group_of(question.domain);
+std::string BusyLocksHandler::query_local(const LockFilter& filter) const {
+  const GroupId id = locks_.group_of(filter.domain);
   const node::Group* const group = std::as_const(node_).group(id);
-  const state::LocalReadView here = node_.peek(id, state::ServiceId::kLock);
-  const auto* const state = state::typed<lock::State>(here.machine);
-  if (group == nullptr || !group->leads() || state == nullptr) {
+  const state::LocalReadView view = node_.peek(id, state::ServiceId::kLock);
+  const auto* const state = state::machine_cast<lock::State>(view.machine);
+  if (group == nullptr || !group->is_leader() || state == nullptr) {
     return "";
   }
-  const LockReader reader(*state, here.now, question.domain);
-  const lock::Answer stats = state->query(lock::Stats{}, here.now);
+  const LockReader reader(*state, view.now, filter.domain);
+  const lock::Answer stats = state->query(lock::Stats{}, view.now);
   const auto& usage = std::get<lock::LockStats>(stats);
   std::string body;
   http::JsonWriter json(body);
-  json.begin_object().field("now_ms", here.now.millis());
+  json.begin_object().field("now_ms", view.now.millis());
   json.field("locks", usage.locks).field("waits", usage.waits).key("rows").begin_array();
-  for (const std::string& name : reader.names(question.prefix, question.limit)) {
+  for (const std::string& name : reader.names(filter.prefix, filter.limit)) {
     reader.write(name, json);
   }
   json.end_array().end_object();
@@ -207,7 +207,8 @@ std::string BusyLocksHandler::query_local(const LockFilter& question) const {
   return body;
 }
 
-Status BusyLocksHandler::ask(const http::Request& request, const http::Responder& responder) {
+Status BusyLocksHandler::handle_http_request(const http::Request& request,
+                                             const http::Responder& responder) {
   RETURN_IF_ERROR(http::check_query(request, kText.parameters));
   const auto number = [&request](std::string_view name, uint64_t value) {
     const auto text = request.query_value(name);
@@ -217,34 +218,35 @@ Status BusyLocksHandler::ask(const http::Request& request, const http::Responder
   const Result<uint64_t> limit = number("limit", kRowsDefault);
   RETURN_IF_ERROR(domain);
   RETURN_IF_ERROR(limit);
-  const LockFilter question = {lock::DomainId(*domain),
-                               std::string(request.query_value("prefix").value_or("")),
-                               std::clamp<uint64_t>(*limit, 1, kRowsMax)};
-  const lock::List list = {.domain = question.domain, .prefix = question.prefix};
+  const LockFilter filter = {lock::DomainId(*domain),
+                             std::string(request.query_value("prefix").value_or("")),
+                             std::clamp<uint64_t>(*limit, 1, kRowsMax)};
+  const lock::List list = {.domain = filter.domain, .prefix = filter.prefix};
   RETURN_IF_ERROR(verb::check(list));
   RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, list));
-  if (std::string body = query_local(question); !body.empty()) {
+  if (std::string body = query_local(filter); !body.empty()) {
     responder.send({.body = std::move(body)});
     return Status::success();
   }
   const http::ClusterStatus status = admin_.status();
-  const GroupId group = locks_.group_of(question.domain);
+  const GroupId group = locks_.group_of(filter.domain);
   NodeId leader;
   if (group.value() < status.groups.size()) {
     leader = status.groups[group.value()].leader;
   }
-  const Status nobody(Code::kUnavailable, "the lock domain's Raft group has no leader now");
+  const Status no_leader(Code::kUnavailable, "the lock domain's Raft group has no leader now");
   if (leader.none() || leader == status.node) {
-    return nobody;
+    return no_leader;
   }
-  node_.requests().ask(leader, encode(question), kQueryTimeout,
-                       [responder, nobody](const Status& asked, std::string_view body) {
-                         if (asked.ok() && !body.empty()) {
-                           responder.send({.body = std::string(body)});
-                         } else {
-                           responder.fail(nobody);
-                         }
-                       });
+  node_.dispatcher().query_node(
+      leader, encode(filter), kQueryTimeout,
+      [responder, no_leader](const Status& request_status, std::string_view body) {
+        if (request_status.ok() && !body.empty()) {
+          responder.send({.body = std::string(body)});
+        } else {
+          responder.fail(no_leader);
+        }
+      });
   return Status::success();
 }
 

@@ -29,7 +29,7 @@ class BusyLocksHandler {
   void bind(http::Router& router);
   // Serves a request from another node. Returns JSON, or an empty string if this node does not lead
   // the domain's group.
-  [[nodiscard]] std::string answer(std::string_view question) const;
+  [[nodiscard]] std::string handle_peer_request(std::string_view request) const;
 
  private:
   struct LockFilter {
@@ -37,10 +37,11 @@ class BusyLocksHandler {
     std::string prefix;
     uint64_t limit = 0;
   };
-  [[nodiscard]] static std::string encode(const LockFilter& question);
+  [[nodiscard]] static std::string encode(const LockFilter& filter);
 
-  [[nodiscard]] Status ask(const http::Request& request, const http::Responder& responder);
-  [[nodiscard]] std::string query_local(const LockFilter& question) const;
+  [[nodiscard]] Status handle_http_request(const http::Request& request,
+                                           const http::Responder& responder);
+  [[nodiscard]] std::string query_local(const LockFilter& filter) const;
 
   node::Node& node_;
   http::Admin& admin_;

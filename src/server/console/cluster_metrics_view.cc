@@ -123,7 +123,7 @@ std::string json_of(std::string_view text) {
 
 std::string json_of(bool value) { return value ? "true" : "false"; }
 
-std::string json_of_trips(const NodeSample& sample) {
+std::string round_trips_json(const NodeSample& sample) {
   std::string pairs;
   for (const auto& [peer, millis] : sample.round_trips_ms) {
     pairs += (pairs.empty() ? "[" : ",[") + std::to_string(peer.value()) + "," +
@@ -132,7 +132,7 @@ std::string json_of_trips(const NodeSample& sample) {
   return "[" + pairs + "]";
 }
 
-bool holds(const http::GroupStatus& group, NodeId node) {
+bool has_replica_on(const http::GroupStatus& group, NodeId node) {
   const auto names = [node](const std::vector<NodeId>& members) {
     return std::find(members.begin(), members.end(), node) != members.end();
   };
@@ -175,27 +175,27 @@ void put_latency(const std::string& path, const Histogram& latency, ConsoleValue
 // One cell of the console's grid: a node's role in one Raft group, or in several adjacent groups.
 struct GridCell {
   size_t groups = 0;
-  size_t led = 0;
-  bool behind = false;
+  size_t led_groups = 0;
+  bool is_lagging = false;
   bool leaderless = false;
 
   // Returns the character that encodes the cell for the console. 'n': a group has no leader. 'b': a
   // replica on this node is behind. 'L': the node leads all of the groups. 'f': it leads none. A
   // digit: the share that it leads, in tenths. '.': it has no replica of these groups.
   [[nodiscard]] char letter() const {
-    if (leaderless || behind) {
+    if (leaderless || is_lagging) {
       return leaderless ? 'n' : 'b';
     }
-    if (led == 0 || led == groups) {
+    if (led_groups == 0 || led_groups == groups) {
       if (groups == 0) {
         return '.';
       }
-      if (led == 0) {
+      if (led_groups == 0) {
         return 'f';
       }
       return 'L';
     }
-    return static_cast<char>('0' + std::max<size_t>(led * 10 / groups, 1));
+    return static_cast<char>('0' + std::max<size_t>(led_groups * 10 / groups, 1));
   }
 };
 
@@ -206,11 +206,12 @@ void ClusterMetricsView::add_sample(NodeSample sample, Instant now) {
   nodes_[node] = {std::move(sample), now};
 }
 
-void ClusterMetricsView::forget_silent(Instant now) {
-  std::erase_if(nodes_, [now](const auto& node) { return now - node.second.at > kHeardFor; });
+void ClusterMetricsView::remove_stale_samples(Instant now) {
+  std::erase_if(nodes_,
+                [now](const auto& node) { return now - node.second.received_at > kHeardFor; });
 }
 
-const NodeSample* ClusterMetricsView::of(NodeId node) const {
+const NodeSample* ClusterMetricsView::latest_sample(NodeId node) const {
   const auto found = nodes_.find(node);
   if (found == nodes_.end()) {
     return nullptr;
@@ -257,7 +258,7 @@ std::map<NodeId, Duration> ClusterMetricsView::lags() const {
   for (const auto& [id, node] : nodes_) {
     for (const LagSample& lag : node.sample.lags) {
       Duration& worst = lags[lag.follower];
-      worst = std::max(worst, lag.behind);
+      worst = std::max(worst, lag.lag);
     }
   }
   return lags;
@@ -287,11 +288,11 @@ void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleVal
     values[path + "leads"] = std::to_string(node.leaders);
     values[path + "replicas"] = std::to_string(node.replicas);
     values[path + "cells"] = json_of(std::string_view(cells_of(node.id, status)));
-    const NodeSample* const sample = node.alive ? of(node.id) : nullptr;
+    const NodeSample* const sample = node.alive ? latest_sample(node.id) : nullptr;
     if (sample == nullptr) {
-      for (const char* const unknown :
+      for (const char* const unknown_field :
            {"lag", "cpu", "memory", "sync", "started", "version", "trips"}) {
-        values[path + unknown] = "null";
+        values[path + unknown_field] = "null";
       }
       continue;
     }
@@ -299,14 +300,14 @@ void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleVal
     values[path + "lag"] = std::to_string(lag == lags.end() ? 0 : lag->second.millis());
     values[path + "cpu"] = std::to_string((sample->cpu_permille + 5) / 10);
     values[path + "memory"] = std::to_string(sample->memory_bytes >> 20 << 20);
-    if (sample->sync == Duration()) {
+    if (sample->sync_p99 == Duration()) {
       values[path + "sync"] = "null";
     } else {
-      values[path + "sync"] = std::to_string(sample->sync.micros());
+      values[path + "sync"] = std::to_string(sample->sync_p99.micros());
     }
-    values[path + "started"] = std::to_string(sample->started.millis());
+    values[path + "started"] = std::to_string(sample->started_at.millis());
     values[path + "version"] = json_of(std::string_view(sample->version));
-    values[path + "trips"] = json_of_trips(*sample);
+    values[path + "trips"] = round_trips_json(*sample);
   }
 }
 
@@ -340,10 +341,10 @@ void ClusterMetricsView::put_services(ConsoleValues& values) const {
   }
 }
 
-std::set<GroupId> ClusterMetricsView::behind_of(NodeId node) const {
+std::set<GroupId> ClusterMetricsView::lagging_groups(NodeId node) const {
   std::set<GroupId> groups;
-  for (const auto& [id, heard] : nodes_) {
-    for (const LagSample& lag : heard.sample.lags) {
+  for (const auto& [id, received] : nodes_) {
+    for (const LagSample& lag : received.sample.lags) {
       if (lag.follower == node) {
         groups.insert(lag.groups.begin(), lag.groups.end());
       }
@@ -354,20 +355,20 @@ std::set<GroupId> ClusterMetricsView::behind_of(NodeId node) const {
 
 std::string ClusterMetricsView::cells_of(NodeId node, const http::ClusterStatus& status) const {
   const size_t groups = status.groups.size();
-  const std::set<GroupId> behind = behind_of(node);
+  const std::set<GroupId> lagging = lagging_groups(node);
   std::vector<GridCell> cells(std::min(groups, kCellsMax));
   for (size_t i = 0; i < groups; ++i) {
     const http::GroupStatus& group = status.groups[i];
-    if (!holds(group, node)) {
+    if (!has_replica_on(group, node)) {
       continue;
     }
     GridCell& cell = cells[i * cells.size() / groups];
     ++cell.groups;
     if (group.leader == node) {
-      ++cell.led;
+      ++cell.led_groups;
     }
     cell.leaderless = cell.leaderless || group.leader.none();
-    cell.behind = cell.behind || (group.leader != node && behind.contains(group.id));
+    cell.is_lagging = cell.is_lagging || (group.leader != node && lagging.contains(group.id));
   }
   std::string letters;
   for (const GridCell& cell : cells) {

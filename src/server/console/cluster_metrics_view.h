@@ -97,19 +97,19 @@ class ClusterMetricsView {
 
   void add_sample(NodeSample sample, Instant now);
   // Removes nodes that have sent no sample for a while, because their numbers would be outdated.
-  void forget_silent(Instant now);
+  void remove_stale_samples(Instant now);
   // Returns the node's latest sample, or null if there is no recent one.
-  [[nodiscard]] const NodeSample* of(NodeId node) const;
+  [[nodiscard]] const NodeSample* latest_sample(NodeId node) const;
   // Returns the node's latest sample if it arrived after `since`, and otherwise null.
-  [[nodiscard]] const NodeSample* of(NodeId node, Instant since) const {
+  [[nodiscard]] const NodeSample* latest_sample(NodeId node, Instant since) const {
     const auto found = nodes_.find(node);
-    if (found == nodes_.end() || found->second.at <= since) {
+    if (found == nodes_.end() || found->second.received_at <= since) {
       return nullptr;
     }
     return &found->second.sample;
   }
   // The groups whose leaders report that the node lags.
-  [[nodiscard]] std::set<GroupId> behind_of(NodeId node) const;
+  [[nodiscard]] std::set<GroupId> lagging_groups(NodeId node) const;
 
   [[nodiscard]] TrafficPoints traffic() const;
   // The replication lag of each node that is behind.
@@ -119,7 +119,7 @@ class ClusterMetricsView {
  private:
   struct ReceivedSample {
     NodeSample sample;
-    Instant at;
+    Instant received_at;
   };
 
   void put_nodes(const http::ClusterStatus& status, ConsoleValues& values) const;

@@ -34,9 +34,9 @@ constexpr http::RouteDoc kSlowLogText = {
         "List the 20 slowest commands in the Redis SLOWLOG of each live node. The field `commands` "
         "is missing for a node that does not respond. Arguments that are not UTF-8 are "
         "percent-encoded.",
-    .answer_example = R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
-                      R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000",)"
-                      R"("words":["KEYS","*"]}]}]})",
+    .response_example = R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
+                        R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000",)"
+                        R"("words":["KEYS","*"]}]}]})",
     .access = http::RouteAccess::kAdmin};
 
 }  // namespace
@@ -47,12 +47,12 @@ Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer
       timer_(timer),
       admin_(admin),
       sampler_(deps),
-      live_(board_),
+      live_(feed_contents_),
       busy_locks_(deps.node, admin, services) {
-  board_.node = deps.node.id();
-  deps_.node.requests().set_query_handler(
-      [this](std::string_view question) { return answer(question); });
-  run_at({}, &Console::sample);
+  feed_contents_.node = deps.node.id();
+  deps_.node.dispatcher().set_query_handler(
+      [this](std::string_view request) { return handle_peer_request(request); });
+  run_at({}, &Console::take_sample);
 }
 
 void Console::bind(http::Router& router) {
@@ -90,91 +90,95 @@ void Console::list_slow_commands(const http::Responder& responder) {
     json.end_array().end_object();
     responder.send({.body = body + "\n"});
   };
-  const std::string question(1, static_cast<char>(kAsksForSlowLog));
-  add(deps_.node.id(), answer(question));
+  const std::string request(1, static_cast<char>(kAsksForSlowLog));
+  add(deps_.node.id(), handle_peer_request(request));
   for (const NodeId peer : peers) {
-    deps_.node.requests().ask(peer, question, kSecond,
-                              [add, peer](const Status& status, std::string_view text) {
-                                add(peer, status.ok() ? text : "");
-                              });
+    deps_.node.dispatcher().query_node(peer, request, kSecond,
+                                       [add, peer](const Status& status, std::string_view text) {
+                                         add(peer, status.ok() ? text : "");
+                                       });
   }
 }
 
-// Schedules `step` for the next time that the wall clock is `after_the_second` past a full second.
+// Schedules `step` for the next time that the wall clock is `offset` past a full second.
 // The wall clocks of the nodes agree well enough that their samples then cover the same second.
-void Console::run_at(Duration after_the_second, void (Console::*step)()) {
-  const Duration into = Duration::micros(deps_.clock.wall().micros() % kSecond.micros());
-  const Duration pause = after_the_second - into;
+void Console::run_at(Duration offset, void (Console::*step)()) {
+  const Duration elapsed_in_second =
+      Duration::micros(deps_.clock.wall().micros() % kSecond.micros());
+  const Duration pause = offset - elapsed_in_second;
   timer_.start(deps_.clock.now() + (pause > Duration() ? pause : pause + kSecond),
                [this, step] { (this->*step)(); });
 }
 
-void Console::sample() {
+void Console::take_sample() {
   sampler_.collect();
   handle_sample(sampler_.sample());
-  run_at(kAskAt, &Console::ask);
+  run_at(kAskAt, &Console::request_samples);
 }
 
-void Console::ask() {
+void Console::request_samples() {
   run_at(kPublishAt, &Console::publish);
   const int64_t second = deps_.clock.wall().millis() / 1'000;
-  if (peers_.size() > kPeersAskedOften && !live_.is_watched() && second % kRarely != 0) {
+  if (peers_.size() > kPeersAskedOften && !live_.has_subscribers() && second % kRarely != 0) {
     return;
   }
   for (const NodeId peer : peers_) {
-    deps_.node.requests().ask(peer, encode(heard_[peer]), kSecond,
-                              [this](const Status& status, std::string_view bytes) {
-                                Result<NodeSample> sample =
-                                    status.ok() ? decode_sample(bytes) : Result<NodeSample>(status);
-                                if (sample.ok()) {
-                                  handle_sample(std::move(*sample));
-                                }
-                              });
+    deps_.node.dispatcher().query_node(peer, encode(last_received_[peer]), kSecond,
+                                       [this](const Status& status, std::string_view bytes) {
+                                         Result<NodeSample> sample =
+                                             status.ok() ? decode_sample(bytes)
+                                                         : Result<NodeSample>(status);
+                                         if (sample.ok()) {
+                                           handle_sample(std::move(*sample));
+                                         }
+                                       });
   }
 }
 
-std::string Console::answer(std::string_view question) const {
-  if (question.starts_with(static_cast<char>(kAsksForLocks))) {
-    return busy_locks_.answer(question);
+std::string Console::handle_peer_request(std::string_view request) const {
+  if (request.starts_with(static_cast<char>(kAsksForLocks))) {
+    return busy_locks_.handle_peer_request(request);
   }
-  if (question.starts_with(static_cast<char>(kAsksForTransfer))) {
-    return answer_transfer(deps_.node, question);
+  if (request.starts_with(static_cast<char>(kAsksForTransfer))) {
+    return handle_transfer_request(deps_.node, request);
   }
-  if (question.starts_with(static_cast<char>(kAsksForCache))) {
-    return answer_usage(deps_.node, question);
+  if (request.starts_with(static_cast<char>(kAsksForCache))) {
+    return handle_usage_request(deps_.node, request);
   }
-  if (question.starts_with(static_cast<char>(kAsksForClients)) ||
-      question.starts_with(static_cast<char>(kAsksForCursor)) ||
-      question.starts_with(static_cast<char>(kAsksForSentinel)) ||
-      question.starts_with(static_cast<char>(kAsksForInterrupt)) ||
-      question.starts_with(static_cast<char>(kAsksForPause))) {
-    if (!redis_) {
+  if (request.starts_with(static_cast<char>(kAsksForClients)) ||
+      request.starts_with(static_cast<char>(kAsksForCursor)) ||
+      request.starts_with(static_cast<char>(kAsksForSentinel)) ||
+      request.starts_with(static_cast<char>(kAsksForInterrupt)) ||
+      request.starts_with(static_cast<char>(kAsksForPause))) {
+    if (!redis_handler_) {
       return "";
     }
-    return redis_(question);
+    return redis_handler_(request);
   }
-  if (question.starts_with(static_cast<char>(kAsksForSlowLog))) {
-    if (redis_) {
-      return redis_(question);
+  if (request.starts_with(static_cast<char>(kAsksForSlowLog))) {
+    if (redis_handler_) {
+      return redis_handler_(request);
     }
     return "[]";
   }
-  if (const auto handler = handlers_.find(Reader(question).u8()); handler != handlers_.end()) {
-    return handler->second(question);
+  if (const auto handler = handlers_.find(Reader(request).u8()); handler != handlers_.end()) {
+    return handler->second(request);
   }
-  if (question.starts_with(static_cast<char>(kAsksForMetrics))) {
+  if (request.starts_with(static_cast<char>(kAsksForMetrics))) {
     std::string text;
     admin_.metrics().write(text);
     return text;
   }
-  const Result<SampleRequest> asked = decode_question(question);
+  const Result<SampleRequest> sample_request = decode_sample_request(request);
   NodeSample sample = sampler_.sample();
-  (void)admin_.ready(sample.unready);
+  (void)admin_.ready(sample.unready_reason);
   sample.warnings = overload_warnings(deps_.node, deps_.long_commands);
-  const bool is_same_process = asked.ok() && asked->started == sample.started;
-  const uint64_t known = is_same_process ? asked->known : 0;
-  for (const ClusterEvent& event : board_.events.events()) {
-    if (event.node == sample.node && event.number > known && sample.events.size() < kEventsAtOnce) {
+  const bool is_same_process =
+      sample_request.ok() && sample_request->started_at == sample.started_at;
+  const uint64_t last_event = is_same_process ? sample_request->last_event : 0;
+  for (const ClusterEvent& event : feed_contents_.events.events()) {
+    if (event.node == sample.node && event.number > last_event &&
+        sample.events.size() < kEventsAtOnce) {
       sample.events.push_back(event);
     }
   }
@@ -182,14 +186,14 @@ std::string Console::answer(std::string_view question) const {
 }
 
 void Console::handle_sample(NodeSample sample) {
-  SampleRequest& heard = heard_[sample.node];
-  if (heard.started != sample.started) {
-    heard = {sample.started, 0};
+  SampleRequest& last_received = last_received_[sample.node];
+  if (last_received.started_at != sample.started_at) {
+    last_received = {sample.started_at, 0};
   }
   for (ClusterEvent& event : std::exchange(sample.events, {})) {
-    if (event.number > heard.known) {
-      heard.known = event.number;
-      board_.events.insert(event);
+    if (event.number > last_received.last_event) {
+      last_received.last_event = event.number;
+      feed_contents_.events.insert(event);
       new_events_.push_back(std::move(event));
     }
   }
@@ -197,52 +201,54 @@ void Console::handle_sample(NodeSample sample) {
 }
 
 void Console::publish() {
-  view_.forget_silent(deps_.clock.now());
+  view_.remove_stale_samples(deps_.clock.now());
   const http::ClusterStatus status = admin_.status();
-  board_.cluster = status.identity;
+  feed_contents_.cluster = status.identity;
   peers_ = live_peers(status);
   const int64_t second = deps_.clock.wall().millis() / 1'000;
   // The traffic history has one point per second, in increasing order. If the clock was set back,
   // add no points until it has caught up.
-  if (second > board_.second) {
-    board_.second = second;
-    board_.history.add(second, view_.traffic());
+  if (second > feed_contents_.second) {
+    feed_contents_.second = second;
+    feed_contents_.history.add(second, view_.traffic());
   }
-  find_events(status);
+  detect_events(status);
   send_changes(status);
-  run_at({}, &Console::sample);
+  run_at({}, &Console::take_sample);
 }
 
-void Console::find_events(const http::ClusterStatus& status) {
+void Console::detect_events(const http::ClusterStatus& status) {
   const std::map<NodeId, Duration> lags = view_.lags();
-  std::vector<ClusterEvent> events = watch_.update(
+  std::vector<ClusterEvent> events = event_detector_.update(
       {.status = status,
        .lags = lags,
        .incidents = sampler_.incidents(),
-       .list_incidents = [this](EventDetector::Place at) { return list_incidents(deps_.node, at); },
+       .list_incidents =
+           [this](EventDetector::Place place) { return list_incidents(deps_.node, place); },
        .now = deps_.clock.now()});
   for (ClusterEvent& event : events) {
-    new_events_.push_back(board_.events.add(std::move(event), status.node, deps_.clock.wall()));
+    new_events_.push_back(
+        feed_contents_.events.add(std::move(event), status.node, deps_.clock.wall()));
   }
 }
 
 void Console::send_changes(const http::ClusterStatus& status) {
   ConsoleValues values = view_.values(status);
   ConsoleValues changes;
-  std::vector<std::string> gone;
+  std::vector<std::string> removed_paths;
   for (const auto& [path, value] : values) {
-    const auto before = board_.values.find(path);
-    if (before == board_.values.end() || before->second != value) {
+    const auto before = feed_contents_.values.find(path);
+    if (before == feed_contents_.values.end() || before->second != value) {
       changes.emplace(path, value);
     }
   }
-  for (const auto& [path, value] : board_.values) {
+  for (const auto& [path, value] : feed_contents_.values) {
     if (!values.contains(path)) {
-      gone.push_back(path);
+      removed_paths.push_back(path);
     }
   }
-  board_.values = std::move(values);
-  live_.publish(changes, gone, std::exchange(new_events_, {}));
+  feed_contents_.values = std::move(values);
+  live_.publish(changes, removed_paths, std::exchange(new_events_, {}));
 }
 
 }  // namespace quorate::server

@@ -37,7 +37,9 @@ class Console {
   [[nodiscard]] const ClusterMetricsView& view() const { return view_; }
   // Sets the handler for requests from the Redis front end (RespTopology) of other nodes. For
   // example, they ask for this node's part of CLIENT LIST (kAsksForClients).
-  void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
+  void set_redis_handler(std::function<std::string(std::string_view)> handler) {
+    redis_handler_ = std::move(handler);
+  }
   // Sets the handler for other nodes' requests of one kind, such as kAsksForBackup.
   void set_handler(uint8_t kind, std::function<std::string(std::string_view)> handler) {
     handlers_[kind] = std::move(handler);
@@ -46,29 +48,29 @@ class Console {
   void bind(http::Router& router);
 
  private:
-  void sample();
-  void ask();
+  void take_sample();
+  void request_samples();
   void publish();
-  [[nodiscard]] std::string answer(std::string_view question) const;
+  [[nodiscard]] std::string handle_peer_request(std::string_view request) const;
   void list_slow_commands(const http::Responder& responder);
   void handle_sample(NodeSample sample);
-  void find_events(const http::ClusterStatus& status);
+  void detect_events(const http::ClusterStatus& status);
   void send_changes(const http::ClusterStatus& status);
-  void run_at(Duration after_the_second, void (Console::*step)());
+  void run_at(Duration offset, void (Console::*step)());
 
   const NodeMetricsSampler::Dependencies deps_;
   env::Timer& timer_;
   http::Admin& admin_;
   NodeMetricsSampler sampler_;
   ClusterMetricsView view_;
-  EventDetector watch_;
-  std::vector<NodeId> peers_;              // the live peers
-  std::map<NodeId, SampleRequest> heard_;  // the last event received from each node
-  std::vector<ClusterEvent> new_events_;   // not yet published
-  LiveFeed::FeedContents board_;
+  EventDetector event_detector_;
+  std::vector<NodeId> peers_;                      // the live peers
+  std::map<NodeId, SampleRequest> last_received_;  // the last event received from each node
+  std::vector<ClusterEvent> new_events_;           // not yet published
+  LiveFeed::FeedContents feed_contents_;
   LiveFeed live_;
   BusyLocksHandler busy_locks_;
-  std::function<std::string(std::string_view)> redis_;
+  std::function<std::string(std::string_view)> redis_handler_;
   std::map<uint8_t, std::function<std::string(std::string_view)>> handlers_;
 };
 

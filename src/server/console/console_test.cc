@@ -17,16 +17,16 @@ using state::ServiceId;
 Instant instant_at(int64_t seconds) { return Instant() + Duration::seconds(1'000 + seconds); }
 
 TEST(meter, commands_are_classified_by_service_and_by_whether_they_block) {
-  EXPECT_EQ(traffic_of_command("get")->service, ServiceId::kKv);
-  EXPECT_EQ(traffic_of_command("lock.release")->service, ServiceId::kLock);
-  EXPECT_FALSE(traffic_of_command("lock.release")->waits);
+  EXPECT_EQ(classify_command("get")->service, ServiceId::kKv);
+  EXPECT_EQ(classify_command("lock.release")->service, ServiceId::kLock);
+  EXPECT_FALSE(classify_command("lock.release")->is_blocking);
   for (const char* const each :
        {"lock.acquire", "lock.acquiremany", "lock.upgrade", "queue.consume", "stream.take",
         "task.take", "task.events", "brpop"}) {
-    EXPECT_TRUE(traffic_of_command(each)->waits) << each;
+    EXPECT_TRUE(classify_command(each)->is_blocking) << each;
   }
-  EXPECT_FALSE(traffic_of_command("ping").has_value());
-  EXPECT_FALSE(traffic_of_command("client|list").has_value());
+  EXPECT_FALSE(classify_command("ping").has_value());
+  EXPECT_FALSE(classify_command("client|list").has_value());
 }
 
 TEST(meter, reports_requests_per_second_and_the_latency_of_the_last_ten_seconds) {
@@ -39,7 +39,8 @@ TEST(meter, reports_requests_per_second_and_the_latency_of_the_last_ten_seconds)
                                         {{"route", "GET /cluster/status"}});
   http::Router router;
   router.add({http::Method::kGet, "/v1/kv/{key...}", "Keys and values"}, nullptr);
-  router.add(http::waiting({http::Method::kPost, "/v1/locks/{name...}/acquire", "Locks"}), nullptr);
+  router.add(http::as_blocking({http::Method::kPost, "/v1/locks/{name...}/acquire", "Locks"}),
+             nullptr);
   router.add({http::Method::kGet, "/cluster/status", "Cluster"}, nullptr);
   gets.record_many(9'000'000, 1'000);
   others.record_many(9'000'000, 1'000);
@@ -63,10 +64,10 @@ NodeSample sample_of(uint32_t node, uint64_t requests, uint64_t nanos) {
   NodeSample sample;
   sample.node = NodeId(node);
   sample.version = "1.2.3";
-  sample.started = Stamp::from_millis(1'700'000'000'000);
+  sample.started_at = Stamp::from_millis(1'700'000'000'000);
   sample.cpu_permille = 314;
   sample.memory_bytes = 5 << 20;
-  sample.sync = Duration::micros(700);
+  sample.sync_p99 = Duration::micros(700);
   ServiceSample& keys = sample.services.emplace_back();
   keys.service = ServiceId::kKv;
   keys.requests = requests;
@@ -81,7 +82,7 @@ TEST(sample, round_trips_and_damaged_bytes_are_refused) {
   sample.events = {{.number = 4,
                     .node = NodeId(2),
                     .at = Stamp::from_millis(5),
-                    .weight = ClusterEvent::Severity::kWarning,
+                    .severity = ClusterEvent::Severity::kWarning,
                     .kind = "dead",
                     .title = "title",
                     .detail = "detail",
@@ -91,7 +92,7 @@ TEST(sample, round_trips_and_damaged_bytes_are_refused) {
   const Result<NodeSample> back = decode_sample(bytes);
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->version, "1.2.3");
-  EXPECT_EQ(back->sync, Duration::micros(700));
+  EXPECT_EQ(back->sync_p99, Duration::micros(700));
   EXPECT_EQ(back->services[0].counts, sample.services[0].counts);
   EXPECT_NEAR(static_cast<double>(back->services[0].latency.quantile(500'000)), 2e6, 7e4);
   EXPECT_EQ(back->lags[0].groups, sample.lags[0].groups);
@@ -105,7 +106,7 @@ TEST(sample, round_trips_and_damaged_bytes_are_refused) {
     std::string damaged = bytes;
     damaged[prng.below(damaged.size())] = static_cast<char>(prng.below(256));
     (void)decode_sample(damaged);
-    (void)decode_question(damaged);
+    (void)decode_sample_request(damaged);
   }
 }
 
@@ -141,7 +142,7 @@ TEST(cluster_view, sums_the_samples_of_all_nodes) {
   EXPECT_EQ(values["nodes.2.lag"], "1500");
   EXPECT_EQ(values["nodes.3.cpu"], "null") << "unknown is not zero";
   view.add_sample(sample_of(2, 100, 8'000'000), instant_at(5));
-  view.forget_silent(instant_at(5));
+  view.remove_stale_samples(instant_at(5));
   EXPECT_EQ(view.values(status)["services.keys.rate"], "100") << "node 1 was not heard for long";
 }
 

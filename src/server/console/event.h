@@ -25,7 +25,7 @@ struct ClusterEvent {
   uint64_t number = 0;  // sequence number in the recording process
   NodeId node = {};     // the node that recorded it
   Stamp at = {};
-  Severity weight = Severity::kNote;
+  Severity severity = Severity::kNote;
   std::string kind = {};  // machine-readable: leader, down, up, joined, ...
   std::string title = {};
   std::string detail = {};

@@ -25,12 +25,12 @@ constexpr Duration kBehind = Duration::seconds(1);
 
 std::string title_of(NodeId node) { return "Node " + std::to_string(node.value()); }
 
-std::string count_of(uint64_t count, const std::string& one, const std::string& many) {
-  return std::to_string(count) + " " + (count == 1 ? one : many);
+std::string pluralize(uint64_t count, const std::string& singular, const std::string& plural) {
+  return std::to_string(count) + " " + (count == 1 ? singular : plural);
 }
 
 // Formats groups for a title, such as "group 41", "groups 3, 7 and 12" or "14 groups".
-std::string text_of(const std::vector<GroupId>& groups) {
+std::string describe_groups(const std::vector<GroupId>& groups) {
   constexpr size_t kNamed = 4;
   if (groups.size() > kNamed) {
     return std::to_string(groups.size()) + " groups";
@@ -45,7 +45,7 @@ std::string text_of(const std::vector<GroupId>& groups) {
   return text;
 }
 
-std::string seconds_of(Duration duration) {
+std::string format_seconds(Duration duration) {
   const int64_t tenths = (duration.millis() + 50) / 100;
   if (tenths >= 100) {
     return std::to_string(tenths / 10) + " s";
@@ -53,9 +53,9 @@ std::string seconds_of(Duration duration) {
   return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " s";
 }
 
-void replace(std::string& text, std::string_view mark, const std::string& value) {
-  if (const size_t at = text.find(mark); at != text.npos) {
-    text.replace(at, mark.size(), value);
+void replace(std::string& text, std::string_view placeholder, const std::string& value) {
+  if (const size_t at = text.find(placeholder); at != text.npos) {
+    text.replace(at, placeholder.size(), value);
   }
 }
 
@@ -64,21 +64,22 @@ bool is_alive(const http::ClusterStatus& status, NodeId node) {
                      [node](const http::NodeStatus& row) { return row.id == node && row.alive; });
 }
 
-bool records_nodes(const http::ClusterStatus& status) { return status.meta_leader == status.node; }
+bool is_meta_leader(const http::ClusterStatus& status) { return status.meta_leader == status.node; }
 
 }  // namespace
 
 std::vector<ClusterEvent> EventDetector::update(StatusUpdate update) {
   events_.clear();
-  if (begun_ == Instant::never()) {
-    begun_ = update.now;
+  if (started_at_ == Instant::never()) {
+    started_at_ = update.now;
     ClusterEvent& event = add(Severity::kNote, "started", title_of(update.status.node) + " started",
                               "Version " + update.status.version);
-    if (update.status.start_damages != 0) {
-      event.weight = Severity::kWarning;
-      event.detail +=
-          "; " + count_of(update.status.start_damages, "corrupted section", "corrupted sections") +
-          " on its disk";
+    if (update.status.damaged_regions_at_startup != 0) {
+      event.severity = Severity::kWarning;
+      event.detail += "; " +
+                      pluralize(update.status.damaged_regions_at_startup, "corrupted section",
+                                "corrupted sections") +
+                      " on its disk";
     }
   }
   check_nodes(update);
@@ -88,10 +89,10 @@ std::vector<ClusterEvent> EventDetector::update(StatusUpdate update) {
   return std::exchange(events_, {});
 }
 
-ClusterEvent& EventDetector::add(Severity weight, std::string kind, std::string title,
+ClusterEvent& EventDetector::add(Severity severity, std::string kind, std::string title,
                                  std::string detail) {
   ClusterEvent& event = events_.emplace_back();
-  event.weight = weight;
+  event.severity = severity;
   event.kind = std::move(kind);
   event.title = std::move(title);
   event.detail = std::move(detail);
@@ -99,7 +100,7 @@ ClusterEvent& EventDetector::add(Severity weight, std::string kind, std::string 
 }
 
 void EventDetector::check_leaders(const StatusUpdate& update) {
-  std::vector<GroupId> won;
+  std::vector<GroupId> won_groups;
   std::vector<NodeId> before;
   for (const http::GroupStatus& group : update.status.groups) {
     if (group.leader.none()) {
@@ -107,14 +108,14 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
     }
     NodeId& leader = leaders_[group.id];
     if (group.leader == update.status.node && leader != group.leader) {
-      won.push_back(group.id);
+      won_groups.push_back(group.id);
       if (!leader.none() && std::find(before.begin(), before.end(), leader) == before.end()) {
         before.push_back(leader);
       }
     }
     leader = group.leader;
   }
-  if (won.empty()) {
+  if (won_groups.empty()) {
     return;
   }
   std::string detail;
@@ -125,27 +126,27 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
     detail += title_of(node);
     if (!is_alive(update.status, node)) {
       detail += " does not respond";
-    } else if (won.size() == 1) {
+    } else if (won_groups.size() == 1) {
       detail += " led it before";
     } else {
       detail += " led before";
     }
   }
-  add(Severity::kNote, "leader", title_of(update.status.node) + " leads " + text_of(won),
-      std::move(detail));
+  add(Severity::kNote, "leader",
+      title_of(update.status.node) + " leads " + describe_groups(won_groups), std::move(detail));
 }
 
 // Reports groups without a leader. Only a group's first live voter does so, to avoid duplicate
 // events.
 void EventDetector::check_leaderless(const StatusUpdate& update) {
-  std::vector<GroupId> lost;
+  std::vector<GroupId> lost_groups;
   std::string detail;
   for (const http::GroupStatus& group : update.status.groups) {
     if (!group.leader.none() || group.voters.empty()) {
-      leaderless_.erase(group.id);
+      leaderless_since_.erase(group.id);
       continue;
     }
-    Instant& since = leaderless_.try_emplace(group.id, update.now).first->second;
+    Instant& since = leaderless_since_.try_emplace(group.id, update.now).first->second;
     if (since == Instant::never() || update.now - since <= kLeaderlessGrace) {
       continue;
     }
@@ -153,20 +154,20 @@ void EventDetector::check_leaderless(const StatusUpdate& update) {
     const auto alive = [&update](NodeId node) { return is_alive(update.status, node); };
     const auto first = std::find_if(group.voters.begin(), group.voters.end(), alive);
     if (first != group.voters.end() && *first == update.status.node) {
-      lost.push_back(group.id);
+      lost_groups.push_back(group.id);
       const auto dead = group.voters.size() - static_cast<size_t>(std::count_if(
                                                   group.voters.begin(), group.voters.end(), alive));
-      const std::string all = count_of(group.voters.size(), "replica", "replicas");
+      const std::string replica_count_text = pluralize(group.voters.size(), "replica", "replicas");
       if (dead == 0) {
-        detail = "All " + all + " respond, but some may be halted or have lost data";
+        detail = "All " + replica_count_text + " respond, but some may be halted or have lost data";
       } else {
-        detail = std::to_string(dead) + " of " + all + " do not respond";
+        detail = std::to_string(dead) + " of " + replica_count_text + " do not respond";
       }
     }
   }
-  if (!lost.empty()) {
-    const std::string verb = lost.size() == 1 ? " has no leader" : " have no leader";
-    std::string title = text_of(lost) + verb;
+  if (!lost_groups.empty()) {
+    const std::string verb = lost_groups.size() == 1 ? " has no leader" : " have no leader";
+    std::string title = describe_groups(lost_groups) + verb;
     if (title[0] == 'g') {
       title[0] = 'G';
     }
@@ -175,26 +176,26 @@ void EventDetector::check_leaderless(const StatusUpdate& update) {
 }
 
 void EventDetector::check_nodes(const StatusUpdate& update) {
-  const bool records = records_nodes(update.status);
+  const bool is_recorder = is_meta_leader(update.status);
   const bool is_first = nodes_.empty();
-  std::map<NodeId, ObservedNode> gone = std::exchange(nodes_, {});
+  std::map<NodeId, ObservedNode> previous_nodes = std::exchange(nodes_, {});
   for (const http::NodeStatus& now : update.status.nodes) {
     if (now.state == "removed") {
       continue;  // a removed node stays in the cluster map only so that it can be rejected
     }
-    const auto known = gone.find(now.id);
+    const auto previous = previous_nodes.find(now.id);
     ObservedNode& node = nodes_[now.id];
-    if (known != gone.end()) {
-      node = std::move(known->second);
-      gone.erase(known);
+    if (previous != previous_nodes.end()) {
+      node = std::move(previous->second);
+      previous_nodes.erase(previous);
     } else {
       node.state = now.state;
       node.alive = now.alive;
-      if (records && !is_first) {
+      if (is_recorder && !is_first) {
         add(Severity::kNote, "joined", title_of(now.id) + " joined", now.raft_address);
       }
     }
-    if (records && node.state != now.state && now.state == "draining") {
+    if (is_recorder && node.state != now.state && now.state == "draining") {
       add(Severity::kNote, "leaving",
           title_of(now.id) + (now.evicted ? " is being replaced" : " is leaving"),
           "Its groups are moved to other nodes");
@@ -203,8 +204,8 @@ void EventDetector::check_nodes(const StatusUpdate& update) {
     check_liveness(now, node, update);
     check_lag(now, node, update);
   }
-  for (const auto& [id, node] : gone) {
-    if (records) {
+  for (const auto& [id, node] : previous_nodes) {
+    if (is_recorder) {
       add(Severity::kNote, "removed", title_of(id) + " was removed");
     }
   }
@@ -219,7 +220,7 @@ void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& no
   if (node.changed_at == Instant::never()) {
     node.changed_at = update.now;
   }
-  if (update.now - begun_ >= kOthersRecord && records_nodes(update.status)) {
+  if (update.now - started_at_ >= kOthersRecord && is_meta_leader(update.status)) {
     const std::string name = title_of(now.id);
     if (now.alive) {
       add(Severity::kNote, "up", name + " responds again");
@@ -228,9 +229,10 @@ void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& no
           std::count_if(leaders_.begin(), leaders_.end(),
                         [&now](const auto& group) { return group.second == now.id; }));
       add(Severity::kWarning, "down", name + " does not respond",
-          led == 0 ? "" : "It led " + count_of(led, "group", "groups"));
+          led == 0 ? "" : "It led " + pluralize(led, "group", "groups"));
     }
-  } else if (update.now - begun_ >= kOthersRecord && update.now - node.changed_at < kOthersRecord) {
+  } else if (update.now - started_at_ >= kOthersRecord &&
+             update.now - node.changed_at < kOthersRecord) {
     return;  // this node may still become the meta leader, and must then record the change
   }
   node.alive = now.alive;
@@ -240,36 +242,36 @@ void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& no
 void EventDetector::check_lag(const http::NodeStatus& now, ObservedNode& node,
                               const StatusUpdate& update) {
   const auto lag = update.lags.find(now.id);
-  const bool is_behind = lag != update.lags.end() && lag->second >= kBehind && now.alive;
-  if (is_behind && node.behind_since == Instant::never()) {
-    node.behind_since = update.now - lag->second;
+  const bool is_lagging = lag != update.lags.end() && lag->second >= kBehind && now.alive;
+  if (is_lagging && node.lagging_since == Instant::never()) {
+    node.lagging_since = update.now - lag->second;
   }
-  if (is_behind != node.is_behind && records_nodes(update.status)) {
+  if (is_lagging != node.is_lagging && is_meta_leader(update.status)) {
     const std::string name = title_of(now.id);
-    if (is_behind) {
+    if (is_lagging) {
       add(Severity::kWarning, "behind", name + " is falling behind",
-          "It lacks entries that are " + seconds_of(lag->second) + " old");
+          "It lacks entries that are " + format_seconds(lag->second) + " old");
     } else if (now.alive) {
       add(Severity::kNote, "caught_up", name + " has caught up",
-          "It was behind for " + seconds_of(update.now - node.behind_since));
+          "It was behind for " + format_seconds(update.now - node.lagging_since));
     }
   }
-  node.is_behind = is_behind;
-  if (!is_behind) {
-    node.behind_since = Instant::never();
+  node.is_lagging = is_lagging;
+  if (!is_lagging) {
+    node.lagging_since = Instant::never();
   }
 }
 
 void EventDetector::check_incidents(StatusUpdate& update) {
-  std::map<Place, LedGroupTotals> before = std::exchange(led_, {});
+  std::map<Place, LedGroupTotals> before = std::exchange(led_totals_, {});
   for (const auto& [place, total] : update.incidents) {
-    const auto known = before.find(place);
+    const auto previous = before.find(place);
     // A group's leader records an event when an incident counter grows. A new leader's first poll
     // only reads the counters, because the previous leader has recorded the earlier incidents.
-    const bool is_first = known == before.end();
-    LedGroupTotals& led = led_[place];
+    const bool is_first = previous == before.end();
+    LedGroupTotals& led = led_totals_[place];
     if (!is_first) {
-      led = std::move(known->second);
+      led = std::move(previous->second);
     }
     if (total == led.total || update.now < led.quiet_until) {
       continue;
@@ -280,18 +282,18 @@ void EventDetector::check_incidents(StatusUpdate& update) {
       led.counts[incident.name] = incident.count;
       if (!is_first && incident.count > counts[incident.name]) {
         report(place.second, incident, incident.count - counts[incident.name]);
-        led.quiet_until = update.now + info_of(place.second).incident_text.pause;
+        led.quiet_until = update.now + service_info(place.second).incident_text.report_interval;
       }
     }
   }
 }
 
 void EventDetector::report(state::ServiceId service, const verb::IncidentCount& incident,
-                           uint64_t grown) {
-  const verb::IncidentTemplates& text = info_of(service).incident_text;
+                           uint64_t increase) {
+  const verb::IncidentTemplates& text = service_info(service).incident_text;
   const std::string& name = incident.name;
-  std::string title(grown == 1 ? text.one : text.many);
-  replace(title, "{count}", std::to_string(grown));
+  std::string title(increase == 1 ? text.singular : text.plural);
+  replace(title, "{count}", std::to_string(increase));
   replace(title, "{name}", is_plain_text(name) ? name : percent_encode(name));
   ClusterEvent& event = add(text.is_failure ? Severity::kFailure : Severity::kWarning,
                             std::string(text.kind), std::move(title), incident.detail);

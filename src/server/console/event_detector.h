@@ -50,8 +50,8 @@ class EventDetector {
     // The time at which the observed node was first seen to be down, or up again. Reset to never()
     // when `alive` is updated to the new state.
     Instant changed_at = Instant::never();
-    Instant behind_since = Instant::never();
-    bool is_behind = false;  // as of the previous update()
+    Instant lagging_since = Instant::never();
+    bool is_lagging = false;  // as of the previous update()
   };
   struct LedGroupTotals {
     uint64_t total = 0;                        // when the incidents were last listed
@@ -65,17 +65,17 @@ class EventDetector {
   void check_liveness(const http::NodeStatus& now, ObservedNode& node, const StatusUpdate& update);
   void check_lag(const http::NodeStatus& now, ObservedNode& node, const StatusUpdate& update);
   void check_incidents(StatusUpdate& update);
-  void report(state::ServiceId service, const verb::IncidentCount& incident, uint64_t grown);
-  ClusterEvent& add(ClusterEvent::Severity weight, std::string kind, std::string title,
+  void report(state::ServiceId service, const verb::IncidentCount& incident, uint64_t increase);
+  ClusterEvent& add(ClusterEvent::Severity severity, std::string kind, std::string title,
                     std::string detail = "");
 
-  Instant begun_ = Instant::never();
+  Instant started_at_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
   // The time at which each leaderless group lost its leader. After kLeaderlessGrace, the time is
   // set to never(), so that the outage is reported only once.
-  std::map<GroupId, Instant> leaderless_;
+  std::map<GroupId, Instant> leaderless_since_;
   std::map<NodeId, ObservedNode> nodes_;
-  std::map<Place, LedGroupTotals> led_;
+  std::map<Place, LedGroupTotals> led_totals_;
   std::vector<ClusterEvent> events_;  // found by the current update()
 };
 

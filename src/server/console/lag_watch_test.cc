@@ -13,7 +13,7 @@ TEST(lag_watch, a_follower_that_lacks_only_the_newest_entries_is_not_lagging) {
   for (int64_t second = 1; second < 5; ++second) {
     watch.begin(at(second));
     watch.observe(GroupId(1), NodeId(2), Index(100 * second - 1), Index(100 * second));
-    EXPECT_EQ(watch.worst(), Duration());
+    EXPECT_EQ(watch.max_lag(), Duration());
   }
 }
 
@@ -23,7 +23,7 @@ TEST(lag_watch, a_follower_lags_until_it_has_the_entries_that_it_lacked) {
     watch.begin(at(second));
     watch.observe(GroupId(1), NodeId(2), Index(match), Index(last));
     watch.observe(GroupId(1), NodeId(3), Index(last), Index(last));
-    return watch.worst();
+    return watch.max_lag();
   };
   EXPECT_EQ(observe(1, 10, 20), Duration());
   EXPECT_EQ(observe(2, 15, 30), Duration::seconds(1)) << "entry 20 is not there yet";
@@ -40,7 +40,7 @@ TEST(lag_watch, a_follower_that_is_no_longer_observed_is_forgotten) {
   watch.begin(at(2));
   watch.begin(at(9));
   watch.observe(GroupId(1), NodeId(2), Index(1), Index(9));
-  EXPECT_EQ(watch.worst(), Duration());
+  EXPECT_EQ(watch.max_lag(), Duration());
 }
 
 }  // namespace

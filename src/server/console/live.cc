@@ -20,17 +20,17 @@ constexpr ptrdiff_t kStreamsPerUserMax = 128;
 constexpr int64_t kCheckSeconds = 10;
 
 bool may_see(const ClusterEvent& event, const Caller* caller) {
-  const Caller::AccessScope place = {static_cast<uint8_t>(event.service)};
+  const Caller::AccessScope scope = {static_cast<uint8_t>(event.service)};
   return caller == nullptr || event.service == state::ServiceId::kNode ||
-         (event.name.empty() ? caller->may_range(rights::kRead, place, "", "")
-                             : caller->may(rights::kRead, place, event.name));
+         (event.name.empty() ? caller->is_range_allowed(rights::kRead, scope, "", "")
+                             : caller->is_allowed(rights::kRead, scope, event.name));
 }
 
 void write_event(const ClusterEvent& event, http::JsonWriter& json) {
   constexpr std::string_view kWeights[] = {"note", "warning", "failure"};
   json.begin_object().field("node", event.node.value()).field("number", event.number);
   json.field("at_ms", event.at.millis());
-  json.field("weight", kWeights[static_cast<size_t>(event.weight)]).field("kind", event.kind);
+  json.field("weight", kWeights[static_cast<size_t>(event.severity)]).field("kind", event.kind);
   json.field("title", event.title).field("detail", event.detail);
   if (!event.name.empty()) {
     json.field("service", console_name(event.service));
@@ -76,7 +76,7 @@ constexpr http::RouteDoc kLiveText = {
         "Stream the data of the web console as server-sent events: first a snapshot with the last "
         "24 hours of history, and then the changed values once a second.",
     .parameters = kLiveParameters,
-    .answer_example = "event: changes",
+    .response_example = "event: changes",
     .streams = true};
 constexpr http::RouteDoc kEventsText = {
     .method = http::Method::kGet,
@@ -86,7 +86,7 @@ constexpr http::RouteDoc kEventsText = {
         "List the events of the cluster, newest first: leaders, nodes, deadlocks, dead messages. A "
         "node remembers the last 1,000 events since it started.",
     .parameters = kEventsParameters,
-    .answer_example =
+    .response_example =
         R"({"events":[{"node":1,"number":7,"at_ms":1700000000000,"weight":"note",)"
         R"("kind":"leader","title":"Node 1 leads group 3","detail":"Node 2 does not respond"}]})"};
 
@@ -107,7 +107,8 @@ void LiveFeed::bind(http::Router& router) {
 
 Status LiveFeed::open(const http::Request& request, http::Responder responder) {
   RETURN_IF_ERROR(http::check_query(request, kLiveText.parameters));
-  const std::string_view text = http::argument(request, "after", "Last-Event-ID").value_or("0");
+  const std::string_view text =
+      http::query_or_header(request, "after", "Last-Event-ID").value_or("0");
   const Result<uint64_t> after = http::parse_number(text, "after");
   RETURN_IF_ERROR(after);
   http::Response head;
@@ -119,14 +120,16 @@ Status LiveFeed::open(const http::Request& request, http::Responder responder) {
     return Status::success();
   }
   const Caller* const caller = request.caller.get();
-  const auto is_own = [caller](const ClientStream& stream) {
-    return stream.body->open() && (caller == nullptr || stream.caller->name() == caller->name());
+  const auto is_callers_stream = [caller](const ClientStream& stream) {
+    return stream.body->is_connected() &&
+           (caller == nullptr || stream.caller->name() == caller->name());
   };
-  if (std::ranges::count_if(streams_, is_own) >= kStreamsPerUserMax) {
+  if (std::ranges::count_if(streams_, is_callers_stream) >= kStreamsPerUserMax) {
     return Status(Code::kResourceExhausted, "this user has too many open consoles on this node");
   }
   const auto since = static_cast<int64_t>(std::min<uint64_t>(*after, INT64_MAX));
-  head.body = http::sse_event("snapshot", std::to_string(board_.second), snapshot(caller, since));
+  head.body =
+      http::sse_event("snapshot", std::to_string(contents_.second), snapshot(caller, since));
   std::shared_ptr<http::BodyStream> body = responder.stream(std::move(head), nullptr);
   streams_.push_back({std::move(responder), std::move(body), request.caller});
   return Status::success();
@@ -135,50 +138,50 @@ Status LiveFeed::open(const http::Request& request, http::Responder responder) {
 std::string LiveFeed::snapshot(const Caller* caller, int64_t after) const {
   std::string text;
   http::JsonWriter json(text);
-  json.begin_object().field("node", board_.node.value()).field("cluster", board_.cluster);
-  json.field("second", board_.second).key("services").begin_array();
+  json.begin_object().field("node", contents_.node.value()).field("cluster", contents_.cluster);
+  json.field("second", contents_.second).key("services").begin_array();
   TrafficHistory::Names names = {{state::ServiceId::kNode, "all"}};
   for (const verb::ServiceInfo& service : all_services()) {
     names.emplace_back(service.id, console_name(service.id));
     json.text(names.back().second);
   }
   json.end_array();
-  write_values(board_.values, json);
+  write_values(contents_.values, json);
   json.key("history");
-  board_.history.write(names, after, json);
-  write_events(board_.events.events(), caller, kEventsInSnapshot, json);
+  contents_.history.write(names, after, json);
+  write_events(contents_.events.events(), caller, kEventsInSnapshot, json);
   json.end_object();
   return text;
 }
 
-void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::string>& gone,
+void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::string>& removed_paths,
                        const std::vector<ClusterEvent>& new_events) {
   if (streams_.empty()) {
     return;
   }
   std::string common;
   http::JsonWriter json(common);
-  json.begin_object().field("second", board_.second);
+  json.begin_object().field("second", contents_.second);
   write_values(changes, json);
-  if (!gone.empty()) {
+  if (!removed_paths.empty()) {
     json.key("gone").begin_array();
-    for (const std::string& path : gone) {
+    for (const std::string& path : removed_paths) {
       json.text(path);
     }
     json.end_array();
   }
-  const std::string id = std::to_string(board_.second);
+  const std::string id = std::to_string(contents_.second);
   std::erase_if(streams_, [&](ClientStream& stream) {
     const CallerRef& caller = stream.responder.request().caller;
-    if (caller != stream.caller && board_.second % kCheckSeconds == 0) {
+    if (caller != stream.caller && contents_.second % kCheckSeconds == 0) {
       stream.body->finish();
       return true;
     }
     std::string text = common;
-    http::JsonWriter more(text);
+    http::JsonWriter writer(text);
     if (!new_events.empty()) {
       text += ',';
-      write_events(new_events, caller.get(), kEventsInSnapshot, more);
+      write_events(new_events, caller.get(), kEventsInSnapshot, writer);
     }
     text += '}';
     return !stream.body->write(http::sse_event("changes", id, text));
@@ -193,7 +196,7 @@ Status LiveFeed::list(const http::Request& request, const http::Responder& respo
   http::Response response;
   http::JsonWriter json(response.body);
   json.begin_object();
-  write_events(board_.events.events(), request.caller.get(), *limit, json);
+  write_events(contents_.events.events(), request.caller.get(), *limit, json);
   json.end_object();
   response.body += '\n';
   responder.send(std::move(response));

@@ -30,15 +30,15 @@ class LiveFeed {
     TrafficHistory history;
     EventLog events;
   };
-  explicit LiveFeed(const FeedContents& board) : board_(board) {}
+  explicit LiveFeed(const FeedContents& contents) : contents_(contents) {}
 
-  [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
+  [[nodiscard]] bool has_subscribers() const { return !streams_.empty(); }
   // Adds GET /cluster/live and GET /cluster/events to `router`.
   void bind(http::Router& router);
   // Sends an update to all open streams. Call this after the published data (FeedContents) has
-  // changed. `changes` has the new and changed values, and `gone` the paths of the values that no
-  // longer exist.
-  void publish(const ConsoleValues& changes, const std::vector<std::string>& gone,
+  // changed. `changes` has the new and changed values, and `removed_paths` the paths of the values
+  // that no longer exist.
+  void publish(const ConsoleValues& changes, const std::vector<std::string>& removed_paths,
                const std::vector<ClusterEvent>& new_events);
 
  private:
@@ -52,7 +52,7 @@ class LiveFeed {
   [[nodiscard]] Status list(const http::Request& request, const http::Responder& responder) const;
   [[nodiscard]] std::string snapshot(const Caller* caller, int64_t after) const;
 
-  const FeedContents& board_;
+  const FeedContents& contents_;
   std::vector<ClientStream> streams_;
 };
 

@@ -16,19 +16,19 @@ void encode_histogram(const Histogram& histogram, Writer& writer) {
     return writer.varint(0);
   }
   size_t buckets = 0;
-  histogram.each([&buckets](uint64_t, uint64_t) { ++buckets; });
+  histogram.for_each_bucket([&buckets](uint64_t, uint64_t) { ++buckets; });
   writer.varint(buckets);
   uint64_t before = 0;
-  histogram.each([&](uint64_t value, uint64_t times) {
+  histogram.for_each_bucket([&](uint64_t value, uint64_t count) {
     writer.varint(value - before);
-    writer.varint(times);
+    writer.varint(count);
     before = value;
   });
 }
 
 void decode_histogram(Reader& reader, Histogram& histogram) {
   uint64_t value = 0;
-  for (uint64_t left = reader.count(2); left > 0; --left) {
+  for (uint64_t remaining = reader.count(2); remaining > 0; --remaining) {
     value += reader.varint();
     histogram.record_many(value, reader.varint());
   }
@@ -53,7 +53,7 @@ void decode_service(Reader& reader, ServiceSample& sample) {
   sample.service = static_cast<state::ServiceId>(service);
   sample.requests = reader.varint();
   decode_histogram(reader, sample.latency);
-  for (uint64_t left = reader.count(2); left > 0; --left) {
+  for (uint64_t remaining = reader.count(2); remaining > 0; --remaining) {
     std::string name(reader.bytes());
     sample.counts.emplace_back(std::move(name), reader.varint());
   }
@@ -61,7 +61,7 @@ void decode_service(Reader& reader, ServiceSample& sample) {
 
 void encode_lag(const LagSample& lag, Writer& writer) {
   writer.id(lag.follower);
-  writer.varint(static_cast<uint64_t>(lag.behind.millis()));
+  writer.varint(static_cast<uint64_t>(lag.lag.millis()));
   writer.varint(lag.groups.size());
   for (const GroupId group : lag.groups) {
     writer.id(group);
@@ -70,34 +70,33 @@ void encode_lag(const LagSample& lag, Writer& writer) {
 
 void decode_lag(Reader& reader, LagSample& lag) {
   lag.follower = reader.id<NodeId>();
-  lag.behind =
-      Duration::millis(static_cast<int64_t>(std::min<uint64_t>(reader.varint(), INT32_MAX)));
-  for (uint64_t left = reader.count(1); left > 0; --left) {
+  lag.lag = Duration::millis(static_cast<int64_t>(std::min<uint64_t>(reader.varint(), INT32_MAX)));
+  for (uint64_t remaining = reader.count(1); remaining > 0; --remaining) {
     lag.groups.push_back(reader.id<GroupId>());
   }
 }
 
 }  // namespace
 
-std::string encode(const SampleRequest& question) {
+std::string encode(const SampleRequest& request) {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(kAsksForSample);
-  writer.stamp(question.started);
-  writer.varint(question.known);
+  writer.stamp(request.started_at);
+  writer.varint(request.last_event);
   return bytes;
 }
 
-Result<SampleRequest> decode_question(std::string_view bytes) {
+Result<SampleRequest> decode_sample_request(std::string_view bytes) {
   Reader reader(bytes);
-  const bool is_kind = reader.u8() == kAsksForSample;
-  SampleRequest question;
-  question.started = reader.stamp();
-  question.known = reader.varint();
-  if (!is_kind || !reader.done()) {
+  const bool has_expected_kind = reader.u8() == kAsksForSample;
+  SampleRequest request;
+  request.started_at = reader.stamp();
+  request.last_event = reader.varint();
+  if (!has_expected_kind || !reader.done()) {
     return Status(Code::kCorrupted, "cannot decode a request for live data");
   }
-  return question;
+  return request;
 }
 
 std::string encode(const NodeSample& sample) {
@@ -106,14 +105,14 @@ std::string encode(const NodeSample& sample) {
   writer.u8(kSampleVersion);
   writer.id(sample.node);
   writer.bytes(sample.version);
-  writer.stamp(sample.started);
+  writer.stamp(sample.started_at);
   writer.varint(sample.cpu_permille);
   writer.varint(sample.memory_bytes);
-  writer.varint(static_cast<uint64_t>(sample.sync.micros()));
-  writer.bytes(sample.unready);
+  writer.varint(static_cast<uint64_t>(sample.sync_p99.micros()));
+  writer.bytes(sample.unready_reason);
   writer.varint(sample.warnings.size());
-  for (const std::string& sentence : sample.warnings) {
-    writer.bytes(sentence);
+  for (const std::string& warning : sample.warnings) {
+    writer.bytes(warning);
   }
   writer.varint(sample.services.size());
   for (const ServiceSample& service : sample.services) {
@@ -141,26 +140,26 @@ Result<NodeSample> decode_sample(std::string_view bytes) {
   NodeSample sample;
   sample.node = reader.id<NodeId>();
   sample.version = std::string(reader.bytes());
-  sample.started = reader.stamp();
+  sample.started_at = reader.stamp();
   sample.cpu_permille = static_cast<uint32_t>(std::min<uint64_t>(reader.varint(), UINT32_MAX));
   sample.memory_bytes = reader.varint();
-  sample.sync =
+  sample.sync_p99 =
       Duration::micros(static_cast<int64_t>(std::min<uint64_t>(reader.varint(), INT32_MAX)));
-  sample.unready = std::string(reader.bytes());
-  for (uint64_t left = reader.count(1); left > 0; --left) {
+  sample.unready_reason = std::string(reader.bytes());
+  for (uint64_t remaining = reader.count(1); remaining > 0; --remaining) {
     sample.warnings.emplace_back(reader.bytes());
   }
-  for (uint64_t left = reader.count(4); left > 0; --left) {
+  for (uint64_t remaining = reader.count(4); remaining > 0; --remaining) {
     decode_service(reader, sample.services.emplace_back());
   }
-  for (uint64_t left = reader.count(3); left > 0; --left) {
+  for (uint64_t remaining = reader.count(3); remaining > 0; --remaining) {
     decode_lag(reader, sample.lags.emplace_back());
   }
-  for (uint64_t left = reader.count(2); left > 0; --left) {
+  for (uint64_t remaining = reader.count(2); remaining > 0; --remaining) {
     const auto peer = reader.id<NodeId>();
     sample.round_trips_ms[peer] = reader.varint();
   }
-  for (uint64_t left = reader.count(16); left > 0 && reader.ok(); --left) {
+  for (uint64_t remaining = reader.count(16); remaining > 0 && reader.ok(); --remaining) {
     sample.events.push_back(decode_event(reader));
   }
   if (!version_known || !reader.done()) {

@@ -34,18 +34,18 @@ struct ServiceSample {
 // LagSample says how far one follower lags in the groups that the reporting node leads.
 struct LagSample {
   NodeId follower;
-  Duration behind;
+  Duration lag;
   std::vector<GroupId> groups;
 };
 
 struct NodeSample {
   NodeId node;
   std::string version;
-  Stamp started;
+  Stamp started_at;
   uint32_t cpu_permille = 0;  // 1,000: one core
   uint64_t memory_bytes = 0;
-  Duration sync;                      // p99 of the disk's syncs in the last ten seconds
-  std::string unready;                // why the node is not ready; empty if it is
+  Duration sync_p99;                  // p99 of the disk's syncs in the last ten seconds
+  std::string unready_reason;         // why the node is not ready; empty if it is
   std::vector<std::string> warnings;  // see overload_warnings()
   std::vector<ServiceSample> services;
   std::vector<LagSample> lags;
@@ -74,12 +74,12 @@ inline constexpr uint8_t kAsksForReplyPiece = 14;  // resp/large_replies.h
 // The value 4 is taken by kAsksForCache (server/cache_service_host.h).
 
 struct SampleRequest {
-  Stamp started;       // the asked node's start time, since event numbers restart with it
-  uint64_t known = 0;  // the last event number already received
+  Stamp started_at;         // the asked node's start time, since event numbers restart with it
+  uint64_t last_event = 0;  // the last event number already received
 };
 
-[[nodiscard]] std::string encode(const SampleRequest& question);
-[[nodiscard]] Result<SampleRequest> decode_question(std::string_view bytes);
+[[nodiscard]] std::string encode(const SampleRequest& request);
+[[nodiscard]] Result<SampleRequest> decode_sample_request(std::string_view bytes);
 [[nodiscard]] std::string encode(const NodeSample& sample);
 [[nodiscard]] Result<NodeSample> decode_sample(std::string_view bytes);
 

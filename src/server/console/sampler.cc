@@ -26,12 +26,12 @@ constexpr std::string_view kOwnCommands[] = {
     "readwrite", "reset",  "role",   "script", "select",  "slowlog", "time",   "wait"};
 
 std::string_view label_of(std::string_view labels, std::string_view name) {
-  const std::string opening = std::string(name) + "=\"";
-  const size_t begin = labels.find(opening);
+  const std::string prefix = std::string(name) + "=\"";
+  const size_t begin = labels.find(prefix);
   if (begin == labels.npos) {
     return {};
   }
-  const std::string_view rest = labels.substr(begin + opening.size());
+  const std::string_view rest = labels.substr(begin + prefix.size());
   return rest.substr(0, rest.find('"'));
 }
 
@@ -42,46 +42,47 @@ struct RequestTotals {
 
 }  // namespace
 
-std::optional<TrafficClass> traffic_of_command(std::string_view command) {
+std::optional<TrafficClass> classify_command(std::string_view command) {
   const std::string_view first = command.substr(0, command.find('|'));
   if (command.empty() || std::find(std::begin(kOwnCommands), std::end(kOwnCommands), first) !=
                              std::end(kOwnCommands)) {
     return std::nullopt;
   }
   for (const verb::ServiceInfo& service : all_services()) {
-    if (!command.starts_with(std::string(service.name.one) + ".")) {
+    if (!command.starts_with(std::string(service.name.singular) + ".")) {
       continue;
     }
-    const std::string_view word = command.substr(service.name.one.size() + 1);
+    const std::string_view word = command.substr(service.name.singular.size() + 1);
     const std::span<const verb::VerbInfo> verbs = service.verbs();
     // Blocking commands are left out of the latency metrics, so check whether this command's verb
     // may block. Verbs are matched by prefix, so that lock.acquiremany matches "acquire". lock.call
     // can run any verb, so it counts as blocking if any verb does.
-    return TrafficClass{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
-                          return (verb.may_wait || verb.verb.waits) &&
-                                 (word == "call" || word.starts_with(verb::word_of(verb.verb)));
-                        })};
+    return TrafficClass{
+        service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
+          return (verb.may_wait || verb.verb.waits) &&
+                 (word == "call" || word.starts_with(verb::command_name_of(verb.verb)));
+        })};
   }
-  const redis::Command* const known = redis::find_command(first);
-  return TrafficClass{ServiceId::kKv, known != nullptr && (known->flags & redis::kBlocking) != 0};
+  const redis::Command* const spec = redis::find_command(first);
+  return TrafficClass{ServiceId::kKv, spec != nullptr && (spec->flags & redis::kBlocking) != 0};
 }
 
 TrafficMeter::Routes TrafficMeter::routes_of(const http::Router& router) {
   Routes routes;
   for (const http::Router::Route& route : router.routes()) {
     for (const verb::ServiceInfo& service : all_services()) {
-      if (service.name.text == route.text.group) {
-        routes[std::string(name_of(route.text.method)) + " " + std::string(route.text.pattern)] = {
-            service.id, route.text.waits};
+      if (service.name.text == route.doc.group) {
+        routes[std::string(name_of(route.doc.method)) + " " + std::string(route.doc.pattern)] = {
+            service.id, route.doc.may_block};
       }
     }
   }
   return routes;
 }
 
-std::optional<TrafficClass> TrafficMeter::traffic_of(const Metrics::Series& series) const {
+std::optional<TrafficClass> TrafficMeter::classify_series(const Metrics::Series& series) const {
   if (series.name != kHttpSeconds) {
-    return traffic_of_command(label_of(series.labels, "command"));
+    return classify_command(label_of(series.labels, "command"));
   }
   const auto route = routes_.find(label_of(series.labels, "route"));
   if (route == routes_.end()) {
@@ -109,12 +110,12 @@ std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
     routes_ = routes_of(router_);  // all routes exist once the node serves
   }
   std::map<ServiceId, RequestTotals> totals;
-  metrics_.each([&](const Metrics::Series& series) {
+  metrics_.for_each_series([&](const Metrics::Series& series) {
     const bool is_count = series.name == "quorate_resp_commands_total";
     if (!is_count && series.name != kHttpSeconds && series.name != "quorate_resp_command_seconds") {
       return;
     }
-    const std::optional<TrafficClass> traffic = traffic_of(series);
+    const std::optional<TrafficClass> traffic = classify_series(series);
     if (!traffic) {
       return;
     }
@@ -124,7 +125,7 @@ std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
     } else if (series.name == kHttpSeconds) {
       total.requests += series.histogram->count();
     }
-    if (!is_count && !traffic->waits && series.histogram->count() != 0) {
+    if (!is_count && !traffic->is_blocking && series.histogram->count() != 0) {
       total.latency.merge(*series.histogram);
     }
   });
@@ -135,9 +136,9 @@ std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
     ServiceSample& sample = samples.emplace_back();
     sample.service = id;
     // The first sample has no earlier value to compare with.
-    const uint64_t grown = sampled_at_ == Instant() ? 0 : total.requests - service.requests;
+    const uint64_t increase = sampled_at_ == Instant() ? 0 : total.requests - service.requests;
     sample.requests =
-        (grown * 1'000 + static_cast<uint64_t>(elapsed) / 2) / static_cast<uint64_t>(elapsed);
+        (increase * 1'000 + static_cast<uint64_t>(elapsed) / 2) / static_cast<uint64_t>(elapsed);
     service.requests = total.requests;
     service.latency.add_sample(total.latency);
     sample.latency = service.latency.recent();
@@ -150,7 +151,7 @@ namespace {
 
 // Returns the row whose `member` is `value`, appending one if there is none.
 template <class Row, class Value>
-Row& row_of(std::vector<Row>& rows, Value Row::*member, Value value) {
+Row& find_or_add_row(std::vector<Row>& rows, Value Row::*member, Value value) {
   const auto found =
       std::find_if(rows.begin(), rows.end(), [&](const Row& row) { return row.*member == value; });
   if (found != rows.end()) {
@@ -165,18 +166,18 @@ Row& row_of(std::vector<Row>& rows, Value Row::*member, Value value) {
 
 std::vector<std::string> overload_warnings(const node::Node& node,
                                            const LongCommandMonitor& long_commands) {
-  std::vector<std::string> warnings = long_commands.sentences();
+  std::vector<std::string> warnings = long_commands.warnings();
   if (const auto* const stall = node.write_stalls().main_reason(node.clock().now())) {
     // The console's overview recognises this warning by its first three words.
     warnings.push_back("Writes are slow on node " + std::to_string(node.id().value()) +
-                       ": they wait for " + std::string(stall->awaited) + " (" +
+                       ": they wait for " + std::string(stall->description) + " (" +
                        std::string(stall->label) + ").");
   }
   return warnings;
 }
 
 NodeMetricsSampler::NodeMetricsSampler(const Dependencies& deps)
-    : deps_(deps), started_(deps.clock.wall()), meter_(deps.metrics, deps.router) {
+    : deps_(deps), started_at_(deps.clock.wall()), meter_(deps.metrics, deps.router) {
   sample_.node = deps.node.id();
 }
 
@@ -184,47 +185,48 @@ void NodeMetricsSampler::collect() {
   sample_ = {};
   sample_.node = deps_.node.id();
   sample_.version = deps_.version;
-  sample_.started = started_;
+  sample_.started_at = started_at_;
   sample_.services = meter_.collect(deps_.clock.now());
   sample_process();
   sample_services();
   sample_lags();
   sample_.round_trips_ms.clear();
   for (const NodeId peer : deps_.node.peers().all()) {
-    const std::optional<Duration> trip = deps_.node.peers().distances().measured(peer);
-    if (trip.has_value() && deps_.node.peers().is_alive(peer)) {
-      sample_.round_trips_ms[peer] = static_cast<uint64_t>(trip->millis());
+    const std::optional<Duration> round_trip =
+        deps_.node.peers().round_trip_times().measured_rtt(peer);
+    if (round_trip.has_value() && deps_.node.peers().is_alive(peer)) {
+      sample_.round_trips_ms[peer] = static_cast<uint64_t>(round_trip->millis());
     }
   }
 }
 
 void NodeMetricsSampler::sample_process() {
   const os::ProcessUsage usage = os::process_usage();
-  const Duration cpu = usage.user + usage.system;
+  const Duration cpu = usage.user_time + usage.system_time;
   const Instant now = deps_.clock.now();
   if (sampled_at_ != Instant() && now > sampled_at_) {
-    const int64_t permille = (cpu - cpu_).micros() * 1'000 / (now - sampled_at_).micros();
+    const int64_t permille = (cpu - cpu_time_).micros() * 1'000 / (now - sampled_at_).micros();
     sample_.cpu_permille = static_cast<uint32_t>(std::clamp<int64_t>(permille, 0, INT32_MAX));
   }
-  cpu_ = cpu;
+  cpu_time_ = cpu;
   sampled_at_ = now;
   sample_.memory_bytes = usage.resident_bytes;
-  syncs_.add_sample(deps_.disk.counters().syncs_took);
-  sample_.sync = Duration::nanos(static_cast<int64_t>(syncs_.recent().quantile(990'000)));
+  syncs_.add_sample(deps_.disk.counters().sync_latency);
+  sample_.sync_p99 = Duration::nanos(static_cast<int64_t>(syncs_.recent().quantile(990'000)));
 }
 
 void NodeMetricsSampler::sample_services() {
   LedGroupsSummary led = inspect_led_groups(deps_.node);
   incidents_ = std::move(led.incidents);
   for (auto& [service, counts] : led.counts) {
-    row_of(sample_.services, &ServiceSample::service, service).counts = std::move(counts);
+    find_or_add_row(sample_.services, &ServiceSample::service, service).counts = std::move(counts);
   }
 }
 
 void NodeMetricsSampler::sample_lags() {
-  deps_.lag.each([this](GroupId group, NodeId follower, Duration behind) {
-    LagSample& lag = row_of(sample_.lags, &LagSample::follower, follower);
-    lag.behind = std::max(lag.behind, behind);
+  deps_.lag.for_each_lag([this](GroupId group, NodeId follower, Duration follower_lag) {
+    LagSample& lag = find_or_add_row(sample_.lags, &LagSample::follower, follower);
+    lag.lag = std::max(lag.lag, follower_lag);
     lag.groups.push_back(group);
   });
 }

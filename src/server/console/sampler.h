@@ -32,9 +32,9 @@ namespace quorate::server {
 struct TrafficClass {
   state::ServiceId service = {};
   // True for a blocking request, whose duration says nothing about the server's latency.
-  bool waits = false;
+  bool is_blocking = false;
 };
-[[nodiscard]] std::optional<TrafficClass> traffic_of_command(std::string_view command);
+[[nodiscard]] std::optional<TrafficClass> classify_command(std::string_view command);
 
 // RecentHistogram turns a cumulative histogram into one that covers only the last ten seconds.
 class RecentHistogram {
@@ -68,7 +68,7 @@ class TrafficMeter {
   // method and the path pattern.
   using Routes = std::map<std::string, TrafficClass, std::less<>>;
   [[nodiscard]] static Routes routes_of(const http::Router& router);
-  [[nodiscard]] std::optional<TrafficClass> traffic_of(const Metrics::Series& series) const;
+  [[nodiscard]] std::optional<TrafficClass> classify_series(const Metrics::Series& series) const;
 
   const Metrics& metrics_;
   const http::Router& router_;
@@ -83,28 +83,28 @@ class TrafficMeter {
 class LagMonitor {
  public:
   void begin(Instant now) {
-    before_ = std::exchange(marks_, {});
+    previous_ = std::exchange(marks_, {});
     now_ = now;
-    worst_ = {};
+    max_lag_ = {};
   }
   void observe(GroupId group, NodeId follower, Index match, Index last) {
     if (match >= last) {
       return;  // the follower has caught up, so its mark from the last poll is dropped
     }
-    const auto at = before_.find({group, follower});
-    const bool still = at != before_.end() && match < at->second.index;
-    const IndexSample mark = still ? at->second : IndexSample{last, now_};
-    marks_.emplace(std::pair(group, follower), mark);
-    worst_ = std::max(worst_, now_ - mark.since);
+    const auto at = previous_.find({group, follower});
+    const bool is_still_behind = at != previous_.end() && match < at->second.index;
+    const IndexSample sample = is_still_behind ? at->second : IndexSample{last, now_};
+    marks_.emplace(std::pair(group, follower), sample);
+    max_lag_ = std::max(max_lag_, now_ - sample.since);
   }
   // The largest lag observed since begin(). A follower that keeps up has no lag.
-  [[nodiscard]] Duration worst() const { return worst_; }
+  [[nodiscard]] Duration max_lag() const { return max_lag_; }
   // Calls visit(group, follower, lag) for each follower that is behind.
   template <class Visit>
-  void each(const Visit& visit) const {
-    for (const auto& [who, mark] : marks_) {
-      if (now_ > mark.since) {
-        visit(who.first, who.second, now_ - mark.since);
+  void for_each_lag(const Visit& visit) const {
+    for (const auto& [replica, sample] : marks_) {
+      if (now_ > sample.since) {
+        visit(replica.first, replica.second, now_ - sample.since);
       }
     }
   }
@@ -116,10 +116,10 @@ class LagMonitor {
   };
   using Marks = std::map<std::pair<GroupId, NodeId>, IndexSample>;
 
-  Marks before_;
+  Marks previous_;
   Marks marks_;
   Instant now_;
-  Duration worst_;
+  Duration max_lag_;
 };
 
 // Returns a sentence for each long command that the node is running. If its writes are slow,
@@ -153,10 +153,10 @@ class NodeMetricsSampler {
   void sample_lags();
 
   Dependencies deps_;
-  const Stamp started_;
+  const Stamp started_at_;
   TrafficMeter meter_;
   RecentHistogram syncs_;
-  Duration cpu_;  // CPU time used at the last sample
+  Duration cpu_time_;  // CPU time used at the last sample
   Instant sampled_at_;
   NodeSample sample_;
   EventDetector::Totals incidents_;  // only for groups that this node leads

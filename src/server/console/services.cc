@@ -8,21 +8,21 @@
 namespace quorate::server {
 namespace {
 
-void add(const verb::ConsoleSummary& live, LedGroupsSummary::Counts& sums) {
-  sums.resize(live.counts.size());
+void add(const verb::ConsoleSummary& summary, LedGroupsSummary::Counts& sums) {
+  sums.resize(summary.counts.size());
   for (size_t i = 0; i < sums.size(); ++i) {
-    sums[i].first = live.counts[i].first;
-    sums[i].second += live.counts[i].second;
+    sums[i].first = summary.counts[i].first;
+    sums[i].second += summary.counts[i].second;
   }
 }
 
 // Returns the counters of all services, each set to zero. With these defaults, a node reports every
 // counter even if it leads no group.
-const std::map<state::ServiceId, LedGroupsSummary::Counts>& zeros() {
+const std::map<state::ServiceId, LedGroupsSummary::Counts>& zero_counts() {
   static const std::map<state::ServiceId, LedGroupsSummary::Counts> kZeros = [] {
     std::map<state::ServiceId, LedGroupsSummary::Counts> zeros;
     for (const verb::ServiceInfo& service : all_services()) {
-      add(service.live(*service.make(nullptr), Stamp()), zeros[service.id]);
+      add(service.console_summary(*service.make(nullptr), Stamp()), zeros[service.id]);
     }
     return zeros;
   }();
@@ -35,29 +35,29 @@ std::string_view console_name(state::ServiceId service) {
   if (service == state::ServiceId::kNode) {
     return "all";
   }
-  const verb::ServiceName& name = info_of(service).name;
-  return name.view.empty() ? name.many : name.view;
+  const verb::ServiceName& name = service_info(service).name;
+  return name.view.empty() ? name.plural : name.view;
 }
 
 LedGroupsSummary inspect_led_groups(node::Node& node) {
   LedGroupsSummary led;
-  led.counts = zeros();
+  led.counts = zero_counts();
   for (const GroupId group : node.group_ids()) {
-    if (!std::as_const(node).group(group)->leads()) {
+    if (!std::as_const(node).group(group)->is_leader()) {
       continue;
     }
     for (const verb::ServiceInfo& service : all_services()) {
-      const state::LocalReadView here = node.peek(group, service.id);
-      if (here.machine != nullptr) {
-        const verb::ConsoleSummary live = service.live(*here.machine, here.now);
-        add(live, led.counts[service.id]);
-        led.incidents[{group, service.id}] = live.incidents;
+      const state::LocalReadView view = node.peek(group, service.id);
+      if (view.machine != nullptr) {
+        const verb::ConsoleSummary summary = service.console_summary(*view.machine, view.now);
+        add(summary, led.counts[service.id]);
+        led.incidents[{group, service.id}] = summary.incidents;
       }
     }
   }
   for (const verb::ServiceInfo& service : all_services()) {
-    if (service.live_in_memory != nullptr) {
-      add(service.live_in_memory(node.cache()), led.counts[service.id]);
+    if (service.cache_console_summary != nullptr) {
+      add(service.cache_console_summary(node.cache()), led.counts[service.id]);
     }
   }
   return led;
@@ -65,11 +65,11 @@ LedGroupsSummary inspect_led_groups(node::Node& node) {
 
 std::vector<verb::IncidentCount> list_incidents(node::Node& node, EventDetector::Place at) {
   const auto& [group, id] = at;
-  const state::LocalReadView here = node.peek(group, id);
-  if (here.machine == nullptr) {
+  const state::LocalReadView view = node.peek(group, id);
+  if (view.machine == nullptr) {
     return {};
   }
-  return info_of(id).incidents(*here.machine, here.now);
+  return service_info(id).incidents(*view.machine, view.now);
 }
 
 }  // namespace quorate::server

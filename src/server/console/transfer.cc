@@ -17,16 +17,16 @@ std::string encode_transfer(GroupId group, NodeId target) {
   return bytes;
 }
 
-std::string answer_transfer(node::Node& node, std::string_view question) {
-  Reader reader(question);
-  const bool is_kind = reader.u8() == kAsksForTransfer;
+std::string handle_transfer_request(node::Node& node, std::string_view request) {
+  Reader reader(request);
+  const bool has_expected_kind = reader.u8() == kAsksForTransfer;
   const GroupId id = reader.id<GroupId>();
   const NodeId target = reader.id<NodeId>();
   Status status(Code::kCorrupted, "cannot decode a leadership transfer request");
-  if (is_kind && reader.done()) {
+  if (has_expected_kind && reader.done()) {
     node::Group* const group = node.group(id);
-    if (group != nullptr && group->leads()) {
-      status = group->transfer(target);
+    if (group != nullptr && group->is_leader()) {
+      status = group->transfer_leadership(target);
     } else {
       status = Status(Code::kUnavailable, "the leader of the group has just changed; try again");
     }
@@ -38,7 +38,7 @@ std::string answer_transfer(node::Node& node, std::string_view question) {
   return answer;
 }
 
-Status read_transferred(std::string_view answer) {
+Status decode_transfer_response(std::string_view answer) {
   Reader reader(answer);
   const std::optional<Code> code = code_from_number(reader.u8());
   std::string message(reader.bytes());

@@ -14,8 +14,8 @@ namespace quorate::server {
 
 [[nodiscard]] std::string encode_transfer(GroupId group, NodeId target);
 // Runs on the leader, and handles a request for a leadership transfer that another node has
-// forwarded. That node decodes the returned bytes with read_transferred().
-[[nodiscard]] std::string answer_transfer(node::Node& node, std::string_view question);
-[[nodiscard]] Status read_transferred(std::string_view answer);
+// forwarded. That node decodes the returned bytes with decode_transfer_response().
+[[nodiscard]] std::string handle_transfer_request(node::Node& node, std::string_view request);
+[[nodiscard]] Status decode_transfer_response(std::string_view answer);
 
 }  // namespace quorate::server

@@ -47,7 +47,7 @@ inline constexpr const char* kLoadAgain =
 // the key revokes the client's right to store it.
 inline constexpr std::string_view kLoadingMark("\x00\xffload!\x01", 8);
 
-inline constexpr Rule kExpires = {.left = "ttl"};
+inline constexpr Rule kExpires = {.remaining_field = "ttl"};
 inline constexpr Rule kShownIfSet = {.omit_default = true};
 
 struct Entry {
@@ -78,15 +78,15 @@ struct EntryList {
     }
   };
   [[nodiscard]] ClientForm shown() const {
-    ClientForm shown;
+    ClientForm form;
     for (const Entry& entry : entries) {
       if (entry.version != 0) {
-        shown.entries.push_back(entry);
+        form.entries.push_back(entry);
       } else {
-        shown.missing.push_back(entry.key);
+        form.missing.push_back(entry.key);
       }
     }
-    return shown;
+    return form;
   }
   bool operator==(const EntryList&) const = default;
 };

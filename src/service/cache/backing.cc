@@ -13,81 +13,83 @@ namespace {
 
 constexpr std::string_view kWriteBackFence = "quorate-cache-write-back";
 
-Fence fence_for(uint64_t number) {
+Fence fence_for(uint64_t fencing_token) {
   if (MUTANT(cache_stores_take_late_writes)) {
     return {};
   }
   return {.domain = kv::kCacheFences,
           .lock = kWriteBackFence,
-          .token = Token(coherence::term_of_number(number).value())};
+          .token = Token(coherence::term_of_number(fencing_token).value())};
 }
 
 }  // namespace
 
-void KeyspaceBacking::load(const StoreRequest& access, Loaded done) {
-  const Fence fence = fence_for(access.number);
-  const std::pair part(access.region.keyspace, access.group);
-  if (raised_[part] >= fence.token.value()) {
-    read(access.region.keyspace, access.key, std::move(done));
+void KeyspaceBacking::load(const StoreRequest& request, Loaded done) {
+  const Fence fence = fence_for(request.fencing_token);
+  const std::pair partition(request.region.keyspace, request.group);
+  if (sent_fence_tokens_[partition] >= fence.token.value()) {
+    read(request.region.keyspace, request.key, std::move(done));
     return;
   }
   // An earlier leader may still be writing its cached values back to the keyspace, which would make
   // the value read here stale. So first make the keyspace record this leader's fencing token. The
   // token is attached to a dummy delete, whose condition is never true.
-  keys_.write(kv::Delete{.keyspace = access.region.keyspace,
-                         .key = access.key,
-                         .condition = {kv::WriteCondition::Kind::kVersion, UINT64_MAX}},
-              {.fence = fence, .routing = access.region.routing()},
-              [this, part, key = std::string(access.key), token = fence.token.value(),
-               done = std::move(done)](const Result<kv::DeleteResult>& removed,
-                                       const AnswerOrigin&) mutable {
-                const bool is_answer = removed.ok() || removed.status().code() == Code::kNotFound ||
-                                       removed.status().code() == Code::kPreconditionFailed;
-                if (!is_answer) {
-                  done(recoded(removed.status(), Code::kUnavailable), {});
-                  return;
-                }
-                raised_[part] = token;
-                read(part.first, key, std::move(done));
-              });
-}
-
-void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded done) {
-  keys_.get({keyspace, key}, {},
-            [this, done = std::move(done)](const Result<kv::GetResult>& found,
-                                           const AnswerOrigin&) mutable {
-              if (!found.ok()) {
-                done(found.status().code() == Code::kNotFound ? Status() : found.status(), {});
+  kv_.write(kv::Delete{.keyspace = request.region.keyspace,
+                       .key = request.key,
+                       .condition = {kv::WriteCondition::Kind::kVersion, UINT64_MAX}},
+            {.fence = fence, .routing = request.region.routing()},
+            [this, partition, key = std::string(request.key), token = fence.token.value(),
+             done = std::move(done)](const Result<kv::DeleteResult>& removed,
+                                     const AnswerOrigin&) mutable {
+              const bool is_fence_recorded = removed.ok() ||
+                                             removed.status().code() == Code::kNotFound ||
+                                             removed.status().code() == Code::kPreconditionFailed;
+              if (!is_fence_recorded) {
+                done(with_code(removed.status(), Code::kUnavailable), {});
                 return;
               }
-              const Stamp expires = found->item.expires;
-              Duration left;
-              if (expires != Stamp::never()) {
-                left = std::max(expires - regions_.now(), Duration::millis(1));
-              }
-              done(Status(), {true, found->item.value, left});
+              sent_fence_tokens_[partition] = token;
+              read(partition.first, key, std::move(done));
             });
 }
 
-void KeyspaceBacking::save(const StoreRequest& access, const Value& value, Saved done) {
-  const kv::WriteOptions options{
-      .fence = fence_for(access.number), .routing = access.region.routing(), .is_internal = true};
-  if (!value.found) {
-    keys_.write(kv::Delete{.keyspace = access.region.keyspace, .key = access.key}, options,
-                [done = std::move(done)](const Result<kv::DeleteResult>& removed,
+void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded done) {
+  kv_.get({keyspace, key}, {},
+          [this, done = std::move(done)](const Result<kv::GetResult>& found,
                                          const AnswerOrigin&) mutable {
-                  const bool is_gone = removed.ok() || removed.status().code() == Code::kNotFound;
-                  done(is_gone ? Status() : removed.status(), removed.ok() && removed->count != 0);
-                });
+            if (!found.ok()) {
+              done(found.status().code() == Code::kNotFound ? Status() : found.status(), {});
+              return;
+            }
+            const Stamp expires = found->item.expires;
+            Duration ttl;
+            if (expires != Stamp::never()) {
+              ttl = std::max(expires - regions_.now(), Duration::millis(1));
+            }
+            done(Status(), {true, found->item.value, ttl});
+          });
+}
+
+void KeyspaceBacking::save(const StoreRequest& request, const Value& value, Saved done) {
+  const kv::WriteOptions options{.fence = fence_for(request.fencing_token),
+                                 .routing = request.region.routing(),
+                                 .is_internal = true};
+  if (!value.found) {
+    kv_.write(kv::Delete{.keyspace = request.region.keyspace, .key = request.key}, options,
+              [done = std::move(done)](const Result<kv::DeleteResult>& removed,
+                                       const AnswerOrigin&) mutable {
+                const bool is_gone = removed.ok() || removed.status().code() == Code::kNotFound;
+                done(is_gone ? Status() : removed.status(), removed.ok() && removed->count != 0);
+              });
     return;
   }
-  const kv::Expiration lifetime =
-      value.left == Duration() ? kv::Expiration() : kv::Expiration::lasting(value.left);
-  keys_.write(
-      kv::Put{.keyspace = access.region.keyspace,
-              .key = access.key,
+  const kv::Expiration expiration =
+      value.ttl == Duration() ? kv::Expiration() : kv::Expiration::with_ttl(value.ttl);
+  kv_.write(
+      kv::Put{.keyspace = request.region.keyspace,
+              .key = request.key,
               .value = value.value,
-              .lifetime = lifetime},
+              .lifetime = expiration},
       options,
       [done = std::move(done)](const Result<kv::PutResult>& written, const AnswerOrigin&) mutable {
         done(written.status(), false);

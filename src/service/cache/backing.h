@@ -30,12 +30,12 @@ class BackingStore {
     const Region& region;
     GroupId group = {};
     std::string_view key = {};
-    uint64_t number = 0;
+    uint64_t fencing_token = 0;
   };
   struct Value {
     bool found = false;
     std::string_view value = {};
-    Duration left = {};  // the remaining TTL; zero means no expiry
+    Duration ttl = {};  // the remaining TTL; zero means no expiry
   };
   using Loaded = UniqueFunction<void(const Status&, const Value&)>;
   // `existed` is true if the key had a value before.
@@ -43,35 +43,35 @@ class BackingStore {
 
   virtual ~BackingStore() = default;
   // Returns an error if the store is known to be unusable, without contacting it.
-  [[nodiscard]] virtual Status ready(const Region& region) = 0;
+  [[nodiscard]] virtual Status check_ready(const Region& region) = 0;
   // load() and save() fail with kPreconditionFailed if the store has already seen a fencing number
-  // larger than `access.number`.
-  virtual void load(const StoreRequest& access, Loaded done) = 0;
+  // larger than `request.number`.
+  virtual void load(const StoreRequest& request, Loaded done) = 0;
   // Removes the stored value if `value.found` is false.
-  virtual void save(const StoreRequest& access, const Value& value, Saved done) = 0;
+  virtual void save(const StoreRequest& request, const Value& value, Saved done) = 0;
 };
 
 // KeyspaceBacking: the backing store of a write-back region whose values go to a Quorate keyspace.
 //
 // The keyspace must reject delayed saves from a previous leader of the group. So the leader's Raft
-// term (the upper bits of StoreRequest::number) serves as a fencing token. The first load under a
-// new leader sends the new term to the keyspace, which rejects older terms from then on.
+// term (the upper bits of StoreRequest::fencing_token) serves as a fencing token. The first load
+// under a new leader sends the new term to the keyspace, which rejects older terms from then on.
 
 class KeyspaceBacking final : public BackingStore {
  public:
-  KeyspaceBacking(kv::Api& keys, const RegionCatalog& regions) : keys_(keys), regions_(regions) {}
+  KeyspaceBacking(kv::Api& kv_api, const RegionCatalog& regions) : kv_(kv_api), regions_(regions) {}
 
-  [[nodiscard]] Status ready(const Region&) override { return Status::success(); }
-  void load(const StoreRequest& access, Loaded done) override;
-  void save(const StoreRequest& access, const Value& value, Saved done) override;
+  [[nodiscard]] Status check_ready(const Region&) override { return Status::success(); }
+  void load(const StoreRequest& request, Loaded done) override;
+  void save(const StoreRequest& request, const Value& value, Saved done) override;
 
  private:
   void read(kv::KeyspaceId keyspace, std::string_view key, Loaded done);
 
-  kv::Api& keys_;
+  kv::Api& kv_;
   const RegionCatalog& regions_;
   // The largest fencing token that this node has sent to each partition of a keyspace.
-  std::map<std::pair<kv::KeyspaceId, GroupId>, uint64_t> raised_;
+  std::map<std::pair<kv::KeyspaceId, GroupId>, uint64_t> sent_fence_tokens_;
 };
 
 }  // namespace quorate::service::cache

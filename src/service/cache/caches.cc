@@ -17,9 +17,11 @@
 namespace quorate::service::cache {
 namespace {
 
-RoutingHeader to_log(kv::KeyspaceId keyspace) { return Region{.keyspace = keyspace}.routing(); }
+RoutingHeader logged_routing(kv::KeyspaceId keyspace) {
+  return Region{.keyspace = keyspace}.routing();
+}
 
-kv::ReadOptions reading(const Region& region, const CallOptions& options) {
+kv::ReadOptions make_read_options(const Region& region, const CallOptions& options) {
   ReadMode mode = options.mode;
   mode.allows_minority = false;  // a cache must never return a stale value
   return {.mode = mode,
@@ -28,19 +30,19 @@ kv::ReadOptions reading(const Region& region, const CallOptions& options) {
           .routing = region.routing()};
 }
 
-kv::WriteOptions writing(const Region& region, const CallOptions& options) {
+kv::WriteOptions make_write_options(const Region& region, const CallOptions& options) {
   return {.key = options.key,
           .timeout = options.timeout,
           .caller = options.caller,
           .routing = region.routing()};
 }
 
-kv::Expiration lifetime_of(Duration ttl, const Region& region) {
+kv::Expiration expiration_of(Duration ttl, const Region& region) {
   const Duration chosen = ttl == Duration() ? region.settings.ttl : ttl;
   if (chosen == Duration()) {
     return kv::Expiration();
   }
-  return kv::Expiration::lasting(chosen);
+  return kv::Expiration::with_ttl(chosen);
 }
 
 // The version of a value is the revision of its last write. The key-value store's per-key version
@@ -55,7 +57,7 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
 // Derives an idempotency key for item `at` of a batch from the idempotency key of the whole call.
 // An idempotency key also carries an age: the time since the request was first sent. The age is
 // copied, because a group needs it to refuse a retry that is too old to be deduplicated.
-IdempotencyKey key_of_item(const IdempotencyKey& key, size_t at) {
+IdempotencyKey item_idempotency_key(const IdempotencyKey& key, size_t at) {
   if (key.none()) {
     return key;
   }
@@ -67,7 +69,7 @@ IdempotencyKey key_of_item(const IdempotencyKey& key, size_t at) {
 
 // Combines the failures of two parts of a batch. A definite failure must not hide an unknown
 // outcome.
-Status worse_of(const Status& earlier, const Status& next) {
+Status merge_errors(const Status& earlier, const Status& next) {
   if (next.ok() || earlier.code() == Code::kUnknownOutcome) {
     return earlier;
   }
@@ -75,14 +77,14 @@ Status worse_of(const Status& earlier, const Status& next) {
 }
 
 // Returns the error for a batch that was only partly written, which is always an unknown outcome.
-Status partly_done(const Status& failure) {
-  return recoded(failure, Code::kUnknownOutcome, "some keys were written, and others were not: ");
+Status partial_write_error(const Status& failure) {
+  return with_code(failure, Code::kUnknownOutcome, "some keys were written, and others were not: ");
 }
 
 // Returns a callback that takes a response of the key-value store, and passes its `count` (or its
 // error) to `done`.
 template <class T>
-auto counting(Caches::Done<Delete> done) {
+auto count_callback(Caches::Done<Delete> done) {
   return [done = std::move(done)](const Result<T>& answer, const AnswerOrigin& origin) mutable {
     if (answer.ok()) {
       done(CountResult{answer->count}, origin);
@@ -96,40 +98,41 @@ auto counting(Caches::Done<Delete> done) {
 
 Caches::Caches(Proposer& proposer)
     : waiters_(proposer, Verbs::kService, limits::kQueueWaitersMax),
-      reader_(proposer),
-      keys_(reader_),
-      keyspaces_(keys_, reader_),
-      homes_(keys_),
-      migrator_(keys_, homes_),
+      caching_proposer_(proposer),
+      kv_(caching_proposer_),
+      keyspaces_(kv_, caching_proposer_),
+      unlogged_regions_(kv_),
+      migrator_(kv_, unlogged_regions_),
       regions_(proposer, keyspaces_, migrator_),
-      keyspace_backing_(keys_, regions_),
-      flusher_(proposer, regions_, homes_) {
-  homes_.set_backing(BackingKind::kKeyspace, keyspace_backing_);
+      keyspace_backing_(kv_, regions_),
+      flusher_(proposer, regions_, unlogged_regions_) {
+  unlogged_regions_.set_backing(BackingKind::kKeyspace, keyspace_backing_);
 }
 
 // ---- values -------------------------------------------------------------------------------------
 
 uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                      Done<Get> done) {
-  keys_.get({region.keyspace, verb.key}, reading(region, options),
-            [done = std::move(done)](const Result<kv::GetResult>& found,
-                                     const AnswerOrigin& origin) mutable {
-              if (!found.ok()) {
-                return done(found.status(), origin);
-              }
-              const Entry entry = entry_of({}, found->item);
-              if (entry.version != 0) {
-                done(entry, origin);
-              } else {
-                done(Status(Reason::kNoSuchKey), origin);
-              }
-            });
+  kv_.get({region.keyspace, verb.key}, make_read_options(region, options),
+          [done = std::move(done)](const Result<kv::GetResult>& found,
+                                   const AnswerOrigin& origin) mutable {
+            if (!found.ok()) {
+              return done(found.status(), origin);
+            }
+            const Entry entry = entry_of({}, found->item);
+            if (entry.version != 0) {
+              done(entry, origin);
+            } else {
+              done(Status(Reason::kNoSuchKey), origin);
+            }
+          });
   return 0;
 }
 
 PeekResult Caches::peek_as_leader(const Get& verb, std::string& value) {
-  const Region* const region = regions_.find_here(verb.region);
-  if (region == nullptr || region->settings.is_at_home() || !admit(verb, {}).ok()) {
+  const Region* const region = regions_.find_cached(verb.region);
+  if (region == nullptr || region->settings.is_unlogged() ||
+      !authorize_and_validate(verb, {}).ok()) {
     return PeekResult::kNothing;
   }
   PeekResult result = PeekResult::kNothing;
@@ -141,42 +144,42 @@ PeekResult Caches::peek_as_leader(const Get& verb, std::string& value) {
       result = PeekResult::kAbsent;
     }
   };
-  keys_.try_get_here({region->keyspace, verb.key}, reading(*region, {}), copy);
+  kv_.try_get_locally({region->keyspace, verb.key}, make_read_options(*region, {}), copy);
   return result;
 }
 
 uint64_t Caches::run(const GetMany& verb, const Region& region, const CallOptions& options,
                      Done<GetMany> done) {
-  keys_.get_many({region.keyspace, verb.keys}, reading(region, options),
-                 [kept = OwnedVerb<GetMany>(verb), done = std::move(done)](
-                     const Result<kv::GetManyResult>& items, const AnswerOrigin& origin) mutable {
-                   if (!items.ok()) {
-                     return done(items.status(), origin);
-                   }
-                   EntryList entries;
-                   for (size_t at = 0; at < items->items.size(); ++at) {
-                     entries.entries.push_back(entry_of(kept->keys[at], items->items[at]));
-                   }
-                   done(std::move(entries), origin);
-                 });
+  kv_.get_many({region.keyspace, verb.keys}, make_read_options(region, options),
+               [owned_verb = OwnedVerb<GetMany>(verb), done = std::move(done)](
+                   const Result<kv::GetManyResult>& items, const AnswerOrigin& origin) mutable {
+                 if (!items.ok()) {
+                   return done(items.status(), origin);
+                 }
+                 EntryList entries;
+                 for (size_t at = 0; at < items->items.size(); ++at) {
+                   entries.entries.push_back(entry_of(owned_verb->keys[at], items->items[at]));
+                 }
+                 done(std::move(entries), origin);
+               });
   return 0;
 }
 
 uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& options,
                      Done<Put> done) {
-  keys_.write(kv::Put{.keyspace = region.keyspace,
-                      .key = verb.key,
-                      .value = verb.value,
-                      .lifetime = lifetime_of(verb.ttl, region)},
-              writing(region, options),
-              [done = std::move(done)](const Result<kv::PutResult>& written,
-                                       const AnswerOrigin& origin) mutable {
-                if (written.ok()) {
-                  done(PutResult{written->revision.value()}, origin);
-                } else {
-                  done(written.status(), origin);
-                }
-              });
+  kv_.write(kv::Put{.keyspace = region.keyspace,
+                    .key = verb.key,
+                    .value = verb.value,
+                    .lifetime = expiration_of(verb.ttl, region)},
+            make_write_options(region, options),
+            [done = std::move(done)](const Result<kv::PutResult>& written,
+                                     const AnswerOrigin& origin) mutable {
+              if (written.ok()) {
+                done(PutResult{written->revision.value()}, origin);
+              } else {
+                done(written.status(), origin);
+              }
+            });
   return 0;
 }
 
@@ -185,24 +188,25 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
   using Kind = kv::WriteCondition::Kind;
   const kv::WriteCondition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kModified,
                                      .number = verb.version};
-  keys_.write(kv::Put{.keyspace = region.keyspace,
-                      .key = verb.key,
-                      .value = verb.value,
-                      .lifetime = lifetime_of(verb.ttl, region),
-                      .condition = condition},
-              writing(region, options),
-              [done = std::move(done)](const Result<kv::PutResult>& written,
-                                       const AnswerOrigin& origin) mutable {
-                const bool has_changed = written.status().code() == Code::kPreconditionFailed ||
-                                         written.status().code() == Code::kAlreadyExists;
-                if (written.ok()) {
-                  done(CasResult{true, written->revision.value()}, origin);
-                } else if (has_changed) {
-                  done(CasResult{false, 0}, origin);
-                } else {
-                  done(written.status(), origin);
-                }
-              });
+  kv_.write(kv::Put{.keyspace = region.keyspace,
+                    .key = verb.key,
+                    .value = verb.value,
+                    .lifetime = expiration_of(verb.ttl, region),
+                    .condition = condition},
+            make_write_options(region, options),
+            [done = std::move(done)](const Result<kv::PutResult>& written,
+                                     const AnswerOrigin& origin) mutable {
+              const bool is_version_mismatch =
+                  written.status().code() == Code::kPreconditionFailed ||
+                  written.status().code() == Code::kAlreadyExists;
+              if (written.ok()) {
+                done(CasResult{true, written->revision.value()}, origin);
+              } else if (is_version_mismatch) {
+                done(CasResult{false, 0}, origin);
+              } else {
+                done(written.status(), origin);
+              }
+            });
   return 0;
 }
 
@@ -213,36 +217,36 @@ uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOption
                      Done<CasMany> done) {
   struct FanOut {
     CasManyResult answer;
-    size_t left;
+    size_t pending;
     Status failure;
     bool is_partly_done;
     Done<CasMany> done;
   };
-  const auto all =
+  const auto fan_out =
       std::make_shared<FanOut>(FanOut{{}, verb.items.size(), {}, false, std::move(done)});
-  all->answer.results.resize(verb.items.size());
+  fan_out->answer.results.resize(verb.items.size());
   for (size_t at = 0; at < verb.items.size(); ++at) {
     const CasMany::Item& item = verb.items[at];
-    CallOptions each = options;
-    each.key = key_of_item(options.key, at);
-    serve(Cas{verb.region, item.key, item.value, item.version, item.ttl}, region, each,
-          Done<Cas>([all, at](const Result<CasResult>& swapped, const AnswerOrigin& origin) {
+    CallOptions item_options = options;
+    item_options.key = item_idempotency_key(options.key, at);
+    serve(Cas{verb.region, item.key, item.value, item.version, item.ttl}, region, item_options,
+          Done<Cas>([fan_out, at](const Result<CasResult>& swapped, const AnswerOrigin& origin) {
             if (swapped.ok()) {
-              all->answer.results[at] = *swapped;
+              fan_out->answer.results[at] = *swapped;
             } else {
-              all->failure = worse_of(all->failure, swapped.status());
+              fan_out->failure = merge_errors(fan_out->failure, swapped.status());
             }
-            all->is_partly_done = all->is_partly_done || (swapped.ok() && swapped->swapped);
-            if (--all->left != 0) {
+            fan_out->is_partly_done = fan_out->is_partly_done || (swapped.ok() && swapped->swapped);
+            if (--fan_out->pending != 0) {
               return;
             }
-            if (!all->failure.ok() && all->is_partly_done) {
-              all->failure = partly_done(all->failure);
+            if (!fan_out->failure.ok() && fan_out->is_partly_done) {
+              fan_out->failure = partial_write_error(fan_out->failure);
             }
-            if (all->failure.ok()) {
-              all->done(std::move(all->answer), origin);
+            if (fan_out->failure.ok()) {
+              fan_out->done(std::move(fan_out->answer), origin);
             } else {
-              all->done(all->failure, origin);
+              fan_out->done(fan_out->failure, origin);
             }
           }));
   }
@@ -253,21 +257,23 @@ uint64_t Caches::run(const PutMany& verb, const Region& region, const CallOption
                      Done<PutMany> done) {
   kv::PutMany many{.keyspace = region.keyspace};
   for (const PutMany::Item& item : verb.items) {
-    many.items.push_back({item.key, item.value, lifetime_of(item.ttl, region)});
+    many.items.push_back({item.key, item.value, expiration_of(item.ttl, region)});
   }
-  keys_.put_many(many, writing(region, options), counting<kv::PutManyResult>(std::move(done)));
+  kv_.put_many(many, make_write_options(region, options),
+               count_callback<kv::PutManyResult>(std::move(done)));
   return 0;
 }
 
 uint64_t Caches::run(const Delete& verb, const Region& region, const CallOptions& options,
                      Done<Delete> done) {
   if (verb.keys.size() == 1) {
-    keys_.write(kv::Delete{.keyspace = region.keyspace, .key = verb.keys.front()},
-                writing(region, options), counting<kv::DeleteResult>(std::move(done)));
+    kv_.write(kv::Delete{.keyspace = region.keyspace, .key = verb.keys.front()},
+              make_write_options(region, options),
+              count_callback<kv::DeleteResult>(std::move(done)));
     return 0;
   }
-  keys_.delete_many({region.keyspace, verb.keys}, writing(region, options),
-                    counting<kv::DeleteResult>(std::move(done)));
+  kv_.delete_many({region.keyspace, verb.keys}, make_write_options(region, options),
+                  count_callback<kv::DeleteResult>(std::move(done)));
   return 0;
 }
 
@@ -278,8 +284,8 @@ struct Caches::PendingLoad {
   Duration timeout;
   std::unique_ptr<Caller> caller;  // null: no access control
   Done<Load> done;
-  std::optional<kv::KeyspaceId> keyspace = {};  // not set until the region is found
-  UnloggedRegions::KeyLocationRef place = {};   // null if the value is in the log
+  std::optional<kv::KeyspaceId> keyspace = {};    // not set until the region is found
+  UnloggedRegions::KeyLocationRef location = {};  // null if the value is in the log
 };
 
 // A Load reads a key; after a miss, one client is told to load the value while the others wait.
@@ -292,180 +298,186 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
          AnswerOrigin{});
     return 0;
   }
-  const auto loading = std::make_shared<PendingLoad>(
+  const auto pending_load = std::make_shared<PendingLoad>(
       PendingLoad{OwnedVerb<Load>(verb), options.timeout,
                   options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
                   std::move(done)});
   // A client that waits for another client to load the value must poll, because this node is not
   // notified. `group` is only set because waiters_.add() requires it.
-  return waiters_.add(
-      {.group = keys_.group_of(verb.key),
-       .subject = std::string(verb.key),
-       .until = options.until,
-       .attempt = [this, loading](uint64_t id) { try_load(id, loading); },
-       .expire = [loading] { loading->done(Result<LoadResult>(LoadResult()), AnswerOrigin{}); }});
+  return waiters_.add({.group = kv_.group_of(verb.key),
+                       .subject = std::string(verb.key),
+                       .deadline = options.wait_until,
+                       .attempt = [this, pending_load](uint64_t id) { try_load(id, pending_load); },
+                       .expire =
+                           [pending_load] {
+                             pending_load->done(Result<LoadResult>(LoadResult()), AnswerOrigin{});
+                           }});
 }
 
-void Caches::find_region(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
-  regions_.find(
-      loading->verb->region, [this, id, loading](const Status& found, const Region& region) {
-        const std::string_view key = loading->verb->key;
-        const bool is_at_home = found.ok() && region.settings.is_at_home();
-        Status status;
-        if (found.ok()) {
-          status = KeyPermissions::permit(loading->caller.get(), region.keyspace, *loading->verb);
-        } else {
-          status = found;
-        }
-        if (!status.ok()) {
-          end_attempt(id, loading, Result<LoadResult>(status), AnswerOrigin{});
-          return;
-        }
-        loading->keyspace = region.keyspace;
-        if (is_at_home) {
-          loading->place = homes_.place_of(region, key, loading->timeout);
-        } else {
-          loading->place = nullptr;
-        }
-        try_load(id, loading);
-      });
+void Caches::find_region(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load) {
+  regions_.find(pending_load->verb->region, [this, id, pending_load](const Status& found,
+                                                                     const Region& region) {
+    const std::string_view key = pending_load->verb->key;
+    const bool is_unlogged = found.ok() && region.settings.is_unlogged();
+    Status status;
+    if (found.ok()) {
+      status =
+          KeyPermissions::permit(pending_load->caller.get(), region.keyspace, *pending_load->verb);
+    } else {
+      status = found;
+    }
+    if (!status.ok()) {
+      end_attempt(id, pending_load, Result<LoadResult>(status), AnswerOrigin{});
+      return;
+    }
+    pending_load->keyspace = region.keyspace;
+    if (is_unlogged) {
+      pending_load->location = unlogged_regions_.locate(region, key, pending_load->timeout);
+    } else {
+      pending_load->location = nullptr;
+    }
+    try_load(id, pending_load);
+  });
 }
 
-void Caches::try_load(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
-  if (!loading->keyspace.has_value()) {
-    return find_region(id, loading);
+void Caches::try_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load) {
+  if (!pending_load->keyspace.has_value()) {
+    return find_region(id, pending_load);
   }
-  if (loading->place != nullptr) {
-    return load_at_home(id, loading);
+  if (pending_load->location != nullptr) {
+    return load_unlogged(id, pending_load);
   }
-  keys_.get({*loading->keyspace, loading->verb->key},
-            {.timeout = loading->timeout,
-             .caller = loading->caller.get(),
-             .routing = to_log(*loading->keyspace)},
-            [this, id, loading, alive = waiters_.alive()](const Result<kv::GetResult>& found,
-                                                          const AnswerOrigin& origin) {
-              if (!alive) {
-                return;
-              }
-              if (found.status().code() == Code::kNotFound) {
-                claim(id, loading);
-              } else if (!found.ok()) {
-                end_attempt(id, loading, Result<LoadResult>(found.status()), origin);
-              } else {
-                const Entry entry = entry_of({}, found->item);
-                end_attempt(id, loading,
-                            Result<LoadResult>(
-                                LoadResult{entry.version != 0, entry.value, entry.version, {}}),
-                            origin);
-              }
-            });
+  kv_.get({*pending_load->keyspace, pending_load->verb->key},
+          {.timeout = pending_load->timeout,
+           .caller = pending_load->caller.get(),
+           .routing = logged_routing(*pending_load->keyspace)},
+          [this, id, pending_load, alive = waiters_.alive()](const Result<kv::GetResult>& found,
+                                                             const AnswerOrigin& origin) {
+            if (!alive) {
+              return;
+            }
+            if (found.status().code() == Code::kNotFound) {
+              claim_load(id, pending_load);
+            } else if (!found.ok()) {
+              end_attempt(id, pending_load, Result<LoadResult>(found.status()), origin);
+            } else {
+              const Entry entry = entry_of({}, found->item);
+              end_attempt(id, pending_load,
+                          Result<LoadResult>(
+                              LoadResult{entry.version != 0, entry.value, entry.version, {}}),
+                          origin);
+            }
+          });
 }
 
-void Caches::load_at_home(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
+void Caches::load_unlogged(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load) {
   using coherence::HomeAnswer;
-  homes_.get(loading->place, [this, id, loading, alive = waiters_.alive()](
-                                 const Status& status, const HomeAnswer& found,
-                                 const AnswerOrigin& origin) {
+  unlogged_regions_.get(pending_load->location, [this, id, pending_load, alive = waiters_.alive()](
+                                                    const Status& status, const HomeAnswer& found,
+                                                    const AnswerOrigin& origin) {
     if (!alive) {
       return;
     }
     const bool has_value = found.state == HomeAnswer::KeyState::kValue;
     if (!status.ok() || has_value) {
       if (status.ok()) {
-        end_attempt(id, loading, LoadResult{true, found.value, found.number, {}}, origin);
+        end_attempt(id, pending_load, LoadResult{true, found.value, found.number, {}}, origin);
       } else {
-        end_attempt(id, loading, status, origin);
+        end_attempt(id, pending_load, status, origin);
       }
       return;
     }
-    homes_.claim(loading->place, loading->verb->lease,
-                 [this, id, loading, alive](const Status& claimed, const HomeAnswer& answer,
-                                            const AnswerOrigin& from) {
-                   if (alive) {
-                     const LoadAttemptId load(answer.is_done ? answer.number : 0);
-                     if (claimed.ok()) {
-                       end_attempt(id, loading, LoadResult{.load = load}, from);
-                     } else {
-                       end_attempt(id, loading, claimed, from);
-                     }
-                   }
-                 });
+    unlogged_regions_.claim(
+        pending_load->location, pending_load->verb->lease,
+        [this, id, pending_load, alive](const Status& claim_status, const HomeAnswer& answer,
+                                        const AnswerOrigin& claim_origin) {
+          if (alive) {
+            const LoadAttemptId load(answer.succeeded ? answer.number : 0);
+            if (claim_status.ok()) {
+              end_attempt(id, pending_load, LoadResult{.load = load}, claim_origin);
+            } else {
+              end_attempt(id, pending_load, claim_status, claim_origin);
+            }
+          }
+        });
   });
 }
 
 // After a cache miss, only one client should load the value. Clients compete for that right by
 // writing a placeholder (kLoadingMark) if the key is absent. The placeholder expires with the
 // lease.
-void Caches::claim(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
-  keys_.write(kv::Put{.keyspace = *loading->keyspace,
-                      .key = loading->verb->key,
-                      .value = kLoadingMark,
-                      .lifetime = kv::Expiration::lasting(loading->verb->lease),
-                      .condition = {.kind = kv::WriteCondition::Kind::kAbsent}},
-              {.timeout = loading->timeout,
-               .caller = loading->caller.get(),
-               .routing = to_log(*loading->keyspace)},
-              [this, id, loading, alive = waiters_.alive()](const Result<kv::PutResult>& written,
-                                                            const AnswerOrigin& origin) {
-                if (!alive) {
-                  return;
-                }
-                const bool is_late = written.status().code() == Code::kAlreadyExists;
-                if (written.ok()) {
-                  end_attempt(id, loading,
-                              LoadResult{.load = LoadAttemptId(written->revision.value())}, origin);
-                } else if (is_late) {
-                  end_attempt(id, loading, LoadResult{}, origin);
-                } else {
-                  end_attempt(id, loading, written.status(), origin);
-                }
-              });
+void Caches::claim_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load) {
+  kv_.write(kv::Put{.keyspace = *pending_load->keyspace,
+                    .key = pending_load->verb->key,
+                    .value = kLoadingMark,
+                    .lifetime = kv::Expiration::with_ttl(pending_load->verb->lease),
+                    .condition = {.kind = kv::WriteCondition::Kind::kAbsent}},
+            {.timeout = pending_load->timeout,
+             .caller = pending_load->caller.get(),
+             .routing = logged_routing(*pending_load->keyspace)},
+            [this, id, pending_load, alive = waiters_.alive()](const Result<kv::PutResult>& written,
+                                                               const AnswerOrigin& origin) {
+              if (!alive) {
+                return;
+              }
+              const bool is_already_claimed = written.status().code() == Code::kAlreadyExists;
+              if (written.ok()) {
+                end_attempt(id, pending_load,
+                            LoadResult{.load = LoadAttemptId(written->revision.value())}, origin);
+              } else if (is_already_claimed) {
+                end_attempt(id, pending_load, LoadResult{}, origin);
+              } else {
+                end_attempt(id, pending_load, written.status(), origin);
+              }
+            });
 }
 
-void Caches::end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& loading,
+void Caches::end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load,
                          const Result<LoadResult>& answer, const AnswerOrigin& origin) {
-  if (is_misrouted(answer.status()) && loading->keyspace.has_value()) {
-    regions_.learn(*std::exchange(loading->keyspace, std::nullopt), answer.status());
+  if (is_misrouted(answer.status()) && pending_load->keyspace.has_value()) {
+    regions_.invalidate_if_misrouted(*std::exchange(pending_load->keyspace, std::nullopt),
+                                     answer.status());
   }
-  const bool is_busy = answer.ok() && Load::is_empty(*answer);
+  const bool is_loading_elsewhere = answer.ok() && Load::is_empty(*answer);
   const Waiters::NextAction next = waiters_.end_attempt(
-      id, is_busy ? Waiters::Outcome::kFailed : Waiters::Outcome::kServed, origin.index);
+      id, is_loading_elsewhere ? Waiters::Outcome::kFailed : Waiters::Outcome::kServed,
+      origin.index);
   if (next == Waiters::NextAction::kAnswer) {
-    loading->done(answer, origin);
+    pending_load->done(answer, origin);
   } else if (next == Waiters::NextAction::kUndo && answer.ok() && !answer->load.none()) {
     // The client was chosen to load the missing value, but has disconnected. Release its claim, so
     // that the next client need not wait for the claim's lease to expire.
-    if (loading->place != nullptr) {
-      return homes_.release(loading->place, answer->load.value());
+    if (pending_load->location != nullptr) {
+      return unlogged_regions_.release_claim(pending_load->location, answer->load.value());
     }
-    keys_.write(kv::Delete{.keyspace = *loading->keyspace,
-                           .key = loading->verb->key,
-                           .condition = {.kind = kv::WriteCondition::Kind::kModified,
-                                         .number = answer->load.value()}},
-                {}, [](const Result<kv::DeleteResult>&, const AnswerOrigin&) {});
+    kv_.write(kv::Delete{.keyspace = *pending_load->keyspace,
+                         .key = pending_load->verb->key,
+                         .condition = {.kind = kv::WriteCondition::Kind::kModified,
+                                       .number = answer->load.value()}},
+              {}, [](const Result<kv::DeleteResult>&, const AnswerOrigin&) {});
   }
 }
 
 uint64_t Caches::run(const CompleteLoad& verb, const Region& region, const CallOptions& options,
                      Done<CompleteLoad> done) {
-  keys_.write(kv::Put{.keyspace = region.keyspace,
-                      .key = verb.key,
-                      .value = verb.value,
-                      .lifetime = lifetime_of(verb.ttl, region),
-                      .condition = {.kind = kv::WriteCondition::Kind::kModified,
-                                    .number = verb.load.value()}},
-              writing(region, options),
-              [done = std::move(done)](const Result<kv::PutResult>& written,
-                                       const AnswerOrigin& origin) mutable {
-                const bool is_void = written.status().code() == Code::kPreconditionFailed;
-                if (written.ok()) {
-                  done(PutResult{written->revision.value()}, origin);
-                } else if (is_void) {
-                  done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
-                } else {
-                  done(written.status(), origin);
-                }
-              });
+  kv_.write(kv::Put{.keyspace = region.keyspace,
+                    .key = verb.key,
+                    .value = verb.value,
+                    .lifetime = expiration_of(verb.ttl, region),
+                    .condition = {.kind = kv::WriteCondition::Kind::kModified,
+                                  .number = verb.load.value()}},
+            make_write_options(region, options),
+            [done = std::move(done)](const Result<kv::PutResult>& written,
+                                     const AnswerOrigin& origin) mutable {
+              const bool is_claim_lost = written.status().code() == Code::kPreconditionFailed;
+              if (written.ok()) {
+                done(PutResult{written->revision.value()}, origin);
+              } else if (is_claim_lost) {
+                done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
+              } else {
+                done(written.status(), origin);
+              }
+            });
   return 0;
 }
 
@@ -482,31 +494,32 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
     Done<Invalidate> done;
     UniqueFunction<void(const std::shared_ptr<InvalidationSweep>&, const Caller*)> step;
   };
-  const auto steps =
+  const auto sweep_state =
       std::make_shared<InvalidationSweep>(InvalidationSweep{.begin = std::string(verb.prefix),
                                                             .end = kv::prefix_end(verb.prefix),
                                                             .keyspace = region.keyspace,
                                                             .timeout = options.timeout,
                                                             .done = std::move(done),
                                                             .step = {}});
-  steps->step = [this](const std::shared_ptr<InvalidationSweep>& all, const Caller* caller) {
-    keys_.delete_range(
-        {.keyspace = all->keyspace, .range = {all->begin, all->end}},
-        {.timeout = all->timeout, .caller = caller, .routing = to_log(all->keyspace)},
-        [all, alive = waiters().alive()](const Result<kv::DeleteResult>& removed,
-                                         const AnswerOrigin& origin) {
+  sweep_state->step = [this](const std::shared_ptr<InvalidationSweep>& sweep,
+                             const Caller* caller) {
+    kv_.delete_range(
+        {.keyspace = sweep->keyspace, .range = {sweep->begin, sweep->end}},
+        {.timeout = sweep->timeout, .caller = caller, .routing = logged_routing(sweep->keyspace)},
+        [sweep, alive = waiters().alive()](const Result<kv::DeleteResult>& removed,
+                                           const AnswerOrigin& origin) {
           if (!removed.ok()) {
-            return all->done(removed.status(), origin);
+            return sweep->done(removed.status(), origin);
           }
-          all->count += removed->count;
+          sweep->count += removed->count;
           if (removed->more && alive) {
-            all->step(all, nullptr);  // the first step has checked the caller's rights
+            sweep->step(sweep, nullptr);  // the first step has checked the caller's rights
             return;
           }
-          all->done(CountResult{all->count}, origin);
+          sweep->done(CountResult{sweep->count}, origin);
         });
   };
-  steps->step(steps, options.caller);
+  sweep_state->step(sweep_state, options.caller);
   return 0;
 }
 
@@ -534,22 +547,22 @@ RegionUsageStats usage_of(const coherence::CacheFront& front, kv::KeyspaceId reg
 
 uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done<Info> done) {
   const Settings& settings = region.settings;
-  const Result<RedisAddress> redis = parse_redis(settings.redis);
-  auto tell = [settings, has_own = region.birth != 0,
-               address = redis.ok() ? redis->shown() : std::string(),
-               done = std::move(done)](std::vector<RegionUsageStats> nodes) mutable {
+  const Result<RedisAddress> redis = parse_redis_url(settings.redis);
+  auto respond = [settings, is_configured = region.created_at_micros != 0,
+                  address = redis.ok() ? redis->to_redacted_string() : std::string(),
+                  done = std::move(done)](std::vector<RegionUsageStats> nodes) mutable {
     done(Result<RegionInfo>(RegionInfo{settings.entries_max, settings.bytes_max, settings.eviction,
                                        settings.ttl, settings.backing, address, settings.write_back,
-                                       has_own, std::move(nodes)}),
+                                       is_configured, std::move(nodes)}),
          AnswerOrigin{});
   };
-  if (gather_) {
-    gather_(region.keyspace, std::move(tell));
+  if (stats_collector_) {
+    stats_collector_(region.keyspace, std::move(respond));
   } else {
     if (front_ == nullptr) {
-      tell(std::vector<RegionUsageStats>());
+      respond(std::vector<RegionUsageStats>());
     } else {
-      tell(std::vector<RegionUsageStats>{usage_of(*front_, region.keyspace)});
+      respond(std::vector<RegionUsageStats>{usage_of(*front_, region.keyspace)});
     }
   }
   return 0;
@@ -563,14 +576,14 @@ using coherence::HomeRequest;
 
 bool has_value(const HomeAnswer& answer) { return answer.state == HomeAnswer::KeyState::kValue; }
 
-Entry home_entry(std::string_view key, const HomeAnswer& answer) {
+Entry unlogged_entry(std::string_view key, const HomeAnswer& answer) {
   if (has_value(answer)) {
-    return Entry{key, answer.value, answer.number, answer.expires};
+    return Entry{key, answer.value, answer.number, answer.expires_at};
   }
   return Entry{.key = key};
 }
 
-Duration home_ttl(Duration ttl, const Region& region) {
+Duration effective_ttl(Duration ttl, const Region& region) {
   return ttl == Duration() ? region.settings.ttl : ttl;
 }
 
@@ -595,22 +608,23 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
 // unknown, and the client may retry with its idempotency key.
 template <class Answer>
 struct WriteFanOut {
-  WriteFanOut(size_t calls, UniqueFunction<void(const Result<Answer>&, const AnswerOrigin&)> finish)
-      : left(calls), done(std::move(finish)) {}
+  WriteFanOut(size_t write_count,
+              UniqueFunction<void(const Result<Answer>&, const AnswerOrigin&)> finish)
+      : pending(write_count), done(std::move(finish)) {}
 
-  void arrive(const Status& status, const AnswerOrigin& origin) {
+  void on_write_done(const Status& status, const AnswerOrigin& origin) {
     is_partly_done = is_partly_done || status.ok();
-    failure = worse_of(failure, status);
-    if (--left != 0) {
+    failure = merge_errors(failure, status);
+    if (--pending != 0) {
       return;
     }
     if (!failure.ok() && is_partly_done) {
-      failure = partly_done(failure);
+      failure = partial_write_error(failure);
     }
     done(failure.ok() ? Result<Answer>(answer) : Result<Answer>(failure), origin);
   }
 
-  size_t left;
+  size_t pending;
   Answer answer = {};
   Status failure = {};
   bool is_partly_done = false;
@@ -621,10 +635,10 @@ class HomeReadFanOut final : public ReadFanOut,
                              public std::enable_shared_from_this<HomeReadFanOut> {
  public:
   using Finish = UniqueFunction<void(const Result<EntryList>&, const AnswerOrigin&)>;
-  HomeReadFanOut(UnloggedRegions& homes, const Region& region, const GetMany& verb,
+  HomeReadFanOut(UnloggedRegions& regions, const Region& region, const GetMany& verb,
                  Duration timeout, Finish done)
       : ReadFanOut(verb.keys.size()),
-        homes_(homes),
+        regions_(regions),
         region_(region),
         timeout_(timeout),
         keys_(verb.keys.begin(), verb.keys.end()),
@@ -635,24 +649,24 @@ class HomeReadFanOut final : public ReadFanOut,
 
  private:
   void start(size_t at) override {
-    homes_.get(homes_.place_of(region_, keys_[at], timeout_),
-               [all = shared_from_this(), at](const Status& status, const HomeAnswer& answer,
-                                              const AnswerOrigin& origin) {
-                 if (all->add_result(status, answer.value.size())) {
-                   Entry entry = home_entry(all->keys_[at], answer);
-                   all->values_[at] = entry.value;
-                   entry.value = all->values_[at];
-                   all->answer_.entries[at] = entry;
-                 }
-                 all->origin_ = origin;
-                 all->ended();
-               });
+    regions_.get(regions_.locate(region_, keys_[at], timeout_),
+                 [fan_out = shared_from_this(), at](const Status& status, const HomeAnswer& answer,
+                                                    const AnswerOrigin& origin) {
+                   if (fan_out->add_result(status, answer.value.size())) {
+                     Entry entry = unlogged_entry(fan_out->keys_[at], answer);
+                     fan_out->values_[at] = entry.value;
+                     entry.value = fan_out->values_[at];
+                     fan_out->answer_.entries[at] = entry;
+                   }
+                   fan_out->origin_ = origin;
+                   fan_out->on_read_done();
+                 });
   }
   void finish(const Status& failure) override {
     done_(failure.ok() ? Result<EntryList>(answer_) : Result<EntryList>(failure), origin_);
   }
 
-  UnloggedRegions& homes_;
+  UnloggedRegions& regions_;
   const Region region_;
   const Duration timeout_;
   const std::vector<std::string> keys_;
@@ -664,31 +678,35 @@ class HomeReadFanOut final : public ReadFanOut,
 
 }  // namespace
 
-void Caches::run_at_home(const Get& verb, const Region& region, const CallOptions& options,
-                         Done<Get> done) {
-  homes_.get(homes_.place_of(region, verb.key, options.timeout),
-             [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                      const AnswerOrigin& origin) mutable {
-               if (!status.ok()) {
-                 done(status, origin);
-               } else if (has_value(answer)) {
-                 done(home_entry({}, answer), origin);
-               } else {
-                 done(Status(Reason::kNoSuchKey), origin);
-               }
-             });
+void Caches::run_unlogged(const Get& verb, const Region& region, const CallOptions& options,
+                          Done<Get> done) {
+  unlogged_regions_.get(unlogged_regions_.locate(region, verb.key, options.timeout),
+                        [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                                                 const AnswerOrigin& origin) mutable {
+                          if (!status.ok()) {
+                            done(status, origin);
+                          } else if (has_value(answer)) {
+                            done(unlogged_entry({}, answer), origin);
+                          } else {
+                            done(Status(Reason::kNoSuchKey), origin);
+                          }
+                        });
 }
 
-void Caches::run_at_home(const GetMany& verb, const Region& region, const CallOptions& options,
-                         Done<GetMany> done) {
-  std::make_shared<HomeReadFanOut>(homes_, region, verb, options.timeout, std::move(done))->go_on();
+void Caches::run_unlogged(const GetMany& verb, const Region& region, const CallOptions& options,
+                          Done<GetMany> done) {
+  std::make_shared<HomeReadFanOut>(unlogged_regions_, region, verb, options.timeout,
+                                   std::move(done))
+      ->start_more_reads();
 }
 
-void Caches::run_at_home(const Put& verb, const Region& region, const CallOptions& options,
-                         Done<Put> done) {
-  homes_.write(
-      homes_.place_of(region, verb.key, options.timeout),
-      {.value = verb.value, .ttl = home_ttl(verb.ttl, region), .once = write_id_of(verb, options)},
+void Caches::run_unlogged(const Put& verb, const Region& region, const CallOptions& options,
+                          Done<Put> done) {
+  unlogged_regions_.write(
+      unlogged_regions_.locate(region, verb.key, options.timeout),
+      {.value = verb.value,
+       .ttl = effective_ttl(verb.ttl, region),
+       .write_id = write_id_of(verb, options)},
       [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                const AnswerOrigin& origin) mutable {
         done(status.ok() ? Result<PutResult>(PutResult{answer.number}) : Result<PutResult>(status),
@@ -696,82 +714,88 @@ void Caches::run_at_home(const Put& verb, const Region& region, const CallOption
       });
 }
 
-void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOptions& options,
-                         Done<PutMany> done) {
-  const auto all = std::make_shared<WriteFanOut<CountResult>>(verb.items.size(), std::move(done));
+void Caches::run_unlogged(const PutMany& verb, const Region& region, const CallOptions& options,
+                          Done<PutMany> done) {
+  const auto fan_out =
+      std::make_shared<WriteFanOut<CountResult>>(verb.items.size(), std::move(done));
   coherence::WriteId id = write_id_of(verb, options);
   for (const PutMany::Item& item : verb.items) {
     ++id.item;
-    homes_.write(homes_.place_of(region, item.key, options.timeout),
-                 {.value = item.value, .ttl = home_ttl(item.ttl, region), .once = id},
-                 [all](const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) {
-                   if (answer.is_done) {
-                     ++all->answer.count;
-                   }
-                   all->arrive(status, origin);
-                 });
+    unlogged_regions_.write(
+        unlogged_regions_.locate(region, item.key, options.timeout),
+        {.value = item.value, .ttl = effective_ttl(item.ttl, region), .write_id = id},
+        [fan_out](const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) {
+          if (answer.succeeded) {
+            ++fan_out->answer.count;
+          }
+          fan_out->on_write_done(status, origin);
+        });
   }
 }
 
-void Caches::run_at_home(const Delete& verb, const Region& region, const CallOptions& options,
-                         Done<Delete> done) {
-  const auto all = std::make_shared<WriteFanOut<CountResult>>(verb.keys.size(), std::move(done));
+void Caches::run_unlogged(const Delete& verb, const Region& region, const CallOptions& options,
+                          Done<Delete> done) {
+  const auto fan_out =
+      std::make_shared<WriteFanOut<CountResult>>(verb.keys.size(), std::move(done));
   coherence::WriteId id = write_id_of(verb, options);
   for (const std::string_view key : verb.keys) {
     ++id.item;
-    homes_.write(homes_.place_of(region, key, options.timeout), {.removes = true, .once = id},
-                 [all](const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) {
-                   all->answer.count += answer.count;
-                   all->arrive(status, origin);
-                 });
+    unlogged_regions_.write(
+        unlogged_regions_.locate(region, key, options.timeout), {.is_delete = true, .write_id = id},
+        [fan_out](const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) {
+          fan_out->answer.count += answer.count;
+          fan_out->on_write_done(status, origin);
+        });
   }
 }
 
-void Caches::run_at_home(const Cas& verb, const Region& region, const CallOptions& options,
-                         Done<Cas> done) {
+void Caches::run_unlogged(const Cas& verb, const Region& region, const CallOptions& options,
+                          Done<Cas> done) {
   using Condition = HomeRequest::Condition;
-  homes_.write(homes_.place_of(region, verb.key, options.timeout),
-               {.value = verb.value,
-                .ttl = home_ttl(verb.ttl, region),
-                .condition = verb.version == 0 ? Condition::kAbsent : Condition::kNumber,
-                .number = verb.version,
-                .once = write_id_of(verb, options)},
-               [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                        const AnswerOrigin& origin) mutable {
-                 const CasResult swapped{answer.is_done, answer.is_done ? answer.number : 0};
-                 done(status.ok() ? Result<CasResult>(swapped) : Result<CasResult>(status), origin);
-               });
+  unlogged_regions_.write(
+      unlogged_regions_.locate(region, verb.key, options.timeout),
+      {.value = verb.value,
+       .ttl = effective_ttl(verb.ttl, region),
+       .condition = verb.version == 0 ? Condition::kAbsent : Condition::kNumber,
+       .number = verb.version,
+       .write_id = write_id_of(verb, options)},
+      [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                               const AnswerOrigin& origin) mutable {
+        const CasResult swapped{answer.succeeded, answer.succeeded ? answer.number : 0};
+        done(status.ok() ? Result<CasResult>(swapped) : Result<CasResult>(status), origin);
+      });
 }
 
-void Caches::run_at_home(const CompleteLoad& verb, const Region& region, const CallOptions& options,
-                         Done<CompleteLoad> done) {
-  homes_.write(homes_.place_of(region, verb.key, options.timeout),
-               {.value = verb.value,
-                .ttl = home_ttl(verb.ttl, region),
-                .condition = HomeRequest::Condition::kNumber,
-                .number = verb.load.value(),
-                .once = write_id_of(verb, options)},
-               [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                        const AnswerOrigin& origin) mutable {
-                 if (!status.ok()) {
-                   done(status, origin);
-                 } else if (answer.is_done) {
-                   done(PutResult{answer.number}, origin);
-                 } else {
-                   done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
-                 }
-               });
+void Caches::run_unlogged(const CompleteLoad& verb, const Region& region,
+                          const CallOptions& options, Done<CompleteLoad> done) {
+  unlogged_regions_.write(unlogged_regions_.locate(region, verb.key, options.timeout),
+                          {.value = verb.value,
+                           .ttl = effective_ttl(verb.ttl, region),
+                           .condition = HomeRequest::Condition::kNumber,
+                           .number = verb.load.value(),
+                           .write_id = write_id_of(verb, options)},
+                          [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                                                   const AnswerOrigin& origin) mutable {
+                            if (!status.ok()) {
+                              done(status, origin);
+                            } else if (answer.succeeded) {
+                              done(PutResult{answer.number}, origin);
+                            } else {
+                              done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
+                            }
+                          });
 }
 
-void Caches::run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
-                         Done<Invalidate> done) {
-  homes_.sweep(region, {.verb = HomeRequest::Verb::kSweep, .key = verb.prefix}, options.timeout,
-               [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                        const AnswerOrigin& origin) mutable {
-                 done(status.ok() ? Result<CountResult>(CountResult{answer.count})
-                                  : Result<CountResult>(status),
-                      origin);
-               });
+void Caches::run_unlogged(const Invalidate& verb, const Region& region, const CallOptions& options,
+                          Done<Invalidate> done) {
+  unlogged_regions_.sweep_all_groups(
+      region, {.verb = HomeRequest::Verb::kSweep, .key = verb.prefix}, options.timeout,
+      [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                               const AnswerOrigin& origin) mutable {
+        done(status.ok() ? Result<CountResult>(CountResult{answer.count})
+                         : Result<CountResult>(status),
+             origin);
+      });
 }
 
 }  // namespace quorate::service::cache

@@ -52,34 +52,35 @@ class KeyPermissions {
     if (caller == nullptr) {
       return Status::success();
     }
-    KeyPermissions needs(*caller, keyspace, V::kVerb.name);
-    verb.need(needs);
-    return needs.status_;
+    KeyPermissions permissions(*caller, keyspace, V::kVerb.name);
+    verb.need(permissions);
+    return permissions.status_;
   }
 
-  void key(int wanted, std::string_view name) {
-    note(caller_.may(static_cast<uint8_t>(wanted), place_, name), name);
+  void key(int required_rights, std::string_view name) {
+    record_check(caller_.is_allowed(static_cast<uint8_t>(required_rights), scope_, name), name);
   }
-  void prefix(int wanted, std::string_view begin) {
-    note(caller_.may_range(static_cast<uint8_t>(wanted), place_, begin, kv::prefix_end(begin)),
-         begin);
+  void prefix(int required_rights, std::string_view begin) {
+    record_check(caller_.is_range_allowed(static_cast<uint8_t>(required_rights), scope_, begin,
+                                          kv::prefix_end(begin)),
+                 begin);
   }
 
  private:
   KeyPermissions(const Caller& caller, kv::KeyspaceId keyspace, std::string_view verb)
       : caller_(caller),
-        place_{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()},
-        verb_(verb) {}
+        scope_{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()},
+        verb_name_(verb) {}
 
-  void note(bool may, std::string_view name) {
-    if (!may && status_.ok()) {
-      status_ = not_permitted(caller_, verb_, name);
+  void record_check(bool is_allowed, std::string_view name) {
+    if (!is_allowed && status_.ok()) {
+      status_ = permission_error(caller_, verb_name_, name);
     }
   }
 
   const Caller& caller_;
-  const Caller::AccessScope place_;
-  const std::string_view verb_;
+  const Caller::AccessScope scope_;
+  const std::string_view verb_name_;
   Status status_;
 };
 
@@ -117,19 +118,21 @@ class Caches final : public PolledApi {
   // cluster.
   void set_front(coherence::CacheFront& front) {
     front_ = &front;
-    reader_.set_front(front);
+    caching_proposer_.set_front(front);
     regions_.set_front(front);
-    homes_.set_front(front);
+    unlogged_regions_.set_front(front);
     flusher_.set_front(front);
   }
   // Sets the backing store for regions of this kind. `backing` must outlive this object.
-  void set_backing(BackingKind kind, BackingStore& backing) { homes_.set_backing(kind, backing); }
+  void set_backing(BackingKind kind, BackingStore& backing) {
+    unlogged_regions_.set_backing(kind, backing);
+  }
 
   template <class V, class F>
   uint64_t call(const V& verb, const CallOptions& options, F done) {
-    const Result<Validated<V>> checked = admit(verb, options);
-    if (!checked.ok()) {
-      done(Result<typename V::Answer>(checked.status()), AnswerOrigin{});
+    const Result<Validated<V>> validated = authorize_and_validate(verb, options);
+    if (!validated.ok()) {
+      done(Result<typename V::Answer>(validated.status()), AnswerOrigin{});
       return 0;
     }
     if constexpr (std::same_as<V, Load>) {
@@ -152,17 +155,17 @@ class Caches final : public PolledApi {
       regions_.list(verb, options.mode, Done<V>(std::move(done)));
       return 0;
     } else {
-      return look_up(*checked, options, std::move(done));
+      return resolve_region_and_serve(*validated, options, std::move(done));
     }
   }
 
   // Sets the function that collects cache statistics from all nodes. Without it, a node reports
   // only its own statistics.
-  void set_gather(Gather gather) { gather_ = std::move(gather); }
+  void set_stats_collector(Gather collector) { stats_collector_ = std::move(collector); }
   // A write-back region acknowledges a write from memory and saves it later. This makes all such
   // regions save at once, because the node is stopping.
-  void save_all() { flusher_.expedite(); }
-  [[nodiscard]] bool is_saved() const { return flusher_.is_done(); }
+  void expedite_flush() { flusher_.expedite(); }
+  [[nodiscard]] bool is_flushed() const { return flusher_.is_done(); }
   // Looks up a region (a named cache) and passes it to `found`.
   void find_region(std::string_view name, RegionCatalog::Found found) {
     regions_.find(name, std::move(found));
@@ -171,7 +174,7 @@ class Caches final : public PolledApi {
   // A leader keeps no cache lines of such values, so peek() cannot find them. Never waits.
   [[nodiscard]] PeekResult peek_as_leader(const Get& verb, std::string& value);
   // A key-value API whose reads go through this node's cache.
-  [[nodiscard]] kv::Api& keys() { return keys_; }
+  [[nodiscard]] kv::Api& kv_api() { return kv_; }
 
   // The protocol frontends expect the following members in the API of every service (verb/api.h).
   template <class V>
@@ -180,7 +183,7 @@ class Caches final : public PolledApi {
   static constexpr bool can_be_fenced() {
     return false;
   }
-  void give_up(uint64_t call) override { waiters_.give_up(call); }
+  void give_up(uint64_t call) override { waiters_.cancel(call); }
   void poll(Instant now) override {
     waiters_.poll(now);
     flusher_.poll(now);
@@ -199,7 +202,8 @@ class Caches final : public PolledApi {
 
  private:
   template <class V>
-  [[nodiscard]] static Result<Validated<V>> admit(const V& verb, const CallOptions& options) {
+  [[nodiscard]] static Result<Validated<V>> authorize_and_validate(const V& verb,
+                                                                   const CallOptions& options) {
     RETURN_IF_ERROR(permit(options.caller, Verbs::kService, verb));
     if (!options.fence.none()) {
       return Status(Code::kInvalidArgument, "cache commands do not support a fence");
@@ -209,32 +213,34 @@ class Caches final : public PolledApi {
   // Wraps `done` to detect stale region settings. If a group rejects the request because this node
   // used outdated settings, the wrapper tells regions_ to fetch them again.
   template <class V, class F>
-  Done<V> checking_region(const Region& region, F done) {
+  Done<V> with_stale_region_check(const Region& region, F done) {
     return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
                const Result<typename V::Answer>& answer, const AnswerOrigin& origin) mutable {
       if (!answer.ok() && alive) {
-        regions_.learn(keyspace, answer.status());
+        regions_.invalidate_if_misrouted(keyspace, answer.status());
       }
       done(answer, origin);
     };
   }
   template <class V, class F>
-  uint64_t look_up(Validated<V> checked, const CallOptions& options, F done) {
-    const V& verb = *checked;
+  uint64_t resolve_region_and_serve(Validated<V> validated, const CallOptions& options, F done) {
+    const V& verb = *validated;
     static_assert(!MayBlock<V>,
                   "V must not block: a call cannot be cancelled during region lookup");
-    if (const Region* const here = regions_.find_here(verb.region)) {
-      return serve(verb, Region(*here), options, checking_region<V>(*here, std::move(done)));
+    if (const Region* const cached_region = regions_.find_cached(verb.region)) {
+      return serve(verb, Region(*cached_region), options,
+                   with_stale_region_check<V>(*cached_region, std::move(done)));
     }
     // Copy the Caller: the original is valid only until this function returns, and the region
     // lookup may finish later.
     auto caller = options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller);
-    regions_.find(verb.region, [this, kept = OwnedVerb<V>(verb), options = CallOptions(options),
-                                caller = std::move(caller), done = std::move(done)](
-                                   const Status& status, const Region& region) mutable {
+    regions_.find(verb.region, [this, owned_verb = OwnedVerb<V>(verb),
+                                options = CallOptions(options), caller = std::move(caller),
+                                done = std::move(done)](const Status& status,
+                                                        const Region& region) mutable {
       options.caller = caller.get();
       if (status.ok()) {
-        serve(*kept, region, options, checking_region<V>(region, std::move(done)));
+        serve(*owned_verb, region, options, with_stale_region_check<V>(region, std::move(done)));
       } else {
         done(Result<typename V::Answer>(status), AnswerOrigin{});
       }
@@ -242,7 +248,7 @@ class Caches final : public PolledApi {
     return 0;
   }
 
-  // Calls run_at_home() if the region's values live in the memory of the group leaders, and run()
+  // Calls run_unlogged() if the region's values live in the memory of the group leaders, and run()
   // if they are in the log.
   template <class V>
   uint64_t serve(const V& verb, const Region& region, const CallOptions& options, Done<V> done) {
@@ -252,30 +258,30 @@ class Caches final : public PolledApi {
         done(Result<typename V::Answer>(std::move(status)), AnswerOrigin{});
         return 0;
       }
-      if (region.settings.is_at_home()) {
-        run_at_home(verb, region, options, std::move(done));
+      if (region.settings.is_unlogged()) {
+        run_unlogged(verb, region, options, std::move(done));
         return 0;
       }
     }
     return run(verb, region, options, std::move(done));
   }
   using HomeVerb = std::variant<Get, GetMany, Put, PutMany, Delete, Cas, CompleteLoad, Invalidate>;
-  void run_at_home(const Get& verb, const Region& region, const CallOptions& options,
-                   Done<Get> done);
-  void run_at_home(const GetMany& verb, const Region& region, const CallOptions& options,
-                   Done<GetMany> done);
-  void run_at_home(const Put& verb, const Region& region, const CallOptions& options,
-                   Done<Put> done);
-  void run_at_home(const PutMany& verb, const Region& region, const CallOptions& options,
-                   Done<PutMany> done);
-  void run_at_home(const Delete& verb, const Region& region, const CallOptions& options,
-                   Done<Delete> done);
-  void run_at_home(const Cas& verb, const Region& region, const CallOptions& options,
-                   Done<Cas> done);
-  void run_at_home(const CompleteLoad& verb, const Region& region, const CallOptions& options,
-                   Done<CompleteLoad> done);
-  void run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
-                   Done<Invalidate> done);
+  void run_unlogged(const Get& verb, const Region& region, const CallOptions& options,
+                    Done<Get> done);
+  void run_unlogged(const GetMany& verb, const Region& region, const CallOptions& options,
+                    Done<GetMany> done);
+  void run_unlogged(const Put& verb, const Region& region, const CallOptions& options,
+                    Done<Put> done);
+  void run_unlogged(const PutMany& verb, const Region& region, const CallOptions& options,
+                    Done<PutMany> done);
+  void run_unlogged(const Delete& verb, const Region& region, const CallOptions& options,
+                    Done<Delete> done);
+  void run_unlogged(const Cas& verb, const Region& region, const CallOptions& options,
+                    Done<Cas> done);
+  void run_unlogged(const CompleteLoad& verb, const Region& region, const CallOptions& options,
+                    Done<CompleteLoad> done);
+  void run_unlogged(const Invalidate& verb, const Region& region, const CallOptions& options,
+                    Done<Invalidate> done);
 
   // Each run() returns an id with which give_up() can cancel the call, or 0 if the call does not
   // block.
@@ -297,24 +303,24 @@ class Caches final : public PolledApi {
   uint64_t run(const Info& verb, const Region& region, const CallOptions& options, Done<Info> done);
   uint64_t load(const Load& verb, const CallOptions& options, Done<Load> done);
   struct PendingLoad;
-  void find_region(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
-  void try_load(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
-  void claim(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
-  void load_at_home(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
-  void end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& loading,
+  void find_region(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
+  void try_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
+  void claim_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
+  void load_unlogged(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
+  void end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load,
                    const Result<LoadResult>& answer, const AnswerOrigin& origin);
 
   Waiters waiters_;
   coherence::CacheFront* front_ = nullptr;
-  CachingProposer reader_;
-  kv::Api keys_;
+  CachingProposer caching_proposer_;
+  kv::Api kv_;
   kv::Keyspaces keyspaces_;
-  UnloggedRegions homes_;
+  UnloggedRegions unlogged_regions_;
   RegionMigrator migrator_;
   RegionCatalog regions_;
   KeyspaceBacking keyspace_backing_;
   WriteBackFlusher flusher_;
-  Gather gather_;
+  Gather stats_collector_;
 };
 
 }  // namespace quorate::service::cache

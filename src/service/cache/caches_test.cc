@@ -27,7 +27,7 @@ class CachesTest : public ::testing::Test {
   std::string ask(const V& verb, Show show) {
     std::string printed = "nothing";
     caches.call(verb, {}, [&](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
-      printed = answer.ok() ? show(*answer) : std::string(row_of(answer.status().code()).name);
+      printed = answer.ok() ? show(*answer) : std::string(info_of(answer.status().code()).name);
     });
     return printed;
   }
@@ -154,7 +154,7 @@ TEST_F(CachesTest, a_load_can_wait_and_be_cancelled_on_a_node_that_has_not_seen_
   Caches other(cluster);  // has not looked up any region
   bool is_answered = false;
   const uint64_t wait =
-      other.call(Load{"default", "a"}, {.until = Instant() + Duration::seconds(20)},
+      other.call(Load{"default", "a"}, {.wait_until = Instant() + Duration::seconds(20)},
                  [&](const Result<LoadResult>&, const AnswerOrigin&) { is_answered = true; });
   EXPECT_FALSE(is_answered);
   EXPECT_EQ(other.waiting(), 1u);

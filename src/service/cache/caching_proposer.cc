@@ -15,8 +15,8 @@
 namespace quorate::service::cache {
 namespace {
 
-coherence::CacheableRead read_of(const state::Query& query, const kv::Get& get) {
-  return {query, line_of(get.keyspace, get.key), get.keyspace.value()};
+coherence::CacheableRead make_cacheable_read(const state::Query& query, const kv::Get& get) {
+  return {query, cache_line_of(get.keyspace, get.key), get.keyspace.value()};
 }
 
 // Runs a GetMany as one Get per key, so that each can be served from this node's cache, and
@@ -27,30 +27,31 @@ class GetManyFanOut final : public ReadFanOut, public std::enable_shared_from_th
   GetManyFanOut(coherence::CacheFront& front, const state::Query& query, size_t keys, Done done)
       : ReadFanOut(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
     std::string_view bytes = body_;
-    routing_ = take_routing(bytes);
+    routing_ = consume_routing(bytes);
     const Result<kv::Query> decoded = kv::decode_query(bytes);
-    many_ = std::get<kv::GetMany>(*decoded);
+    get_many_ = std::get<kv::GetMany>(*decoded);
     answers_.resize(keys);
   }
 
  private:
   void start(size_t at) override {
-    const kv::Get each{many_.keyspace, many_.keys[at], many_.with_values};
+    const kv::Get key_get{get_many_.keyspace, get_many_.keys[at], get_many_.with_values};
     std::string body;
     begin_routed(routing_, body);
-    kv::encode(each, body);
-    state::Query single = query_;
-    single.body = body;
-    front_.read(read_of(single, each), [all = shared_from_this(), at](const Status& status,
-                                                                      std::string_view answer,
-                                                                      const AnswerOrigin& origin) {
-      const bool is_refused = status.ok() && code_of(answer) == Code::kUnavailable;
-      if (all->add_result(is_refused ? Status(Reason::kSettingsChanged) : status, answer.size())) {
-        all->answers_[at] = answer;
-        all->origin_ = origin;
-      }
-      all->ended();
-    });
+    kv::encode(key_get, body);
+    state::Query key_query = query_;
+    key_query.body = body;
+    front_.read(make_cacheable_read(key_query, key_get),
+                [self = shared_from_this(), at](const Status& status, std::string_view answer,
+                                                const AnswerOrigin& origin) {
+                  const bool is_misrouted = status.ok() && code_of(answer) == Code::kUnavailable;
+                  if (self->add_result(is_misrouted ? Status(Reason::kSettingsChanged) : status,
+                                       answer.size())) {
+                    self->answers_[at] = answer;
+                    self->origin_ = origin;
+                  }
+                  self->on_read_done();
+                });
   }
   void finish(const Status& failure) override {
     if (!failure.ok() && failure.code() != Code::kTooLarge) {
@@ -59,20 +60,20 @@ class GetManyFanOut final : public ReadFanOut, public std::enable_shared_from_th
     }
     kv::GetManyResult items;
     for (const std::string& answer : answers_) {
-      const kv::Answer each = failure.ok() ? kv::decode_answer(answer) : kv::Answer(Status());
-      const auto* const found = std::get_if<kv::GetResult>(&each);
+      const kv::Answer key_answer = failure.ok() ? kv::decode_answer(answer) : kv::Answer(Status());
+      const auto* const found = std::get_if<kv::GetResult>(&key_answer);
       items.items.push_back(found == nullptr ? kv::Item() : found->item);
     }
-    std::string whole;
-    kv::encode(failure.ok() ? kv::Answer(std::move(items)) : kv::Answer(failure), whole);
-    done_(Status(), whole, origin_);
+    std::string encoded_answer;
+    kv::encode(failure.ok() ? kv::Answer(std::move(items)) : kv::Answer(failure), encoded_answer);
+    done_(Status(), encoded_answer, origin_);
   }
 
   coherence::CacheFront& front_;
   state::Query query_;
-  const std::string body_;  // the keys of many_ point into it
+  const std::string body_;  // the keys of get_many_ point into it
   RoutingHeader routing_;
-  kv::GetMany many_;
+  kv::GetMany get_many_;
   std::vector<std::string> answers_;
   AnswerOrigin origin_;
   Done done_;
@@ -88,13 +89,14 @@ void CachingProposer::query(const state::Query& query, Done done) {
   const Result<kv::Query> decoded = kv::decode_query(without_routing(query.body));
   const auto* const get = decoded.ok() ? std::get_if<kv::Get>(&*decoded) : nullptr;
   if (get != nullptr) {
-    return front_->read(read_of(query, *get), std::move(done));
+    return front_->read(make_cacheable_read(query, *get), std::move(done));
   }
   const auto* const many = decoded.ok() ? std::get_if<kv::GetMany>(&*decoded) : nullptr;
   if (many == nullptr) {
     return cluster_.query(query, std::move(done));
   }
-  std::make_shared<GetManyFanOut>(*front_, query, many->keys.size(), std::move(done))->go_on();
+  std::make_shared<GetManyFanOut>(*front_, query, many->keys.size(), std::move(done))
+      ->start_more_reads();
 }
 
 namespace {
@@ -103,7 +105,7 @@ using coherence::HomeAnswer;
 
 // A cache value that is not in the Raft log comes from its group's leader (its "home"), as an
 // encoded HomeAnswer. Replaces such a response in `answer` with just the value.
-PeekResult value_at_home(std::string& answer) {
+PeekResult extract_unlogged_value(std::string& answer) {
   const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
   if (!found.ok()) {
     return PeekResult::kNothing;
@@ -113,11 +115,11 @@ PeekResult value_at_home(std::string& answer) {
   return has_value ? PeekResult::kFound : PeekResult::kAbsent;
 }
 
-PeekResult value_of_key(std::string& answer) {
+PeekResult extract_kv_value(std::string& answer) {
   const kv::Answer decoded = kv::decode_answer(answer);
   const auto* const found = std::get_if<kv::GetResult>(&decoded);
-  const auto* const refusal = std::get_if<Status>(&decoded);
-  if (refusal != nullptr && refusal->code() != Code::kNotFound) {
+  const auto* const error = std::get_if<Status>(&decoded);
+  if (error != nullptr && error->code() != Code::kNotFound) {
     return PeekResult::kNothing;  // e.g. the key is a hash; a normal read reports the error
   }
   if (found == nullptr || !found->item.found() || found->item.value == kLoadingMark) {
@@ -134,10 +136,10 @@ PeekResult value_of_key(std::string& answer) {
 
 PeekResult peek(coherence::CacheFront& front, const Region& region, std::string_view key,
                 std::string& scratch, std::string& value) {
-  const bool is_at_home = region.settings.is_at_home();
+  const bool is_unlogged = region.settings.is_unlogged();
   const uint32_t number = region.keyspace.value();
   scratch.clear();
-  if (is_at_home) {
+  if (is_unlogged) {
     coherence::encode(coherence::HomeRequest{.region = number, .key = key, .epoch = region.epoch()},
                       scratch);
   } else {
@@ -148,13 +150,13 @@ PeekResult peek(coherence::CacheFront& front, const Region& region, std::string_
   read.query.body = scratch;
   read.line = coherence::line_of_key(number, key);
   read.region = number;
-  if (!front.hit(read, value)) {
+  if (!front.try_read_cached(read, value)) {
     return PeekResult::kNothing;
   }
-  if (is_at_home) {
-    return value_at_home(value);
+  if (is_unlogged) {
+    return extract_unlogged_value(value);
   }
-  return value_of_key(value);
+  return extract_kv_value(value);
 }
 
 }  // namespace quorate::service::cache

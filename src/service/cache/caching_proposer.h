@@ -38,22 +38,22 @@ class ReadFanOut {
 
   // Starts reads up to the concurrency limit. Each completed read calls this function again,
   // possibly from inside start(). is_starting_ makes such a nested call return at once.
-  void go_on() {
+  void start_more_reads() {
     if (std::exchange(is_starting_, true)) {
       return;
     }
-    while (next_ < count_ && under_way_ < kTogether && failure_.ok()) {
-      ++under_way_;
+    while (next_ < count_ && in_flight_ < kTogether && failure_.ok()) {
+      ++in_flight_;
       start(next_++);
     }
     is_starting_ = false;
-    if (under_way_ == 0) {
+    if (in_flight_ == 0) {
       finish(failure_);
     }
   }
 
  protected:
-  // Starts read number `at`. The subclass must call ended() when that read completes.
+  // Starts read number `at`. The subclass must call on_read_done() when that read completes.
   virtual void start(size_t at) = 0;
   // Called once, after the last read has completed.
   virtual void finish(const Status& failure) = 0;
@@ -71,9 +71,9 @@ class ReadFanOut {
     }
     return failure_.ok();
   }
-  void ended() {
-    --under_way_;
-    go_on();
+  void on_read_done() {
+    --in_flight_;
+    start_more_reads();
   }
 
  private:
@@ -81,7 +81,7 @@ class ReadFanOut {
 
   const size_t count_;
   size_t next_ = 0;
-  size_t under_way_ = 0;
+  size_t in_flight_ = 0;
   size_t bytes_ = 0;
   bool is_starting_ = false;
   Status failure_ = {};
@@ -98,8 +98,8 @@ class CachingProposer final : public Proposer {
     cluster_.propose(command, std::move(done));
   }
   void query(const state::Query& query, Done done) override;
-  void heartbeat(const state::Query& beat, Done done) override {
-    cluster_.heartbeat(beat, std::move(done));
+  void heartbeat(const state::Query& query, Done done) override {
+    cluster_.heartbeat(query, std::move(done));
   }
   void add_listener(AppliedListener& listener) override { cluster_.add_listener(listener); }
   void remove_listener(AppliedListener& listener) override { cluster_.remove_listener(listener); }

@@ -18,7 +18,7 @@ namespace quorate::service::cache {
 
 inline Registry with_places() {
   Registry registry;
-  registry.add(ServiceId::kCache, [] { return host<coherence::State>(); });
+  registry.add(ServiceId::kCache, [] { return make_machine_adapter<coherence::State>(); });
   return registry;
 }
 
@@ -32,7 +32,7 @@ class LaggingCatalog final : public Proposer {
     for (const auto source = cluster_.machine(GroupId()).freeze(); source->next(4'096, image);) {
     }
     Registry registry;
-    registry.add(ServiceId::kMeta, [] { return host<meta::State>(); });
+    registry.add(ServiceId::kMeta, [] { return make_machine_adapter<meta::State>(); });
     copy_.emplace(registry, GroupId());
     copy_->restore_begin();
     ASSERT_TRUE(copy_->restore_piece(image).ok() && copy_->restore_end().ok());
@@ -70,7 +70,8 @@ class HomeFront final : public coherence::CacheFront {
   void elect() {
     ++term_;
     for (uint32_t group = 1; group <= kv::kGroups; ++group) {
-      store_.begin(GroupId(group), coherence::first_number_of(Term(term_)), cluster_.now);
+      store_.begin_leadership(GroupId(group), coherence::first_number_of(Term(term_)),
+                              cluster_.now);
     }
     tell_unsaved();
   }
@@ -87,7 +88,7 @@ class HomeFront final : public coherence::CacheFront {
     coherence::encode(store_.get(read.query.group, *request, cluster_.now), answer);
     done(Status(), answer, {});
   }
-  void change(const state::Query& request, Done done) override {
+  void write_unlogged(const state::Query& request, Done done) override {
     waiting_.push_back({request.group, std::string(request.body), std::move(done)});
     advance();
   }
@@ -102,7 +103,7 @@ class HomeFront final : public coherence::CacheFront {
         left = waiting_.size() + 1;
         continue;
       }
-      if (store_.check(each.group, *request, cluster_.now) ==
+      if (store_.write_readiness(each.group, *request, cluster_.now) ==
           coherence::HomeStore::WriteReadiness::kBusy) {
         waiting_.push_back(std::move(each));
         continue;
@@ -116,11 +117,11 @@ class HomeFront final : public coherence::CacheFront {
   }
   [[nodiscard]] size_t waiting() const { return waiting_.size(); }
 
-  bool hit(const coherence::CacheableRead&, std::string&) override { return false; }
+  bool try_read_cached(const coherence::CacheableRead&, std::string&) override { return false; }
   coherence::HomeStore& store() override { return store_; }
-  void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  void set_dirty_callback(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
-  bool holds(coherence::LineId) const override { return false; }
+  bool is_cached(coherence::LineId) const override { return false; }
   coherence::NodeCacheStats stats() const override { return {}; }
 
  private:
@@ -132,8 +133,8 @@ class HomeFront final : public coherence::CacheFront {
 
   Status refusal(GroupId group, const coherence::HomeRequest& request) {
     const auto* const state =
-        typed<coherence::State>(cluster_.machine(group).service(ServiceId::kCache));
-    return store_.refusal(group, request, state->place_of(request.region), cluster_.now);
+        machine_cast<coherence::State>(cluster_.machine(group).service(ServiceId::kCache));
+    return store_.check_request(group, request, state->region_epoch(request.region), cluster_.now);
   }
   void tell_unsaved() {
     if (wake_ && store_.has_unsaved()) {
@@ -151,7 +152,7 @@ class HomeFront final : public coherence::CacheFront {
 // A fake backing store, which delays its responses if the test says so.
 class FakeStore final : public BackingStore {
  public:
-  Status ready(const Region&) override {
+  Status check_ready(const Region&) override {
     return is_down ? Status(Code::kUnavailable, "down") : Status();
   }
   void load(const StoreRequest& access, Loaded done) override {
@@ -173,8 +174,9 @@ class FakeStore final : public BackingStore {
       return done(Status(Code::kUnavailable, "gone"), false);
     }
     held.push_back([this, region = access.region, group = access.group,
-                    key = std::string(access.key), number = access.number, found = value.found,
-                    text = std::string(value.value), done = std::move(done)]() mutable {
+                    key = std::string(access.key), number = access.fencing_token,
+                    found = value.found, text = std::string(value.value),
+                    done = std::move(done)]() mutable {
       if (!pass({region, group, key, number})) {
         return done(Status(Code::kPreconditionFailed, "late"), false);
       }
@@ -199,8 +201,8 @@ class FakeStore final : public BackingStore {
   std::map<std::string, std::string> values;
   std::deque<UniqueFunction<void()>> held;
   bool holds = false;
-  bool is_down = false;        // ready() reports the outage
-  bool is_gone = false;        // ready() succeeds, but writes fail
+  bool is_down = false;        // check_ready() reports the outage
+  bool is_gone = false;        // check_ready() succeeds, but writes fail
   bool has_one_fence = false;  // all keys share one fence
   int late_loads = 0;
   int loads = 0;
@@ -210,8 +212,8 @@ class FakeStore final : public BackingStore {
  private:
   bool pass(const StoreRequest& access) {
     uint64_t& seen = seen_[has_one_fence ? "" : std::string(access.key)];
-    const bool is_late = access.number < seen;
-    seen = std::max(seen, access.number);
+    const bool is_late = access.fencing_token < seen;
+    seen = std::max(seen, access.fencing_token);
     return !is_late;
   }
 

@@ -21,27 +21,27 @@ class TouchedKeyCollector {
   // kv::RedisBatch is a batch of Redis commands. Of the Redis databases, only database 0 can be
   // cached. Commands on other databases are examined too, because they may move a key into database
   // 0.
-  void operator()(const kv::RedisBatch& run) {
+  void operator()(const kv::RedisBatch& batch) {
     std::vector<std::string_view> words;
     std::string error;
     redis::KeyUses uses;
-    for (const std::string_view commands : {run.commands, run.otherwise}) {
+    for (const std::string_view commands : {batch.commands, batch.otherwise}) {
       for (quorate::Reader reader(commands); redis::read_command(reader, words);) {
         const redis::Command* const command = redis::find_command(words, error);
         if (command != nullptr && (command->flags & redis::kWrite) != 0) {
-          out_.everything = out_.everything || (command->flags & redis::kAllKeys) != 0;
+          out_.all_lines = out_.all_lines || (command->flags & redis::kAllKeys) != 0;
           command->add_keys(words, uses);
         }
       }
     }
-    for (auto use = uses.begin(); use != uses.end() && !out_.everything; ++use) {
+    for (auto use = uses.begin(); use != uses.end() && !out_.all_lines; ++use) {
       if ((use->rights & rights::kWrite) != 0 && redis::key_error(use->key).empty()) {
-        add(run.keyspace, use->key);
+        add(batch.keyspace, use->key);
       }
     }
   }
   void operator()(const kv::AcknowledgePops& command) {
-    out_.everything = out_.everything || command.gives_back;
+    out_.all_lines = out_.all_lines || command.gives_back;
   }
   void operator()(const kv::PutMany& command) {
     for (const kv::PutMany::Item& item : command.items) {
@@ -56,10 +56,11 @@ class TouchedKeyCollector {
   void operator()(const kv::Fenced& command) { std::visit(*this, command.op); }
   // The keys that these commands remove are unknown until the commands are applied, but
   // invalidation happens before that, so all cached values of the group are invalidated.
-  void operator()(const kv::DeleteRange&) { out_.everything = true; }
-  void operator()(const kv::DropKeyspace&) { out_.everything = true; }
-  void operator()(const kv::Cleanup&) { out_.everything = true; }
-  // Expiry needs no invalidation, because cacheable() never lets a value be cached beyond its TTL.
+  void operator()(const kv::DeleteRange&) { out_.all_lines = true; }
+  void operator()(const kv::DropKeyspace&) { out_.all_lines = true; }
+  void operator()(const kv::Cleanup&) { out_.all_lines = true; }
+  // Expiry needs no invalidation, because cacheable_response() never lets a value be cached beyond
+  // its TTL.
   void operator()(const kv::ExpireDue&) {}
   // These commands change no value.
   void operator()(const kv::SweepDeleted&) {}
@@ -77,20 +78,20 @@ class TouchedKeyCollector {
     // Listing up to a million keys would block the event loop for too long.
     constexpr size_t kLinesMax = 100'000;
     if (out_.lines.size() < kLinesMax) {
-      out_.lines.push_back(line_of(keyspace, key));
+      out_.lines.push_back(cache_line_of(keyspace, key));
     } else {
-      out_.everything = true;
+      out_.all_lines = true;
     }
   }
 
   TouchedLines& out_;
 };
 
-void add_touched(std::string_view bytes, TouchedLines& touched) {
+void collect_touched_lines(std::string_view bytes, TouchedLines& touched) {
   kv::KeyspaceId keyspace;
   std::string_view key;
   if (kv::decode_key(bytes, keyspace, key)) {
-    touched.lines.push_back(line_of(keyspace, key));
+    touched.lines.push_back(cache_line_of(keyspace, key));
     return;
   }
   const Result<kv::Command> command = kv::decode_command(bytes);
@@ -99,24 +100,25 @@ void add_touched(std::string_view bytes, TouchedLines& touched) {
   }
 }
 
-std::optional<CacheableResponse> cacheable(const AnyMachine& machine, std::string_view bytes,
-                                           Stamp now) {
-  const kv::State* const state = typed<kv::State>(&machine);
+std::optional<CacheableResponse> cacheable_response(const AnyMachine& machine,
+                                                    std::string_view bytes, Stamp now) {
+  const kv::State* const state = machine_cast<kv::State>(&machine);
   const Result<kv::Query> query = kv::decode_query(bytes);
   const kv::Get* const get = query.ok() ? std::get_if<kv::Get>(&*query) : nullptr;
   if (state == nullptr || get == nullptr) {
     return std::nullopt;
   }
-  const Stamp expires = state->get_more({get->keyspace, get->key, false}, now).expires;
+  const Stamp expires = state->get_additional({get->keyspace, get->key, false}, now).expires;
   // Subtract plain integers: a key may expire in the year 9999, which would overflow a Duration.
-  const int64_t left = expires.micros() - now.micros();
-  const bool is_forever = left >= CacheableResponse::kForever.micros();
-  return CacheableResponse{line_of(get->keyspace, get->key),
-                           is_forever ? CacheableResponse::kForever : Duration::micros(left)};
+  const int64_t ttl_micros = expires.micros() - now.micros();
+  const bool never_expires = ttl_micros >= CacheableResponse::kForever.micros();
+  return CacheableResponse{
+      cache_line_of(get->keyspace, get->key),
+      never_expires ? CacheableResponse::kForever : Duration::micros(ttl_micros)};
 }
 
 }  // namespace
 
-coherence::CachingRule kv_rule() { return {add_touched, cacheable}; }
+coherence::CachingRule kv_caching_rule() { return {collect_touched_lines, cacheable_response}; }
 
 }  // namespace quorate::service::cache

@@ -12,10 +12,11 @@
 namespace quorate::service::cache {
 
 // Returns the id under which nodes cache the value of a key.
-[[nodiscard]] inline coherence::LineId line_of(kv::KeyspaceId keyspace, std::string_view key) {
+[[nodiscard]] inline coherence::LineId cache_line_of(kv::KeyspaceId keyspace,
+                                                     std::string_view key) {
   return coherence::line_of_key(keyspace.value(), key);
 }
 
-[[nodiscard]] coherence::CachingRule kv_rule();
+[[nodiscard]] coherence::CachingRule kv_caching_rule();
 
 }  // namespace quorate::service::cache

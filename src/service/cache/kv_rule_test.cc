@@ -27,13 +27,13 @@ std::string touched_by(const kv::Command& command) {
   std::string bytes;
   kv::encode(command, bytes);
   TouchedLines touched;
-  kv_rule().add_touched(bytes, touched);
-  if (touched.everything) {
+  kv_caching_rule().add_touched(bytes, touched);
+  if (touched.all_lines) {
     return "everything";
   }
   std::string keys;
   for (const std::string_view key : {"a", "b", "c", "d"}) {
-    const LineId line = line_of(kSpace, key);
+    const LineId line = cache_line_of(kSpace, key);
     if (std::find(touched.lines.begin(), touched.lines.end(), line) != touched.lines.end()) {
       keys += key;
     }
@@ -42,7 +42,7 @@ std::string touched_by(const kv::Command& command) {
 }
 
 std::string touched_by(const kv::TranslatedRequest& request) {
-  return touched_by(kv::Command(kv::RedisTranslator(request).run()));
+  return touched_by(kv::Command(kv::RedisTranslator(request).batch()));
 }
 
 TEST(kv_invalidation, a_command_with_very_many_keys_invalidates_all_keys) {
@@ -89,7 +89,7 @@ TEST(kv_invalidation, a_command_with_unknown_keys_invalidates_all_keys) {
 }
 
 TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
-  const auto machine = host<kv::State>();
+  const auto machine = make_machine_adapter<kv::State>();
   const Stamp now = Stamp::from_millis(1'000);
   const auto apply = [&](const kv::Command& command) {
     std::string bytes;
@@ -97,15 +97,15 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
     machine->apply(bytes, {now, Index(1)}, nullptr);
   };
   apply(kv::Put{.key = "a", .value = "1"});
-  apply(
-      kv::Put{.key = "b", .value = "1", .lifetime = kv::Expiration::lasting(Duration::seconds(5))});
+  apply(kv::Put{
+      .key = "b", .value = "1", .lifetime = kv::Expiration::with_ttl(Duration::seconds(5))});
   const Stamp last = Stamp::from_micros(kv::Expiration::kUntilMicrosMax);
   apply(kv::Put{.key = "c", .value = "1", .lifetime = kv::Expiration::until(last)});
   const auto left = [&](const kv::Query& query) -> int64_t {
     std::string bytes;
     kv::encode(query, bytes);
-    const auto cacheable = kv_rule().cacheable(*machine, bytes, now + Duration::seconds(1));
-    return cacheable.has_value() ? cacheable->left.millis() : -1;
+    const auto cacheable = kv_caching_rule().cacheable(*machine, bytes, now + Duration::seconds(1));
+    return cacheable.has_value() ? cacheable->remaining_ttl.millis() : -1;
   };
   EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::CacheableResponse::kForever.millis());
   EXPECT_EQ(left(kv::Get{.key = "b"}), 4'000);
@@ -135,15 +135,17 @@ class Cluster final : public Proposer, public coherence::CacheFront {
     through_front.push_back(read.line);
     query(read.query, std::move(done));
   }
-  [[nodiscard]] bool hit(const coherence::CacheableRead&, std::string&) override { return false; }
-  void change(const state::Query&, Done) override {}
+  [[nodiscard]] bool try_read_cached(const coherence::CacheableRead&, std::string&) override {
+    return false;
+  }
+  void write_unlogged(const state::Query&, Done) override {}
   [[nodiscard]] coherence::HomeStore& store() override { return store_; }
-  void on_unsaved(UniqueFunction<void()>) override {}
+  void set_dirty_callback(UniqueFunction<void()>) override {}
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
-  [[nodiscard]] bool holds(LineId) const override { return false; }
+  [[nodiscard]] bool is_cached(LineId) const override { return false; }
   [[nodiscard]] coherence::NodeCacheStats stats() const override { return {}; }
 
-  std::unique_ptr<AnyMachine> machine = host<kv::State>();
+  std::unique_ptr<AnyMachine> machine = make_machine_adapter<kv::State>();
   std::vector<LineId> through_front;
 
  private:
@@ -166,7 +168,7 @@ TEST(reader, only_linearizable_key_reads_go_through_the_cache) {
     value = found->item.value;
   });
   EXPECT_EQ(value, "1");
-  EXPECT_EQ(cluster.through_front, std::vector<LineId>{line_of({}, "a")});
+  EXPECT_EQ(cluster.through_front, std::vector<LineId>{cache_line_of({}, "a")});
 }
 
 TEST(reader, answers_many_keys_in_their_order) {

@@ -23,10 +23,10 @@ struct RedisAddress {
   std::string password = {};
 
   // The address without user and password.
-  [[nodiscard]] std::string shown() const;
+  [[nodiscard]] std::string to_redacted_string() const;
   bool operator==(const RedisAddress&) const = default;
 };
 
-[[nodiscard]] Result<RedisAddress> parse_redis(std::string_view text);
+[[nodiscard]] Result<RedisAddress> parse_redis_url(std::string_view text);
 
 }  // namespace quorate::service::cache

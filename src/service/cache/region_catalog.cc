@@ -24,7 +24,7 @@ Region region_of(const std::string& name, kv::KeyspaceId keyspace,
           static_cast<uint64_t>(object.created_at.micros()), object.id};
 }
 
-const meta::CatalogObject* object_in(const meta::Answer& answer) {
+const meta::CatalogObject* object_from_answer(const meta::Answer& answer) {
   const auto* const found = answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
   if (found == nullptr) {
     return nullptr;
@@ -32,10 +32,10 @@ const meta::CatalogObject* object_in(const meta::Answer& answer) {
   return &found->object;
 }
 
-meta::ChangeObject change_of(const Region& region) {
+meta::ChangeObject make_change_command(const Region& region) {
   return {.kind = ServiceId::kCache,
           .name = region.name,
-          .id = region.object,
+          .id = region.settings_id,
           .expected = encode(region.settings),
           .options = {}};
 }
@@ -43,26 +43,27 @@ meta::ChangeObject change_of(const Region& region) {
 // Returns true if both URLs name the same Redis database. The user and the password are ignored,
 // because changing them does not move the values.
 bool is_same_server(std::string_view left, std::string_view right) {
-  const Result<RedisAddress> one = parse_redis(left);
-  const Result<RedisAddress> other = parse_redis(right);
-  return !one.ok() || !other.ok() ||
-         (one->host == other->host && one->port == other->port && one->database == other->database);
+  const Result<RedisAddress> first = parse_redis_url(left);
+  const Result<RedisAddress> second = parse_redis_url(right);
+  return !first.ok() || !second.ok() ||
+         (first->host == second->host && first->port == second->port &&
+          first->database == second->database);
 }
 
 // Validates a change of settings. The backing store of an existing region must not change. Nodes
 // cache the settings, and data groups recognize stale settings only by their id, which an update
 // does not change. So a node could keep using the old store unnoticed.
-Status check_backing(const Configure& requested, const Settings& before, bool is_new) {
-  if (before.is_leaving) {
+Status check_backing(const Configure& update, const Settings& before, bool is_new) {
+  if (before.is_dropping) {
     return Status(Code::kPreconditionFailed,
                   "the settings of the region are being removed: repeat 'quorate cache rm' first");
   }
-  const BackingKind backing = requested.backing.value_or(before.backing);
-  const Duration write_back = requested.write_back.value_or(before.write_back);
-  const bool moves = backing != before.backing ||
-                     (write_back == Duration()) != (before.write_back == Duration()) ||
-                     !is_same_server(requested.redis.value_or(before.redis), before.redis);
-  if (!is_new && moves) {
+  const BackingKind backing = update.backing.value_or(before.backing);
+  const Duration write_back = update.write_back.value_or(before.write_back);
+  const bool changes_store = backing != before.backing ||
+                             (write_back == Duration()) != (before.write_back == Duration()) ||
+                             !is_same_server(update.redis.value_or(before.redis), before.redis);
+  if (!is_new && changes_store) {
     return Status(Code::kPreconditionFailed,
                   "cannot change a region's backing store or Redis server, or turn write_back on "
                   "or off: drop its settings first");
@@ -70,25 +71,25 @@ Status check_backing(const Configure& requested, const Settings& before, bool is
   if (backing == BackingKind::kNone && write_back != Duration()) {
     return Status(Code::kInvalidArgument, "'write_back' needs a backing store");
   }
-  const std::string_view redis = requested.redis.value_or(before.redis);
+  const std::string_view redis = update.redis.value_or(before.redis);
   if ((backing == BackingKind::kRedis) == redis.empty()) {
     return Status(Code::kInvalidArgument, redis.empty() ? "'redis' must name the server"
                                                         : "'redis' requires 'backing' to be redis");
   }
   if (!redis.empty()) {
-    return parse_redis(redis).status();
+    return parse_redis_url(redis).status();
   }
   return Status();
 }
 
-void apply_update(const Configure& requested, Settings& settings) {
-  settings.backing = requested.backing.value_or(settings.backing);
-  settings.redis = requested.redis.value_or(settings.redis);
-  settings.write_back = requested.write_back.value_or(settings.write_back);
-  settings.entries_max = requested.entries_max.value_or(settings.entries_max);
-  settings.bytes_max = requested.bytes_max.value_or(settings.bytes_max);
-  settings.eviction = requested.eviction.value_or(settings.eviction);
-  settings.ttl = requested.ttl.value_or(settings.ttl);
+void apply_update(const Configure& update, Settings& settings) {
+  settings.backing = update.backing.value_or(settings.backing);
+  settings.redis = update.redis.value_or(settings.redis);
+  settings.write_back = update.write_back.value_or(settings.write_back);
+  settings.entries_max = update.entries_max.value_or(settings.entries_max);
+  settings.bytes_max = update.bytes_max.value_or(settings.bytes_max);
+  settings.eviction = update.eviction.value_or(settings.eviction);
+  settings.ttl = update.ttl.value_or(settings.ttl);
 }
 
 }  // namespace
@@ -110,25 +111,25 @@ Result<Settings> decode_settings(std::string_view bytes) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-LocalReadView RegionCatalog::catalogue() const {
+LocalReadView RegionCatalog::read_local_catalog() const {
   return cluster_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
 }
 
-const Region* RegionCatalog::find_here(std::string_view name) {
-  const Index index = catalogue().origin.index;
-  if (index != known_at_) {
-    known_.clear();
-    known_at_ = index;
+const Region* RegionCatalog::find_cached(std::string_view name) {
+  const Index index = read_local_catalog().origin.index;
+  if (index != cache_index_) {
+    cache_.clear();
+    cache_index_ = index;
   }
-  const auto found = known_.find(name);
-  if (found == known_.end()) {
+  const auto found = cache_.find(name);
+  if (found == cache_.end()) {
     return nullptr;
   }
   return &found->second;
 }
 
-Region RegionCatalog::here(const std::string& name, kv::KeyspaceId keyspace) const {
-  const meta::State* const state = typed<meta::State>(catalogue().machine);
+Region RegionCatalog::read_local_region(const std::string& name, kv::KeyspaceId keyspace) const {
+  const meta::State* const state = machine_cast<meta::State>(read_local_catalog().machine);
   std::optional<meta::CatalogObject> object;
   if (state != nullptr) {
     object = state->object(ServiceId::kCache, name);
@@ -142,7 +143,7 @@ void RegionCatalog::fetch(const std::string& name, kv::KeyspaceId keyspace, Foun
       meta::GetObject{ServiceId::kCache, name}, {},
       [name, keyspace, alive = lifetime_.observe(), found = std::move(found)](
           const meta::Answer& answer, const AnswerOrigin&) mutable {
-        const meta::CatalogObject* const object = object_in(answer);
+        const meta::CatalogObject* const object = object_from_answer(answer);
         if (!alive) {
           return;
         }
@@ -154,22 +155,22 @@ void RegionCatalog::fetch(const std::string& name, kv::KeyspaceId keyspace, Foun
       is_internal);
 }
 
-void RegionCatalog::keep(const Region& region) {
+void RegionCatalog::cache_region(const Region& region) {
   if (front_ != nullptr) {
     front_->set_region(
         region.keyspace.value(),
         {region.settings.entries_max, region.settings.bytes_max, region.settings.eviction});
   }
-  known_.insert_or_assign(region.name, region);
+  cache_.insert_or_assign(region.name, region);
 }
 
 void RegionCatalog::find(std::string_view name, Found found) {
-  if (const Region* const known = find_here(name)) {
-    const Region region = *known;  // a copy, because `found` may change known_
+  if (const Region* const cached = find_cached(name)) {
+    const Region region = *cached;  // a copy, because `found` may change cache_
     found({}, region);
     return;
   }
-  if (kv::database_named(name) != 0) {
+  if (kv::parse_database_name(name) != 0) {
     return found(Status(Code::kInvalidArgument, kNoRegion), {});
   }
   std::string text(name);
@@ -181,12 +182,13 @@ void RegionCatalog::find(std::string_view name, Found found) {
     // The local replica of the meta group may lag, so ask its leader when in doubt. The local
     // settings are used only if they exist, are not being removed, and have not been rejected as
     // stale by a data group.
-    const Region region = here(text, keyspace);
-    if (region.object != 0 && !region.settings.is_leaving && !doubted_.contains(keyspace)) {
-      keep(region);
+    const Region region = read_local_region(text, keyspace);
+    if (region.settings_id != 0 && !region.settings.is_dropping &&
+        !stale_regions_.contains(keyspace)) {
+      cache_region(region);
       return found({}, region);
     }
-    std::vector<Found>& waiting = asking_[text];
+    std::vector<Found>& waiting = pending_lookups_[text];
     waiting.push_back(std::move(found));
     if (waiting.size() == 1) {
       refresh(text, keyspace);
@@ -198,43 +200,46 @@ void RegionCatalog::find(std::string_view name, Found found) {
 // for example by a crash, this node completes it.
 void RegionCatalog::refresh(const std::string& name, kv::KeyspaceId keyspace) {
   fetch(name, keyspace, [this, name](const Status& status, const Region& region) {
-    if (status.ok() && region.settings.is_leaving) {
-      remove(region, false, [this, name, keyspace = region.keyspace](const Status& removed, bool) {
-        if (removed.ok()) {
-          refresh(name, keyspace);
-        } else {
-          tell_found(name, recoded(removed, Code::kUnavailable), {});
-        }
-      });
-    } else if (status.ok() && region.epoch() != 0 && doubted_.contains(region.keyspace)) {
-      migrator_.open(region, [this, region](const Status& opened) {
-        tell_found(region.name, opened.ok() ? opened : recoded(opened, Code::kUnavailable), region);
+    if (status.ok() && region.settings.is_dropping) {
+      remove(region, false,
+             [this, name, keyspace = region.keyspace](const Status& remove_status, bool) {
+               if (remove_status.ok()) {
+                 refresh(name, keyspace);
+               } else {
+                 complete_lookups(name, with_code(remove_status, Code::kUnavailable), {});
+               }
+             });
+    } else if (status.ok() && region.epoch() != 0 && stale_regions_.contains(region.keyspace)) {
+      migrator_.open(region, [this, region](const Status& open_status) {
+        complete_lookups(
+            region.name,
+            open_status.ok() ? open_status : with_code(open_status, Code::kUnavailable), region);
       });
     } else {
-      tell_found(name, status, region);
+      complete_lookups(name, status, region);
     }
   });
 }
 
-void RegionCatalog::tell_found(const std::string& name, const Status& status,
-                               const Region& region) {
+void RegionCatalog::complete_lookups(const std::string& name, const Status& status,
+                                     const Region& region) {
   if (status.ok()) {
-    doubted_.erase(region.keyspace);
-    keep(region);
+    stale_regions_.erase(region.keyspace);
+    cache_region(region);
   }
-  auto waiting = asking_.extract(name);
+  auto waiting = pending_lookups_.extract(name);
   for (Found& found : waiting.mapped()) {
     found(status, region);
   }
 }
 
-void RegionCatalog::find_since(const std::string& name, uint64_t epoch, Found found) {
+void RegionCatalog::find_with_min_epoch(const std::string& name, uint64_t epoch, Found found) {
   keyspaces_.resolve(
       name,
       [this, name, epoch, found = std::move(found)](const Status& status,
                                                     kv::KeyspaceId keyspace) mutable {
-        const Region region = status.ok() ? here(name, keyspace) : Region();
-        if (!status.ok() || region.object >= epoch) {
+        const Region region = status.ok() ? read_local_region(name, keyspace) : Region();
+        if (!status.ok() || region.settings_id >= epoch) {
           return found(status, region);
         }
         fetch(name, keyspace, std::move(found), /*is_internal=*/true);
@@ -245,130 +250,134 @@ void RegionCatalog::find_since(const std::string& name, uint64_t epoch, Found fo
 // ---- settings -----------------------------------------------------------------------------------
 
 void RegionCatalog::configure(const Configure& verb, Configured done) {
-  if (kv::database_named(verb.region) != 0) {
+  if (kv::parse_database_name(verb.region) != 0) {
     return done(Status(Code::kInvalidArgument, kNoRegion), false);
   }
-  const auto requested = std::make_shared<const OwnedVerb<Configure>>(verb);
+  const auto update = std::make_shared<const OwnedVerb<Configure>>(verb);
   const std::string name(verb.region);
-  keyspaces_.resolve(name, [this, name, requested, done = std::move(done)](
+  keyspaces_.resolve(name, [this, name, update, done = std::move(done)](
                                const Status& status, kv::KeyspaceId keyspace) mutable {
     if (status.code() != Code::kNotFound) {
       if (status.ok()) {
-        change(requested, keyspace, std::move(done));
+        update_settings(update, keyspace, std::move(done));
       } else {
         done(status, false);
       }
       return;
     }
-    if (const Status refusal = check_backing(**requested, Settings(), true); !refusal.ok()) {
-      done(refusal, false);
+    if (const Status error = check_backing(**update, Settings(), true); !error.ok()) {
+      done(error, false);
       return;
     }
     keyspaces_.create({.name = name, .partitions = cluster_.groups()},
-                      [this, requested, done = std::move(done)](const Status& created,
-                                                                const kv::Keyspace& made) mutable {
+                      [this, update, done = std::move(done)](
+                          const Status& create_status, const kv::Keyspace& new_keyspace) mutable {
                         // Another client has just created the keyspace, so start again and use it.
-                        if (created.code() == Code::kAlreadyExists) {
-                          return configure(**requested, std::move(done));
+                        if (create_status.code() == Code::kAlreadyExists) {
+                          return configure(**update, std::move(done));
                         }
-                        if (created.ok()) {
-                          change(requested, made.id, std::move(done));
+                        if (create_status.ok()) {
+                          update_settings(update, new_keyspace.id, std::move(done));
                         } else {
-                          done(created, false);
+                          done(create_status, false);
                         }
                       });
   });
 }
 
-void RegionCatalog::change(const SettingsUpdate& requested, kv::KeyspaceId keyspace,
-                           Configured done) {
-  fetch(
-      std::string((*requested)->region), keyspace,
-      [this, requested, done = std::move(done)](const Status& read, const Region& before) mutable {
-        const bool is_new = before.object == 0;
-        const Status status =
-            read.ok() ? check_backing(**requested, before.settings, is_new) : read;
-        if (!status.ok()) {
-          return done(status, false);
-        }
-        Settings settings = before.settings;
-        apply_update(**requested, settings);
-        write(before, settings,
-              [this, is_new, done = std::move(done)](const Status& written,
-                                                     const Region& region) mutable {
-                if (!written.ok() || region.epoch() == 0) {
-                  return done(written, is_new);
-                }
-                migrator_.open(region, [is_new, done = std::move(done)](
-                                           const Status& opened) mutable { done(opened, is_new); });
-              });
-      });
+void RegionCatalog::update_settings(const SettingsUpdate& update, kv::KeyspaceId keyspace,
+                                    Configured done) {
+  fetch(std::string((*update)->region), keyspace,
+        [this, update, done = std::move(done)](const Status& read_status,
+                                               const Region& before) mutable {
+          const bool is_new = before.settings_id == 0;
+          const Status status =
+              read_status.ok() ? check_backing(**update, before.settings, is_new) : read_status;
+          if (!status.ok()) {
+            return done(status, false);
+          }
+          Settings settings = before.settings;
+          apply_update(**update, settings);
+          store_settings(before, settings,
+                         [this, is_new, done = std::move(done)](const Status& write_status,
+                                                                const Region& region) mutable {
+                           if (!write_status.ok() || region.epoch() == 0) {
+                             return done(write_status, is_new);
+                           }
+                           migrator_.open(region, [is_new, done = std::move(done)](
+                                                      const Status& open_status) mutable {
+                             done(open_status, is_new);
+                           });
+                         });
+        });
 }
 
-void RegionCatalog::write(const Region& before, const Settings& settings, Found written) {
-  meta::ChangeObject change = change_of(before);
+void RegionCatalog::store_settings(const Region& before, const Settings& settings, Found done) {
+  meta::ChangeObject change = make_change_command(before);
   change.options = encode(settings);
   const meta::Command command =
-      before.object == 0
+      before.settings_id == 0
           ? meta::Command(meta::CreateObject{ServiceId::kCache, before.name, 1, change.options})
           : meta::Command(change);
-  meta_.apply(command, [before, alive = lifetime_.observe(), written = std::move(written)](
+  meta_.apply(command, [before, alive = lifetime_.observe(), done = std::move(done)](
                            const meta::Answer& answer, const AnswerOrigin&) mutable {
-    const meta::CatalogObject* const object = object_in(answer);
+    const meta::CatalogObject* const object = object_from_answer(answer);
     if (alive) {
-      written(answer.status(),
-              object == nullptr ? Region() : region_of(before.name, before.keyspace, *object));
+      done(answer.status(),
+           object == nullptr ? Region() : region_of(before.name, before.keyspace, *object));
     }
   });
 }
 
-void RegionCatalog::list(const ListSettings& verb, ReadMode mode, Listed listed) {
+void RegionCatalog::list(const ListSettings& verb, ReadMode mode, Listed done) {
   constexpr uint32_t kPageMax = 100;
   meta_.query(
       meta::ListObjects{ServiceId::kCache, std::string(verb.after), kPageMax}, mode,
-      [listed = std::move(listed)](const meta::Answer& answer, const AnswerOrigin& origin) mutable {
+      [done = std::move(done)](const meta::Answer& answer, const AnswerOrigin& origin) mutable {
         const auto* const found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
         if (found == nullptr) {
-          listed(answer.status(), origin);
+          done(answer.status(), origin);
           return;
         }
-        std::deque<Settings> kept;  // the page points into these
+        std::deque<Settings> all_settings;  // the page points into these
         SettingsPage page{.more = found->more};
         for (const meta::CatalogObject& object : found->objects) {
           Result<Settings> settings = decode_settings(object.options);
           if (!settings.ok()) {
-            listed(settings.status(), origin);
+            done(settings.status(), origin);
             return;
           }
-          const Settings& own = kept.emplace_back(*std::move(settings));
-          page.regions.push_back({object.name, own.entries_max, own.bytes_max, own.eviction,
-                                  own.ttl, own.backing, own.redis, own.write_back});
+          const Settings& region_settings = all_settings.emplace_back(*std::move(settings));
+          page.regions.push_back({object.name, region_settings.entries_max,
+                                  region_settings.bytes_max, region_settings.eviction,
+                                  region_settings.ttl, region_settings.backing,
+                                  region_settings.redis, region_settings.write_back});
         }
-        listed(page, origin);
+        done(page, origin);
       });
 }
 
 void RegionCatalog::drop(const Drop& verb, Configured done) {
   Found begin = [this, force = verb.force, done = std::move(done)](const Status& status,
                                                                    const Region& region) mutable {
-    if (!status.ok() || region.object == 0) {
+    if (!status.ok() || region.settings_id == 0) {
       return done(status.ok() ? Status(Code::kNotFound, "the region has no settings") : status,
                   false);
     }
-    if (region.epoch() == 0 || region.settings.is_leaving) {
+    if (region.epoch() == 0 || region.settings.is_dropping) {
       return remove(region, force, std::move(done));
     }
     Settings settings = region.settings;
-    settings.is_leaving = true;
-    write(region, settings,
-          [this, force, done = std::move(done)](const Status& written,
-                                                const Region& leaving) mutable {
-            if (written.ok()) {
-              remove(leaving, force, std::move(done));
-            } else {
-              done(written, false);
-            }
-          });
+    settings.is_dropping = true;
+    store_settings(region, settings,
+                   [this, force, done = std::move(done)](const Status& write_status,
+                                                         const Region& dropping_region) mutable {
+                     if (write_status.ok()) {
+                       remove(dropping_region, force, std::move(done));
+                     } else {
+                       done(write_status, false);
+                     }
+                   });
   };
   const std::string name(verb.region);
   keyspaces_.resolve(name, [this, name, begin = std::move(begin)](const Status& status,
@@ -383,31 +392,32 @@ void RegionCatalog::drop(const Drop& verb, Configured done) {
 
 // Deletes the settings of a region. If the region keeps its values in the memory of the group
 // leaders (epoch() is not 0), it is closed there first. The caller must then have stored
-// `is_leaving` in the settings, so that any node can finish an interrupted removal.
+// `is_dropping` in the settings, so that any node can finish an interrupted removal.
 void RegionCatalog::remove(const Region& region, bool force, Configured done) {
-  auto forget = [this, region, done = std::move(done)](const Status& closed) mutable {
-    if (!closed.ok()) {
-      return done(closed, false);
+  auto delete_settings = [this, region,
+                          done = std::move(done)](const Status& close_status) mutable {
+    if (!close_status.ok()) {
+      return done(close_status, false);
     }
-    meta::ChangeObject change = change_of(region);
+    meta::ChangeObject change = make_change_command(region);
     change.remove = true;
     meta_.apply(change,
-                [is_leaving = region.settings.is_leaving, alive = lifetime_.observe(),
+                [is_dropping = region.settings.is_dropping, alive = lifetime_.observe(),
                  done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
                   // Any node may finish the removal. If another node was faster, that counts as
                   // success.
                   const Code code = answer.status().code();
                   const bool is_gone =
-                      is_leaving && (code == Code::kNotFound || code == Code::kPreconditionFailed);
+                      is_dropping && (code == Code::kNotFound || code == Code::kPreconditionFailed);
                   if (alive) {
                     done(is_gone ? Status() : answer.status(), false);
                   }
                 });
   };
   if (region.epoch() == 0) {
-    forget(Status());
+    delete_settings(Status());
   } else {
-    migrator_.close(region, force, std::move(forget));
+    migrator_.close(region, force, std::move(delete_settings));
   }
 }
 

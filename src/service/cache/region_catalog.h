@@ -39,11 +39,11 @@ struct Settings {
   BackingKind backing = BackingKind::kKeyspace;
   std::string redis = {};    // the address of the server
   Duration write_back = {};  // zero: write-through
-  bool is_leaving = false;   // the settings are being removed, and never change again
+  bool is_dropping = false;  // the settings are being removed, and never change again
 
   // Returns true if the values live in the memory of their group's leader (their "home"), and are
   // written to a Raft log only later or never.
-  [[nodiscard]] bool is_at_home() const {
+  [[nodiscard]] bool is_unlogged() const {
     return backing != BackingKind::kKeyspace || write_back != Duration();
   }
   static void fields(auto& self, auto& io) {
@@ -54,7 +54,7 @@ struct Settings {
     io("backing", self.backing);
     io("redis", self.redis);
     io("write_back", self.write_back);
-    io("leaving", self.is_leaving);
+    io("leaving", self.is_dropping);
   }
   bool operator==(const Settings&) const = default;
 };
@@ -65,13 +65,13 @@ struct Region {
   kv::KeyspaceId keyspace = {};
   Settings settings = {};
   std::string name = {};
-  uint64_t birth = 0;   // creation time of its settings, in microseconds
-  uint64_t object = 0;  // the id of its settings in the catalogue; never reused
+  uint64_t created_at_micros = 0;  // creation time of its settings, in microseconds
+  uint64_t settings_id = 0;        // the id of its settings in the catalogue; never reused
 
   // Returns the id of the settings. Each request carries this id, so that the group can detect a
   // sender with stale settings. Stale settings only matter if they point to the wrong storage, so
   // all regions whose writes go directly through the Raft log use zero.
-  [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
+  [[nodiscard]] uint64_t epoch() const { return settings.is_unlogged() ? settings_id : 0; }
   [[nodiscard]] RoutingHeader routing() const {
     return {ServiceId::kCache, keyspace.value(), epoch()};
   }
@@ -99,29 +99,29 @@ class RegionCatalog {
   void find(std::string_view name, Found found);
   // Returns the region if its settings are available on this node. If the result is null, the
   // caller must use the asynchronous find().
-  [[nodiscard]] const Region* find_here(std::string_view name);
+  [[nodiscard]] const Region* find_cached(std::string_view name);
   // Finds the region to which an unsaved write-back value belongs. Its settings must be at least as
   // new as `epoch`, under which the value was written (see Region::epoch()). Unlike find(), this
   // also returns settings that are being removed.
-  void find_since(const std::string& name, uint64_t epoch, Found found);
+  void find_with_min_epoch(const std::string& name, uint64_t epoch, Found found);
   // Must be called with the outcome of each request for this region. If a group has rejected the
   // settings as stale, the next lookup fetches them from the meta group's leader.
-  void learn(kv::KeyspaceId keyspace, const Status& outcome) {
+  void invalidate_if_misrouted(kv::KeyspaceId keyspace, const Status& outcome) {
     if (!outcome.ok() && is_misrouted(outcome)) {
-      doubted_.insert(keyspace);
-      known_.clear();
+      stale_regions_.insert(keyspace);
+      cache_.clear();
     }
   }
 
   // Returns the current time, as reported by a local read of the meta group.
-  [[nodiscard]] Stamp now() const { return catalogue().now; }
+  [[nodiscard]] Stamp now() const { return read_local_catalog().now; }
 
   // Creates or changes the region's settings. Also creates the region's keyspace if that is
   // missing, with one partition in each group.
   void configure(const Configure& verb, Configured done);
-  // Returns the regions that have settings. The page is valid while `listed` runs.
+  // Returns the regions that have settings. The page is valid while `done` runs.
   using Listed = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;
-  void list(const ListSettings& verb, ReadMode mode, Listed listed);
+  void list(const ListSettings& verb, ReadMode mode, Listed done);
   // Removes the region's settings. Fails with kNotFound if it has none.
   void drop(const Drop& verb, Configured done);
 
@@ -131,19 +131,19 @@ class RegionCatalog {
     size_t operator()(std::string_view name) const { return std::hash<std::string_view>()(name); }
   };
 
-  [[nodiscard]] LocalReadView catalogue() const;
-  [[nodiscard]] Region here(const std::string& name, kv::KeyspaceId keyspace) const;
+  [[nodiscard]] LocalReadView read_local_catalog() const;
+  [[nodiscard]] Region read_local_region(const std::string& name, kv::KeyspaceId keyspace) const;
   // Reads the settings from the meta group.
   void fetch(const std::string& name, kv::KeyspaceId keyspace, Found found,
              bool is_internal = false);
   void refresh(const std::string& name, kv::KeyspaceId keyspace);
-  void tell_found(const std::string& name, const Status& status, const Region& region);
-  void keep(const Region& region);
+  void complete_lookups(const std::string& name, const Status& status, const Region& region);
+  void cache_region(const Region& region);
   using SettingsUpdate = std::shared_ptr<const OwnedVerb<Configure>>;
-  void change(const SettingsUpdate& requested, kv::KeyspaceId keyspace, Configured done);
+  void update_settings(const SettingsUpdate& update, kv::KeyspaceId keyspace, Configured done);
   // Stores `settings` if the region's current settings are still those in `before`
   // (compare-and-swap).
-  void write(const Region& before, const Settings& settings, Found written);
+  void store_settings(const Region& before, const Settings& settings, Found done);
   void remove(const Region& region, bool force, Configured done);
 
   Proposer& cluster_;
@@ -152,11 +152,11 @@ class RegionCatalog {
   RegionMigrator& migrator_;
   meta::Api meta_;
   // The regions looked up so far, by name. Their settings come from the meta group, so the map is
-  // cleared when that group's local replica advances beyond the index known_at_.
-  std::unordered_map<std::string, Region, NameHash, std::equal_to<>> known_;
-  Index known_at_;
-  std::set<kv::KeyspaceId> doubted_;  // regions whose settings a group has rejected as stale
-  std::map<std::string, std::vector<Found>> asking_;  // callers that wait for refresh()
+  // cleared when that group's local replica advances beyond the index cache_index_.
+  std::unordered_map<std::string, Region, NameHash, std::equal_to<>> cache_;
+  Index cache_index_;
+  std::set<kv::KeyspaceId> stale_regions_;  // regions whose settings a group has rejected as stale
+  std::map<std::string, std::vector<Found>> pending_lookups_;  // callers that wait for refresh()
   ObjectLifetime lifetime_;
 };
 

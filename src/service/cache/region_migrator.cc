@@ -17,23 +17,24 @@ constexpr Duration kDrainTimeout = Duration::seconds(3);
 }  // namespace
 
 void RegionMigrator::open(const Region& region, Done done) {
-  tell_groups(region, RegionStage::kOpen, std::move(done));
+  broadcast_stage(region, RegionStage::kOpen, std::move(done));
 }
 
 void RegionMigrator::close(const Region& region, bool force, Done done) {
-  tell_groups(region, RegionStage::kClosing,
-              [this, region, force, done = std::move(done)](const Status& status) mutable {
-                if (status.ok()) {
-                  drain(region, force, std::move(done));
-                } else {
-                  done(status);
-                }
-              });
+  broadcast_stage(region, RegionStage::kClosing,
+                  [this, region, force, done = std::move(done)](const Status& status) mutable {
+                    if (status.ok()) {
+                      drain(region, force, std::move(done));
+                    } else {
+                      done(status);
+                    }
+                  });
 }
 
 void RegionMigrator::drain(const Region& region, bool force, Done done) {
-  homes_.sweep(
-      region, {.verb = coherence::HomeRequest::Verb::kDrain, .waits = !force}, kDrainTimeout,
+  regions_.sweep_all_groups(
+      region, {.verb = coherence::HomeRequest::Verb::kDrain, .wait_if_claimed = !force},
+      kDrainTimeout,
       lifetime_.guard([this, region, done = std::move(done)](const Status& status,
                                                              const coherence::HomeAnswer&,
                                                              const AnswerOrigin&) mutable {
@@ -42,7 +43,7 @@ void RegionMigrator::drain(const Region& region, bool force, Done done) {
         // the region. kPreconditionFailed: leader leases are turned off, so leaders keep no values
         // in memory.
         if (status.ok() || is_misrouted(status) || status.code() == Code::kPreconditionFailed) {
-          return tell_groups(region, RegionStage::kClosed, std::move(done));
+          return broadcast_stage(region, RegionStage::kClosed, std::move(done));
         }
         done(Status(
             Code::kUnavailable,
@@ -52,27 +53,28 @@ void RegionMigrator::drain(const Region& region, bool force, Done done) {
       }));
 }
 
-void RegionMigrator::tell_groups(const Region& region, RegionStage stage, Done done) {
+void RegionMigrator::broadcast_stage(const Region& region, RegionStage stage, Done done) {
   struct BroadcastState {
-    size_t left;
+    size_t pending;
     Status failure;
     Done done;
   };
-  const std::vector<GroupId> groups = keys_.groups_of(region.keyspace, {});
-  const auto all =
+  const std::vector<GroupId> groups = kv_.groups_of(region.keyspace, {});
+  const auto broadcast =
       std::make_shared<BroadcastState>(BroadcastState{groups.size(), {}, std::move(done)});
   const std::string body = coherence::State::encode_command(
-      {.region = region.keyspace.value(), .place = coherence::RegionEpoch{region.epoch(), stage}});
+      {.region = region.keyspace.value(),
+       .region_epoch = coherence::RegionEpoch{region.epoch(), stage}});
   for (const GroupId group : groups) {
-    keys_.proposer().propose(
+    kv_.proposer().propose(
         {.group = group, .service = ServiceId::kCache, .session = {}, .body = body},
-        [all, alive = lifetime_.observe()](const Status& status, std::string_view,
-                                           const AnswerOrigin&) {
+        [broadcast, alive = lifetime_.observe()](const Status& status, std::string_view,
+                                                 const AnswerOrigin&) {
           if (!status.ok()) {
-            all->failure = status;
+            broadcast->failure = status;
           }
-          if (--all->left == 0 && alive) {
-            all->done(all->failure);
+          if (--broadcast->pending == 0 && alive) {
+            broadcast->done(broadcast->failure);
           }
         });
   }

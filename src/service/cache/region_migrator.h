@@ -24,9 +24,9 @@ class RegionMigrator {
  public:
   using Done = UniqueFunction<void(const Status&)>;
 
-  // `keys` and `homes` must outlive this object. No `done` callback runs after this object has been
-  // destroyed.
-  RegionMigrator(kv::Api& keys, UnloggedRegions& homes) : keys_(keys), homes_(homes) {}
+  // `kv_api` and `regions` must outlive this object. No `done` callback runs after this object has
+  // been destroyed.
+  RegionMigrator(kv::Api& kv_api, UnloggedRegions& regions) : kv_(kv_api), regions_(regions) {}
   RegionMigrator(const RegionMigrator&) = delete;
   RegionMigrator& operator=(const RegionMigrator&) = delete;
 
@@ -37,10 +37,10 @@ class RegionMigrator {
 
  private:
   void drain(const Region& region, bool force, Done done);
-  void tell_groups(const Region& region, coherence::RegionEpoch::RegionStage stage, Done done);
+  void broadcast_stage(const Region& region, coherence::RegionEpoch::RegionStage stage, Done done);
 
-  kv::Api& keys_;
-  UnloggedRegions& homes_;
+  kv::Api& kv_;
+  UnloggedRegions& regions_;
   ObjectLifetime lifetime_;
 };
 

@@ -48,7 +48,7 @@ class UnloggedRegions {
   };
   using KeyLocationRef = std::shared_ptr<const KeyLocation>;
 
-  explicit UnloggedRegions(kv::Api& keys) : keys_(keys) {}
+  explicit UnloggedRegions(kv::Api& kv_api) : kv_(kv_api) {}
   UnloggedRegions(const UnloggedRegions&) = delete;
   UnloggedRegions& operator=(const UnloggedRegions&) = delete;
 
@@ -60,44 +60,48 @@ class UnloggedRegions {
     return backings_[static_cast<size_t>(region.settings.backing)];
   }
 
-  [[nodiscard]] KeyLocationRef place_of(const Region& region, std::string_view key,
-                                        Duration timeout) const;
+  [[nodiscard]] KeyLocationRef locate(const Region& region, std::string_view key,
+                                      Duration timeout) const;
   void get(const KeyLocationRef& location, Done done);
   struct Write {
     std::string_view value = {};
     Duration ttl = {};  // zero means no expiry
-    bool removes = false;
+    bool is_delete = false;
     HomeRequest::Condition condition = HomeRequest::Condition::kNone;
     uint64_t number = 0;
-    coherence::WriteId once = {};
+    coherence::WriteId write_id = {};
     bool is_loaded = false;  // the value was read from the backing store, not written by a client
-    int overtaken = 0;       // retries so far because the store had seen a larger fencing number
+    int fence_retries = 0;   // retries so far because the store had seen a larger fencing number
   };
-  // Writes or removes a value. `is_done` in the response says whether the condition held.
+  // Writes or removes a value. `succeeded` in the response says whether the condition held.
   void write(const KeyLocationRef& location, const Write& write, Done done);
   // Requests the exclusive right to load a missing value. The request is denied while another
   // client holds that right.
   void claim(const KeyLocationRef& location, Duration lease, Done done);
-  void release(const KeyLocationRef& location, uint64_t claim);
+  void release_claim(const KeyLocationRef& location, uint64_t claim_token);
   // Makes every group leader drop the cached values whose keys begin with `request.key`. One
   // request (kSweep or kDrain) drops only a limited number, so it is repeated until none are left.
   // The values in the backing store are not deleted.
-  void sweep(const Region& region, const HomeRequest& request, Duration timeout, Done done);
+  void sweep_all_groups(const Region& region, const HomeRequest& request, Duration timeout,
+                        Done done);
 
  private:
-  void ask(const KeyLocationRef& location, HomeRequest request, Done done);
-  void load(const KeyLocationRef& location, int overtaken, Done done);
-  void write_home(const KeyLocationRef& location, const Write& write, Done done);
-  void create(const KeyLocationRef& location, const Write& write, Done done);
-  void create_claimed(const KeyLocationRef& location, const Write& write, Done done);
-  void save(const KeyLocationRef& location, const Write& write, Done done);
-  void save_claimed(const KeyLocationRef& location, const Write& write, uint64_t claim, Done done);
-  void save_again(const KeyLocationRef& location, const Write& write, uint64_t claim, Done done);
-  void end_claim(const KeyLocationRef& location, HomeRequest::Verb how, uint64_t claim,
-                 const coherence::WriteId& once = {});
-  void keep(const KeyLocationRef& location, const Write& write, uint64_t claim, Done done);
+  void send_to_leader(const KeyLocationRef& location, HomeRequest request, Done done);
+  void load(const KeyLocationRef& location, int fence_retries, Done done);
+  void write_to_leader(const KeyLocationRef& location, const Write& write, Done done);
+  void put_if_absent(const KeyLocationRef& location, const Write& write, Done done);
+  void put_if_absent_claimed(const KeyLocationRef& location, const Write& write, Done done);
+  void write_through(const KeyLocationRef& location, const Write& write, Done done);
+  void write_through_claimed(const KeyLocationRef& location, const Write& write,
+                             uint64_t claim_token, Done done);
+  void retry_write_through(const KeyLocationRef& location, const Write& write, uint64_t claim_token,
+                           Done done);
+  void end_claim(const KeyLocationRef& location, HomeRequest::Verb verb, uint64_t claim_token,
+                 const coherence::WriteId& write_id = {});
+  void cache_at_leader(const KeyLocationRef& location, const Write& write, uint64_t claim_token,
+                       Done done);
 
-  kv::Api& keys_;
+  kv::Api& kv_;
   coherence::CacheFront* front_ = nullptr;
   std::array<BackingStore*, kBackingKinds> backings_ = {};
   // A node that shuts down completes its open requests after this object has been destroyed.

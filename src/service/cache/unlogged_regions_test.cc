@@ -32,7 +32,7 @@ class UnloggedRegionsTest : public ::testing::Test {
   std::string ask(const V& verb, Show show, const CallOptions& options = {}) {
     std::string printed = "nothing";
     node->call(verb, options, [&](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
-      printed = answer.ok() ? show(*answer) : std::string(row_of(answer.status().code()).name);
+      printed = answer.ok() ? show(*answer) : std::string(info_of(answer.status().code()).name);
     });
     return printed;
   }
@@ -73,7 +73,7 @@ class UnloggedRegionsTest : public ::testing::Test {
     const auto response = std::make_shared<std::string>("waits");
     node->call(Drop{region, force}, {},
                [response](const Result<RemoveResult>& answer, const AnswerOrigin&) {
-                 *response = answer.ok() ? "removed" : row_of(answer.status().code()).name;
+                 *response = answer.ok() ? "removed" : info_of(answer.status().code()).name;
                });
     pass(Duration::millis(20));
     front.advance();
@@ -183,7 +183,7 @@ TEST_F(UnloggedRegionsTest, a_write_with_an_idempotency_key_is_done_once) {
   int keys = 0;
   const auto new_key = [&] {
     first.key = IdempotencyKey::of(std::to_string(++keys));
-    again.key = repeated(first.key, Duration::seconds(1));
+    again.key = key_for_retry(first.key, Duration::seconds(1));
   };
   const auto version_of = [](const PutResult& written) { return std::to_string(written.version); };
   const auto count = [](const CountResult& counted) { return std::to_string(counted.count); };
@@ -253,9 +253,10 @@ TEST_F(UnloggedRegionsTest, a_new_leader_refuses_a_retry_that_its_predecessor_ma
     front.elect();
     EXPECT_EQ(put(region, "2"), "stored");
     pass(Duration::seconds(5));
-    EXPECT_EQ(ask(write, stored, {.key = repeated(key, Duration::seconds(5))}), "unknown_outcome");
+    EXPECT_EQ(ask(write, stored, {.key = key_for_retry(key, Duration::seconds(5))}),
+              "unknown_outcome");
     EXPECT_EQ(get(region), "2");
-    EXPECT_EQ(ask(write, stored, {.key = repeated(key, Duration::seconds(2))}), "stored")
+    EXPECT_EQ(ask(write, stored, {.key = key_for_retry(key, Duration::seconds(2))}), "stored")
         << "such a first attempt would have reached this leader";
   }
 }
@@ -314,7 +315,7 @@ TEST_F(UnloggedRegionsTest, a_delayed_write_to_the_backing_store_changes_nothing
   std::string first;
   caches.call(Put{"redis", "k", "old"}, {},
               [&](const Result<PutResult>& answer, const AnswerOrigin&) {
-                first = answer.ok() ? "stored" : std::string(row_of(answer.status().code()).name);
+                first = answer.ok() ? "stored" : std::string(info_of(answer.status().code()).name);
               });
   std::deque<UniqueFunction<void()>> delayed;
   delayed.swap(redis.held);
@@ -334,7 +335,7 @@ TEST_F(UnloggedRegionsTest, a_backing_store_access_that_was_overtaken_is_retried
   std::string first;
   caches.call(Put{"redis", "k", "1"}, {},
               [&](const Result<PutResult>& answer, const AnswerOrigin&) {
-                first = answer.ok() ? "stored" : std::string(row_of(answer.status().code()).name);
+                first = answer.ok() ? "stored" : std::string(info_of(answer.status().code()).name);
               });
   std::deque<UniqueFunction<void()>> delayed;
   delayed.swap(redis.held);
@@ -357,14 +358,14 @@ TEST_F(UnloggedRegionsTest, a_stopping_node_flushes_dirty_values_at_once_and_rep
   caches.on_wait([&wakes] { ++wakes; });
   EXPECT_EQ(put("later", "v"), "stored");
   pass({});
-  EXPECT_FALSE(caches.is_saved());
+  EXPECT_FALSE(caches.is_flushed());
   EXPECT_GT(caches.next_poll(), polled);
   wakes = 0;
-  caches.save_all();
+  caches.expedite_flush();
   EXPECT_EQ(wakes, 1u);
   EXPECT_LE(caches.next_poll(), polled);
   pass({});
-  EXPECT_TRUE(caches.is_saved());
+  EXPECT_TRUE(caches.is_flushed());
   caches.on_wait([] {});
 }
 
@@ -386,7 +387,7 @@ TEST_F(UnloggedRegionsTest, concurrent_writes_to_a_slow_backing_store_are_limite
   redis.release();
   pass(Duration::millis(20));
   EXPECT_EQ(redis.values.size(), 2'100u);
-  EXPECT_TRUE(caches.is_saved());
+  EXPECT_TRUE(caches.is_flushed());
 }
 
 TEST_F(UnloggedRegionsTest, info_has_the_settings_and_the_usage_of_each_node) {
@@ -394,7 +395,7 @@ TEST_F(UnloggedRegionsTest, info_has_the_settings_and_the_usage_of_each_node) {
     return std::to_string(info.write_back.millis()) + " ms, " + std::to_string(info.nodes.size());
   };
   EXPECT_EQ(ask(Info{"later"}, shown), "1000 ms, 1");
-  caches.set_gather([](kv::KeyspaceId, auto tell) { tell({{.node = 1}, {.node = 2}}); });
+  caches.set_stats_collector([](kv::KeyspaceId, auto tell) { tell({{.node = 1}, {.node = 2}}); });
   EXPECT_EQ(ask(Info{"plain"}, shown), "0 ms, 2");
 }
 
@@ -499,9 +500,9 @@ TEST_F(UnloggedRegionsTest, any_node_completes_an_interrupted_change_of_settings
 
 TEST_F(UnloggedRegionsTest,
        a_failing_write_back_is_reported_and_new_writes_are_refused_until_it_succeeds) {
-  kv::Keyspaces keyspaces(caches.keys(), cluster);
+  kv::Keyspaces keyspaces(caches.kv_api(), cluster);
   const auto set_quota = [&keyspaces](uint64_t bytes) {
-    keyspaces.change("later", {.bytes_max = bytes},
+    keyspaces.update("later", {.bytes_max = bytes},
                      [](const Status& status, const kv::Keyspace&) { EXPECT_TRUE(status.ok()); });
   };
   set_quota(1);
@@ -533,12 +534,12 @@ TEST_F(UnloggedRegionsTest, a_region_whose_values_cannot_be_saved_is_removed_onl
 TEST_F(UnloggedRegionsTest,
        clients_cannot_use_the_fencing_tokens_or_drop_the_keyspace_of_a_write_back_cache) {
   Status status;
-  caches.keys().write(kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
-                      [&](const Result<kv::PutResult>& written, const AnswerOrigin&) {
-                        status = written.status();
-                      });
+  caches.kv_api().write(kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
+                        [&](const Result<kv::PutResult>& written, const AnswerOrigin&) {
+                          status = written.status();
+                        });
   EXPECT_EQ(status.code(), Code::kInvalidArgument);
-  kv::Keyspaces(caches.keys(), cluster)
+  kv::Keyspaces(caches.kv_api(), cluster)
       .drop("later", [&](const Status& response, const kv::Keyspace&) { status = response; });
   EXPECT_EQ(status.code(), Code::kPreconditionFailed);
 }
@@ -586,15 +587,15 @@ TEST_F(UnloggedRegionsTest, a_caller_needs_the_rights_over_the_keys) {
 }
 
 TEST(RedisAddressTest, is_read_from_a_url) {
-  const Result<RedisAddress> whole = parse_redis("redis://ada:s%40fe@[::1]:7000/3");
+  const Result<RedisAddress> whole = parse_redis_url("redis://ada:s%40fe@[::1]:7000/3");
   ASSERT_TRUE(whole.ok()) << whole.status().to_string();
   EXPECT_EQ(*whole, (RedisAddress{"::1", 7'000, 3, "ada", "s@fe"}));
-  EXPECT_EQ(whole->shown(), "[::1]:7000/3");
-  EXPECT_EQ(*parse_redis("redis://db"), (RedisAddress{.host = "db"}));
-  EXPECT_EQ(parse_redis("redis://:secret@db/")->password, "secret");
+  EXPECT_EQ(whole->to_redacted_string(), "[::1]:7000/3");
+  EXPECT_EQ(*parse_redis_url("redis://db"), (RedisAddress{.host = "db"}));
+  EXPECT_EQ(parse_redis_url("redis://:secret@db/")->password, "secret");
   for (const char* const wrong : {"", "db:6379", "redis://", "redis://db:x", "redis://db:0",
                                   "redis://db/x", "redis://ada@db", "redis://%zz:a@db"}) {
-    EXPECT_FALSE(parse_redis(wrong).ok()) << wrong;
+    EXPECT_FALSE(parse_redis_url(wrong).ok()) << wrong;
   }
 }
 

@@ -30,7 +30,7 @@ inline constexpr Rule kRegion = {.min = 1,
 inline constexpr Rule kKey = {
     .min = 1, .max = limits::kKeyBytesMax, .text = "The key: any bytes.", .example = R"("user-7")"};
 inline constexpr Rule kKeys = {
-    .min = 1, .max = limits::kBatchItemsMax, .text = "The keys.", .each = &kKey};
+    .min = 1, .max = limits::kBatchItemsMax, .text = "The keys.", .item_rule = &kKey};
 inline constexpr Rule kValue = {
     .max = limits::kValueBytesMax, .text = "The value: any bytes.", .example = R"("ada")"};
 inline constexpr Rule kTtl = {
@@ -40,14 +40,14 @@ inline constexpr Rule kTtl = {
 // That keyspace is known only after the region has been looked up, so a request's need() is called
 // twice. In the call before the lookup, `needs` has no key() or prefix() method, and these helpers
 // do nothing. In the call after it, `needs` is a KeyPermissions, which checks the rights.
-inline void need_key(auto& needs, int wanted, std::string_view key) {
-  if constexpr (requires { needs.key(wanted, key); }) {
-    needs.key(wanted, key);
+inline void need_key(auto& needs, int required_rights, std::string_view key) {
+  if constexpr (requires { needs.key(required_rights, key); }) {
+    needs.key(required_rights, key);
   }
 }
-inline void need_prefix(auto& needs, int wanted, std::string_view prefix) {
-  if constexpr (requires { needs.prefix(wanted, prefix); }) {
-    needs.prefix(wanted, prefix);
+inline void need_prefix(auto& needs, int required_rights, std::string_view prefix) {
+  if constexpr (requires { needs.prefix(required_rights, prefix); }) {
+    needs.prefix(required_rights, prefix);
   }
 }
 

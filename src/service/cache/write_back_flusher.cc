@@ -24,12 +24,12 @@ constexpr std::string_view kSavingWork = "cache_save";
 
 void WriteBackFlusher::set_front(coherence::CacheFront& front) {
   front_ = &front;
-  front.on_unsaved([this] {
-    const bool is_asleep = next_ == Instant::never();
-    if (is_asleep) {
-      next_ = Instant();
+  front.set_dirty_callback([this] {
+    const bool is_idle = next_poll_ == Instant::never();
+    if (is_idle) {
+      next_poll_ = Instant();
     }
-    if (is_asleep && wake_) {
+    if (is_idle && wake_) {
       wake_();
     }
   });
@@ -37,126 +37,130 @@ void WriteBackFlusher::set_front(coherence::CacheFront& front) {
 
 void WriteBackFlusher::expedite() {
   is_expedited_ = true;
-  next_ = Instant();
+  next_poll_ = Instant();
   if (wake_) {
     wake_();
   }
 }
 
 void WriteBackFlusher::poll(Instant now) {
-  if (now < next_ || front_ == nullptr) {
+  if (now < next_poll_ || front_ == nullptr) {
     return;
   }
   now_ = now;
   std::erase_if(paused_until_, [now](const auto& pause) { return pause.second <= now; });
-  for (const DirtyValue& write : front_->store().take_orphans()) {
-    save_orphan(write, kOrphanTries);
+  for (const DirtyValue& dirty_value : front_->store().take_orphans()) {
+    save_orphan(dirty_value, kOrphanTries);
   }
-  for (const auto& [number, name, epoch] : front_->store().unsaved_regions()) {
-    if (paused_until_.contains(number)) {
+  for (const auto& [region_id, name, epoch] : front_->store().unsaved_regions()) {
+    if (paused_until_.contains(region_id)) {
       continue;
     }
-    regions_.find_since(name, epoch,
-                        lifetime_.guard([this](const Status& status, const Region& region) {
-                          if (!status.ok()) {
-                            node_.note_retry(kSavingWork, status);
-                          } else {
-                            save_region(region);
-                          }
-                        }));
+    regions_.find_with_min_epoch(
+        name, epoch, lifetime_.guard([this](const Status& status, const Region& region) {
+          if (!status.ok()) {
+            proposer_.note_retry(kSavingWork, status);
+          } else {
+            save_region(region);
+          }
+        }));
   }
   if (front_->store().has_unsaved()) {
-    next_ = now + kSaveCheckInterval;
+    next_poll_ = now + kSaveCheckInterval;
   } else {
-    next_ = Instant::never();
+    next_poll_ = Instant::never();
   }
 }
 
 void WriteBackFlusher::save_region(const Region& region) {
-  const BackingStore* const backing = homes_.backing_of(region);
+  const BackingStore* const backing = unlogged_regions_.backing_of(region);
   const Stamp now = regions_.now();
-  const Stamp old =
-      is_expedited_ || region.settings.is_leaving ? now : now - region.settings.write_back;
+  const Stamp dirty_before =
+      is_expedited_ || region.settings.is_dropping ? now : now - region.settings.write_back;
   if (backing == nullptr) {
     return;
   }
-  const uint32_t number = region.keyspace.value();
-  const size_t in_flight = in_flight_.contains(number) ? in_flight_.at(number) : 0;
-  const size_t room = kSavesInFlightMax - std::min(in_flight, kSavesInFlightMax);
-  for (const DirtyValue& write :
-       front_->store().take_unsaved(number, old, std::min(room, kSavedTogether))) {
-    save(region, write,
-         lifetime_.guard([this, write](const Status& status, bool) { note(write, status); }));
+  const uint32_t region_id = region.keyspace.value();
+  const size_t in_flight = in_flight_.contains(region_id) ? in_flight_.at(region_id) : 0;
+  const size_t free_slots = kSavesInFlightMax - std::min(in_flight, kSavesInFlightMax);
+  for (const DirtyValue& dirty_value : front_->store().take_unsaved(
+           region_id, dirty_before, std::min(free_slots, kSavedTogether))) {
+    save(region, dirty_value, lifetime_.guard([this, dirty_value](const Status& status, bool) {
+      on_save_done(dirty_value, status);
+    }));
   }
 }
 
-void WriteBackFlusher::note(const DirtyValue& write, const Status& status) {
+void WriteBackFlusher::on_save_done(const DirtyValue& dirty_value, const Status& status) {
   using WriteBackOutcome = coherence::HomeStore::WriteBackOutcome;
   if (status.ok()) {
-    return front_->store().saved(write, WriteBackOutcome::kSaved);
+    return front_->store().on_save_result(dirty_value, WriteBackOutcome::kSaved);
   }
   // kPreconditionFailed is not a lasting rejection. It only means that the store has seen a larger
   // fencing number, and the next attempt uses a new number.
   const bool is_refused = status.code() == Code::kResourceExhausted ||
-                          (row_of(status.code()).retry == RetrySafety::kNo &&
+                          (info_of(status.code()).retry == RetrySafety::kNo &&
                            status.code() != Code::kPreconditionFailed);
   if (is_refused) {
-    paused_until_[write.region] = now_ + kPauseAfterRefusal;
+    paused_until_[dirty_value.region] = now_ + kPauseAfterRefusal;
   }
-  node_.note_retry(kSavingWork,
-                   status.saying("region " + write.region_name + ": " + status.message()));
-  front_->store().saved(write, is_refused ? WriteBackOutcome::kRefused : WriteBackOutcome::kFailed,
-                        status.message());
+  proposer_.note_retry(kSavingWork, status.with_message("region " + dirty_value.region_name + ": " +
+                                                        status.message()));
+  front_->store().on_save_result(
+      dirty_value, is_refused ? WriteBackOutcome::kRefused : WriteBackOutcome::kFailed,
+      status.message());
 }
 
 // Saves a write-back value that was still dirty when this node lost the group's leadership. To
 // leave time for that, the new leader waits for one cache lease period before it accesses the
 // backing store. After that access, the store rejects this node's older fencing number, and the
 // value is lost.
-void WriteBackFlusher::save_orphan(const DirtyValue& write, int tries_left) {
-  regions_.find_since(
-      write.region_name, write.epoch,
-      lifetime_.guard([this, write, tries_left](const Status& status, const Region& region) {
-        if (!status.ok() && row_of(status.code()).retry != RetrySafety::kNo && tries_left > 1) {
-          return save_orphan(write, tries_left - 1);
+void WriteBackFlusher::save_orphan(const DirtyValue& dirty_value, int tries_left) {
+  regions_.find_with_min_epoch(
+      dirty_value.region_name, dirty_value.epoch,
+      lifetime_.guard([this, dirty_value, tries_left](const Status& status, const Region& region) {
+        if (!status.ok() && info_of(status.code()).retry != RetrySafety::kNo && tries_left > 1) {
+          return save_orphan(dirty_value, tries_left - 1);
         }
-        if (!status.ok() || homes_.backing_of(region) == nullptr) {
-          return front_->store().lost();
+        if (!status.ok() || unlogged_regions_.backing_of(region) == nullptr) {
+          return front_->store().count_lost_write();
         }
-        save(region, write, lifetime_.guard([this, write, tries_left](const Status& saved, bool) {
-          if (saved.ok()) {
-            return;
-          }
-          if (row_of(saved.code()).retry != RetrySafety::kNo && tries_left > 1) {
-            save_orphan(write, tries_left - 1);
-          } else {
-            front_->store().lost();
-          }
-        }));
+        save(region, dirty_value,
+             lifetime_.guard([this, dirty_value, tries_left](const Status& save_status, bool) {
+               if (save_status.ok()) {
+                 return;
+               }
+               if (info_of(save_status.code()).retry != RetrySafety::kNo && tries_left > 1) {
+                 save_orphan(dirty_value, tries_left - 1);
+               } else {
+                 front_->store().count_lost_write();
+               }
+             }));
       }));
 }
 
-void WriteBackFlusher::save(const Region& region, const DirtyValue& write,
+void WriteBackFlusher::save(const Region& region, const DirtyValue& dirty_value,
                             BackingStore::Saved done) {
   // Reject the write if the region's settings have changed since it was made, because it may be
   // meant for another backing store. This only happens on a leader that has not yet noticed that it
   // was deposed.
-  if (write.epoch != region.epoch()) {
+  if (dirty_value.epoch != region.epoch()) {
     return done(Status(Reason::kSettingsChanged), false);
   }
-  const bool is_forever = write.expires == Stamp::never();
-  Duration left;
-  if (!is_forever) {
-    left = write.expires - regions_.now();
+  const bool never_expires = dirty_value.expires_at == Stamp::never();
+  Duration ttl;
+  if (!never_expires) {
+    ttl = dirty_value.expires_at - regions_.now();
   }
-  const bool is_removal = write.is_removal || (!is_forever && left <= Duration());
-  ++in_flight_[write.region];
-  homes_.backing_of(region)->save(
-      {region, write.group, write.key, write.attempt}, {!is_removal, write.value, left},
-      [this, alive = lifetime_.observe(), number = write.region, done = std::move(done)](
+  const bool is_removal = dirty_value.is_removal || (!never_expires && ttl <= Duration());
+  ++in_flight_[dirty_value.region];
+  unlogged_regions_.backing_of(region)->save(
+      {region, dirty_value.group, dirty_value.key, dirty_value.attempt},
+      {!is_removal, dirty_value.value, ttl},
+      [this, alive = lifetime_.observe(), region_id = dirty_value.region, done = std::move(done)](
           const Status& status, bool existed) mutable {
-        if (alive && --in_flight_.at(number) == 0) {
-          in_flight_.erase(number);
+        if (alive && --in_flight_.at(region_id) == 0) {
+          in_flight_.erase(region_id);
         }
         done(status, existed);
       });

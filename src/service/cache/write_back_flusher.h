@@ -18,8 +18,8 @@ namespace quorate::service::cache {
 
 class WriteBackFlusher final : public Polled {
  public:
-  WriteBackFlusher(Proposer& node, RegionCatalog& regions, UnloggedRegions& homes)
-      : node_(node), regions_(regions), homes_(homes) {}
+  WriteBackFlusher(Proposer& proposer, RegionCatalog& regions, UnloggedRegions& unlogged_regions)
+      : proposer_(proposer), regions_(regions), unlogged_regions_(unlogged_regions) {}
   WriteBackFlusher(const WriteBackFlusher&) = delete;
   WriteBackFlusher& operator=(const WriteBackFlusher&) = delete;
 
@@ -30,23 +30,23 @@ class WriteBackFlusher final : public Polled {
     return front_ == nullptr || (in_flight_.empty() && !front_->store().has_unsaved());
   }
   void poll(Instant now) override;
-  [[nodiscard]] Instant next_poll() const override { return next_; }
+  [[nodiscard]] Instant next_poll() const override { return next_poll_; }
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
 
  private:
   using DirtyValue = coherence::HomeStore::DirtyValue;
 
   void save_region(const Region& region);
-  void note(const DirtyValue& write, const Status& status);
-  void save_orphan(const DirtyValue& write, int tries_left);
-  void save(const Region& region, const DirtyValue& write, BackingStore::Saved done);
+  void on_save_done(const DirtyValue& dirty_value, const Status& status);
+  void save_orphan(const DirtyValue& dirty_value, int tries_left);
+  void save(const Region& region, const DirtyValue& dirty_value, BackingStore::Saved done);
 
-  Proposer& node_;
+  Proposer& proposer_;
   RegionCatalog& regions_;
-  UnloggedRegions& homes_;
+  UnloggedRegions& unlogged_regions_;
   coherence::CacheFront* front_ = nullptr;
   UniqueFunction<void()> wake_;
-  Instant next_ = Instant::never();
+  Instant next_poll_ = Instant::never();
   Instant now_;                               // the time of the last poll
   std::map<uint32_t, Instant> paused_until_;  // regions whose store has rejected a value
   // For each cache region, the number of writes to its backing store that are in progress. A region

@@ -37,8 +37,8 @@ enum class WaitState : uint8_t {
 
 // Responses give each lease expiry and deadline as a timestamp. These rules add a second field with
 // the remaining time, so that the client need not rely on its own wall clock.
-inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
-inline constexpr Rule kDeadline = {.left = "wait_left"};
+inline constexpr Rule kLeaseEnd = {.remaining_field = "lease_left"};
+inline constexpr Rule kDeadline = {.remaining_field = "wait_left"};
 inline constexpr Rule kIfAny = {.omit_default = true};
 
 struct OwnerLease {              // the result of OpenOwner and Renew
@@ -131,7 +131,7 @@ struct WaitStatus {  // the result of the query GetWait
     io("cycle", self.cycle);
   }
   // Clients see only the fields that are meaningful in the current state.
-  static void show(const WaitStatus& wait, auto& io) {
+  static void client_fields(const WaitStatus& wait, auto& io) {
     io("state", wait.state);
     if (wait.state != WaitState::kNone) {
       io("ticket", wait.ticket);
@@ -154,7 +154,7 @@ struct WaitStatus {  // the result of the query GetWait
 struct WaitStatus::ClientForm {
   const WaitStatus& wait;
   static void fields(auto& self, auto& io) {
-    show(self.wait, io);
+    client_fields(self.wait, io);
     io("lease_end", self.wait.lease_end, kLeaseEnd);
   }
 };
@@ -334,7 +334,7 @@ struct OwnerDetails::ClientForm {
     WaitStatus status = {};
     std::vector<Name> locks = {};
     static void fields(auto& self, auto& io) {
-      WaitStatus::show(self.status, io);
+      WaitStatus::client_fields(self.status, io);
       io("locks", self.locks);
     }
     bool operator==(const Wait&) const = default;
@@ -353,11 +353,11 @@ struct OwnerDetails::ClientForm {
   }
 };
 inline OwnerDetails::ClientForm OwnerDetails::shown() const {
-  ClientForm shown{*this, {wait, {}}};
+  ClientForm form{*this, {wait, {}}};
   for (const std::string_view name : waits_for) {
-    shown.wait.locks.push_back({name});
+    form.wait.locks.push_back({name});
   }
-  return shown;
+  return form;
 }
 
 struct LockStats {  // the result of the query Stats
@@ -366,23 +366,23 @@ struct LockStats {  // the result of the query Stats
                                   .metric = "holds"};
   static constexpr Rule kWaits = {.text = "Owners that wait.", .metric = "waits"};
   static constexpr Rule kOwners = {.text = "Owners of locks.", .metric = "owners"};
-  static constexpr Rule kGrants = {.text = "Grants.", .metric = "grants", .counter = true};
+  static constexpr Rule kGrants = {.text = "Grants.", .metric = "grants", .is_counter = true};
   static constexpr Rule kQueued = {
-      .text = "Lock requests that had to wait.", .metric = "queued", .counter = true};
+      .text = "Lock requests that had to wait.", .metric = "queued", .is_counter = true};
   static constexpr Rule kTimedOut = {
-      .text = "Waits that timed out.", .metric = "timed_out", .counter = true};
+      .text = "Waits that timed out.", .metric = "timed_out", .is_counter = true};
   static constexpr Rule kLeasesLost = {
-      .text = "Owners whose lease expired.", .metric = "leases_lost", .counter = true};
+      .text = "Owners whose lease expired.", .metric = "leases_lost", .is_counter = true};
   static constexpr Rule kBroken = {
       .text = "Locks that were force-released with 'break', counted once for each holder.",
       .metric = "broken",
-      .counter = true};
+      .is_counter = true};
   static constexpr Rule kDetected = {
-      .text = "Deadlocks.", .metric = "deadlocks_detected", .counter = true};
+      .text = "Deadlocks.", .metric = "deadlocks_detected", .is_counter = true};
   static constexpr Rule kResolved = {
       .text = "Deadlocks that were resolved by rejecting a lock request.",
       .metric = "deadlocks_resolved",
-      .counter = true};
+      .is_counter = true};
 
   uint64_t locks = 0;
   uint64_t holds = 0;
@@ -442,12 +442,12 @@ struct WaitEdges {
     }
     bool operator==(const Item&) const = default;
   };
-  OwnerRef who = {};
+  OwnerRef owner = {};
   Ticket ticket = {};
   Stamp since = {};
   std::vector<Item> items = {};
   static void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("ticket", self.ticket);
     io("since", self.since);
     io("items", self.items);

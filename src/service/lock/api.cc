@@ -24,17 +24,17 @@ constexpr Duration kHeartbeatTimeout = Duration::millis(300);
 // leader, the leader's trip to its quorum, and a margin for delayed packets.
 constexpr int kHeartbeatTrips = 4;
 
-Status lost() {
+Status lease_lost_error() {
   return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
 }
 
 // The error for a waiting call whose lock owner no longer exists. Either the owner's lease has
 // expired, or the owner was created implicitly by the acquire and was removed when the wait was
 // cancelled.
-Status lost_while_waiting() { return Status(Reason::kOwnerEnded); }
+Status owner_ended_error() { return Status(Reason::kOwnerEnded); }
 
 // The error for a client whose wait is over without a grant.
-Status failure_of(const WaitStatus& status) {
+Status wait_error(const WaitStatus& status) {
   switch (status.state) {
     case WaitState::kDeadlock: return Status(Code::kDeadlock, std::string(status.cycle));
     case WaitState::kTimedOut:
@@ -65,48 +65,49 @@ Api::~Api() {
 // ---- waits --------------------------------------------------------------------------------------
 
 uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone done) {
-  const auto waiting = std::make_shared<WaitingClient>();
-  waiting->domain = acquire.who.domain;
-  waiting->owner = acquire.who.owner;
-  waiting->done = std::move(done);
-  waiting->timeout = options.timeout + acquire.wait;
+  const auto client = std::make_shared<WaitingClient>();
+  client->domain = acquire.owner.domain;
+  client->owner = acquire.owner.owner;
+  client->done = std::move(done);
+  client->timeout = options.timeout + acquire.wait;
   // Remember the requested locks, to release them if the client disconnects. Skip this for a call
   // with an idempotency key: its retry would get the stored result "granted" for a released lock.
   if (options.key.none()) {
     for (const Acquire::Item& item : acquire.items) {
-      waiting->takes.emplace(item.name, std::max<uint64_t>(item.permits, 1));
+      client->requested_counts.emplace(item.name, std::max<uint64_t>(item.permits, 1));
     }
   }
-  return start(acquire, options, waiting);
+  return send_acquire(acquire, options, client);
 }
 
 uint64_t Api::wait(const Upgrade& upgrade, const CallOptions& options, WaitDone done) {
-  const auto waiting = std::make_shared<WaitingClient>();
-  waiting->domain = upgrade.who.domain;
-  waiting->owner = upgrade.who.owner;
-  waiting->done = std::move(done);
-  waiting->timeout = options.timeout + upgrade.wait;
-  return start(upgrade, options, waiting);
+  const auto client = std::make_shared<WaitingClient>();
+  client->domain = upgrade.owner.domain;
+  client->owner = upgrade.owner.owner;
+  client->done = std::move(done);
+  client->timeout = options.timeout + upgrade.wait;
+  return send_acquire(upgrade, options, client);
 }
 
 template <class V>
-uint64_t Api::start(const V& verb, const CallOptions& options, const Kept& waiting) {
+uint64_t Api::send_acquire(const V& verb, const CallOptions& options, const Kept& client) {
   if (last_id_ == 0) {
     proposer().add_listener(*this);
   }
   const uint64_t id = ++last_id_;
-  waits_.emplace(id, waiting);
+  waits_.emplace(id, client);
   (void)verb::Api<State>::call(
       verb, options,
       lifetime_.guard([this, id](const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
-        begin(id, answer, origin);
+        on_acquire_response(id, answer, origin);
       }));
   return id;
 }
 
-void Api::begin(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
-  if (const auto left = leaving_.extract(id); !left.empty()) {
-    leave(left.mapped(), answer);
+void Api::on_acquire_response(uint64_t id, const Result<AcquireResult>& answer,
+                              const AnswerOrigin& origin) {
+  if (const auto abandoned = abandoned_.extract(id); !abandoned.empty()) {
+    undo_abandoned_acquire(abandoned.mapped(), answer);
     return;
   }
   const auto found = waits_.find(id);
@@ -114,141 +115,142 @@ void Api::begin(uint64_t id, const Result<AcquireResult>& answer, const AnswerOr
     return;
   }
   if (!answer.ok() || answer->granted) {
-    end(id, answer, origin);
+    complete_wait(id, answer, origin);
     return;
   }
   found->second->ticket = answer->ticket;
   found->second->index = origin.index;
   const GroupId group = group_of(found->second->domain);
-  groups_[group].ids.emplace(answer->ticket, id);
-  groups_[group].unseen.push_back(id);
+  groups_[group].calls_by_ticket.emplace(answer->ticket, id);
+  groups_[group].unchecked_calls.push_back(id);
   wake();
   // Check right away. Normally the next log entry triggers the check, but the wait may have ended
   // already, and there may be no next entry.
   check_waits(group, false);
 }
 
-void Api::give_up(uint64_t wait) {
-  if (!waits_.contains(wait)) {
+void Api::give_up(uint64_t wait_id) {
+  if (!waits_.contains(wait_id)) {
     return;
   }
-  const Kept waiting = remove(wait);
-  if (waiting->ticket.none()) {
-    leaving_.emplace(wait, waiting);
+  const Kept client = remove_wait(wait_id);
+  if (client->ticket.none()) {
+    abandoned_.emplace(wait_id, client);
   } else {
-    cancel(waiting);
+    cancel(client);
   }
 }
 
 // Undoes an acquire whose client disconnected before the group responded. Does nothing if the
 // response is an error. If that error is an unknown outcome, the lock may have been granted, and
 // then stays held until the owner's lease expires.
-void Api::leave(const Kept& waiting, const Result<AcquireResult>& answer) {
+void Api::undo_abandoned_acquire(const Kept& client, const Result<AcquireResult>& answer) {
   if (!answer.ok()) {
     return;
   }
   if (answer->granted) {
-    give_back(waiting, answer->token);
+    release_unclaimed_grant(client, answer->token);
   } else {
-    waiting->ticket = answer->ticket;
-    cancel(waiting);
+    client->ticket = answer->ticket;
+    cancel(client);
   }
 }
 
 // Cancels a wait whose client has given up. A retry with the same idempotency key shares the wait
 // (and its ticket) with the first call, so do nothing if such a call is still waiting. If the lock
-// was granted before the Cancel command arrived, leave_ended() releases it.
-void Api::cancel(const Kept& waiting) {
-  if (groups_[group_of(waiting->domain)].ids.contains(waiting->ticket)) {
+// was granted before the Cancel command arrived, release_if_granted() releases it.
+void Api::cancel(const Kept& client) {
+  if (groups_[group_of(client->domain)].calls_by_ticket.contains(client->ticket)) {
     return;
   }
-  call(Cancel{waiting->who(), waiting->ticket}, {.is_internal = true},
-       lifetime_.guard([this, waiting](const Result<CancelResult>& answer, const AnswerOrigin&) {
+  call(Cancel{client->owner_ref(), client->ticket}, {.is_internal = true},
+       lifetime_.guard([this, client](const Result<CancelResult>& answer, const AnswerOrigin&) {
          if (answer.ok() && !answer->cancelled) {
-           leave_ended(waiting);
+           release_if_granted(client);
          }
        }));
 }
 
-void Api::leave_ended(const Kept& waiting) {
-  if (waiting->takes.empty()) {
+void Api::release_if_granted(const Kept& client) {
+  if (client->requested_counts.empty()) {
     return;
   }
-  call(GetWait{waiting->who()}, {.is_internal = true},
-       lifetime_.guard([this, waiting](const Result<WaitStatus>& answer, const AnswerOrigin&) {
-         if (answer.ok() && answer->ticket == waiting->ticket &&
+  call(GetWait{client->owner_ref()}, {.is_internal = true},
+       lifetime_.guard([this, client](const Result<WaitStatus>& answer, const AnswerOrigin&) {
+         if (answer.ok() && answer->ticket == client->ticket &&
              answer->state == WaitState::kGranted) {
-           give_back(waiting, answer->token);
+           release_unclaimed_grant(client, answer->token);
          }
        }));
 }
 
-// Releases the locks that were granted to a client that had given up. `granted` is the fencing
+// Releases the locks that were granted to a client that had given up. `grant_token` is the fencing
 // token of that grant. A release needs the lock's own token, and a reentrant acquire keeps the
 // older token. So the function first queries the owner's locks. A lock with a token larger than
-// `granted` belongs to a later acquire, and is not released.
-void Api::give_back(const Kept& waiting, Token granted, std::string_view after) {
-  if (waiting->takes.empty()) {
+// `grant_token` belongs to a later acquire, and is not released.
+void Api::release_unclaimed_grant(const Kept& client, Token grant_token, std::string_view after) {
+  if (client->requested_counts.empty()) {
     return;
   }
-  call(GetOwner{waiting->who(), after}, {.is_internal = true},
-       lifetime_.guard([this, waiting, granted](const Result<OwnerDetails>& owner,
-                                                const AnswerOrigin&) {
+  call(GetOwner{client->owner_ref(), after}, {.is_internal = true},
+       lifetime_.guard([this, client, grant_token](const Result<OwnerDetails>& owner,
+                                                   const AnswerOrigin&) {
          if (!owner.ok() || owner->held.empty()) {
            return;
          }
          const std::string last(owner->held.back().name);
          std::map<std::string_view, Token> tokens;  // a copy, because a Release invalidates `owner`
-         for (const HeldLock& each : owner->held) {
-           const auto taken = waiting->takes.find(each.name);
-           if (taken != waiting->takes.end() && each.token <= granted) {
-             tokens.emplace(taken->first, each.token);
+         for (const HeldLock& held : owner->held) {
+           const auto requested = client->requested_counts.find(held.name);
+           if (requested != client->requested_counts.end() && held.token <= grant_token) {
+             tokens.emplace(requested->first, held.token);
            }
          }
          for (const auto& [name, token] : tokens) {
-           call(Release{waiting->who(), name, waiting->takes.find(name)->second, token},
+           call(Release{client->owner_ref(), name, client->requested_counts.find(name)->second,
+                        token},
                 {.is_internal = true}, [](const Result<ReleaseResult>&, const AnswerOrigin&) {});
          }
-         give_back(waiting, granted, last);
+         release_unclaimed_grant(client, grant_token, last);
        }));
 }
 
-Api::Kept Api::remove(uint64_t id) {
+Api::Kept Api::remove_wait(uint64_t id) {
   const auto found = waits_.find(id);
   ASSERT(found != waits_.end());
-  Kept waiting = std::move(found->second);
+  Kept client = std::move(found->second);
   waits_.erase(found);
-  const auto group = groups_.find(group_of(waiting->domain));
-  if (group != groups_.end() && !waiting->ticket.none()) {
-    const auto [begin, end] = group->second.ids.equal_range(waiting->ticket);
-    const auto place =
-        std::find(begin, end, std::pair<const Ticket, uint64_t>(waiting->ticket, id));
-    if (place != end) {
-      group->second.ids.erase(place);
+  const auto group = groups_.find(group_of(client->domain));
+  if (group != groups_.end() && !client->ticket.none()) {
+    const auto [begin, end] = group->second.calls_by_ticket.equal_range(client->ticket);
+    const auto position =
+        std::find(begin, end, std::pair<const Ticket, uint64_t>(client->ticket, id));
+    if (position != end) {
+      group->second.calls_by_ticket.erase(position);
     }
   }
-  return waiting;
+  return client;
 }
 
 // Callbacks may start or abandon waits, so the loops iterate over copied ids.
 void Api::poll(Instant now) {
   now_ = now;
-  const bool is_check = now >= check_at_;
-  if (is_check) {
-    check_at_ = now + kWaitCheckInterval;
+  const bool is_periodic_check = now >= next_check_at_;
+  if (is_periodic_check) {
+    next_check_at_ = now + kWaitCheckInterval;
   }
   std::vector<GroupId> groups;
   for (const auto& [group, waits] : groups_) {
     groups.push_back(group);
   }
   for (const GroupId group : groups) {
-    check_waits(group, is_check);
-    if (is_check) {
-      end_overdue(groups_[group], now);
+    check_waits(group, is_periodic_check);
+    if (is_periodic_check) {
+      fail_overdue_waits(groups_[group], now);
     }
     if (GroupWaits& waits = groups_[group]; waits.is_remote) {
-      waits.is_stale = waits.is_stale || is_check;
-      ask_leader(waits);
+      waits.needs_refresh = waits.needs_refresh || is_periodic_check;
+      query_leader(waits);
     }
   }
 }
@@ -256,9 +258,10 @@ void Api::poll(Instant now) {
 Instant Api::next_poll() const {
   Instant next = Instant::never();
   for (const auto& [group, waits] : groups_) {
-    if (!waits.ids.empty()) {
-      const bool asks = waits.is_remote && (waits.is_stale || !waits.unseen.empty());
-      next = std::min({next, check_at_, asks ? waits.ask_at : Instant::never()});
+    if (!waits.calls_by_ticket.empty()) {
+      const bool needs_query =
+          waits.is_remote && (waits.needs_refresh || !waits.unchecked_calls.empty());
+      next = std::min({next, next_check_at_, needs_query ? waits.next_query_at : Instant::never()});
     }
   }
   return next;
@@ -266,95 +269,95 @@ Instant Api::next_poll() const {
 
 void Api::on_applied(GroupId group) {
   if (const auto found = groups_.find(group); found != groups_.end()) {
-    found->second.is_stale = true;
+    found->second.needs_refresh = true;
     check_waits(group, false);
   }
 }
 
 // Reads the local replica, and completes the calls whose waits have ended. Reading a lagging
 // replica is safe, because the outcome of a wait never changes. Normally only new waits and those
-// that the state machine reports as ended are checked. With `at_all`, every wait is checked.
-void Api::check_waits(GroupId group, bool at_all) {
+// that the state machine reports as ended are checked. With `check_all`, every wait is checked.
+void Api::check_waits(GroupId group, bool check_all) {
   const auto found = groups_.find(group);
-  if (found == groups_.end() || found->second.ids.empty()) {
+  if (found == groups_.end() || found->second.calls_by_ticket.empty()) {
     return;
   }
   GroupWaits& waits = found->second;
-  const LocalReadView here = proposer().read_here(
-      group, ServiceId::kLock, {.consistency = Consistency::kEventual, .bound = {}});
-  const State* const state = typed<State>(here.machine);
+  const LocalReadView view = proposer().read_here(
+      group, ServiceId::kLock, {.consistency = Consistency::kEventual, .staleness_bound = {}});
+  const State* const state = machine_cast<State>(view.machine);
   waits.is_remote = state == nullptr;
   if (waits.is_remote) {
     return wake();
   }
   std::vector<uint64_t> ids;
   std::vector<Ticket> tickets;
-  if (at_all || !state->ended_since(waits.wake_count, tickets)) {
-    for (const auto& [ticket, id] : waits.ids) {
+  if (check_all || !state->ended_since(waits.wake_count, tickets)) {
+    for (const auto& [ticket, id] : waits.calls_by_ticket) {
       ids.push_back(id);
     }
   }
   for (const Ticket ticket : tickets) {
-    const auto [begin, end] = waits.ids.equal_range(ticket);
+    const auto [begin, end] = waits.calls_by_ticket.equal_range(ticket);
     std::for_each(begin, end, [&ids](const auto& entry) { ids.push_back(entry.second); });
   }
-  ids.insert(ids.end(), waits.unseen.begin(), waits.unseen.end());
-  waits.unseen.clear();
+  ids.insert(ids.end(), waits.unchecked_calls.begin(), waits.unchecked_calls.end());
+  waits.unchecked_calls.clear();
   waits.wake_count = state->wake_count();
   for (const uint64_t id : ids) {
     if (waits_.contains(id)) {
-      check_wait(id, *state, here);
+      check_wait(id, *state, view);
     }
   }
 }
 
 // Fails the calls that are long past their deadline. Normally the group's leader times out a wait,
 // but without a leader the client would be blocked indefinitely.
-void Api::end_overdue(const GroupWaits& waits, Instant now) {
+void Api::fail_overdue_waits(const GroupWaits& waits, Instant now) {
   std::vector<uint64_t> overdue;
-  for (const auto& [ticket, id] : waits.ids) {
-    WaitingClient& waiting = *waits_.at(id);
-    if (waiting.overdue == Instant()) {
-      waiting.overdue = now + waiting.timeout;
-    } else if (waiting.overdue < now) {
+  for (const auto& [ticket, id] : waits.calls_by_ticket) {
+    WaitingClient& client = *waits_.at(id);
+    if (client.deadline == Instant()) {
+      client.deadline = now + client.timeout;
+    } else if (client.deadline < now) {
       overdue.push_back(id);
     }
   }
   for (const uint64_t id : overdue) {
     if (waits_.contains(id)) {
-      const Kept waiting = remove(id);
-      cancel(waiting);
-      waiting->done(
+      const Kept client = remove_wait(id);
+      cancel(client);
+      client->done(
           Status(Code::kUnknownOutcome, "the group did not report the outcome of the wait in time"),
           {});
     }
   }
 }
 
-void Api::check_wait(uint64_t id, const State& state, const LocalReadView& here) {
-  const AnswerOrigin& origin = here.origin;
-  const Kept waiting = waits_.at(id);
+void Api::check_wait(uint64_t id, const State& state, const LocalReadView& view) {
+  const AnswerOrigin& origin = view.origin;
+  const Kept client = waits_.at(id);
   WaitStatus status;
   // If the local replica has not applied this call's acquire yet, check again later. The replica
   // would report the owner's previous wait, or not know the owner.
-  if (origin.index < waiting->index) {
-    groups_[origin.group].unseen.push_back(id);
-  } else if (state.wait_of(waiting->who(), status)) {
-    handle_status(id, status, origin, here.now);
+  if (origin.index < client->index) {
+    groups_[origin.group].unchecked_calls.push_back(id);
+  } else if (state.get_wait_status(client->owner_ref(), status)) {
+    handle_status(id, status, origin, view.now);
   } else {
-    end(id, lost_while_waiting(), origin);
+    complete_wait(id, owner_ended_error(), origin);
   }
 }
 
-void Api::ask_leader(GroupWaits& waits) {
-  if (now_ < waits.ask_at || (!waits.is_stale && waits.unseen.empty())) {
+void Api::query_leader(GroupWaits& waits) {
+  if (now_ < waits.next_query_at || (!waits.needs_refresh && waits.unchecked_calls.empty())) {
     return;
   }
-  waits.ask_at = now_ + kWaitAskPause;
-  std::vector<uint64_t> ids = std::exchange(waits.unseen, {});
-  if (std::exchange(waits.is_stale, false)) {
+  waits.next_query_at = now_ + kWaitAskPause;
+  std::vector<uint64_t> ids = std::exchange(waits.unchecked_calls, {});
+  if (std::exchange(waits.needs_refresh, false)) {
     ids.clear();
-    for (const auto& [ticket, id] : waits.ids) {
+    for (const auto& [ticket, id] : waits.calls_by_ticket) {
       ids.push_back(id);
     }
   }
@@ -363,69 +366,72 @@ void Api::ask_leader(GroupWaits& waits) {
     if (found == waits_.end()) {
       continue;
     }
-    const Kept waiting = found->second;
-    if (std::exchange(waiting->asked, true)) {
-      waits.unseen.push_back(id);  // ask again later: the query in flight may miss the change
+    const Kept client = found->second;
+    if (std::exchange(client->is_query_in_flight, true)) {
+      waits.unchecked_calls.push_back(
+          id);  // ask again later: the query in flight may miss the change
       continue;
     }
-    call(GetWait{waiting->who()}, {.mode = kWithNotification},
+    call(GetWait{client->owner_ref()}, {.mode = kWithNotification},
          lifetime_.guard([this, id](const Result<WaitStatus>& answer, const AnswerOrigin& origin) {
            if (waits_.contains(id)) {
-             on_leader(id, answer, origin);
+             on_leader_response(id, answer, origin);
            }
          }));
   }
 }
 
-void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const AnswerOrigin& origin) {
-  waits_.at(id)->asked = false;
+void Api::on_leader_response(uint64_t id, const Result<WaitStatus>& answer,
+                             const AnswerOrigin& origin) {
+  waits_.at(id)->is_query_in_flight = false;
   if (answer.ok()) {
     // This status has just come from the leader, so handle_status() need not check whether the
     // owner's lease has expired in the meantime. Passing a zero time skips that check.
     handle_status(id, *answer, origin, {});
   } else if (answer.status().code() == Code::kLeaseLost) {
-    end(id, lost_while_waiting(), origin);
+    complete_wait(id, owner_ended_error(), origin);
   } else {
-    groups_[group_of(waits_.at(id)->domain)].unseen.push_back(id);
+    groups_[group_of(waits_.at(id)->domain)].unchecked_calls.push_back(id);
     wake();
   }
 }
 
 void Api::handle_status(uint64_t id, const WaitStatus& status, const AnswerOrigin& origin,
                         Stamp now) {
-  const WaitingClient& waiting = *waits_.at(id);
-  if (status.ticket != waiting.ticket) {
-    end(id,
+  const WaitingClient& client = *waits_.at(id);
+  if (status.ticket != client.ticket) {
+    complete_wait(
+        id,
         Status(Code::kUnknownOutcome, "a newer request of the same owner has replaced this one"),
         origin);
   } else if (status.state == WaitState::kGranted) {
     const AcquireResult granted = {
         .granted = true, .token = status.token, .lease_end = status.lease_end};
     if (status.lease_end <= now) {
-      confirm(id, granted);
+      confirm_late_grant(id, granted);
     } else {
-      end(id, granted, origin);
+      complete_wait(id, granted, origin);
     }
   } else if (status.state != WaitState::kWaiting) {
-    end(id, failure_of(status), origin);
+    complete_wait(id, wait_error(status), origin);
   }
 }
 
 // Called if this node learns of a grant only after the owner's lease should have expired, for
 // example because the node was suspended. Unless heartbeats have kept the owner alive, another
 // owner may hold the lock by now. So the grant is reported only if the lease can still be renewed.
-void Api::confirm(uint64_t id, AcquireResult granted) {
-  const Kept waiting = remove(id);
-  heartbeat(waiting->who(), [waiting, granted](const Result<OwnerLease>& owned,
-                                               const AnswerOrigin& origin) {
-    if (owned.ok()) {
+void Api::confirm_late_grant(uint64_t id, AcquireResult granted) {
+  const Kept client = remove_wait(id);
+  heartbeat(client->owner_ref(), [client, granted](const Result<OwnerLease>& lease,
+                                                   const AnswerOrigin& origin) {
+    if (lease.ok()) {
       AcquireResult renewed = granted;
-      renewed.lease_end = owned->lease_end;
-      waiting->done(renewed, origin);
+      renewed.lease_end = lease->lease_end;
+      client->done(renewed, origin);
       return;
     }
-    const bool is_lost = owned.status().code() == Code::kLeaseLost;
-    waiting->done(
+    const bool is_lost = lease.status().code() == Code::kLeaseLost;
+    client->done(
         Status(is_lost ? Code::kLeaseLost : Code::kUnknownOutcome,
                "the lock was granted, but the lease expired before the grant could be reported"),
         origin);
@@ -434,49 +440,50 @@ void Api::confirm(uint64_t id, AcquireResult granted) {
 
 // ---- heartbeats ---------------------------------------------------------------------------------
 
-void Api::heartbeat(const OwnerRef& who, HeartbeatDone done) {
-  const GroupId group = group_of(who.domain);
+void Api::heartbeat(const OwnerRef& owner, HeartbeatDone done) {
+  const GroupId group = group_of(owner.domain);
   HeartbeatBatches& heartbeats = heartbeats_[group];
-  heartbeats.next.push_back({who.domain, std::string(who.owner), std::move(done)});
-  if (heartbeats.asked.empty()) {
+  heartbeats.queued.push_back({owner.domain, std::string(owner.owner), std::move(done)});
+  if (heartbeats.in_flight.empty()) {
     send_heartbeats(group);
   }
 }
 
 void Api::send_heartbeats(GroupId group) {
   HeartbeatBatches& heartbeats = heartbeats_[group];
-  const size_t count = std::min(heartbeats.next.size(), limits::kLockHeartbeatOwnersMax);
-  const auto end = heartbeats.next.begin() + static_cast<std::ptrdiff_t>(count);
-  heartbeats.asked.assign(std::make_move_iterator(heartbeats.next.begin()),
-                          std::make_move_iterator(end));
-  heartbeats.next.erase(heartbeats.next.begin(), end);
-  Heartbeat beat;
-  for (const PendingHeartbeat& each : heartbeats.asked) {
-    beat.owners.push_back({each.domain, each.owner});
+  const size_t count = std::min(heartbeats.queued.size(), limits::kLockHeartbeatOwnersMax);
+  const auto end = heartbeats.queued.begin() + static_cast<std::ptrdiff_t>(count);
+  heartbeats.in_flight.assign(std::make_move_iterator(heartbeats.queued.begin()),
+                              std::make_move_iterator(end));
+  heartbeats.queued.erase(heartbeats.queued.begin(), end);
+  Heartbeat request;
+  for (const PendingHeartbeat& pending : heartbeats.in_flight) {
+    request.owners.push_back({pending.domain, pending.owner});
   }
   std::string body;
-  write_verb<Query>(beat, body);
-  proposer().heartbeat({.group = group,
-                        .service = ServiceId::kLock,
-                        .mode = {},
-                        .body = body,
-                        .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatTrips},
-                       lifetime_.guard([this, group](const Status& status, std::string_view bytes,
-                                                     const AnswerOrigin& origin) {
-                         take_heartbeats(group, decoded<Heartbeat::Answer>(status, bytes), origin);
-                       }));
+  write_verb<Query>(request, body);
+  proposer().heartbeat(
+      {.group = group,
+       .service = ServiceId::kLock,
+       .mode = {},
+       .body = body,
+       .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatTrips},
+      lifetime_.guard(
+          [this, group](const Status& status, std::string_view bytes, const AnswerOrigin& origin) {
+            on_heartbeat_response(group, decode_answer<Heartbeat::Answer>(status, bytes), origin);
+          }));
 }
 
-void Api::take_heartbeats(GroupId group, const Result<HeartbeatResult>& answer,
-                          const AnswerOrigin& origin) {
+void Api::on_heartbeat_response(GroupId group, const Result<HeartbeatResult>& answer,
+                                const AnswerOrigin& origin) {
   std::vector<PendingHeartbeat> heartbeats;
-  heartbeats.swap(heartbeats_[group].asked);
-  if (!heartbeats_[group].next.empty()) {
+  heartbeats.swap(heartbeats_[group].in_flight);
+  if (!heartbeats_[group].queued.empty()) {
     send_heartbeats(group);
   }
-  const bool is_whole = answer.ok() && answer->lives.size() == heartbeats.size();
+  const bool is_complete = answer.ok() && answer->lives.size() == heartbeats.size();
   for (size_t at = 0; at < heartbeats.size(); ++at) {
-    if (!is_whole) {
+    if (!is_complete) {
       if (answer.ok()) {
         heartbeats[at].done(
             Status(Code::kCorrupted, "the heartbeat response does not match the request"), origin);
@@ -485,11 +492,13 @@ void Api::take_heartbeats(GroupId group, const Result<HeartbeatResult>& answer,
       }
       continue;
     }
-    const HeartbeatResult::LeaseStatus& life = answer->lives[at];
-    if (life.number.none()) {
-      heartbeats[at].done(lost(), origin);
+    const HeartbeatResult::LeaseStatus& lease_status = answer->lives[at];
+    if (lease_status.number.none()) {
+      heartbeats[at].done(lease_lost_error(), origin);
     } else {
-      heartbeats[at].done(OwnerLease{life.number, false, life.lease_end, life.broken}, origin);
+      heartbeats[at].done(
+          OwnerLease{lease_status.number, false, lease_status.lease_end, lease_status.broken},
+          origin);
     }
   }
 }

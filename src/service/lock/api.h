@@ -52,7 +52,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   // not undone:
   // - An acquire with an idempotency key or a session, because the client may retry it.
   // - An upgrade from shared to exclusive (see docs/decisions/locks.md).
-  void give_up(uint64_t wait) override;
+  void give_up(uint64_t wait_id) override;
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
@@ -80,12 +80,12 @@ class Api final : public verb::Api<State>, private AppliedListener {
     // The number of holds or permits that this call acquires, by lock name. They are released if
     // the client disconnects before it learns of the grant. Empty if the call has an idempotency
     // key, because a retry must find the locks still held.
-    std::map<std::string, uint64_t, std::less<>> takes;
+    std::map<std::string, uint64_t, std::less<>> requested_counts;
     Duration timeout = {};  // wait time plus call timeout
     // The call fails after this time. The first periodic check sets it to now + `timeout`.
-    Instant overdue = {};
-    bool asked = false;  // a query to the leader is in flight
-    [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
+    Instant deadline = {};
+    bool is_query_in_flight = false;  // a query to the leader is in flight
+    [[nodiscard]] OwnerRef owner_ref() const { return {domain, owner}; }
   };
   using Kept = std::shared_ptr<WaitingClient>;
 
@@ -94,12 +94,13 @@ class Api final : public verb::Api<State>, private AppliedListener {
   struct GroupWaits {
     // Maps the ticket (id) of each wait to the calls that wait for it. There may be several calls,
     // because retries with the same idempotency key share a ticket.
-    std::multimap<Ticket, uint64_t> ids;
-    std::vector<uint64_t> unseen;  // ids of the calls whose state must be read at the next check
-    uint64_t wake_count = 0;       // State::wake_count() at the last check
-    bool is_remote = false;        // the last check found no local replica
-    bool is_stale = false;  // the group has applied entries, so ask its leader about all waits
-    Instant ask_at = {};    // earliest time of the next query to the leader
+    std::multimap<Ticket, uint64_t> calls_by_ticket;
+    std::vector<uint64_t>
+        unchecked_calls;         // ids of the calls whose state must be read at the next check
+    uint64_t wake_count = 0;     // State::wake_count() at the last check
+    bool is_remote = false;      // the last check found no local replica
+    bool needs_refresh = false;  // the group has applied entries, so ask its leader about all waits
+    Instant next_query_at = {};  // earliest time of the next query to the leader
   };
   struct PendingHeartbeat {
     DomainId domain = {};
@@ -108,14 +109,15 @@ class Api final : public verb::Api<State>, private AppliedListener {
   };
   // The heartbeats for one group: the batch in flight, and those queued for the next batch.
   struct HeartbeatBatches {
-    std::vector<PendingHeartbeat> asked;
-    std::vector<PendingHeartbeat> next;
+    std::vector<PendingHeartbeat> in_flight;
+    std::vector<PendingHeartbeat> queued;
   };
 
   [[nodiscard]] uint64_t wait(const Acquire& acquire, const CallOptions& options, WaitDone done);
   [[nodiscard]] uint64_t wait(const Upgrade& upgrade, const CallOptions& options, WaitDone done);
   template <class V>
-  [[nodiscard]] uint64_t start(const V& verb, const CallOptions& options, const Kept& waiting);
+  [[nodiscard]] uint64_t send_acquire(const V& verb, const CallOptions& options,
+                                      const Kept& client);
 
   void on_applied(GroupId group) override;
   void wake() {
@@ -123,57 +125,59 @@ class Api final : public verb::Api<State>, private AppliedListener {
       wake_();
     }
   }
-  void begin(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin);
-  void leave(const Kept& waiting, const Result<AcquireResult>& answer);
-  void cancel(const Kept& waiting);
-  void leave_ended(const Kept& waiting);
+  void on_acquire_response(uint64_t id, const Result<AcquireResult>& answer,
+                           const AnswerOrigin& origin);
+  void undo_abandoned_acquire(const Kept& client, const Result<AcquireResult>& answer);
+  void cancel(const Kept& client);
+  void release_if_granted(const Kept& client);
   // Releases the locks of a grant that never reached its client. Reads the owner's locks page by
   // page, starting after the name `after`.
-  void give_back(const Kept& waiting, Token granted, std::string_view after = {});
-  void check_waits(GroupId group, bool at_all);
-  void check_wait(uint64_t id, const State& state, const LocalReadView& here);
-  void ask_leader(GroupWaits& waits);
-  void on_leader(uint64_t id, const Result<WaitStatus>& answer, const AnswerOrigin& origin);
+  void release_unclaimed_grant(const Kept& client, Token grant_token, std::string_view after = {});
+  void check_waits(GroupId group, bool check_all);
+  void check_wait(uint64_t id, const State& state, const LocalReadView& view);
+  void query_leader(GroupWaits& waits);
+  void on_leader_response(uint64_t id, const Result<WaitStatus>& answer,
+                          const AnswerOrigin& origin);
   void handle_status(uint64_t id, const WaitStatus& status, const AnswerOrigin& origin, Stamp now);
-  void confirm(uint64_t id, AcquireResult granted);
-  void end_overdue(const GroupWaits& waits, Instant now);
-  void end(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
-    remove(id)->done(answer, origin);
+  void confirm_late_grant(uint64_t id, AcquireResult granted);
+  void fail_overdue_waits(const GroupWaits& waits, Instant now);
+  void complete_wait(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
+    remove_wait(id)->done(answer, origin);
   }
-  Kept remove(uint64_t id);
+  Kept remove_wait(uint64_t id);
 
   // Restarts the owner's lease. Heartbeats that arrive while a batch is in flight are sent together
   // in the next batch.
-  void heartbeat(const OwnerRef& who, HeartbeatDone done);
+  void heartbeat(const OwnerRef& owner, HeartbeatDone done);
   void send_heartbeats(GroupId group);
-  void take_heartbeats(GroupId group, const Result<HeartbeatResult>& answer,
-                       const AnswerOrigin& origin);
+  void on_heartbeat_response(GroupId group, const Result<HeartbeatResult>& answer,
+                             const AnswerOrigin& origin);
 
   UniqueFunction<void()> wake_;
   std::map<uint64_t, Kept> waits_;
-  std::map<uint64_t, Kept> leaving_;  // calls abandoned before the group had responded to them
+  std::map<uint64_t, Kept> abandoned_;  // calls abandoned before the group had responded to them
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, HeartbeatBatches> heartbeats_;
   ObjectLifetime lifetime_;
   // The id of the newest wait. Zero means that no wait has started yet, and so this object has not
   // yet registered itself as an AppliedListener.
   uint64_t last_id_ = 0;
-  Instant now_ = {};       // time of the last poll
-  Instant check_at_ = {};  // time of the next periodic check of all waits
+  Instant now_ = {};            // time of the last poll
+  Instant next_check_at_ = {};  // time of the next periodic check of all waits
 };
 
 template <class V>
 uint64_t Api::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
   constexpr bool kIsWait = requires { verb.background; };
   if constexpr (kIsWait || std::same_as<V, Renew>) {
-    const Status refusal = admit(verb, options).status();
-    if (!refusal.ok()) {
-      done(Result<typename V::Answer>(refusal), AnswerOrigin{});
+    const Status status = admit(verb, options).status();
+    if (!status.ok()) {
+      done(Result<typename V::Answer>(status), AnswerOrigin{});
       return 0;
     }
   }
   if constexpr (std::same_as<V, Renew>) {
-    heartbeat(verb.who, std::move(done));
+    heartbeat(verb.owner, std::move(done));
     return 0;
   } else {
     if constexpr (kIsWait) {

@@ -15,7 +15,7 @@
 namespace quorate::service::lock {
 namespace {
 
-std::unique_ptr<AnyMachine> make_locks() { return host<State>(); }
+std::unique_ptr<AnyMachine> make_locks() { return make_machine_adapter<State>(); }
 
 class LockApiTest : public ::testing::Test {
  protected:
@@ -52,7 +52,7 @@ class LockApiTest : public ::testing::Test {
       now = now + Duration::millis(5);
     }
   }
-  void release(std::string_view owner) { write(Release{.who = who(owner), .name = "x"}); }
+  void release(std::string_view owner) { write(Release{.owner = who(owner), .name = "x"}); }
 
   OneGroup group{ServiceId::kLock, make_locks};
   Api api{group};
@@ -150,8 +150,8 @@ TEST_F(LockApiTest, a_lock_grant_is_delivered_even_if_the_list_of_recent_grants_
   for (int round = 0; round < 1'100; ++round) {
     write(Acquire{who("p"), {{.name = "y"}}, {}, Duration::seconds(5)});
     write(Acquire{who("q"), {{.name = "y"}}, Duration::seconds(5), Duration::seconds(5)});
-    write(Release{.who = who("p"), .name = "y"});
-    write(Release{.who = who("q"), .name = "y"});
+    write(Release{.owner = who("p"), .name = "y"});
+    write(Release{.owner = who("q"), .name = "y"});
   }
   group.tell();
   EXPECT_EQ(b, "token 2");
@@ -173,7 +173,7 @@ TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
     api.call(Renew{who(owner)}, {},
              [&printed, owner](const Result<OwnerLease>& owned, const AnswerOrigin&) {
                printed += std::string(owner) + " " +
-                          std::string(owned.ok() ? "lives" : row_of(owned.status().code()).name) +
+                          std::string(owned.ok() ? "lives" : info_of(owned.status().code()).name) +
                           ", ";
              });
   };
@@ -461,8 +461,8 @@ TEST_F(LockApiLeaveTest, an_abandoned_grant_is_found_among_very_many_held_locks)
   group.holds_commands = true;
   api.give_up(wait_for("a", {{.name = "x"}, {.name = "a"}, {.name = "y"}}));
   arrive();
-  write(Release{.who = who("a"), .name = "x"});
-  write(Release{.who = who("a"), .name = "a"});
+  write(Release{.owner = who("a"), .name = "x"});
+  write(Release{.owner = who("a"), .name = "a"});
   EXPECT_EQ(usage().holds, 3 * limits::kLockShownMax);
 }
 

@@ -77,15 +77,15 @@ inline constexpr Rule kOwnerLease = {
     .max = limits::kSessionTtlMillisMax,
     .text = "The owner expires if it is not renewed within this time (default: 30s).",
     .example = R"("30s")",
-    .preset = kLeasePresetMillis};
+    .default_value = kLeasePresetMillis};
 inline constexpr Rule kLeaseIfMade = {.min = limits::kSessionTtlMillisMin,
                                       .max = limits::kSessionTtlMillisMax,
                                       .text =
                                           "If the owner does not exist, create it with this lease "
                                           "(default: 30s). With 0, the owner must already exist.",
                                       .example = R"("30s")",
-                                      .or_zero = true,
-                                      .preset = kLeasePresetMillis};
+                                      .allows_zero = true,
+                                      .default_value = kLeasePresetMillis};
 inline constexpr Rule kWaitLimit = {
     .max = limits::kSessionTtlMillisMax,
     .text = "How long to wait until the lock is free (default: do not wait).",
@@ -120,10 +120,10 @@ struct OpenOwner {
       .details =
           "The owner expires, and its locks are released, if it is not renewed within its "
           "lease."};
-  OwnerRef who = {};
+  OwnerRef owner = {};
   Duration lease = {};
   static constexpr void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("lease", self.lease, kOwnerLease);
   }
   bool operator==(const OpenOwner&) const = default;
@@ -141,8 +141,8 @@ struct Renew {
       .details =
           "The response is lease_lost if the owner has expired. `broken` counts the locks that the "
           "owner has lost through a forced release (`break`)."};
-  OwnerRef who = {};
-  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
+  OwnerRef owner = {};
+  static constexpr void fields(auto& self, auto& io) { io("", self.owner); }
   bool operator==(const Renew&) const = default;
 };
 
@@ -155,8 +155,8 @@ struct CloseOwner {
                                  .http = "DELETE /v1/lock-owners/{owner...}",
                                  .reply = "released",
                                  .cli_text = "released {released} lock(s)"};
-  OwnerRef who = {};
-  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
+  OwnerRef owner = {};
+  static constexpr void fields(auto& self, auto& io) { io("", self.owner); }
   bool operator==(const CloseOwner&) const = default;
 };
 
@@ -171,10 +171,10 @@ struct Cancel {
                                  .cli_text = "{cancelled?cancelled:it was not waiting}"};
   static constexpr Rule kTicket = {
       .text = "Cancel the request only if it got this ticket when it was queued.", .example = "18"};
-  OwnerRef who = {};
+  OwnerRef owner = {};
   Ticket ticket = {};  // none: cancel the current wait, whatever its ticket
   static constexpr void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("ticket", self.ticket, kTicket);
   }
   bool operator==(const Cancel&) const = default;
@@ -253,7 +253,7 @@ struct Acquire {
     }
     bool operator==(const Item&) const = default;
   };
-  OwnerRef who = {};
+  OwnerRef owner = {};
   std::vector<Item> items = {};
   Duration wait = {};  // zero: do not wait
   // If the owner does not exist, it is created implicitly with this lease, and is removed when it
@@ -267,7 +267,7 @@ struct Acquire {
   // grant. Without the ticket, the repeated request would acquire the lock a second time.
   Ticket ticket = {};
   static constexpr void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("locks", self.items, kItems);
     options(self, io);
   }
@@ -320,12 +320,12 @@ struct Upgrade {
       .http = "POST /v1/locks/{name...}/upgrade",
       .details = "The upgrade goes ahead of all waiters and gets a new token.",
       .waits = true};
-  OwnerRef who = {};
+  OwnerRef owner = {};
   std::string_view name = {};
   Duration wait = {};
   bool background = false;
   static constexpr void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("name", self.name, kLockName);
     io("wait", self.wait, kWaitLimit);
     io("background", self.background, kInBackground);
@@ -343,10 +343,10 @@ struct Downgrade {
       .http = "POST /v1/locks/{name...}/downgrade",
       .reply = "token",
       .details = "The token stays the same. Waiting readers are admitted."};
-  OwnerRef who = {};
+  OwnerRef owner = {};
   std::string_view name = {};
   static constexpr void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("name", self.name, kLockName);
   }
   bool operator==(const Downgrade&) const = default;
@@ -372,8 +372,8 @@ struct Release {
   static constexpr Rule kToken = {
       .text = "Release the lock only if it is held with this fencing token.",
       .example = "17",
-      .no_zero = kNoToken};
-  OwnerRef who = {};
+      .zero_error = kNoToken};
+  OwnerRef owner = {};
   std::string_view name = {};
   uint64_t count = 1;  // how many re-entrant holds, or permits, to release; 0: all
   // The fencing token that the acquire returned. If it is set, the release fails if the lock is now
@@ -381,7 +381,7 @@ struct Release {
   // a lock that the owner has acquired again since.
   Token token = {};
   static constexpr void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("name", self.name, kLockName);
     io("count", self.count, kCount);
     io("token", self.token, kToken);
@@ -426,10 +426,10 @@ struct ExpireDue {
   Stamp through = {};
   uint64_t limit = 0;
   struct LiveOwner {
-    OwnerRef who = {};
+    OwnerRef owner = {};
     Duration silence = {};  // time since the owner's last heartbeat
     static void fields(auto& self, auto& io) {
-      io("", self.who);
+      io("", self.owner);
       io("silence", self.silence);
     }
     bool operator==(const LiveOwner&) const = default;
@@ -449,11 +449,11 @@ struct ExpireDue {
 struct ResolveDeadlock {
   using Answer = lock::CancelResult;
   static constexpr Rule kCycle = {.max = limits::kLockCycleBytesMax};
-  OwnerRef who = {};
+  OwnerRef owner = {};
   Ticket ticket = {};
   std::string_view cycle = {};  // human-readable description
   static void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("ticket", self.ticket);
     io("cycle", self.cycle, kCycle);
   }

@@ -111,29 +111,29 @@ TEST(lock_codec, every_field_is_encoded) {
 
 // Old logs and snapshots contain these bytes.
 TEST(lock_codec, the_encoding_of_version_0_is_stable) {
-  const OwnerRef who{DomainId(), "o"};
+  const OwnerRef owner{DomainId(), "o"};
   const Duration second = Duration::seconds(1);
-  EXPECT_EQ(hex(verb_bytes(Command(OpenOwner{who, second}))), "0000016fc0843d");
-  EXPECT_EQ(hex(verb_bytes(Command(Acquire{who, {{.name = "x"}}, {}, second}))),
+  EXPECT_EQ(hex(verb_bytes(Command(OpenOwner{owner, second}))), "0000016fc0843d");
+  EXPECT_EQ(hex(verb_bytes(Command(Acquire{owner, {{.name = "x"}}, {}, second}))),
             "0300016f0101780100c0843d");
-  EXPECT_EQ(hex(verb_bytes(Command(Release{.who = who, .name = "x"}))), "0600016f01780100");
+  EXPECT_EQ(hex(verb_bytes(Command(Release{.owner = owner, .name = "x"}))), "0600016f01780100");
   EXPECT_EQ(hex(verb_bytes(Command(ExpireDue{Stamp::from_micros(1), 2, {}}))),
             "0901000000000000000200");
-  EXPECT_EQ(hex(verb_bytes(Query(GetWait{who}))), "0000016f");
+  EXPECT_EQ(hex(verb_bytes(Query(GetWait{owner}))), "0000016f");
   EXPECT_EQ(hex(answer_bytes(Answer(AcquireResult{.granted = true, .token = Token(5)}))),
             "00030105"
             "0000000000000000");
 }
 
 TEST(lock_codec, records_of_all_releases_are_read) {
-  const OwnerRef who{DomainId(), "p"};
+  const OwnerRef owner{DomainId(), "p"};
   expect_image<State>(
       {OpenOwner{kWho, Duration::seconds(5)},
        Acquire{kWho,
                {{.name = "x"}, {.name = "s", .mode = Mode::kPermits, .permits = 2, .limit = 3}},
                {},
                {}},
-       Break{kWho.domain, "x", "o"}, Acquire{who, {{.name = "y"}}, {}, Duration::seconds(9)},
+       Break{kWho.domain, "x", "o"}, Acquire{owner, {{.name = "y"}}, {}, Duration::seconds(9)},
        Acquire{{DomainId(), "q"},
                {{.name = "y", .mode = Mode::kShared}},
                Duration::seconds(1),
@@ -235,10 +235,10 @@ TEST(lock_codec, commands_with_fields_of_maximum_length_can_be_applied) {
     return code_from_bytes(state, command, {Stamp::from_millis(1), Index(++index)});
   };
   const Duration lease = Duration::seconds(60);
-  EXPECT_EQ(run(Acquire{.who = {{}, "p"}, .items = items, .lease = lease}), Code::kOk);
-  EXPECT_EQ(run(Acquire{.who = {{}, owner}, .items = items, .wait = lease, .lease = lease}),
+  EXPECT_EQ(run(Acquire{.owner = {{}, "p"}, .items = items, .lease = lease}), Code::kOk);
+  EXPECT_EQ(run(Acquire{.owner = {{}, owner}, .items = items, .wait = lease, .lease = lease}),
             Code::kOk);
-  EXPECT_EQ(run(ResolveDeadlock{.who = {{}, owner}, .ticket = Ticket(index), .cycle = cycle}),
+  EXPECT_EQ(run(ResolveDeadlock{.owner = {{}, owner}, .ticket = Ticket(index), .cycle = cycle}),
             Code::kOk);
   state.check_invariants();
 }

@@ -14,10 +14,10 @@
 
 namespace quorate::service::lock {
 
-BlockedRequest blocked_request(GroupId group, const WaitEdges& edges) {
+BlockedRequest to_blocked_request(GroupId group, const WaitEdges& edges) {
   BlockedRequest wait{.group = group,
-                      .domain = edges.who.domain,
-                      .owner = std::string(edges.who.owner),
+                      .domain = edges.owner.domain,
+                      .owner = std::string(edges.owner.owner),
                       .ticket = edges.ticket,
                       .since = edges.since,
                       .items = {}};
@@ -46,40 +46,42 @@ void DeadlockGraph::remove(const BlockedRequest& wait) {
   waits_.erase(Key(wait.owner, wait.domain));
 }
 
-std::set<std::string> DeadlockGraph::nearest(const std::set<std::string>& names, size_t max) const {
-  std::vector<std::pair<size_t, std::string_view>> crowds;
+std::set<std::string> DeadlockGraph::select_blockers(const std::set<std::string>& names,
+                                                     size_t max) const {
+  std::vector<std::pair<size_t, std::string_view>> by_blocker_count;
   for (const auto& [key, wait] : waits_) {
     for (const BlockedRequest::Item& item : wait.items) {
       for (const BlockedRequest::Blocker& blocker : item.blockers) {
-        crowds.emplace_back(item.blockers.size(), blocker.owner);
+        by_blocker_count.emplace_back(item.blockers.size(), blocker.owner);
       }
     }
   }
-  std::sort(crowds.begin(), crowds.end());
-  std::set<std::string> nearest;
-  for (auto at = crowds.begin(); at != crowds.end() && nearest.size() < max; ++at) {
+  std::sort(by_blocker_count.begin(), by_blocker_count.end());
+  std::set<std::string> selected;
+  for (auto at = by_blocker_count.begin(); at != by_blocker_count.end() && selected.size() < max;
+       ++at) {
     if (std::string name(at->second); names.contains(name)) {
-      nearest.insert(std::move(name));
+      selected.insert(std::move(name));
     }
   }
-  return nearest;
+  return selected;
 }
 
 // Finds the deadlocked owners by elimination. Starts with the set of all waiting owners, and
 // removes those that can make progress. Each removal only visits the requests that it affects.
-std::set<std::string> DeadlockGraph::stuck() const {
+std::set<std::string> DeadlockGraph::deadlocked_owners() const {
   // One requested lock, and what the owners that are still stuck withhold from it.
   struct Request {
     std::string_view owner;
     const BlockedRequest::Item* item;
     size_t blockers = 0;
     uint64_t permits = 0;
-    [[nodiscard]] bool is_served() const {
+    [[nodiscard]] bool is_grantable() const {
       return blockers == 0 && permits + item->permits <= item->limit;
     }
   };
   struct OwnerVertex {
-    size_t unserved = 0;
+    size_t blocked_requests = 0;
     std::vector<std::pair<Request*, uint64_t>> blocks = {};  // with the permits that it holds
   };
   std::map<std::string_view, OwnerVertex> waiters;
@@ -100,92 +102,93 @@ std::set<std::string> DeadlockGraph::stuck() const {
         request.permits += blocker.count;
       }
     }
-    if (!request.is_served()) {
-      ++waiters.at(request.owner).unserved;
+    if (!request.is_grantable()) {
+      ++waiters.at(request.owner).blocked_requests;
     }
   }
-  std::vector<const OwnerVertex*> free;
+  std::vector<const OwnerVertex*> unblocked;
   for (const auto& [name, waiter] : waiters) {
-    if (waiter.unserved == 0) {
-      free.push_back(&waiter);
+    if (waiter.blocked_requests == 0) {
+      unblocked.push_back(&waiter);
     }
   }
-  for (size_t at = 0; at < free.size(); ++at) {
-    for (const auto& [request, count] : free[at]->blocks) {
-      const bool was_served = request->is_served();
+  for (size_t at = 0; at < unblocked.size(); ++at) {
+    for (const auto& [request, count] : unblocked[at]->blocks) {
+      const bool was_grantable = request->is_grantable();
       if (count == 0) {
         --request->blockers;
       }
       request->permits -= count;
-      if (!was_served && request->is_served() && --waiters.at(request->owner).unserved == 0) {
-        free.push_back(&waiters.at(request->owner));
+      if (!was_grantable && request->is_grantable() &&
+          --waiters.at(request->owner).blocked_requests == 0) {
+        unblocked.push_back(&waiters.at(request->owner));
       }
     }
   }
-  std::set<std::string> stuck;
+  std::set<std::string> deadlocked;
   for (const auto& [name, waiter] : waiters) {
-    if (waiter.unserved != 0) {
-      stuck.emplace_hint(stuck.end(), name);
+    if (waiter.blocked_requests != 0) {
+      deadlocked.emplace_hint(deadlocked.end(), name);
     }
   }
-  return stuck;
+  return deadlocked;
 }
 
-std::vector<std::pair<std::string_view, DeadlockGraph::CycleEdge>> DeadlockGraph::links_of(
-    std::string_view owner, const std::set<std::string>& stuck) const {
-  std::vector<std::pair<std::string_view, CycleEdge>> links;
+std::vector<std::pair<std::string_view, DeadlockGraph::CycleEdge>> DeadlockGraph::blocking_edges_of(
+    std::string_view owner, const std::set<std::string>& deadlocked) const {
+  std::vector<std::pair<std::string_view, CycleEdge>> edges;
   auto at = waits_.lower_bound(Key(owner, DomainId()));
   for (; at != waits_.end() && at->first.first == owner; ++at) {
     for (const BlockedRequest::Item& item : at->second.items) {
       for (const BlockedRequest::Blocker& blocker : item.blockers) {
-        if (stuck.contains(blocker.owner)) {
-          links.emplace_back(blocker.owner, CycleEdge{&at->second, item.name});
+        if (deadlocked.contains(blocker.owner)) {
+          edges.emplace_back(blocker.owner, CycleEdge{&at->second, item.name});
         }
       }
     }
   }
-  return links;
+  return edges;
 }
 
 // Finds the shortest cycle through `owner`, by a breadth-first search over the deadlocked owners.
 std::vector<DeadlockGraph::CycleEdge> DeadlockGraph::cycle_through(
-    std::string_view owner, const std::set<std::string>& stuck) const {
+    std::string_view owner, const std::set<std::string>& deadlocked) const {
   const std::string start(owner);
   std::map<std::string_view, std::pair<std::string_view, CycleEdge>>
-      reached;  // predecessor and edge
-  std::deque<std::string_view> line;
-  if (stuck.contains(start)) {
-    line.push_back(start);
+      predecessors;  // predecessor and edge
+  std::deque<std::string_view> queue;
+  if (deadlocked.contains(start)) {
+    queue.push_back(start);
   }
-  for (; !line.empty() && !reached.contains(start); line.pop_front()) {
-    for (const auto& [blocker, link] : links_of(line.front(), stuck)) {
-      if (reached.try_emplace(blocker, line.front(), link).second) {
-        line.push_back(blocker);
+  for (; !queue.empty() && !predecessors.contains(start); queue.pop_front()) {
+    for (const auto& [blocker, edge] : blocking_edges_of(queue.front(), deadlocked)) {
+      if (predecessors.try_emplace(blocker, queue.front(), edge).second) {
+        queue.push_back(blocker);
       }
     }
   }
   std::vector<CycleEdge> cycle;
-  if (!reached.contains(start)) {
+  if (!predecessors.contains(start)) {
     return cycle;
   }
   for (std::string_view name = start; cycle.empty() || name != start;) {
-    const auto& [from, link] = reached.at(name);
-    cycle.push_back(link);
+    const auto& [from, edge] = predecessors.at(name);
+    cycle.push_back(edge);
     name = from;
   }
   std::reverse(cycle.begin(), cycle.end());
   return cycle;
 }
 
-DeadlockGraph DeadlockGraph::both(const DeadlockGraph& other) const {
-  DeadlockGraph both;
+DeadlockGraph DeadlockGraph::intersect(const DeadlockGraph& other) const {
+  DeadlockGraph intersection;
   for (const auto& [key, wait] : waits_) {
     const auto found = other.waits_.find(key);
     if (found != other.waits_.end() && found->second == wait) {
-      both.add(wait);
+      intersection.add(wait);
     }
   }
-  return both;
+  return intersection;
 }
 
 // Returns the youngest wait of the cycle. Ties are broken by domain, ticket and owner, so that the
@@ -205,13 +208,13 @@ const BlockedRequest& victim_of(const std::vector<DeadlockGraph::CycleEdge>& cyc
 
 std::string text_of(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
   const bool is_one_domain =
-      std::all_of(cycle.begin(), cycle.end(), [&](const DeadlockGraph::CycleEdge& link) {
-        return link.wait->domain == cycle.front().wait->domain;
+      std::all_of(cycle.begin(), cycle.end(), [&](const DeadlockGraph::CycleEdge& edge) {
+        return edge.wait->domain == cycle.front().wait->domain;
       });
   std::vector<CycleStep> steps;
-  for (const DeadlockGraph::CycleEdge& link : cycle) {
-    const std::string note = " (domain " + std::to_string(link.wait->domain.value()) + ")";
-    steps.push_back({link.wait->owner, link.item, is_one_domain ? std::string() : note});
+  for (const DeadlockGraph::CycleEdge& edge : cycle) {
+    const std::string note = " (domain " + std::to_string(edge.wait->domain.value()) + ")";
+    steps.push_back({edge.wait->owner, edge.lock_name, is_one_domain ? std::string() : note});
   }
   return text_of(steps);
 }
@@ -261,23 +264,23 @@ void DeadlockDetector::on_applied(GroupId group) {
   if (has_changes_) {
     return;
   }
-  const LocalReadView here = proposer_.read_if_leader(group, ServiceId::kLock);
-  const State* const state = typed<State>(here.machine);
+  const LocalReadView view = proposer_.read_if_leader(group, ServiceId::kLock);
+  const State* const state = machine_cast<State>(view.machine);
   if (state == nullptr || !state->has_waits()) {
     return;
   }
-  const auto watched = watched_.find(group);
-  if (watched == watched_.end() || watched->second.wake_count != state->wake_count()) {
-    return note_change();
+  const auto schedule = schedules_.find(group);
+  if (schedule == schedules_.end() || schedule->second.wake_count != state->wake_count()) {
+    return request_poll();
   }
-  std::vector<Ticket> begun;
-  state->tickets_after(watched->second.seen, begun);
-  if (!begun.empty()) {
-    note_change();
+  std::vector<Ticket> new_tickets;
+  state->tickets_after(schedule->second.last_ticket, new_tickets);
+  if (!new_tickets.empty()) {
+    request_poll();
   }
 }
 
-void DeadlockDetector::note_change() {
+void DeadlockDetector::request_poll() {
   has_changes_ = true;
   if (wake_) {
     wake_();
@@ -288,14 +291,15 @@ void DeadlockDetector::note_change() {
 // has no clock and learns the time only from poll(), so it asks for regular polls while a query is
 // in flight.
 Instant DeadlockDetector::next_poll() const {
-  Instant next = has_changes_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
-  for (const auto& [group, watched] : watched_) {
-    if (!watched.again.empty()) {
+  Instant next =
+      has_changes_ || search_ != nullptr || queries_in_flight_ > 0 ? now_ : Instant::never();
+  for (const auto& [group, schedule] : schedules_) {
+    if (!schedule.recheck_now.empty()) {
       next = now_;
     }
-    for (const auto* const line : {&watched.young, &watched.old}) {
-      if (!line->empty()) {
-        next = std::min(next, line->front().first);
+    for (const auto* const queue : {&schedule.unchecked, &schedule.checked}) {
+      if (!queue->empty()) {
+        next = std::min(next, queue->front().first);
       }
     }
   }
@@ -307,266 +311,273 @@ Instant DeadlockDetector::next_poll() const {
 void DeadlockDetector::poll(Instant now) {
   now_ = now;
   has_changes_ = false;
-  pass_over_the_slow();
-  if (search_ != nullptr && now >= search_->give_up) {
-    note_cut();
+  skip_slow_groups();
+  if (search_ != nullptr && now >= search_->abort_deadline) {
+    mark_incomplete();
     search_.reset();
   }
-  if (search_ != nullptr && now >= search_->enough) {
-    search_->is_late = true;
+  if (search_ != nullptr && now >= search_->expand_deadline) {
+    search_->is_past_expand_deadline = true;
   }
   // end_round() pauses a long search so that it does not block the event loop. Resume it now.
   if (search_ != nullptr && std::exchange(search_->rounds, 0) == kRoundsAtOnce) {
-    follow();
+    expand_search();
   }
   auto search = std::make_unique<DeadlockSearch>();
-  search->enough = now + options_.asking + question_time() * 3;
-  search->give_up = now + options_.search_timeout + question_time() * 5;
+  search->expand_deadline = now + options_.expand_timeout + query_latency_allowance() * 3;
+  search->abort_deadline = now + options_.search_timeout + query_latency_allowance() * 5;
   for (uint32_t number = 0; number < proposer_.groups(); ++number) {
     // The groups take turns at going first, because one of them can fill a whole search.
-    const GroupId group(static_cast<uint32_t>(1 + (number + last_search_) % proposer_.groups()));
-    const LocalReadView here = proposer_.read_if_leader(group, ServiceId::kLock);
-    const State* const state = typed<State>(here.machine);
+    const GroupId group(static_cast<uint32_t>(1 + (number + last_search_id_) % proposer_.groups()));
+    const LocalReadView view = proposer_.read_if_leader(group, ServiceId::kLock);
+    const State* const state = machine_cast<State>(view.machine);
     if (state == nullptr || !state->has_waits()) {
       // A leader's state is also unreadable while a long command is paused.
-      const auto watched = watched_.find(group);
-      if (watched != watched_.end() &&
-          (state != nullptr || now - watched->second.read_at >= kUnreadableMax)) {
-        watched_.erase(watched);
+      const auto schedule = schedules_.find(group);
+      if (schedule != schedules_.end() &&
+          (state != nullptr || now - schedule->second.read_at >= kUnreadableMax)) {
+        schedules_.erase(schedule);
       }
       continue;
     }
-    watch(group, *state, now);
-    if (search_ == nullptr && now >= rests_until_) {
-      pick(group, *state, now, *search);
+    update_schedule(group, *state, now);
+    if (search_ == nullptr && now >= next_search_at_) {
+      collect_due_waits(group, *state, now, *search);
     }
   }
   if (search_ == nullptr && !search->origins.empty() && !MUTANT(lock_cycles_unsought)) {
-    begin(std::move(search));
+    start_search(std::move(search));
   }
 }
 
-void DeadlockDetector::watch(GroupId group, const State& state, Instant now) {
-  SearchSchedule& watched = watched_[group];
-  watched.read_at = now;
+void DeadlockDetector::update_schedule(GroupId group, const State& state, Instant now) {
+  SearchSchedule& schedule = schedules_[group];
+  schedule.read_at = now;
   std::vector<Ticket> tickets;
-  state.tickets_after(watched.seen, tickets);
+  state.tickets_after(schedule.last_ticket, tickets);
   for (const Ticket ticket : tickets) {
-    watched.young.emplace_back(now + options_.first_check, ticket);
-    watched.seen = ticket;
+    schedule.unchecked.emplace_back(now + options_.first_check_delay, ticket);
+    schedule.last_ticket = ticket;
   }
   // A wait has ended, which changes the wait-for graph and may reveal a cycle. So the waits that
   // were already checked for deadlocks are checked again soon.
-  if (std::exchange(watched.wake_count, state.wake_count()) != state.wake_count()) {
-    for (auto& [due, ticket] : watched.old) {
-      due = std::min(due, now + options_.quick_recheck);
+  if (std::exchange(schedule.wake_count, state.wake_count()) != state.wake_count()) {
+    for (auto& [due, ticket] : schedule.checked) {
+      due = std::min(due, now + options_.quick_recheck_delay);
     }
   }
 }
 
-void DeadlockDetector::pick(GroupId group, const State& state, Instant now,
-                            DeadlockSearch& search) {
-  SearchSchedule& watched = watched_.at(group);
-  const auto has_room = [&search](size_t origins_max) {
-    return search.origins.size() < origins_max && search.first.edges() < limits::kLockGraphEdgesMax;
+void DeadlockDetector::collect_due_waits(GroupId group, const State& state, Instant now,
+                                         DeadlockSearch& search) {
+  SearchSchedule& schedule = schedules_.at(group);
+  const auto has_capacity = [&search](size_t origins_max) {
+    return search.origins.size() < origins_max &&
+           search.first_pass.edge_count() < limits::kLockGraphEdgesMax;
   };
   const auto add_origin = [&](Ticket ticket) {
     WaitEdges edges;
-    const bool waits = state.edges_of(ticket, edges);
-    if (waits) {
-      search.origins.push_back({group, ticket, std::string(edges.who.owner)});
-      search.first.add(blocked_request(group, edges));
+    const bool is_waiting = state.edges_of(ticket, edges);
+    if (is_waiting) {
+      search.origins.push_back({group, ticket, std::string(edges.owner.owner)});
+      search.first_pass.add(to_blocked_request(group, edges));
     }
-    return waits;
+    return is_waiting;
   };
   // The waits behind a cycle repeat their searches, and must leave room for those of the cycle. All
-  // of them are in `old` too, so the others can be dropped.
-  for (const Ticket ticket : std::exchange(watched.again, {})) {
-    if (has_room(kOriginsMax / 2)) {
+  // of them are in `checked` too, so the others can be dropped.
+  for (const Ticket ticket : std::exchange(schedule.recheck_now, {})) {
+    if (has_capacity(kOriginsMax / 2)) {
       add_origin(ticket);
     }
   }
-  for (auto* const line : {&watched.young, &watched.old}) {
-    while (!line->empty() && line->front().first <= now && has_room(kOriginsMax)) {
-      const Ticket ticket = line->front().second;
-      line->pop_front();
+  for (auto* const queue : {&schedule.unchecked, &schedule.checked}) {
+    while (!queue->empty() && queue->front().first <= now && has_capacity(kOriginsMax)) {
+      const Ticket ticket = queue->front().second;
+      queue->pop_front();
       if (add_origin(ticket)) {
-        watched.old.emplace_back(now + options_.recheck, ticket);
+        schedule.checked.emplace_back(now + options_.recheck_interval, ticket);
       }
     }
   }
 }
 
-void DeadlockDetector::begin(std::unique_ptr<DeadlockSearch> search) {
+void DeadlockDetector::start_search(std::unique_ptr<DeadlockSearch> search) {
   ++counts_.searches;
   search_ = std::move(search);
-  search_->number = ++last_search_;
-  for (const auto& [group, pace] : paces_) {
-    if (pace.is_passed_over) {
-      search_->silent.insert(group);
-      note_cut();
+  search_->number = ++last_search_id_;
+  for (const auto& [group, latency] : latencies_) {
+    if (latency.is_skipped) {
+      search_->skipped_groups.insert(group);
+      mark_incomplete();
     }
   }
-  follow();
+  expand_search();
 }
 
 // Follows the wait-for graph one step further, by asking what the newly found blockers are waiting
 // for. If there are no new blockers, the search confirms a suspected deadlock, or ends.
-void DeadlockDetector::follow() {
+void DeadlockDetector::expand_search() {
   DeadlockSearch& search = *search_;
   // A small search needs no more rest than the usual time between two polls.
-  rests_until_ = now_ + kRestPerEdge * static_cast<int64_t>(search.first.edges()) - kDetectorStep;
-  std::set<std::string> names = search.first.blockers();
-  std::erase_if(names, [&](const std::string& name) { return search.asked.contains(name); });
-  const size_t room = search.is_late ? 0 : kAskedMax - search.asked.size();
-  if (names.size() > room) {
-    note_cut();
-    names = search.first.nearest(names, room);
+  next_search_at_ =
+      now_ + kRestPerEdge * static_cast<int64_t>(search.first_pass.edge_count()) - kDetectorStep;
+  std::set<std::string> names = search.first_pass.blockers();
+  std::erase_if(names,
+                [&](const std::string& name) { return search.queried_owners.contains(name); });
+  const size_t max_new_owners =
+      search.is_past_expand_deadline ? 0 : kAskedMax - search.queried_owners.size();
+  if (names.size() > max_new_owners) {
+    mark_incomplete();
+    names = search.first_pass.select_blockers(names, max_new_owners);
   }
   if (!names.empty()) {
-    ask(names);
+    query_groups(names);
     return;
   }
-  const std::set<std::string> stuck = search.first.stuck();
-  if (stuck.empty()) {
+  const std::set<std::string> deadlocked = search.first_pass.deadlocked_owners();
+  if (deadlocked.empty()) {
     search_.reset();
   } else if (MUTANT(lock_cycles_unconfirmed)) {
-    search.second = search.first;
+    search.second_pass = search.first_pass;
     resolve();
   } else {
-    confirm(stuck);
+    confirm(deadlocked);
   }
 }
 
-void DeadlockDetector::note_cut() {
-  if (!search_->is_cut) {
+void DeadlockDetector::mark_incomplete() {
+  if (!search_->is_incomplete) {
     ++counts_.given_up;
   }
-  search_->is_cut = true;
+  search_->is_incomplete = true;
 }
 
 // Asks every group for the waits of the owners in `names`, because an owner may wait in any group.
 // The last response may arrive synchronously, and end the search before this function returns.
-void DeadlockDetector::ask(const std::set<std::string>& names) {
+void DeadlockDetector::query_groups(const std::set<std::string>& names) {
   GetWaitEdges edges;
   for (const std::string& name : names) {
     edges.owners.push_back(name);
-    search_->asked.insert(name);
+    search_->queried_owners.insert(name);
   }
-  const uint64_t number = search_->number;
+  const uint64_t search_id = search_->number;
   std::string body;
   write_verb<Query>(Query(std::move(edges)), body);
   for (uint32_t group = 1; group <= proposer_.groups(); ++group) {
-    if (!search_->silent.contains(GroupId(group))) {
-      search_->awaited.insert(GroupId(group));
+    if (!search_->skipped_groups.contains(GroupId(group))) {
+      search_->pending_groups.insert(GroupId(group));
     }
   }
-  if (search_->awaited.empty()) {
+  if (search_->pending_groups.empty()) {
     search_.reset();  // no group is reachable; an immediate retry would not help
     return;
   }
-  for (const GroupId group : std::set(search_->awaited)) {
-    paces_[group].asked = now_;
-    ++questions_;
+  for (const GroupId group : std::set(search_->pending_groups)) {
+    latencies_[group].queried_at = now_;
+    ++queries_in_flight_;
     proposer_.query(
         {.group = group,
          .service = ServiceId::kLock,
          .mode = {},
          .body = body,
-         .timeout = options_.answer + question_time() * 2},
-        lifetime_.guard([this, number, group](const Status& status, std::string_view bytes,
-                                              const AnswerOrigin&) {
-          on_answer(number, group, status, bytes);
+         .timeout = options_.query_timeout + query_latency_allowance() * 2},
+        lifetime_.guard([this, search_id, group](const Status& status, std::string_view bytes,
+                                                 const AnswerOrigin&) {
+          on_answer(search_id, group, status, bytes);
         }));
   }
 }
 
-void DeadlockDetector::on_answer(uint64_t number, GroupId group, const Status& status,
+void DeadlockDetector::on_answer(uint64_t search_id, GroupId group, const Status& status,
                                  std::string_view bytes) {
-  --questions_;
-  if (!note_response(number, group, status.ok())) {
+  --queries_in_flight_;
+  if (!record_response(search_id, group, status.ok())) {
     return;
   }
   const Answer answer = status.ok() ? read_answer<Answer>(bytes) : Answer(status);
   const WaitGraphPage* const graph = std::get_if<WaitGraphPage>(&answer);
   if (graph == nullptr) {
-    search_->silent.insert(group);
+    search_->skipped_groups.insert(group);
   }
   if (graph == nullptr || graph->cut) {
-    note_cut();
+    mark_incomplete();
   }
   if (graph != nullptr) {
     add_graph(group, *graph);
   }
-  if (search_->awaited.empty()) {
+  if (search_->pending_groups.empty()) {
     end_round();
   }
 }
 
-bool DeadlockDetector::note_response(uint64_t number, GroupId group, bool is_answered) {
-  GroupLatency& pace = paces_[group];
+bool DeadlockDetector::record_response(uint64_t search_id, GroupId group, bool is_answered) {
+  GroupLatency& latency = latencies_[group];
   if (is_answered) {
-    pace.took = now_ - pace.asked;
+    latency.elapsed = now_ - latency.queried_at;
   }
   // If deadlock searches skipped this group because it responded slowly, they may have missed a
   // cycle. So check all previously checked waits again now.
-  if (std::exchange(pace.is_passed_over, false)) {
-    for (auto& [id, watched] : watched_) {
-      for (auto& [due, ticket] : watched.old) {
+  if (std::exchange(latency.is_skipped, false)) {
+    for (auto& [id, schedule] : schedules_) {
+      for (auto& [due, ticket] : schedule.checked) {
         due = std::min(due, now_);
       }
     }
   }
-  return search_ != nullptr && search_->number == number && search_->awaited.erase(group) != 0;
+  return search_ != nullptr && search_->number == search_id &&
+         search_->pending_groups.erase(group) != 0;
 }
 
-void DeadlockDetector::pass_over_the_slow() {
+void DeadlockDetector::skip_slow_groups() {
   if (search_ == nullptr) {
     return;
   }
-  const size_t passed_over = std::erase_if(search_->awaited, [this](GroupId group) {
-    GroupLatency& pace = paces_[group];
-    if (now_ - pace.asked < options_.prompt + std::max(pace.took * 2, question_time())) {
+  const size_t skipped = std::erase_if(search_->pending_groups, [this](GroupId group) {
+    GroupLatency& latency = latencies_[group];
+    if (now_ - latency.queried_at <
+        options_.slow_group_margin + std::max(latency.elapsed * 2, query_latency_allowance())) {
       return false;
     }
-    pace.is_passed_over = true;
-    search_->silent.insert(group);
+    latency.is_skipped = true;
+    search_->skipped_groups.insert(group);
     return true;
   });
-  if (passed_over != 0) {
-    note_cut();
-    if (search_->awaited.empty()) {
+  if (skipped != 0) {
+    mark_incomplete();
+    if (search_->pending_groups.empty()) {
       end_round();
     }
   }
 }
 
 void DeadlockDetector::add_graph(GroupId group, const WaitGraphPage& graph) {
-  DeadlockGraph& knot = search_->pass == SearchPhase::kAsk ? search_->first : search_->second;
+  DeadlockGraph& pass_graph =
+      search_->phase == SearchPhase::kAsk ? search_->first_pass : search_->second_pass;
   for (const WaitEdges& wait : graph.waits) {
     if (search_->edges + wait.size() > limits::kLockGraphEdgesMax) {
-      note_cut();
+      mark_incomplete();
       continue;
     }
     search_->edges += wait.size();
-    knot.add(blocked_request(group, wait));
+    pass_graph.add(to_blocked_request(group, wait));
   }
 }
 
 void DeadlockDetector::end_round() {
-  if (search_->silent.size() == proposer_.groups()) {
+  if (search_->skipped_groups.size() == proposer_.groups()) {
     search_.reset();  // no group is reachable; an immediate retry would not help
-  } else if (search_->pass == SearchPhase::kConfirm) {
+  } else if (search_->phase == SearchPhase::kConfirm) {
     resolve();
   } else if (++search_->rounds < kRoundsAtOnce) {
-    follow();
+    expand_search();
   }  // otherwise the next poll continues the search
 }
 
-void DeadlockDetector::confirm(const std::set<std::string>& stuck) {
-  search_->pass = SearchPhase::kConfirm;
+void DeadlockDetector::confirm(const std::set<std::string>& deadlocked) {
+  search_->phase = SearchPhase::kConfirm;
   search_->edges = 0;
-  ask(stuck);
+  query_groups(deadlocked);
 }
 
 // Aborts one wait in each confirmed cycle. Aborting a wait may unblock other owners, so the stuck
@@ -574,36 +585,38 @@ void DeadlockDetector::confirm(const std::set<std::string>& stuck) {
 // repeats until no cycle passes through the origin (the wait that started the search).
 void DeadlockDetector::resolve() {
   const std::unique_ptr<DeadlockSearch> search = std::move(search_);
-  const std::set<std::string> seemed = search->first.stuck();
-  DeadlockGraph graph = search->first.both(search->second);
-  std::set<std::string> stuck = graph.stuck();
+  const std::set<std::string> suspected = search->first_pass.deadlocked_owners();
+  DeadlockGraph graph = search->first_pass.intersect(search->second_pass);
+  std::set<std::string> deadlocked = graph.deadlocked_owners();
   const uint64_t found = counts_.found;
-  size_t work = 0;
+  size_t edges_visited = 0;
   // The work limit may end this loop early, so it must not always begin with the same origins.
   std::vector<NewWait>& origins = search->origins;
-  if (graph.edges() * origins.size() > kResolvedEdgesMax) {
+  if (graph.edge_count() * origins.size() > kResolvedEdgesMax) {
     const auto first = static_cast<ptrdiff_t>(mix64(search->number) % origins.size());
     std::ranges::rotate(origins, origins.begin() + first);
   }
   for (const NewWait& origin : origins) {
     const uint64_t found_before = counts_.found;
-    while (stuck.contains(origin.owner) && work <= kResolvedEdgesMax) {
-      work += graph.edges();
-      const std::vector<DeadlockGraph::CycleEdge> cycle = graph.cycle_through(origin.owner, stuck);
+    while (deadlocked.contains(origin.owner) && edges_visited <= kResolvedEdgesMax) {
+      edges_visited += graph.edge_count();
+      const std::vector<DeadlockGraph::CycleEdge> cycle =
+          graph.cycle_through(origin.owner, deadlocked);
       if (cycle.empty()) {
         break;
       }
-      refuse(cycle, origin);
+      abort_victim(cycle, origin);
       const BlockedRequest victim = victim_of(cycle);
       graph.remove(victim);
-      stuck = graph.stuck();
+      deadlocked = graph.deadlocked_owners();
     }
     // A search reads the wait-for graph twice: to find deadlocks, and to confirm them. Search again
     // at once if the owner looked deadlocked, but no cycle through the owner was confirmed. The
     // graph may have changed between the reads, or the owner may only be blocked by a cycle of
-    // other owners. An incomplete search (`is_cut`) is not repeated, because the repetition would
-    // be incomplete too.
-    if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
+    // other owners. An incomplete search (`is_incomplete`) is not repeated, because the repetition
+    // would be incomplete too.
+    if (!search->is_incomplete && counts_.found == found_before &&
+        suspected.contains(origin.owner)) {
       search_again(origin);
     }
   }
@@ -613,18 +626,18 @@ void DeadlockDetector::resolve() {
 }
 
 void DeadlockDetector::search_again(const NewWait& origin) {
-  const auto watched = watched_.find(origin.group);
-  if (watched != watched_.end()) {
-    watched->second.again.push_back(origin.ticket);
-    note_change();
+  const auto schedule = schedules_.find(origin.group);
+  if (schedule != schedules_.end()) {
+    schedule->second.recheck_now.push_back(origin.ticket);
+    request_poll();
   }
 }
 
 // Aborts the youngest wait of the cycle, and then searches again from `origin`. The graph has edges
 // only to a waiter's nearest blockers in the queue. Once the victim has left the queue, new edges
 // may appear and form another cycle.
-void DeadlockDetector::refuse(const std::vector<DeadlockGraph::CycleEdge>& cycle,
-                              const NewWait& origin) {
+void DeadlockDetector::abort_victim(const std::vector<DeadlockGraph::CycleEdge>& cycle,
+                                    const NewWait& origin) {
   ++counts_.found;
   const BlockedRequest& victim = victim_of(cycle);
   const std::string text = text_of(cycle);
@@ -636,7 +649,7 @@ void DeadlockDetector::refuse(const std::vector<DeadlockGraph::CycleEdge>& cycle
                      .session = {},
                      .sequence = 0,
                      .body = body,
-                     .timeout = options_.search_timeout + question_time()},
+                     .timeout = options_.search_timeout + query_latency_allowance()},
                     [this, origin, alive = lifetime_.observe()](
                         const Status& status, std::string_view bytes, const AnswerOrigin&) {
                       const Answer answer =

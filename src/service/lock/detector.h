@@ -92,7 +92,7 @@ struct BlockedRequest {
   bool operator==(const BlockedRequest&) const = default;
 };
 
-[[nodiscard]] BlockedRequest blocked_request(GroupId group, const WaitEdges& edges);
+[[nodiscard]] BlockedRequest to_blocked_request(GroupId group, const WaitEdges& edges);
 
 class DeadlockGraph {
  public:
@@ -100,7 +100,7 @@ class DeadlockGraph {
   // holds that lock, or is ahead in its queue.
   struct CycleEdge {
     const BlockedRequest* wait = nullptr;
-    std::string_view item = {};
+    std::string_view lock_name = {};
   };
 
   // Adds a wait. It replaces any earlier wait of the same owner in the same domain.
@@ -111,23 +111,24 @@ class DeadlockGraph {
   // Chooses at most `max` of the owners in `names` for the deadlock search to follow. An owner is
   // preferred if it blocks a request that has few other blockers. So one lock with thousands of
   // holders cannot use up the whole limit.
-  [[nodiscard]] std::set<std::string> nearest(const std::set<std::string>& names, size_t max) const;
-  [[nodiscard]] size_t edges() const { return edges_; }
+  [[nodiscard]] std::set<std::string> select_blockers(const std::set<std::string>& names,
+                                                      size_t max) const;
+  [[nodiscard]] size_t edge_count() const { return edges_; }
 
   // Returns the deadlocked owners, including those that only wait for a deadlocked owner.
-  [[nodiscard]] std::set<std::string> stuck() const;
+  [[nodiscard]] std::set<std::string> deadlocked_owners() const;
   // Returns the shortest cycle through the owner, in which each wait is blocked by the next. The
   // result is empty if the owner is not in a cycle, even if it waits for an owner that is.
   [[nodiscard]] std::vector<CycleEdge> cycle_through(std::string_view owner,
-                                                     const std::set<std::string>& stuck) const;
+                                                     const std::set<std::string>& deadlocked) const;
   // Returns the intersection of the two graphs: the waits that are identical in both.
-  [[nodiscard]] DeadlockGraph both(const DeadlockGraph& other) const;
+  [[nodiscard]] DeadlockGraph intersect(const DeadlockGraph& other) const;
 
  private:
   using Key = std::pair<std::string, DomainId>;
-  // Returns the edges from `owner` to the owners in `stuck` that block it.
-  [[nodiscard]] std::vector<std::pair<std::string_view, CycleEdge>> links_of(
-      std::string_view owner, const std::set<std::string>& stuck) const;
+  // Returns the edges from `owner` to the owners in `deadlocked` that block it.
+  [[nodiscard]] std::vector<std::pair<std::string_view, CycleEdge>> blocking_edges_of(
+      std::string_view owner, const std::set<std::string>& deadlocked) const;
 
   std::map<Key, BlockedRequest> waits_;
   std::set<std::string> blockers_;
@@ -144,20 +145,21 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
  public:
   struct Options {
     // How long a lock request waits before it is first checked for a deadlock.
-    Duration first_check = Duration::millis(20);
+    Duration first_check_delay = Duration::millis(20);
     // The interval between further deadlock checks while the request still waits.
-    Duration recheck = Duration::millis(500);
+    Duration recheck_interval = Duration::millis(500);
     // When any wait in a group ends, the group's remaining waits are rechecked within this time.
-    Duration quick_recheck = Duration::millis(40);
+    Duration quick_recheck_delay = Duration::millis(40);
     // A deadlock search asks each Raft group for its blocked requests. This is the timeout of one
     // such query.
-    Duration answer = Duration::millis(250);
+    Duration query_timeout = Duration::millis(250);
     // A safety margin for slow groups. A deadlock search skips a group that has not responded
-    // within `prompt` + max(2 * the group's last response time, question_time()).
-    Duration prompt = Duration::millis(25);
+    // within `slow_group_margin` + max(2 * the group's last response time,
+    // query_latency_allowance()).
+    Duration slow_group_margin = Duration::millis(25);
     // After this time, a search stops following edges, and looks for deadlocks in the part of the
     // graph that it has read.
-    Duration asking = Duration::millis(400);
+    Duration expand_timeout = Duration::millis(400);
     // After this time, a deadlock search is abandoned.
     Duration search_timeout = Duration::seconds(1);
   };
@@ -165,11 +167,11 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
     static constexpr Rule kSearches = {
         .text = "Searches for deadlocks that span several lock domains.",
         .metric = "probes",
-        .counter = true};
+        .is_counter = true};
     static constexpr Rule kGivenUp = {
         .text = "Incomplete searches: a group did not respond, or a size limit was reached.",
         .metric = "probes_given_up",
-        .counter = true};
+        .is_counter = true};
 
     uint64_t searches = 0;
     uint64_t found = 0;        // confirmed cycles
@@ -196,16 +198,16 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   [[nodiscard]] const SearchCounters& counts() const { return counts_; }
 
  private:
-  // The schedule of deadlock searches for one group that this node leads. `young` lists the blocked
-  // requests (waits) that have not been checked for a deadlock yet, and `old` lists the others.
-  // Each entry has the time of the next search and the id (ticket) of the wait.
+  // The schedule of deadlock searches for one group that this node leads. `unchecked` lists the
+  // blocked requests (waits) that have not been checked for a deadlock yet, and `checked` lists the
+  // others. Each entry has the time of the next search and the id (ticket) of the wait.
   struct SearchSchedule {
-    Ticket seen = {};
+    Ticket last_ticket = {};
     Instant read_at = {};
     uint64_t wake_count = 0;  // State::wake_count(), as of the last poll
-    std::deque<std::pair<Instant, Ticket>> young;
-    std::deque<std::pair<Instant, Ticket>> old;  // already searched at least once
-    std::vector<Ticket> again;                   // waits to search again at the next poll
+    std::deque<std::pair<Instant, Ticket>> unchecked;
+    std::deque<std::pair<Instant, Ticket>> checked;  // already searched at least once
+    std::vector<Ticket> recheck_now;                 // waits to search again at the next poll
   };
   struct NewWait {
     GroupId group = {};
@@ -214,48 +216,49 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   };
   // Tracks how fast a group responds, so that searches can skip a group that is unusually slow.
   struct GroupLatency {
-    Instant asked = {};
-    Duration took = {};           // duration of the last query
-    bool is_passed_over = false;  // skipped until the pending query returns
+    Instant queried_at = {};
+    Duration elapsed = {};    // duration of the last query
+    bool is_skipped = false;  // skipped until the pending query returns
   };
   enum class SearchPhase : uint8_t { kAsk, kConfirm };
   struct DeadlockSearch {
     uint64_t number = 0;
-    Instant enough = {};
-    Instant give_up = {};
-    SearchPhase pass = SearchPhase::kAsk;
+    Instant expand_deadline = {};
+    Instant abort_deadline = {};
+    SearchPhase phase = SearchPhase::kAsk;
     std::vector<NewWait> origins;  // the waits that started this search
-    std::set<std::string> asked;
-    DeadlockGraph first;
-    DeadlockGraph second;
-    std::set<GroupId> silent;   // groups that this search no longer queries
-    std::set<GroupId> awaited;  // groups that have not responded in this round
-    size_t edges = 0;           // edges received in this pass
-    size_t rounds = 0;          // query rounds since the last poll; see kRoundsAtOnce
-    bool is_late = false;       // the deadline `enough` has passed: follow no more edges
-    bool is_cut = false;        // a group was skipped or a limit was reached
+    std::set<std::string> queried_owners;
+    DeadlockGraph first_pass;
+    DeadlockGraph second_pass;
+    std::set<GroupId> skipped_groups;  // groups that this search no longer queries
+    std::set<GroupId> pending_groups;  // groups that have not responded in this round
+    size_t edges = 0;                  // edges received in this pass
+    size_t rounds = 0;                 // query rounds since the last poll; see kRoundsAtOnce
+    bool is_past_expand_deadline =
+        false;                   // the deadline `expand_deadline` has passed: follow no more edges
+    bool is_incomplete = false;  // a group was skipped or a limit was reached
   };
 
   // The allowance for network latency in one query: one round trip to the leader, one for the
   // leader to confirm its leadership with a quorum, and one for jitter.
-  [[nodiscard]] Duration question_time() const { return proposer_.round_trip() * 3; }
+  [[nodiscard]] Duration query_latency_allowance() const { return proposer_.round_trip() * 3; }
   void on_applied(GroupId group) override;
-  void note_change();
-  void watch(GroupId group, const State& state, Instant now);
-  void pick(GroupId group, const State& state, Instant now, DeadlockSearch& search);
-  void begin(std::unique_ptr<DeadlockSearch> search);
-  void follow();
-  void ask(const std::set<std::string>& names);
-  void note_cut();
+  void request_poll();
+  void update_schedule(GroupId group, const State& state, Instant now);
+  void collect_due_waits(GroupId group, const State& state, Instant now, DeadlockSearch& search);
+  void start_search(std::unique_ptr<DeadlockSearch> search);
+  void expand_search();
+  void query_groups(const std::set<std::string>& names);
+  void mark_incomplete();
   // Records the response of a group. Returns true if the current search was waiting for it.
-  [[nodiscard]] bool note_response(uint64_t search, GroupId group, bool is_answered);
-  void pass_over_the_slow();
-  void on_answer(uint64_t search, GroupId group, const Status& status, std::string_view bytes);
+  [[nodiscard]] bool record_response(uint64_t search_id, GroupId group, bool is_answered);
+  void skip_slow_groups();
+  void on_answer(uint64_t search_id, GroupId group, const Status& status, std::string_view bytes);
   void add_graph(GroupId group, const WaitGraphPage& graph);
   void end_round();
-  void confirm(const std::set<std::string>& stuck);
+  void confirm(const std::set<std::string>& deadlocked);
   void resolve();
-  void refuse(const std::vector<DeadlockGraph::CycleEdge>& cycle, const NewWait& origin);
+  void abort_victim(const std::vector<DeadlockGraph::CycleEdge>& cycle, const NewWait& origin);
   // Makes the next poll check the blocked request `origin` for a deadlock again, if it still waits.
   void search_again(const NewWait& origin);
 
@@ -263,13 +266,13 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   const Options options_;
   UniqueFunction<void()> wake_;
   Instant now_ = {};  // time of the last poll
-  std::map<GroupId, SearchSchedule> watched_;
-  std::map<GroupId, GroupLatency> paces_;
+  std::map<GroupId, SearchSchedule> schedules_;
+  std::map<GroupId, GroupLatency> latencies_;
   std::unique_ptr<DeadlockSearch> search_;
-  uint64_t last_search_ = 0;
-  Instant rests_until_ = {};  // no search begins before this time
-  size_t questions_ = 0;      // queries in flight
-  bool has_changes_ = false;  // a wait has begun or ended since the last poll
+  uint64_t last_search_id_ = 0;
+  Instant next_search_at_ = {};   // no search begins before this time
+  size_t queries_in_flight_ = 0;  // queries in flight
+  bool has_changes_ = false;      // a wait has begun or ended since the last poll
   SearchCounters counts_;
   ObjectLifetime lifetime_;
 };

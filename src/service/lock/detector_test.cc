@@ -26,7 +26,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
  public:
   Groups() {
     Registry registry;
-    registry.add(ServiceId::kLock, [] { return host<State>(); });
+    registry.add(ServiceId::kLock, [] { return make_machine_adapter<State>(); });
     for (uint32_t group = 1; group <= groups(); ++group) {
       machines_.push_back(std::make_unique<GroupMachine>(registry, GroupId(group)));
     }
@@ -291,7 +291,7 @@ TEST_F(DetectorTest, a_cycle_that_is_gone_on_the_second_read_is_not_a_deadlock) 
     next();
   }
   (void)groups.apply(DomainId(2), Cancel{who(2, "a"), {}});
-  (void)groups.apply(DomainId(1), Release{.who = who(1, "a"), .name = "x"});
+  (void)groups.apply(DomainId(1), Release{.owner = who(1, "a"), .name = "x"});
   groups.holds_queries = false;
   answer_all();
   EXPECT_EQ(wait_of(1, "b"), "granted");
@@ -516,10 +516,10 @@ BlockedRequest wait_for(std::string owner, uint32_t domain,
 TEST(deadlock_graph, an_owner_whose_waits_were_not_read_counts_as_not_blocked) {
   DeadlockGraph graph;
   graph.add(wait_for("a", 1, {{"b", 0}}));
-  EXPECT_TRUE(graph.stuck().empty());
+  EXPECT_TRUE(graph.deadlocked_owners().empty());
   EXPECT_EQ(graph.blockers(), std::set<std::string>{"b"});
   graph.add(wait_for("b", 2, {{"a", 0}}));
-  EXPECT_EQ(graph.stuck().size(), 2u);
+  EXPECT_EQ(graph.deadlocked_owners().size(), 2u);
 }
 
 TEST(deadlock_graph, an_owner_that_waits_for_a_cycle_is_blocked_but_not_part_of_it) {
@@ -527,7 +527,7 @@ TEST(deadlock_graph, an_owner_that_waits_for_a_cycle_is_blocked_but_not_part_of_
   graph.add(wait_for("a", 1, {{"b", 0}}));
   graph.add(wait_for("b", 2, {{"a", 0}}));
   graph.add(wait_for("c", 1, {{"a", 0}}));
-  const std::set<std::string> stuck = graph.stuck();
+  const std::set<std::string> stuck = graph.deadlocked_owners();
   EXPECT_EQ(stuck.size(), 3u);
   EXPECT_TRUE(graph.cycle_through("c", stuck).empty());
   EXPECT_EQ(graph.cycle_through("a", stuck).size(), 2u);
@@ -538,9 +538,9 @@ TEST(deadlock_graph, an_owner_with_two_waits_is_unblocked_only_when_both_are_gra
   graph.add(wait_for("a", 1, {{"free", 0}}));
   graph.add(wait_for("a", 2, {{"b", 0}}));
   graph.add(wait_for("b", 1, {{"a", 0}}));
-  EXPECT_EQ(graph.stuck().size(), 2u);
+  EXPECT_EQ(graph.deadlocked_owners().size(), 2u);
   graph.add(wait_for("a", 2, {{"free", 0}}));
-  EXPECT_TRUE(graph.stuck().empty());
+  EXPECT_TRUE(graph.deadlocked_owners().empty());
 }
 
 TEST(deadlock_graph, the_youngest_wait_is_the_victim_wherever_the_search_starts) {
@@ -550,7 +550,7 @@ TEST(deadlock_graph, the_youngest_wait_is_the_victim_wherever_the_search_starts)
   graph.add(wait_for("a", 1, {{"b", 0}}));
   graph.add(young);
   for (const char* const owner : {"a", "b"}) {
-    EXPECT_EQ(victim_of(graph.cycle_through(owner, graph.stuck())), young);
+    EXPECT_EQ(victim_of(graph.cycle_through(owner, graph.deadlocked_owners())), young);
   }
 }
 

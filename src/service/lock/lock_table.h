@@ -38,7 +38,7 @@ struct Owner;
 // never be granted.
 struct WaiterSortKey {
   uint8_t rank = 1;    // 0 for an upgrade, 1 for any other request
-  Ticket ticket = {};  // Wait::place, the ticket of the owner's first request
+  Ticket ticket = {};  // Wait::first_ticket, the ticket of the owner's first request
   auto operator<=>(const WaiterSortKey&) const = default;
 };
 
@@ -60,19 +60,21 @@ struct Lock {
   DomainId domain = {};
   std::string_view name = {};  // points into the key of the map
   uint64_t limit = 0;          // total permits of a semaphore; 0 for a lock
-  uint64_t used = 0;           // permits in use
+  uint64_t used_permits = 0;   // permits in use
   std::map<OwnerIncarnation, Hold> holds = {};
   std::map<WaiterSortKey, QueuedRequest> queue = {};
-  std::set<WaiterSortKey> exclusives = {};  // the exclusive waiters in `queue`, for fast lookup
+  std::set<WaiterSortKey> exclusive_waiters =
+      {};  // the exclusive waiters in `queue`, for fast lookup
   // True while the lock is in State::touched_, the list of locks whose waiters the current command
   // may have unblocked. The flag keeps it from being added twice.
   bool is_touched = false;
   // The last of the shared waiters at the front of `queue` that a command has found to be blocked,
   // and the number of that command (State::command_number_).
   WaiterSortKey scanned_through = {};
-  uint64_t scanned_in = 0;
-  // For a semaphore, the last deadlock search that has listed all its holders (see Owner::seen_in).
-  mutable uint64_t listed_in = 0;
+  uint64_t scanned_in_command = 0;
+  // For a semaphore, the last deadlock search that has listed all its holders (see
+  // Owner::visited_in_search).
+  mutable uint64_t listed_in_search = 0;
 };
 
 struct WaitItem {
@@ -87,7 +89,7 @@ struct Wait {
   Ticket ticket = {};  // ticket of the most recent request
   // The sequence number (ticket) of the request that began this wait. A lock's queue is sorted by
   // this number, so a client that repeats its request keeps its position.
-  Ticket place = {};
+  Ticket first_ticket = {};
   Token token = {};
   Stamp since = {};
   Stamp deadline = {};
@@ -96,7 +98,7 @@ struct Wait {
   size_t blocked_item = 0;           // a hint: the item that could not be granted at the last check
   [[nodiscard]] bool is_waiting() const { return state == WaitState::kWaiting; }
   [[nodiscard]] WaiterSortKey key() const {
-    return {static_cast<uint8_t>(is_upgrade ? 0 : 1), place};
+    return {static_cast<uint8_t>(is_upgrade ? 0 : 1), first_ticket};
   }
 };
 
@@ -107,15 +109,16 @@ struct Owner {
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
-  uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
+  uint64_t force_released_count =
+      0;  // how many locks have been force-released from this owner by Break
   Wait wait = {};
   std::map<std::string_view, Lock*> held = {};
 
   // Each deadlock search (WaitGraph) has a sequence number, and marks the owners with that number
-  // instead of keeping a visited set. `seen_in` is the last search that visited this owner.
-  // `finished_in` is the last search that proved that this owner is not deadlocked.
-  mutable uint64_t seen_in = 0;
-  mutable uint64_t finished_in = 0;
+  // instead of keeping a visited set. `visited_in_search` is the last search that visited this
+  // owner. `cleared_in_search` is the last search that proved that this owner is not deadlocked.
+  mutable uint64_t visited_in_search = 0;
+  mutable uint64_t cleared_in_search = 0;
 };
 
 using NameKey = std::pair<DomainId, std::string>;
@@ -146,7 +149,7 @@ class HoldTimes {
     Duration p99 = {};
   };
   void add(DomainId domain, std::string_view name, Duration held);
-  [[nodiscard]] Percentiles typical(DomainId domain, std::string_view name) const;
+  [[nodiscard]] Percentiles percentiles(DomainId domain, std::string_view name) const;
 
  private:
   // The maximum number of name prefixes; the least recently updated one is evicted.
@@ -155,15 +158,15 @@ class HoldTimes {
   struct DurationSamples {
     std::vector<uint32_t> millis = {};
     uint64_t count = 0;
-    uint64_t last = 0;  // value of added_ at the newest sample, for LRU eviction
+    uint64_t last_update = 0;  // value of sample_count_ at the newest sample, for LRU eviction
   };
-  std::map<NameKey, DurationSamples, NameOrder> kinds_;
-  uint64_t added_ = 0;
+  std::map<NameKey, DurationSamples, NameOrder> samples_by_prefix_;
+  uint64_t sample_count_ = 0;
 };
 
 // Returns true if the request is re-entrant: the owner already holds the lock, so it never has to
 // wait. Always returns false for semaphores and upgrades.
-[[nodiscard]] inline bool is_entered(const Owner& owner, const Lock& lock, bool is_upgrade) {
+[[nodiscard]] inline bool is_reentrant(const Owner& owner, const Lock& lock, bool is_upgrade) {
   return lock.limit == 0 && !is_upgrade && lock.holds.contains(owner.number);
 }
 

@@ -279,7 +279,7 @@ class Story {
   std::deque<std::string> texts_;
 };
 
-std::unique_ptr<AnyMachine> make() { return host<State>(); }
+std::unique_ptr<AnyMachine> make() { return make_machine_adapter<State>(); }
 
 std::string image_of(AnyMachine& machine) {
   std::string image;
@@ -334,8 +334,8 @@ TEST(lock_model, lease_expiry_is_bounded_relative_to_the_current_time_or_the_wai
       }
       for (uint64_t number = 0; number < 2 * 15; ++number) {
         const std::string name = owner_name(number / 2);
-        const OwnerRef who{DomainId(static_cast<uint32_t>(number % 2)), name};
-        const Answer answer = state.query(GetOwner{who, {}}, story.now());
+        const OwnerRef owner_ref{DomainId(static_cast<uint32_t>(number % 2)), name};
+        const Answer answer = state.query(GetOwner{owner_ref, {}}, story.now());
         if (const OwnerDetails* const owner = std::get_if<OwnerDetails>(&answer)) {
           const bool covers = owner->is_transient && owner->wait.state == WaitState::kWaiting;
           const Stamp from = covers ? std::max(story.now(), owner->wait.deadline) : story.now();

@@ -24,11 +24,11 @@ TEST(lock_permissions, each_command_needs_its_right) {
       {"open", OpenOwner{kIn, Duration::seconds(5)}, rights::kWrite},
       {"renew", Renew{kIn}, rights::kWrite},
       {"close", CloseOwner{kIn}, rights::kWrite},
-      {"acquire", Acquire{.who = kIn, .items = {{.name = "a/x"}}}, rights::kWrite},
-      {"upgrade", Upgrade{.who = kIn, .name = "a/x"}, rights::kWrite},
+      {"acquire", Acquire{.owner = kIn, .items = {{.name = "a/x"}}}, rights::kWrite},
+      {"upgrade", Upgrade{.owner = kIn, .name = "a/x"}, rights::kWrite},
       {"downgrade", Downgrade{kIn, "a/x"}, rights::kWrite},
-      {"release", Release{.who = kIn, .name = "a/x"}, rights::kWrite},
-      {"cancel", Cancel{.who = kIn}, rights::kWrite},
+      {"release", Release{.owner = kIn, .name = "a/x"}, rights::kWrite},
+      {"cancel", Cancel{.owner = kIn}, rights::kWrite},
       {"break", Break{.name = "a/x"}, rights::kAdmin},
   };
   for (const auto& row : kRows) {
@@ -48,12 +48,12 @@ TEST(lock_permissions, owners_and_locks_of_other_users_are_not_accessible) {
   const Command kRows[] = {
       OpenOwner{other, Duration::seconds(5)},
       CloseOwner{other},
-      Cancel{.who = other},
+      Cancel{.owner = other},
       CloseOwner{elsewhere},
-      Acquire{.who = other, .items = {{.name = "a/x"}}},
-      Acquire{.who = kIn, .items = {{.name = "a/x"}, {.name = "b/x"}}},
-      Release{.who = other, .name = "a/x"},
-      Release{.who = kIn, .name = "b/x"},
+      Acquire{.owner = other, .items = {{.name = "a/x"}}},
+      Acquire{.owner = kIn, .items = {{.name = "a/x"}, {.name = "b/x"}}},
+      Release{.owner = other, .name = "a/x"},
+      Release{.owner = kIn, .name = "b/x"},
       Break{.name = "b/x"},
       ExpireDue{},
   };
@@ -67,7 +67,7 @@ TEST(lock_permissions, queries_need_the_right_to_read_all_that_they_may_show) {
   const Caller reader = with(rights::kRead);
   const Caller writer = with(rights::kWrite);
   const Query kAllowed[] = {GetWait{kIn}, Info{{}, "a/x"}, List{.prefix = "a/"},
-                            GetOwner{.who = kIn}};
+                            GetOwner{.owner = kIn}};
   for (const Query& query : kAllowed) {
     EXPECT_TRUE(permit(&reader, ServiceId::kLock, query).ok()) << query.index();
     EXPECT_EQ(permit(&writer, ServiceId::kLock, query).code(), Code::kPermissionDenied)

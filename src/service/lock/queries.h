@@ -26,8 +26,8 @@ struct GetWait {
           "`state` is none, waiting, granted, timed_out, cancelled, broken or deadlock. For a "
           "deadlock, `cycle` describes which owners wait for each other. broken means that a "
           "lock that the owner both held and waited for was force-released."};
-  OwnerRef who = {};
-  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
+  OwnerRef owner = {};
+  static constexpr void fields(auto& self, auto& io) { io("", self.owner); }
   bool operator==(const GetWait&) const = default;
 };
 
@@ -85,10 +85,10 @@ struct GetOwner {
                                  .rights = rights::kRead,
                                  .http = "GET /v1/lock-owners/{owner...}"};
   static constexpr Rule kAfter = {.text = "List the held locks after this name."};
-  OwnerRef who = {};
+  OwnerRef owner = {};
   std::string_view after = {};  // list the held locks after this name
   static constexpr void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("after", self.after, kAfter);
   }
   bool operator==(const GetOwner&) const = default;

@@ -23,7 +23,7 @@ bool is_lock_name(std::string_view name) {
 
 // Returns true if `permits` and `limit` are valid for the lock mode. Only a semaphore has a limit,
 // and an owner may have at most `limit` of its permits.
-bool fits(Mode mode, uint64_t permits, uint64_t limit) {
+bool are_permits_valid(Mode mode, uint64_t permits, uint64_t limit) {
   if (mode == Mode::kPermits) {
     return permits > 0 && permits <= limit && limit <= limits::kLockPermitsMax;
   }
@@ -32,12 +32,12 @@ bool fits(Mode mode, uint64_t permits, uint64_t limit) {
 
 // REQUIRES: wait.state is not kNone.
 void write_wait(Writer& writer, const Wait& wait) {
-  const bool is_asked_again = wait.place != wait.ticket;
+  const bool is_repeated = wait.first_ticket != wait.ticket;
   writer.u8(
-      static_cast<uint8_t>((wait.is_upgrade ? kUpgrade : 0) | (is_asked_again ? kAskedAgain : 0)));
+      static_cast<uint8_t>((wait.is_upgrade ? kUpgrade : 0) | (is_repeated ? kAskedAgain : 0)));
   writer.id(wait.ticket);
-  if (is_asked_again) {
-    writer.id(wait.place);
+  if (is_repeated) {
+    writer.id(wait.first_ticket);
   }
   writer.id(wait.token);
   writer.stamp(wait.since);
@@ -57,7 +57,7 @@ void read_item(Reader& reader, OwnerRecord& owner) {
   read_enum(reader, Mode::kPermits, item.mode);
   item.permits = reader.varint();
   item.limit = reader.varint();
-  if (!is_lock_name(item.name) || !fits(item.mode, item.permits, item.limit)) {
+  if (!is_lock_name(item.name) || !are_permits_valid(item.mode, item.permits, item.limit)) {
     reader.fail();
   }
 }
@@ -71,18 +71,19 @@ void read_wait(Reader& reader, OwnerRecord& owner) {
   const uint8_t kind = reader.u8();
   wait.is_upgrade = (kind & kUpgrade) != 0;
   wait.ticket = reader.id<Ticket>();
-  wait.place = (kind & kAskedAgain) != 0 ? reader.id<Ticket>() : wait.ticket;
+  wait.first_ticket = (kind & kAskedAgain) != 0 ? reader.id<Ticket>() : wait.ticket;
   wait.token = reader.id<Token>();
   wait.since = reader.stamp();
   wait.deadline = reader.stamp();
   if (wait.state == WaitState::kDeadlock) {
     wait.cycle = reader.rest();
   }
-  while (reader.left() > 0 && owner.items.size() < limits::kLockItemsMax) {
+  while (reader.remaining() > 0 && owner.items.size() < limits::kLockItemsMax) {
     read_item(reader, owner);
   }
-  if (wait.is_waiting() != !owner.items.empty() || wait.place.none() || wait.place > wait.ticket ||
-      (kind & ~(kUpgrade | kAskedAgain)) != 0 || wait.deadline == Stamp::never()) {
+  if (wait.is_waiting() != !owner.items.empty() || wait.first_ticket.none() ||
+      wait.first_ticket > wait.ticket || (kind & ~(kUpgrade | kAskedAgain)) != 0 ||
+      wait.deadline == Stamp::never()) {
     reader.fail();
   }
 }
@@ -90,17 +91,17 @@ void read_wait(Reader& reader, OwnerRecord& owner) {
 }  // namespace
 
 void encode_owner(const Owner& owner, std::string& record) {
-  FixedBufferWriter<48> numbers;
-  numbers.id(owner.number);
-  numbers.varint(static_cast<uint64_t>(owner.lease.micros()));
-  numbers.u64(static_cast<uint64_t>(owner.lease_end.micros()));
-  numbers.u8(static_cast<uint8_t>((owner.is_transient ? kTransient : 0) |
-                                  (owner.broken != 0 ? kBroken : 0)));
-  if (owner.broken != 0) {
-    numbers.varint(owner.broken);
+  FixedBufferWriter<48> fixed_fields;
+  fixed_fields.id(owner.number);
+  fixed_fields.varint(static_cast<uint64_t>(owner.lease.micros()));
+  fixed_fields.u64(static_cast<uint64_t>(owner.lease_end.micros()));
+  fixed_fields.u8(static_cast<uint8_t>((owner.is_transient ? kTransient : 0) |
+                                       (owner.force_released_count != 0 ? kBroken : 0)));
+  if (owner.force_released_count != 0) {
+    fixed_fields.varint(owner.force_released_count);
   }
-  numbers.u8(static_cast<uint8_t>(owner.wait.state));
-  numbers.move_to(record);
+  fixed_fields.u8(static_cast<uint8_t>(owner.wait.state));
+  fixed_fields.move_to(record);
   if (owner.wait.state != WaitState::kNone) {
     Writer writer(record);
     write_wait(writer, owner.wait);
@@ -108,24 +109,24 @@ void encode_owner(const Owner& owner, std::string& record) {
 }
 
 void encode_hold(const Lock& lock, const Hold& hold, std::string& record) {
-  FixedBufferWriter<48> numbers;
-  numbers.u8(static_cast<uint8_t>(hold.mode));
-  numbers.varint(hold.count);
-  numbers.id(hold.token);
-  numbers.u64(static_cast<uint64_t>(hold.since.micros()));
-  numbers.varint(lock.limit);
-  numbers.move_to(record);
+  FixedBufferWriter<48> fixed_fields;
+  fixed_fields.u8(static_cast<uint8_t>(hold.mode));
+  fixed_fields.varint(hold.count);
+  fixed_fields.id(hold.token);
+  fixed_fields.u64(static_cast<uint64_t>(hold.since.micros()));
+  fixed_fields.varint(lock.limit);
+  fixed_fields.move_to(record);
 }
 
-bool parse_key(std::string_view key, ParsedTableKey& parts) {
+bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   Reader reader(key);
   const uint64_t prefix = reader.varint();
-  parts.domain = DomainId(static_cast<uint32_t>(prefix >> 1));
-  parts.is_hold = (prefix & 1) != 0;
-  parts.owner = parts.is_hold ? reader.bytes() : reader.rest();
-  parts.name = parts.is_hold ? reader.rest() : std::string_view();
-  return reader.ok() && is_domain(prefix >> 1) && is_owner_name(parts.owner) &&
-         parts.is_hold == is_lock_name(parts.name);
+  parsed_key.domain = DomainId(static_cast<uint32_t>(prefix >> 1));
+  parsed_key.is_hold = (prefix & 1) != 0;
+  parsed_key.owner = parsed_key.is_hold ? reader.bytes() : reader.rest();
+  parsed_key.name = parsed_key.is_hold ? reader.rest() : std::string_view();
+  return reader.ok() && is_domain(prefix >> 1) && is_owner_name(parsed_key.owner) &&
+         parsed_key.is_hold == is_lock_name(parsed_key.name);
 }
 
 bool parse_owner(std::string_view record, OwnerRecord& owner) {
@@ -135,7 +136,7 @@ bool parse_owner(std::string_view record, OwnerRecord& owner) {
   owner.lease_end = reader.stamp();
   const uint8_t flags = reader.u8();
   owner.is_transient = (flags & kTransient) != 0;
-  owner.broken = (flags & kBroken) != 0 ? reader.varint() : 0;
+  owner.force_released_count = (flags & kBroken) != 0 ? reader.varint() : 0;
   read_wait(reader, owner);
   return reader.done() && (flags & ~(kTransient | kBroken)) == 0 && !owner.number.none() &&
          owner.lease_end != Stamp::never();
@@ -149,7 +150,7 @@ bool parse_hold(std::string_view record, HoldRecord& hold) {
   hold.since = reader.stamp();
   hold.limit = reader.varint();
   return reader.done() && hold.count > 0 && !hold.token.none() &&
-         fits(hold.mode, hold.count, hold.limit);
+         are_permits_valid(hold.mode, hold.count, hold.limit);
 }
 
 }  // namespace quorate::service::lock

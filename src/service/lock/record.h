@@ -5,15 +5,16 @@
 //   owner           = number varint, lease varint, lease end stamp, flags u8, [broken varint],
 //                     wait state u8, [kind u8, ticket varint, [place varint], token varint,
 //                     since stamp, deadline stamp, items or the cycle of a deadlock]
-//   flags           = 1: transient, 2: `broken` is present
-//   kind            = 1: an upgrade, 2: the request was repeated, and `place` is present
+//   flags           = 1: transient, 2: `force_released_count` is present
+//   kind            = 1: an upgrade, 2: the request was repeated, and `first_ticket` is present
 //   item            = name bytes, mode u8, permits varint, limit varint
 //   key of a hold   = (domain number * 2 + 1) varint, owner bytes, name
 //   hold            = mode u8, count varint, token varint, since stamp, limit varint
 //
 // A hold records that an owner holds a lock, and an item is a lock that the owner waits for.
-// `broken` counts the owner's force-released locks. `place` is the ticket (sequence number) of the
-// request that began the wait. A transient owner is removed when it releases its last lock.
+// `force_released_count` counts the owner's force-released locks. `first_ticket` is the ticket
+// (sequence number) of the request that began the wait. A transient owner is removed when it
+// releases its last lock.
 //
 // Varints are prefix-free, so the owners of a domain are adjacent and sort before its holds. A
 // snapshot reader therefore sees each owner before its holds. Items are present only while the
@@ -37,34 +38,34 @@ namespace quorate::service::lock {
 class TableKey {
  public:
   TableKey(DomainId domain, std::string_view owner) {
-    varint(uint64_t{domain.value()} << 1);
-    raw(owner);
+    append_varint(uint64_t{domain.value()} << 1);
+    append_raw(owner);
   }
   // Builds the key of the record which says that `owner` holds the lock `name`.
   TableKey(DomainId domain, std::string_view owner, std::string_view name) {
-    varint(uint64_t{domain.value()} << 1 | 1);
-    varint(owner.size());
-    raw(owner);
-    raw(name);
+    append_varint(uint64_t{domain.value()} << 1 | 1);
+    append_varint(owner.size());
+    append_raw(owner);
+    append_raw(name);
   }
 
   [[nodiscard]] std::string_view view() const { return {bytes_ + 1, size_ - 1}; }
   // Returns the name of the owner's timer in the timer queue (DeadlineQueue). The name is this key,
   // prefixed with the byte `kind`, which tells a lease expiry from a wait deadline.
-  [[nodiscard]] std::string_view due_item(char kind) {
+  [[nodiscard]] std::string_view timer_key(char kind) {
     bytes_[0] = kind;
     return {bytes_, size_};
   }
 
  private:
   static constexpr size_t kNumberBytesMax = 5;
-  void varint(uint64_t value) {
+  void append_varint(uint64_t value) {
     for (; value >= 0x80; value >>= 7) {
       bytes_[size_++] = static_cast<char>(value | 0x80);
     }
     bytes_[size_++] = static_cast<char>(value);
   }
-  void raw(std::string_view name) {
+  void append_raw(std::string_view name) {
     ASSERT(name.size() <= sizeof(bytes_) - size_);
     std::memcpy(bytes_ + size_, name.data(), name.size());
     size_ += name.size();
@@ -75,8 +76,8 @@ class TableKey {
 };
 
 // Returns the name under which the leader tracks the owner's heartbeats.
-[[nodiscard]] inline std::string subject_of(const OwnerRef& who) {
-  return std::string(TableKey(who.domain, who.owner).view());
+[[nodiscard]] inline std::string heartbeat_key_of(const OwnerRef& owner) {
+  return std::string(TableKey(owner.domain, owner.owner).view());
 }
 
 struct ParsedTableKey {
@@ -98,7 +99,7 @@ struct OwnerRecord {
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
-  uint64_t broken = 0;
+  uint64_t force_released_count = 0;
   Wait wait = {};  // `wait.items` is empty; `items` below names the locks instead
   std::vector<WaitItemRecord> items = {};
 };
@@ -116,7 +117,7 @@ void encode_owner(const Owner& owner, std::string& record);
 void encode_hold(const Lock& lock, const Hold& hold, std::string& record);
 
 // These functions parse untrusted snapshot data. They return false if it is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parsed_key);
 [[nodiscard]] bool parse_owner(std::string_view record, OwnerRecord& owner);
 [[nodiscard]] bool parse_hold(std::string_view record, HoldRecord& hold);
 

@@ -20,39 +20,41 @@ constexpr uint64_t kRecordSteps = 16;
 // The cost of removing a waiter from one queue, and making it a holder.
 constexpr uint64_t kQueueSteps = 8;
 
-Status not_free() { return Status(Reason::kLockNotFree); }
-Status not_held() { return Status(Code::kNotFound, "this owner does not hold the lock"); }
+Status not_free_error() { return Status(Reason::kLockNotFree); }
+Status not_held_error() { return Status(Code::kNotFound, "this owner does not hold the lock"); }
 
-Status waits_already() {
+Status already_waiting_error() {
   return Status(Code::kPreconditionFailed, "this owner already waits for a lock");
 }
 
-Status deadlock(const std::vector<const Owner*>& cycle) {
+Status deadlock_error(const std::vector<const Owner*>& cycle) {
   std::vector<CycleStep> steps;
   for (size_t at = 0; at < cycle.size(); ++at) {
     const Owner& blocker = *cycle[(at + 1) % cycle.size()];
     const bool is_shown = at < kShownCycleMax;
     steps.push_back(
-        {cycle[at]->name, is_shown ? WaitGraph::lock_between(*cycle[at], blocker).name : "", {}});
+        {cycle[at]->name, is_shown ? WaitGraph::contended_lock(*cycle[at], blocker).name : "", {}});
   }
   return Status(Code::kDeadlock, text_of(steps));
 }
 
-bool is_same(const std::vector<WaitItem>& items, const std::vector<Acquire::Item>& asked) {
-  return std::equal(items.begin(), items.end(), asked.begin(), asked.end(),
+bool is_same_request(const std::vector<WaitItem>& items,
+                     const std::vector<Acquire::Item>& requested) {
+  return std::equal(items.begin(), items.end(), requested.begin(), requested.end(),
                     [](const WaitItem& item, const Acquire::Item& other) {
                       return item.lock->name == other.name && item.mode == other.mode &&
                              item.permits == other.permits && item.lock->limit == other.limit;
                     });
 }
 
-bool is_free_for_new(const Lock& lock, const Acquire::Item& item) {
+bool can_grant_to_newcomer(const Lock& lock, const Acquire::Item& item) {
   switch (item.mode) {
     case Mode::kShared:
-      return (lock.exclusives.empty() || MUTANT(lock_readers_overtake)) &&
+      return (lock.exclusive_waiters.empty() || MUTANT(lock_readers_overtake)) &&
              (lock.holds.empty() || lock.holds.begin()->second.mode == Mode::kShared);
     case Mode::kExclusive: return lock.queue.empty() && lock.holds.empty();
-    case Mode::kPermits: return lock.queue.empty() && lock.used + item.permits <= lock.limit;
+    case Mode::kPermits:
+      return lock.queue.empty() && lock.used_permits + item.permits <= lock.limit;
   }
   return false;
 }
@@ -60,7 +62,7 @@ bool is_free_for_new(const Lock& lock, const Acquire::Item& item) {
 }  // namespace
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
-  numbers_.last_token = std::max(numbers_.last_token, Token(context.token_floor));
+  counters_.last_token = std::max(counters_.last_token, Token(context.token_floor));
   ++command_number_;
   yields_.reset(context.yielder);
   Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command);
@@ -70,34 +72,34 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 }
 
 Answer State::run(const OpenOwner& command, const ApplyContext& context) {
-  Owner* owner = find_owner(command.who);
+  Owner* owner = find_owner(command.owner);
   const bool is_new = owner == nullptr;
   if (is_new) {
     if (owners_.size() >= limits::kLockOwnersMax) {
       return Status(Code::kQuotaExceeded, "the group has reached its limit of owners");
     }
-    owner = &open_owner(command.who, command.lease, context.at);
+    owner = &open_owner(command.owner, command.lease, context.at);
   } else {
     owner->lease = command.lease;
     owner->is_transient = false;
-    begin_lease(*owner, context.at);
+    restart_lease(*owner, context.at);
   }
   save(*owner);
-  return OwnerLease{owner->number, is_new, owner->lease_end, owner->broken};
+  return OwnerLease{owner->number, is_new, owner->lease_end, owner->force_released_count};
 }
 
 Answer State::run(const Renew& command, const ApplyContext& context) {
-  Owner* const owner = find_owner(command.who);
+  Owner* const owner = find_owner(command.owner);
   if (owner == nullptr) {
     return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
   }
   renew(*owner, context.at);
   save(*owner);
-  return OwnerLease{owner->number, false, owner->lease_end, owner->broken};
+  return OwnerLease{owner->number, false, owner->lease_end, owner->force_released_count};
 }
 
 Answer State::run(const CloseOwner& command, const ApplyContext& context) {
-  Owner* const owner = find_owner(command.who);
+  Owner* const owner = find_owner(command.owner);
   if (owner == nullptr) {
     return CloseResult{};
   }
@@ -107,50 +109,51 @@ Answer State::run(const CloseOwner& command, const ApplyContext& context) {
 }
 
 Answer State::run(const Acquire& command, const ApplyContext& context) {
-  Owner* owner = find_owner(command.who);
+  Owner* owner = find_owner(command.owner);
   // A client that reconnects may have missed its grant. Report that grant instead of acquiring the
   // locks a second time.
-  if (owner != nullptr && is_granted_since(command, *owner)) {
+  if (owner != nullptr && is_retry_of_granted_wait(command, *owner)) {
     renew(*owner, context.at);
     save(*owner);
     return AcquireResult{
         .granted = true, .token = owner->wait.token, .lease_end = owner->lease_end};
   }
   if (owner != nullptr && owner->wait.is_waiting()) {
-    const bool is_repeated = !owner->wait.is_upgrade && is_same(owner->wait.items, command.items);
+    const bool is_repeated =
+        !owner->wait.is_upgrade && is_same_request(owner->wait.items, command.items);
     if (!is_repeated) {
-      return waits_already();
+      return already_waiting_error();
     }
-    return ask_again(*owner, command.wait, command.lease, context.at);
+    return repeat_wait(*owner, command.wait, command.lease, context.at);
   }
   if (owner == nullptr && command.lease == Duration()) {
     return Status(
         Code::kLeaseLost,
         "there is no such owner, or its lease has expired; with a lease it would be created");
   }
-  find_asked(command);
+  find_requested_locks(command);
   RETURN_IF_ERROR(check_acquire(command, owner));
-  const bool is_granted = is_free(command, owner);
+  const bool is_granted = can_grant_now(command, owner);
   if (!is_granted && command.wait == Duration()) {
-    return not_free();
+    return not_free_error();
   }
   if (!is_granted) {
-    RETURN_IF_ERROR(check_queues());
+    RETURN_IF_ERROR(check_queue_limits());
   }
   // A rejected command must not create the owner. Only the deadlock check is left, and it cannot
   // fail for a new owner, which holds nothing that others could wait for.
   if (owner == nullptr) {
-    owner = &open_owner(command.who, command.lease, context.at);
+    owner = &open_owner(command.owner, command.lease, context.at);
     owner->is_transient = true;
   }
-  make_asked(command);
+  create_missing_locks(command);
   if (is_granted) {
-    lengthen(*owner, command.lease);
+    raise_transient_lease(*owner, command.lease);
     return grant(*owner, command, context.at);
   }
   Wait wait{.since = context.at, .deadline = context.at + command.wait};
-  for (size_t n = 0; n < asked_.size(); ++n) {
-    wait.items.push_back({asked_[n], command.items[n].mode, command.items[n].permits});
+  for (size_t n = 0; n < requested_locks_.size(); ++n) {
+    wait.items.push_back({requested_locks_[n], command.items[n].mode, command.items[n].permits});
   }
   return begin_wait(*owner, std::move(wait), command.lease);
 }
@@ -158,40 +161,41 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
 // Returns true if the command retries a queued request (it has the same wait id, or ticket) that
 // has since been granted. The owner must still hold the locks from that grant. A lock that was
 // released and acquired again does not count, and is recognised by its larger fencing token.
-bool State::is_granted_since(const Acquire& command, const Owner& owner) const {
+bool State::is_retry_of_granted_wait(const Acquire& command, const Owner& owner) const {
   return owner.wait.state == WaitState::kGranted && !command.ticket.none() &&
          owner.wait.ticket == command.ticket &&
          std::all_of(command.items.begin(), command.items.end(), [&](const Acquire::Item& item) {
-           const Hold* const held = find_hold(&owner, find_lock(command.who.domain, item.name));
+           const Hold* const held = find_hold(&owner, find_lock(command.owner.domain, item.name));
            return held != nullptr && held->token <= owner.wait.token;
          });
 }
 
-void State::find_asked(const Acquire& command) {
-  asked_.clear();
+void State::find_requested_locks(const Acquire& command) {
+  requested_locks_.clear();
   for (const Acquire::Item& item : command.items) {
-    asked_.push_back(find_lock(command.who.domain, item.name));
+    requested_locks_.push_back(find_lock(command.owner.domain, item.name));
   }
 }
 
 // Creates the requested locks that do not exist yet. The caller must then make the command's owner
 // hold or wait for each of them, because a lock only exists while it is in use.
-void State::make_asked(const Acquire& command) {
-  for (size_t n = 0; n < asked_.size(); ++n) {
-    if (asked_[n] == nullptr) {
-      asked_[n] = &make_lock(command.who.domain, command.items[n].name, command.items[n].limit);
+void State::create_missing_locks(const Acquire& command) {
+  for (size_t n = 0; n < requested_locks_.size(); ++n) {
+    if (requested_locks_[n] == nullptr) {
+      requested_locks_[n] =
+          &make_lock(command.owner.domain, command.items[n].name, command.items[n].limit);
     }
   }
 }
 
 Status State::check_acquire(const Acquire& command, const Owner* owner) const {
-  for (size_t n = 0; n < asked_.size(); ++n) {
-    RETURN_IF_ERROR(check_item(command.items[n], owner, asked_[n]));
+  for (size_t n = 0; n < requested_locks_.size(); ++n) {
+    RETURN_IF_ERROR(check_item(command.items[n], owner, requested_locks_[n]));
   }
   if (owner == nullptr && owners_.size() >= limits::kLockOwnersMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of owners");
   }
-  if (holds_ + queued_ + command.items.size() > limits::kLockHoldsMax) {
+  if (hold_count_ + queued_count_ + command.items.size() > limits::kLockHoldsMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of locks");
   }
   const size_t held = owner == nullptr ? 0 : owner->held.size();
@@ -218,8 +222,8 @@ Status State::check_item(const Acquire::Item& item, const Owner* owner, const Lo
   return Status::success();
 }
 
-Status State::check_queues() const {
-  for (const Lock* const lock : asked_) {
+Status State::check_queue_limits() const {
+  for (const Lock* const lock : requested_locks_) {
     if (lock != nullptr && lock->queue.size() >= limits::kLockWaitersMax) {
       return Status(Code::kResourceExhausted, "too many clients wait for this lock");
     }
@@ -227,27 +231,27 @@ Status State::check_queues() const {
   return Status::success();
 }
 
-bool State::is_free(const Acquire& command, const Owner* owner) const {
-  return std::equal(asked_.begin(), asked_.end(), command.items.begin(),
+bool State::can_grant_now(const Acquire& command, const Owner* owner) const {
+  return std::equal(requested_locks_.begin(), requested_locks_.end(), command.items.begin(),
                     [owner](const Lock* lock, const Acquire::Item& item) {
                       return lock == nullptr ||
                              (lock->limit == 0 && find_hold(owner, lock) != nullptr) ||
-                             is_free_for_new(*lock, item);
+                             can_grant_to_newcomer(*lock, item);
                     });
 }
 
 // Grants all locks of the request. A lock that the owner already holds keeps its fencing token. The
 // result has only the largest token, with which the client can release any of these locks.
-Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
-  const Token fresh = numbers_.last_token.next();
+Answer State::grant(Owner& owner, const Acquire& command, Stamp now) {
+  const Token new_token = counters_.last_token.next();
   Token token;
-  for (size_t n = 0; n < asked_.size(); ++n) {
-    const WaitItem item{asked_[n], command.items[n].mode, command.items[n].permits};
-    token = std::max(token, hold(owner, item, fresh, at));
+  for (size_t n = 0; n < requested_locks_.size(); ++n) {
+    const WaitItem item{requested_locks_[n], command.items[n].mode, command.items[n].permits};
+    token = std::max(token, add_hold(owner, item, new_token, now));
   }
-  numbers_.last_token = std::max(numbers_.last_token, token);
-  ++numbers_.grants;
-  renew(owner, at);
+  counters_.last_token = std::max(counters_.last_token, token);
+  ++counters_.grants;
+  renew(owner, now);
   save(owner);
   return AcquireResult{.granted = true, .token = token, .lease_end = owner.lease_end};
 }
@@ -258,89 +262,89 @@ Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
 // cannot be in a cycle.
 Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
   wait.state = WaitState::kWaiting;
-  wait.place = wait.ticket = Ticket(numbers_.last_number + 1);
+  wait.first_ticket = wait.ticket = Ticket(counters_.last_id + 1);
   std::swap(owner.wait, wait);
   for (const WaitItem& item : owner.wait.items) {
     const bool is_new = enqueue(owner, item);
     ASSERT(is_new);
   }
   yields_.add(owner.held.size());
-  const bool is_in_the_way =
+  const bool may_block_others =
       std::any_of(owner.held.begin(), owner.held.end(),
                   [](const auto& held) { return !held.second->queue.empty(); });
-  if (is_in_the_way && !MUTANT(lock_deadlocks_are_let_be)) {
+  if (may_block_others && !MUTANT(lock_deadlocks_are_let_be)) {
     const std::vector<const Owner*> cycle = graph_.find_deadlock(owner);
     if (!cycle.empty()) {
-      Status refusal = deadlock(cycle);
-      last_deadlock_ = refusal.message();
+      Status error = deadlock_error(cycle);
+      last_deadlock_ = error.message();
       dequeue(owner);
       for (const WaitItem& item : owner.wait.items) {
         drop_if_unused(*item.lock);
       }
       std::swap(owner.wait, wait);
-      ++numbers_.deadlocks;
-      return refusal;
+      ++counters_.deadlocks;
+      return error;
     }
   }
-  ++numbers_.last_number;
-  ++numbers_.queued;
-  return go_on_waiting(owner, lease, owner.wait.since);
+  ++counters_.last_id;
+  ++counters_.queued;
+  return arm_wait(owner, lease, owner.wait.since);
 }
 
 // Handles a request that a waiting owner sends again, for example after reconnecting. The owner
 // keeps its position in the queue, but the wait gets a new id (ticket), which ties it to the new
 // call. The earlier call fails, and a cancel with the old ticket has no effect.
-Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
+Answer State::repeat_wait(Owner& owner, Duration wait, Duration lease, Stamp now) {
   if (wait == Duration()) {
-    return not_free();
+    return not_free_error();
   }
-  note_ended(owner);
-  remove_due(DeadlineKind::kWait, owner, owner.wait.deadline);
-  owner.wait.ticket = Ticket(++numbers_.last_number);
-  owner.wait.deadline = at + wait;
-  for (const WaitItem& item : owner.wait.items) {  // the cost of ahead_of()
+  unregister_wait(owner);
+  remove_timer(DeadlineKind::kWait, owner, owner.wait.deadline);
+  owner.wait.ticket = Ticket(++counters_.last_id);
+  owner.wait.deadline = now + wait;
+  for (const WaitItem& item : owner.wait.items) {  // the cost of count_waiters_ahead()
     yields_.add(std::min(item.lock->queue.size(), limits::kLockShownMax) / 4);
   }
   if (owner.is_transient) {
-    begin_lease(owner, at);  // the lease was extended to outlast the old deadline; reset it
+    restart_lease(owner, now);  // the lease was extended to outlast the old deadline; reset it
   }
-  return go_on_waiting(owner, lease, at);
+  return arm_wait(owner, lease, now);
 }
 
 // Starts the timeout of a new or repeated wait, renews the owner's lease, and responds that the
 // request is queued. REQUIRES: the owner's wait is in the queues and has a new ticket.
-Answer State::go_on_waiting(Owner& owner, Duration lease, Stamp at) {
-  note_waiting(owner);
-  add_due(DeadlineKind::kWait, owner, owner.wait.deadline);
-  lengthen(owner, lease);
-  renew(owner, at);
+Answer State::arm_wait(Owner& owner, Duration lease, Stamp now) {
+  register_wait(owner);
+  add_timer(DeadlineKind::kWait, owner, owner.wait.deadline);
+  raise_transient_lease(owner, lease);
+  renew(owner, now);
   if (owner.is_transient) {
-    cover(owner, owner.wait.deadline);
+    extend_lease_past(owner, owner.wait.deadline);
   }
   save(owner);
-  return queued(owner);
+  return queued_result(owner);
 }
 
-Answer State::queued(const Owner& owner) {
+Answer State::queued_result(const Owner& owner) {
   return AcquireResult{.ticket = owner.wait.ticket,
-                       .ahead = ahead_of(owner),
+                       .ahead = count_waiters_ahead(owner),
                        .deadline = owner.wait.deadline,
                        .lease_end = owner.lease_end};
 }
 
 Answer State::run(const Upgrade& command, const ApplyContext& context) {
-  Owner* const owner = find_owner(command.who);
-  Lock* const lock = find_lock(command.who.domain, command.name);
+  Owner* const owner = find_owner(command.owner);
+  Lock* const lock = find_lock(command.owner.domain, command.name);
   const Hold* const held = find_hold(owner, lock);
   if (held == nullptr) {
-    return not_held();
+    return not_held_error();
   }
   if (owner->wait.is_waiting()) {
     const bool is_repeated = owner->wait.is_upgrade && owner->wait.items.front().lock == lock;
     if (!is_repeated) {
-      return waits_already();
+      return already_waiting_error();
     }
-    return ask_again(*owner, command.wait, Duration(), context.at);
+    return repeat_wait(*owner, command.wait, Duration(), context.at);
   }
   if (held->mode == Mode::kPermits) {
     return Status(Code::kPreconditionFailed, "the name is in use as a semaphore");
@@ -348,7 +352,7 @@ Answer State::run(const Upgrade& command, const ApplyContext& context) {
   const bool is_exclusive = held->mode == Mode::kExclusive;
   if (!is_exclusive && lock->holds.size() > 1) {
     if (command.wait == Duration()) {
-      return not_free();
+      return not_free_error();
     }
     return begin_wait(*owner,
                       {.is_upgrade = true,
@@ -358,7 +362,7 @@ Answer State::run(const Upgrade& command, const ApplyContext& context) {
                       Duration());
   }
   if (!is_exclusive) {
-    raise(*owner, *lock, context.at);
+    upgrade_hold(*owner, *lock, context.at);
   }
   renew(*owner, context.at);
   save(*owner);
@@ -366,21 +370,21 @@ Answer State::run(const Upgrade& command, const ApplyContext& context) {
 }
 
 Answer State::run(const Downgrade& command, const ApplyContext& context) {
-  Owner* const owner = find_owner(command.who);
-  Lock* const lock = find_lock(command.who.domain, command.name);
+  Owner* const owner = find_owner(command.owner);
+  Lock* const lock = find_lock(command.owner.domain, command.name);
   const Hold* const held = find_hold(owner, lock);
   if (held == nullptr) {
-    return not_held();
+    return not_held_error();
   }
   if (held->mode == Mode::kPermits) {
     return Status(Code::kPreconditionFailed, "the name is in use as a semaphore");
   }
-  if (is_waited_with(*owner, *lock)) {
-    return waits_already();
+  if (is_waiting_for(*owner, *lock)) {
+    return already_waiting_error();
   }
-  Hold& lowered = lock->holds.at(owner->number);
-  lowered.mode = Mode::kShared;
-  save(*lock, lowered);
+  Hold& downgraded = lock->holds.at(owner->number);
+  downgraded.mode = Mode::kShared;
+  save(*lock, downgraded);
   touch(*lock);
   renew(*owner, context.at);
   save(*owner);
@@ -388,25 +392,25 @@ Answer State::run(const Downgrade& command, const ApplyContext& context) {
 }
 
 Answer State::run(const Release& command, const ApplyContext& context) {
-  Owner* const owner = find_owner(command.who);
-  Lock* const lock = find_lock(command.who.domain, command.name);
+  Owner* const owner = find_owner(command.owner);
+  Lock* const lock = find_lock(command.owner.domain, command.name);
   const Hold* const held = find_hold(owner, lock);
   if (held == nullptr && lock != nullptr && !lock->holds.empty() &&
       MUTANT(lock_release_for_anybody)) {
-    take_hold(*lock->holds.begin()->second.owner, *lock, context.at);
+    remove_hold(*lock->holds.begin()->second.owner, *lock, context.at);
     return ReleaseResult{};
   }
   if (held == nullptr) {
-    return not_held();
+    return not_held_error();
   }
   // The client's token may be newer than this lock's token, because an acquire of several locks
   // returns only the largest of their tokens. An older token is rejected: it dates from an earlier
   // acquire, and must not release the lock now.
-  const bool is_meant = held->token <= command.token && command.token <= numbers_.last_token;
-  if (!command.token.none() && !is_meant) {
+  const bool token_matches = held->token <= command.token && command.token <= counters_.last_token;
+  if (!command.token.none() && !token_matches) {
     return Status(Code::kPreconditionFailed, "this owner holds the lock with another token");
   }
-  if (is_waited_with(*owner, *lock)) {
+  if (is_waiting_for(*owner, *lock)) {
     return Status(Code::kPreconditionFailed,
                   "this owner waits for an upgrade of the lock; cancel the wait first");
   }
@@ -415,22 +419,22 @@ Answer State::run(const Release& command, const ApplyContext& context) {
   }
   const uint64_t left = command.count == 0 ? 0 : held->count - command.count;
   if (left > 0) {
-    Hold& kept = lock->holds.at(owner->number);
+    Hold& remaining_hold = lock->holds.at(owner->number);
     if (lock->limit != 0) {
-      lock->used -= kept.count - left;
+      lock->used_permits -= remaining_hold.count - left;
     }
-    kept.count = left;
-    save(*lock, kept);
+    remaining_hold.count = left;
+    save(*lock, remaining_hold);
     touch(*lock);
   } else {
-    take_hold(*owner, *lock, context.at);
+    remove_hold(*owner, *lock, context.at);
     close_if_idle(*owner, context.at);
   }
   return ReleaseResult{left};
 }
 
 Answer State::run(const Cancel& command, const ApplyContext& context) {
-  Owner* const owner = find_owner(command.who);
+  Owner* const owner = find_owner(command.owner);
   if (owner == nullptr || !owner->wait.is_waiting() ||
       (!command.ticket.none() && command.ticket != owner->wait.ticket)) {
     return CancelResult{};
@@ -443,13 +447,13 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
 // Breaks a deadlock by ending the wait of one owner, the victim. The victim learns of the deadlock
 // from the state of its wait, and keeps the locks that it holds.
 Answer State::run(const ResolveDeadlock& command, const ApplyContext& context) {
-  Owner* const owner = find_owner(command.who);
+  Owner* const owner = find_owner(command.owner);
   if (owner == nullptr || !owner->wait.is_waiting() || command.ticket != owner->wait.ticket) {
     return CancelResult{};
   }
   owner->wait.cycle = last_deadlock_ = command.cycle;
   end_wait(*owner, WaitState::kDeadlock, context.at);
-  ++numbers_.deadlocks;
+  ++counters_.deadlocks;
   return CancelResult{true};
 }
 
@@ -465,31 +469,32 @@ Answer State::run(const Break& command, const ApplyContext& context) {
     }
   }
   for (Owner* const owner : holders) {
-    if (is_waited_with(*owner, *lock)) {
+    if (is_waiting_for(*owner, *lock)) {
       end_wait(*owner, WaitState::kBroken, context.at);
     }
-    take_hold(*owner, *lock, context.at);
-    ++owner->broken;
+    remove_hold(*owner, *lock, context.at);
+    ++owner->force_released_count;
     save(*owner);
     close_if_idle(*owner, context.at);
     yields_.add(2 * kRecordSteps);
   }
-  numbers_.broken += holders.size();
+  counters_.force_released += holders.size();
   return BreakResult{holders.size()};
 }
 
 Answer State::run(const ExpireDue& command, const ApplyContext& context) {
-  LiveOwners heard;
-  for (const ExpireDue::LiveOwner& alive : command.heard) {
-    heard.emplace(NameView(alive.who.domain, alive.who.owner), alive.silence);
+  LiveOwners live_owners;
+  for (const ExpireDue::LiveOwner& live_owner : command.heard) {
+    live_owners.emplace(NameView(live_owner.owner.domain, live_owner.owner.owner),
+                        live_owner.silence);
   }
   const Stamp through = std::min(command.through, context.at);
   const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
   ExpireResult expired;
-  for (uint64_t done = 0; done < max && due_.next() <= through; ++done) {
-    const size_t held = holds_;
-    expire_first(context.at, heard, expired);
-    done += held - std::min(held, holds_);  // released locks count towards the limit
+  for (uint64_t done = 0; done < max && timers_.next() <= through; ++done) {
+    const size_t held = hold_count_;
+    expire_earliest_timer(context.at, live_owners, expired);
+    done += held - std::min(held, hold_count_);  // released locks count towards the limit
     yields_.add(kRecordSteps);
   }
   return expired;
@@ -516,16 +521,16 @@ const Lock* State::find_lock(DomainId domain, std::string_view name) const {
 // Creates a lock, which must not exist yet. The caller must give the lock a holder or a waiter
 // before the command ends.
 Lock& State::make_lock(DomainId domain, std::string_view name, uint64_t limit) {
-  const auto [place, is_new] =
+  const auto [position, is_new] =
       locks_.emplace(NameKey(domain, name), Lock{.domain = domain, .limit = limit});
   ASSERT(is_new);
-  place->second.name = place->first.second;
-  return place->second;
+  position->second.name = position->first.second;
+  return position->second;
 }
 
 void State::drop_if_unused(const Lock& lock) {
   if (lock.holds.empty() && lock.queue.empty()) {
-    ASSERT(!lock.is_touched && lock.used == 0);
+    ASSERT(!lock.is_touched && lock.used_permits == 0);
     locks_.erase(locks_.find(NameView(lock.domain, lock.name)));
   }
 }
@@ -543,7 +548,7 @@ const Hold* State::find_hold(const Owner* owner, const Lock* lock) {
 
 // Returns true if the owner's pending request includes this lock. The owner must then not release
 // or downgrade the lock: that would add edges to the wait-for graph without a deadlock check.
-bool State::is_waited_with(const Owner& owner, const Lock& lock) {
+bool State::is_waiting_for(const Owner& owner, const Lock& lock) {
   return owner.wait.is_waiting() &&
          std::any_of(owner.wait.items.begin(), owner.wait.items.end(),
                      [&](const WaitItem& item) { return item.lock == &lock; });
@@ -551,141 +556,141 @@ bool State::is_waited_with(const Owner& owner, const Lock& lock) {
 
 // Makes the owner a holder of the requested lock, and returns the fencing token. A new holder gets
 // `token`; an owner that already holds the lock keeps its token. REQUIRES: the lock can be granted.
-Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
+Token State::add_hold(Owner& owner, const WaitItem& item, Token token, Stamp now) {
   Lock& lock = *item.lock;
-  const auto [place, is_new] = lock.holds.try_emplace(owner.number);
-  Hold& hold = place->second;
+  const auto [position, is_new] = lock.holds.try_emplace(owner.number);
+  Hold& hold = position->second;
   const uint64_t count = item.mode == Mode::kPermits ? item.permits : 1;
   if (is_new) {
-    hold = {&owner, item.mode, count, token, at};
+    hold = {&owner, item.mode, count, token, now};
     owner.held.emplace(lock.name, &lock);
-    ++holds_;
+    ++hold_count_;
   } else {
     hold.count += count;
   }
   if (item.mode == Mode::kPermits) {
-    lock.used += count;
+    lock.used_permits += count;
   }
   save(lock, hold);
   return hold.token;
 }
 
 // Converts a shared hold to an exclusive one. REQUIRES: the owner is the only holder.
-void State::raise(Owner& owner, Lock& lock, Stamp at) {
+void State::upgrade_hold(Owner& owner, Lock& lock, Stamp now) {
   ASSERT(lock.holds.size() == 1);
   Hold& hold = lock.holds.at(owner.number);
   hold.mode = Mode::kExclusive;
-  hold.token = ++numbers_.last_token;
-  hold.since = at;
-  ++numbers_.grants;
+  hold.token = ++counters_.last_token;
+  hold.since = now;
+  ++counters_.grants;
   save(lock, hold);
 }
 
-void State::take_hold(Owner& owner, Lock& lock, Stamp at) {
+void State::remove_hold(Owner& owner, Lock& lock, Stamp now) {
   const auto found = lock.holds.find(owner.number);
   ASSERT(found != lock.holds.end());
   if (lock.limit != 0) {
-    lock.used -= found->second.count;
+    lock.used_permits -= found->second.count;
   }
-  hold_times_.add(lock.domain, lock.name, at - found->second.since);
+  hold_times_.add(lock.domain, lock.name, now - found->second.since);
   lock.holds.erase(found);
   owner.held.erase(lock.name);
-  --holds_;
-  const bool was_there = table_.erase(TableKey(owner.domain, owner.name, lock.name).view());
-  ASSERT(was_there);
+  --hold_count_;
+  const bool erased = table_.erase(TableKey(owner.domain, owner.name, lock.name).view());
+  ASSERT(erased);
   touch(lock);
 }
 
 void State::save(const Lock& lock, const Hold& hold) {
-  record_.clear();
-  encode_hold(lock, hold, record_);
-  table_.put(TableKey(lock.domain, hold.owner->name, lock.name).view(), record_);
+  record_buffer_.clear();
+  encode_hold(lock, hold, record_buffer_);
+  table_.put(TableKey(lock.domain, hold.owner->name, lock.name).view(), record_buffer_);
 }
 
 // Returns false if the owner is already in the queue of this lock.
 bool State::enqueue(Owner& owner, const WaitItem& item) {
   const WaiterSortKey key = owner.wait.key();
   if (item.mode == Mode::kExclusive) {
-    item.lock->exclusives.insert(key);
+    item.lock->exclusive_waiters.insert(key);
   }
-  ++queued_;
+  ++queued_count_;
   return item.lock->queue.emplace(key, QueuedRequest{&owner, item.mode, item.permits}).second;
 }
 
 void State::dequeue(Owner& owner) {
   const WaiterSortKey key = owner.wait.key();
-  queued_ -= owner.wait.items.size();
+  queued_count_ -= owner.wait.items.size();
   for (const WaitItem& item : owner.wait.items) {
     const size_t removed = item.lock->queue.erase(key);
     ASSERT(removed == 1);
-    item.lock->exclusives.erase(key);
+    item.lock->exclusive_waiters.erase(key);
   }
 }
 
-void State::note_waiting(Owner& owner) {
+void State::register_wait(Owner& owner) {
   waiting_.emplace(owner.wait.ticket, &owner);
-  waiting_names_.emplace(std::pair(owner.name, owner.domain), &owner);
+  waiting_by_name_.emplace(std::pair(owner.name, owner.domain), &owner);
 }
 
-void State::note_ended(const Owner& owner) {
+void State::unregister_wait(const Owner& owner) {
   constexpr size_t kEndedKept = 1'024;
   waiting_.erase(owner.wait.ticket);
-  waiting_names_.erase({owner.name, owner.domain});
+  waiting_by_name_.erase({owner.name, owner.domain});
   ++wake_count_;
-  ended_.push_back(owner.wait.ticket);
-  if (ended_.size() > kEndedKept) {
-    ended_.pop_front();
+  ended_tickets_.push_back(owner.wait.ticket);
+  if (ended_tickets_.size() > kEndedKept) {
+    ended_tickets_.pop_front();
   }
 }
 
 // Ends the owner's wait. If the owner was created implicitly by Acquire (it is "transient"), its
 // lease was extended to outlast the wait's deadline. That lease is now reset to its normal length,
 // because a dead client would otherwise keep its locks until the deadline.
-void State::end_wait(Owner& owner, WaitState state, Stamp at) {
+void State::end_wait(Owner& owner, WaitState state, Stamp now) {
   ASSERT(owner.wait.is_waiting());
   dequeue(owner);
-  note_ended(owner);
-  remove_due(DeadlineKind::kWait, owner, owner.wait.deadline);
+  unregister_wait(owner);
+  remove_timer(DeadlineKind::kWait, owner, owner.wait.deadline);
   for (const WaitItem& item : owner.wait.items) {
     touch(*item.lock);
   }
   owner.wait.state = state;
   owner.wait.items.clear();
   if (owner.is_transient) {
-    begin_lease(owner, at);
+    restart_lease(owner, now);
   }
-  numbers_.timed_out += state == WaitState::kTimedOut ? 1 : 0;
+  counters_.timed_out += state == WaitState::kTimedOut ? 1 : 0;
   save(owner);
 }
 
 // Returns true if `item`, one of the locks that the owner waits for, can be granted now. Queues are
 // strictly fair: a conflicting earlier waiter blocks the request, even if that waiter is itself
 // only waiting for a different lock.
-bool State::is_served(const Owner& owner, const WaitItem& item) {
+bool State::can_grant_item(const Owner& owner, const WaitItem& item) {
   const Lock& lock = *item.lock;
   if (owner.wait.is_upgrade) {
     return lock.holds.size() == 1;
   }
-  if (is_entered(owner, lock, false)) {
+  if (is_reentrant(owner, lock, false)) {
     return true;
   }
   const WaiterSortKey key = owner.wait.key();
   switch (item.mode) {
     case Mode::kShared:
-      return (lock.exclusives.empty() || key < *lock.exclusives.begin()) &&
+      return (lock.exclusive_waiters.empty() || key < *lock.exclusive_waiters.begin()) &&
              (lock.holds.empty() || lock.holds.begin()->second.mode == Mode::kShared);
     case Mode::kExclusive: return lock.queue.begin()->first == key && lock.holds.empty();
     case Mode::kPermits:
-      return lock.queue.begin()->first == key && lock.used + item.permits <= lock.limit;
+      return lock.queue.begin()->first == key && lock.used_permits + item.permits <= lock.limit;
   }
   return false;
 }
 
 // Begins with the item that blocked the owner last time, which usually still does.
-bool State::are_all_served(Owner& owner) {
+bool State::can_grant_all_items(Owner& owner) {
   Wait& wait = owner.wait;
   for (size_t left = wait.items.size(); left > 0; --left) {
-    if (!is_served(owner, wait.items[wait.blocked_item])) {
+    if (!can_grant_item(owner, wait.items[wait.blocked_item])) {
       return false;
     }
     wait.blocked_item = (wait.blocked_item + 1) % wait.items.size();
@@ -693,20 +698,21 @@ bool State::are_all_served(Owner& owner) {
   return true;
 }
 
-void State::grant_wait(Owner& owner, Stamp at) {
+void State::grant_wait(Owner& owner, Stamp now) {
   const std::vector<WaitItem> items = owner.wait.items;
   const bool is_upgrade = owner.wait.is_upgrade;
-  end_wait(owner, WaitState::kGranted, at);
+  end_wait(owner, WaitState::kGranted, now);
   if (is_upgrade) {
-    raise(owner, *items.front().lock, at);
-    owner.wait.token = numbers_.last_token;
+    upgrade_hold(owner, *items.front().lock, now);
+    owner.wait.token = counters_.last_token;
   } else {
-    const Token fresh = MUTANT(lock_tokens_stay) ? numbers_.last_token : numbers_.last_token.next();
+    const Token new_token =
+        MUTANT(lock_tokens_stay) ? counters_.last_token : counters_.last_token.next();
     for (const WaitItem& item : items) {
-      owner.wait.token = std::max(owner.wait.token, hold(owner, item, fresh, at));
+      owner.wait.token = std::max(owner.wait.token, add_hold(owner, item, new_token, now));
     }
-    numbers_.last_token = std::max(numbers_.last_token, owner.wait.token);
-    ++numbers_.grants;
+    counters_.last_token = std::max(counters_.last_token, owner.wait.token);
+    ++counters_.grants;
   }
   save(owner);
 }
@@ -738,23 +744,23 @@ void State::grant_waiters(const ApplyContext& context) {
 // waiters that this command has already found blocked: only a change of another lock can unblock
 // them, and the scan of that lock then reaches them.
 void State::grant_waiters(Lock& lock, const ApplyContext& context) {
-  const bool resumes = lock.scanned_in == command_number_;
-  auto place = resumes ? lock.queue.upper_bound(lock.scanned_through) : lock.queue.begin();
-  while (place != lock.queue.end()) {
-    const auto [key, queued] = *place++;  // advance first: ending the wait erases the entry
+  const bool resumes_scan = lock.scanned_in_command == command_number_;
+  auto position = resumes_scan ? lock.queue.upper_bound(lock.scanned_through) : lock.queue.begin();
+  while (position != lock.queue.end()) {
+    const auto [key, queued] = *position++;  // advance first: ending the wait erases the entry
     Owner& owner = *queued.owner;
     yields_.add(2);
     if (owner.wait.deadline <= context.at) {
       yields_.add(kQueueSteps * owner.wait.items.size());
       end_wait(owner, WaitState::kTimedOut, context.at);
-    } else if (are_all_served(owner)) {
+    } else if (can_grant_all_items(owner)) {
       yields_.add(kQueueSteps * owner.wait.items.size());
       grant_wait(owner, context.at);
     } else if (queued.mode == Mode::kShared) {
       // This request may just be waiting for another lock, and does not conflict with later shared
       // requests.
       lock.scanned_through = key;
-      lock.scanned_in = command_number_;
+      lock.scanned_in_command = command_number_;
     } else {
       return;  // a request for an exclusive lock or for permits blocks all requests behind it
     }
@@ -765,7 +771,7 @@ void State::grant_waiters(Lock& lock, const ApplyContext& context) {
 
 namespace {
 
-NameView kind_of(DomainId domain, std::string_view name) {
+NameView name_prefix_of(DomainId domain, std::string_view name) {
   const size_t end = name.find_last_of("/:");
   return {domain, name.substr(0, end == std::string_view::npos ? end : end + 1)};
 }
@@ -773,32 +779,33 @@ NameView kind_of(DomainId domain, std::string_view name) {
 }  // namespace
 
 void HoldTimes::add(DomainId domain, std::string_view name, Duration held) {
-  const NameView key = kind_of(domain, name);
-  auto found = kinds_.find(key);
-  if (found == kinds_.end()) {
-    if (kinds_.size() == kKindsMax) {
-      kinds_.erase(
-          std::min_element(kinds_.begin(), kinds_.end(), [](const auto& left, const auto& right) {
-            return left.second.last < right.second.last;
-          }));
+  const NameView key = name_prefix_of(domain, name);
+  auto found = samples_by_prefix_.find(key);
+  if (found == samples_by_prefix_.end()) {
+    if (samples_by_prefix_.size() == kKindsMax) {
+      samples_by_prefix_.erase(
+          std::min_element(samples_by_prefix_.begin(), samples_by_prefix_.end(),
+                           [](const auto& left, const auto& right) {
+                             return left.second.last_update < right.second.last_update;
+                           }));
     }
-    found = kinds_.emplace(NameKey(key), DurationSamples()).first;
+    found = samples_by_prefix_.emplace(NameKey(key), DurationSamples()).first;
   }
-  DurationSamples& kind = found->second;
+  DurationSamples& samples = found->second;
   // Durations are rounded up to at least 1 ms, because zero means unknown.
   const auto millis = static_cast<uint32_t>(std::clamp<int64_t>(held.millis(), 1, UINT32_MAX));
-  if (kind.millis.size() < kHoldsMax) {
-    kind.millis.push_back(millis);
+  if (samples.millis.size() < kHoldsMax) {
+    samples.millis.push_back(millis);
   } else {
-    kind.millis[kind.count % kHoldsMax] = millis;
+    samples.millis[samples.count % kHoldsMax] = millis;
   }
-  ++kind.count;
-  kind.last = ++added_;
+  ++samples.count;
+  samples.last_update = ++sample_count_;
 }
 
-HoldTimes::Percentiles HoldTimes::typical(DomainId domain, std::string_view name) const {
-  const auto found = kinds_.find(kind_of(domain, name));
-  if (found == kinds_.end()) {
+HoldTimes::Percentiles HoldTimes::percentiles(DomainId domain, std::string_view name) const {
+  const auto found = samples_by_prefix_.find(name_prefix_of(domain, name));
+  if (found == samples_by_prefix_.end()) {
     return {};
   }
   std::vector<uint32_t> sorted = found->second.millis;
@@ -816,55 +823,57 @@ namespace {
 // and the leader's clock may drift. So the stored lease is always at least 20% longer than
 // requested. A renewal makes it 25% longer. Until the extra 5% have passed, renew() has nothing to
 // do, which saves a timer update on most commands of a busy owner.
-Duration lease_at_least(const Owner& owner) { return owner.lease + owner.lease / 5; }
+Duration min_padded_lease(const Owner& owner) { return owner.lease + owner.lease / 5; }
 Duration lease_with_slack(const Owner& owner) { return owner.lease + owner.lease / 4; }
-Stamp end_with_slack(const Owner& owner, Stamp at) { return at + lease_with_slack(owner); }
+Stamp lease_end_with_slack(const Owner& owner, Stamp now) { return now + lease_with_slack(owner); }
 
 }  // namespace
 
-void State::add_due(DeadlineKind kind, const Owner& owner, Stamp at) {
-  due_.add(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
+void State::add_timer(DeadlineKind kind, const Owner& owner, Stamp now) {
+  timers_.add(now, TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
 }
 
-void State::remove_due(DeadlineKind kind, const Owner& owner, Stamp at) {
-  due_.remove(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
+void State::remove_timer(DeadlineKind kind, const Owner& owner, Stamp now) {
+  timers_.remove(now, TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
 }
 
-bool State::is_due(DeadlineKind kind, const Owner& owner, Stamp at) const {
-  return due_.contains(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
+bool State::has_timer(DeadlineKind kind, const Owner& owner, Stamp now) const {
+  return timers_.contains(now,
+                          TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
 }
 
-Owner* State::find_owner(const OwnerRef& who) {
-  const auto found = owners_.find(NameView(who.domain, who.owner));
+Owner* State::find_owner(const OwnerRef& owner) {
+  const auto found = owners_.find(NameView(owner.domain, owner.owner));
   return found == owners_.end() ? nullptr : &found->second;
 }
 
-const Owner* State::find_owner(const OwnerRef& who) const {
-  const auto found = owners_.find(NameView(who.domain, who.owner));
+const Owner* State::find_owner(const OwnerRef& owner) const {
+  const auto found = owners_.find(NameView(owner.domain, owner.owner));
   return found == owners_.end() ? nullptr : &found->second;
 }
 
 // Creates a lock owner with the given lease. The caller must save() the owner.
-Owner& State::open_owner(const OwnerRef& who, Duration lease, Stamp at) {
-  const auto [place, is_new] =
-      owners_.emplace(NameKey(who.domain, who.owner), Owner{.domain = who.domain, .lease = lease});
+Owner& State::open_owner(const OwnerRef& owner_ref, Duration lease, Stamp now) {
+  const auto [position, is_new] =
+      owners_.emplace(NameKey(owner_ref.domain, owner_ref.owner),
+                      Owner{.domain = owner_ref.domain, .lease = lease});
   ASSERT(is_new);
-  Owner& owner = place->second;
-  owner.name = place->first.second;
-  owner.number = OwnerIncarnation(++numbers_.last_number);
-  owner.lease_end = end_with_slack(owner, at);
-  add_due(DeadlineKind::kLease, owner, owner.lease_end);
+  Owner& owner = position->second;
+  owner.name = position->first.second;
+  owner.number = OwnerIncarnation(++counters_.last_id);
+  owner.lease_end = lease_end_with_slack(owner, now);
+  add_timer(DeadlineKind::kLease, owner, owner.lease_end);
   return owner;
 }
 
-void State::close_owner(Owner& owner, Stamp at) {
+void State::close_owner(Owner& owner, Stamp now) {
   if (owner.wait.is_waiting()) {
-    end_wait(owner, WaitState::kCancelled, at);
+    end_wait(owner, WaitState::kCancelled, now);
   }
   while (!owner.held.empty()) {
-    take_hold(owner, *owner.held.begin()->second, at);
+    remove_hold(owner, *owner.held.begin()->second, now);
   }
-  remove_due(DeadlineKind::kLease, owner, owner.lease_end);
+  remove_timer(DeadlineKind::kLease, owner, owner.lease_end);
   table_.erase(TableKey(owner.domain, owner.name).view());
   owners_.erase(owners_.find(NameView(owner.domain, owner.name)));
 }
@@ -872,16 +881,16 @@ void State::close_owner(Owner& owner, Stamp at) {
 // Removes a transient owner (one that an acquire created) once it neither holds nor awaits a lock.
 // If a forced release (Break) has ended the owner's wait, the owner is kept, so that its client can
 // still read the outcome.
-void State::close_if_idle(Owner& owner, Stamp at) {
+void State::close_if_idle(Owner& owner, Stamp now) {
   if (owner.is_transient && owner.held.empty() && !owner.wait.is_waiting() &&
       owner.wait.state != WaitState::kBroken) {
-    close_owner(owner, at);
+    close_owner(owner, now);
   }
 }
 
 // Raises the lease duration of an owner that was created implicitly by Acquire. An owner that was
 // created explicitly by OpenOwner keeps its lease.
-void State::lengthen(Owner& owner, Duration lease) {
+void State::raise_transient_lease(Owner& owner, Duration lease) {
   if (owner.is_transient) {
     owner.lease = std::max(owner.lease, lease);
   }
@@ -889,37 +898,37 @@ void State::lengthen(Owner& owner, Duration lease) {
 
 // Restarts the lease if less than its full length plus the safety margin remains. The caller must
 // save() the owner.
-void State::renew(Owner& owner, Stamp at) {
-  if (owner.lease_end < at + lease_at_least(owner)) {
-    begin_lease(owner, at);
+void State::renew(Owner& owner, Stamp now) {
+  if (owner.lease_end < now + min_padded_lease(owner)) {
+    restart_lease(owner, now);
   }
 }
 
-// Restarts the lease at `at`, even if that shortens it. Shortening is needed when an owner is
+// Restarts the lease at `now`, even if that shortens it. Shortening is needed when an owner is
 // reopened with a shorter lease, and after a wait for which the lease was extended. Otherwise a
 // dead client would block others until the old expiry time.
-void State::begin_lease(Owner& owner, Stamp at) {
-  move_lease_end(owner, end_with_slack(owner, at));
+void State::restart_lease(Owner& owner, Stamp now) {
+  set_lease_end(owner, lease_end_with_slack(owner, now));
 }
 
 // Extends the lease beyond the deadline of a wait. An owner that was created implicitly by Acquire
 // sends no heartbeats while it waits, and would otherwise expire.
-void State::cover(Owner& owner, Stamp deadline) {
-  if (owner.lease_end < deadline + lease_at_least(owner)) {
-    move_lease_end(owner, deadline + lease_at_least(owner));
+void State::extend_lease_past(Owner& owner, Stamp deadline) {
+  if (owner.lease_end < deadline + min_padded_lease(owner)) {
+    set_lease_end(owner, deadline + min_padded_lease(owner));
   }
 }
 
-void State::move_lease_end(Owner& owner, Stamp end) {
-  remove_due(DeadlineKind::kLease, owner, owner.lease_end);
+void State::set_lease_end(Owner& owner, Stamp end) {
+  remove_timer(DeadlineKind::kLease, owner, owner.lease_end);
   owner.lease_end = end;
-  add_due(DeadlineKind::kLease, owner, owner.lease_end);
+  add_timer(DeadlineKind::kLease, owner, owner.lease_end);
 }
 
 void State::save(const Owner& owner) {
-  record_.clear();
-  encode_owner(owner, record_);
-  table_.put(TableKey(owner.domain, owner.name).view(), record_);
+  record_buffer_.clear();
+  encode_owner(owner, record_buffer_);
+  table_.put(TableKey(owner.domain, owner.name).view(), record_buffer_);
 }
 
 std::string State::due_command(Stamp now) const {
@@ -931,42 +940,42 @@ std::string State::due_command(Stamp now) const {
 // Decides whether the leader should propose ExpireDue, the command that expires leases and waits.
 //
 // Heartbeats are not logged, so the stored lease of a live owner may look expired. The command
-// lists such owners in `heard`, which extends their leases. If nothing has really expired, the
+// lists such owners in `heartbeats`, which extends their leases. If nothing has really expired, the
 // command is proposed only once kHeardPerStep such owners have accumulated, to save log entries.
 //
 // The command covers all timers up to the time `through`. If the scan of the timers stops early,
 // `through` is the time of the last timer examined. A later time would expire live owners that the
 // scan has not added to the command's list.
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
-  Duration pause = Duration::seconds(3'600);
+  Duration next_check_delay = Duration::seconds(3'600);
   bool is_due = false;
-  bool is_enough = false;
-  size_t seen = 0;
+  bool is_batch_full = false;
+  size_t scanned = 0;
   Stamp last;
-  const Stamp next = due_.walk(now, [&](Stamp end, std::string_view item) {
+  const Stamp next = timers_.for_each_due(now, [&](Stamp end, std::string_view item) {
     // The expiry command will handle all timers up to and including the time `through`, so the scan
     // must not stop between two timers with the same time.
-    if (is_enough && end != last) {
+    if (is_batch_full && end != last) {
       command.through = last;
       return false;
     }
     last = end;
-    const Owner& owner = owner_of_due(item);
+    const Owner& owner = owner_of_timer(item);
     if (static_cast<DeadlineKind>(item.front()) == DeadlineKind::kWait) {
       is_due = true;
     } else {
-      const Duration silence = heard.silence_of(ServiceId::kLock, item.substr(1));
+      const Duration silence = heartbeats.silence_of(ServiceId::kLock, item.substr(1));
       const Duration left = lease_with_slack(owner) - silence;
       if (left > Duration()) {
         command.heard.push_back({{owner.domain, owner.name}, silence});
-        pause = std::min(pause, left);
+        next_check_delay = std::min(next_check_delay, left);
       } else {
         is_due = true;
       }
     }
-    is_enough = ++seen >= limits::kExpireItemsMax || command.heard.size() >= kHeardPerStep;
+    is_batch_full = ++scanned >= limits::kExpireItemsMax || command.heard.size() >= kHeardPerStep;
     return true;
   });
   if (is_due || command.heard.size() >= kHeardPerStep) {
@@ -974,52 +983,52 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
     write_verb<Command>(Command(command), bytes);
     return {std::move(bytes), {}};
   }
-  return {{}, next == Stamp::never() ? pause : std::min(pause, next - now)};
+  return {{}, next == Stamp::never() ? next_check_delay : std::min(next_check_delay, next - now)};
 }
 
-const Owner& State::owner_of_due(std::string_view item) const {
-  ParsedTableKey parts;
-  const bool is_owner = parse_key(item.substr(1), parts) && !parts.is_hold;
+const Owner& State::owner_of_timer(std::string_view item) const {
+  ParsedTableKey parsed_key;
+  const bool is_owner = parse_key(item.substr(1), parsed_key) && !parsed_key.is_hold;
   ASSERT(is_owner);
-  const Owner* const owner = find_owner({parts.domain, parts.owner});
+  const Owner* const owner = find_owner({parsed_key.domain, parsed_key.owner});
   ASSERT(owner != nullptr);
   return *owner;
 }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
-  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
-    for (const OwnerRef& who : beat->owners) {
-      if (find_owner(who) != nullptr) {
-        out.push_back(subject_of(who));
+  if (const Heartbeat* const heartbeat = std::get_if<Heartbeat>(&query)) {
+    for (const OwnerRef& owner : heartbeat->owners) {
+      if (find_owner(owner) != nullptr) {
+        out.push_back(heartbeat_key_of(owner));
       }
     }
   }
 }
 
 bool State::has_subject(std::string_view subject) const {
-  ParsedTableKey parts;
-  return parse_key(subject, parts) && !parts.is_hold &&
-         find_owner({parts.domain, parts.owner}) != nullptr;
+  ParsedTableKey parsed_key;
+  return parse_key(subject, parsed_key) && !parsed_key.is_hold &&
+         find_owner({parsed_key.domain, parsed_key.owner}) != nullptr;
 }
 
-void State::expire_first(Stamp at, const LiveOwners& heard, ExpireResult& expired) {
-  const std::string_view item = due_.first_item();
-  const Owner& due = owner_of_due(item);
-  Owner& owner = *find_owner({due.domain, due.name});
+void State::expire_earliest_timer(Stamp now, const LiveOwners& live_owners, ExpireResult& expired) {
+  const std::string_view item = timers_.first_item();
+  const Owner& timer_owner = owner_of_timer(item);
+  Owner& owner = *find_owner({timer_owner.domain, timer_owner.name});
   if (static_cast<DeadlineKind>(item.front()) == DeadlineKind::kWait) {
-    end_wait(owner, WaitState::kTimedOut, at);
+    end_wait(owner, WaitState::kTimedOut, now);
     ++expired.waits;
     return;
   }
-  const auto alive = heard.find(NameView(owner.domain, owner.name));
-  if (alive != heard.end() && at < at - alive->second + lease_with_slack(owner)) {
-    move_lease_end(owner, at - alive->second + lease_with_slack(owner));
+  const auto live_owner = live_owners.find(NameView(owner.domain, owner.name));
+  if (live_owner != live_owners.end() && now < now - live_owner->second + lease_with_slack(owner)) {
+    set_lease_end(owner, now - live_owner->second + lease_with_slack(owner));
     save(owner);
     return;
   }
   ++expired.owners;
-  ++numbers_.leases_lost;
-  close_owner(owner, at);
+  ++counters_.leases_lost;
+  close_owner(owner, now);
 }
 
 namespace {
@@ -1040,17 +1049,17 @@ constexpr size_t kTokensScannedMax = 64;
 
 LockSummary summary_of(const Lock& lock) {
   Token token;
-  size_t seen = 0;
-  for (auto at = lock.holds.begin(); at != lock.holds.end() && seen < kTokensScannedMax; ++at) {
+  size_t scanned = 0;
+  for (auto at = lock.holds.begin(); at != lock.holds.end() && scanned < kTokensScannedMax; ++at) {
     token = std::max(token, at->second.token);
-    ++seen;
+    ++scanned;
   }
   const Mode mode =
       lock.holds.empty() ? lock.queue.begin()->second.mode : lock.holds.begin()->second.mode;
   return {.name = lock.name,
           .mode = mode,
           .limit = lock.limit,
-          .used = lock.used,
+          .used = lock.used_permits,
           .holders = lock.holds.size(),
           .waiters = lock.queue.size(),
           .owner = lock.holds.empty() ? std::string_view() : lock.holds.begin()->second.owner->name,
@@ -1061,29 +1070,30 @@ LockSummary summary_of(const Lock& lock) {
 
 // Returns the number of waiters ahead of the owner. Counting them takes linear time, so the count
 // is capped at limits::kLockShownMax. A new waiter is the last one, and needs no counting.
-uint64_t State::ahead_of(const Owner& owner) {
+uint64_t State::count_waiters_ahead(const Owner& owner) {
   uint64_t ahead = 0;
   for (const WaitItem& item : owner.wait.items) {
     const auto& queue = item.lock->queue;
     const uint64_t max = std::min(queue.size() - 1, limits::kLockShownMax);
-    uint64_t here = queue.rbegin()->first == owner.wait.key() ? max : 0;
-    for (auto at = queue.begin(); max > ahead && here < max && at->first < owner.wait.key(); ++at) {
-      ++here;
+    uint64_t ahead_in_queue = queue.rbegin()->first == owner.wait.key() ? max : 0;
+    for (auto at = queue.begin();
+         max > ahead && ahead_in_queue < max && at->first < owner.wait.key(); ++at) {
+      ++ahead_in_queue;
     }
-    ahead = std::max(ahead, here);
+    ahead = std::max(ahead, ahead_in_queue);
   }
   return ahead;
 }
 
 Answer State::query(const Query& query, Stamp now) const {
-  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
-    return answer(*beat, now);
+  if (const Heartbeat* const heartbeat = std::get_if<Heartbeat>(&query)) {
+    return answer(*heartbeat, now);
   }
   return std::visit([&](const auto& fields) { return answer(fields); }, query);
 }
 
-bool State::wait_of(const OwnerRef& who, WaitStatus& status) const {
-  const Owner* const owner = find_owner(who);
+bool State::get_wait_status(const OwnerRef& owner_ref, WaitStatus& status) const {
+  const Owner* const owner = find_owner(owner_ref);
   if (owner == nullptr) {
     return false;
   }
@@ -1092,11 +1102,11 @@ bool State::wait_of(const OwnerRef& who, WaitStatus& status) const {
 }
 
 Answer State::answer(const GetWait& query) const {
-  const Owner* const owner = find_owner(query.who);
+  const Owner* const owner = find_owner(query.owner);
   if (owner == nullptr) {
     return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
   }
-  return status_of(*owner, ahead_of(*owner));
+  return status_of(*owner, count_waiters_ahead(*owner));
 }
 
 Answer State::answer(const Info& query) const {
@@ -1105,12 +1115,12 @@ Answer State::answer(const Info& query) const {
     return Status(Code::kNotFound, "nobody holds this lock or waits for it");
   }
   LockDetails details{.limit = lock->limit,
-                      .used = lock->used,
+                      .used = lock->used_permits,
                       .holder_count = lock->holds.size(),
                       .waiter_count = lock->queue.size()};
-  const HoldTimes::Percentiles typical = hold_times_.typical(query.domain, query.name);
-  details.held_p50 = typical.p50;
-  details.held_p99 = typical.p99;
+  const HoldTimes::Percentiles percentiles = hold_times_.percentiles(query.domain, query.name);
+  details.held_p50 = percentiles.p50;
+  details.held_p99 = percentiles.p99;
   for (const auto& [number, hold] : lock->holds) {
     if (details.holders.size() == limits::kLockShownMax) {
       break;
@@ -1150,7 +1160,7 @@ Answer State::answer(const List& query) const {
 }
 
 Answer State::answer(const GetOwner& query) const {
-  const Owner* const owner = find_owner(query.who);
+  const Owner* const owner = find_owner(query.owner);
   if (owner == nullptr) {
     return Status(Code::kNotFound, "there is no such owner");
   }
@@ -1158,7 +1168,7 @@ Answer State::answer(const GetOwner& query) const {
                        .lease = owner->lease,
                        .is_transient = owner->is_transient,
                        .held_count = owner->held.size(),
-                       .wait = status_of(*owner, ahead_of(*owner))};
+                       .wait = status_of(*owner, count_waiters_ahead(*owner))};
   for (auto at = owner->held.upper_bound(query.after);
        at != owner->held.end() && details.held.size() < limits::kLockShownMax; ++at) {
     const Hold& hold = at->second->holds.at(owner->number);
@@ -1167,45 +1177,45 @@ Answer State::answer(const GetOwner& query) const {
   for (const WaitItem& item : owner->wait.items) {
     details.waits_for.push_back(item.lock->name);
   }
-  details.broken = owner->broken;
+  details.broken = owner->force_released_count;
   return details;
 }
 
 Answer State::answer(const Stats&) const {
   return LockStats{.locks = locks_.size(),
-                   .holds = holds_,
+                   .holds = hold_count_,
                    .waits = waiting_.size(),
                    .owners = owners_.size(),
-                   .grants = numbers_.grants,
-                   .queued = numbers_.queued,
-                   .timed_out = numbers_.timed_out,
-                   .leases_lost = numbers_.leases_lost,
-                   .broken = numbers_.broken,
-                   .deadlocks_detected = numbers_.deadlocks,
-                   .deadlocks_resolved = numbers_.deadlocks};
+                   .grants = counters_.grants,
+                   .queued = counters_.queued,
+                   .timed_out = counters_.timed_out,
+                   .leases_lost = counters_.leases_lost,
+                   .broken = counters_.force_released,
+                   .deadlocks_detected = counters_.deadlocks,
+                   .deadlocks_resolved = counters_.deadlocks};
 }
 
 // Responds to a client's heartbeat with the lease of each owner. The replicated state does not
 // change: the leader records heartbeats only in its own memory (see subjects()).
 Answer State::answer(const Heartbeat& query, Stamp now) const {
-  HeartbeatResult alive;
-  for (const OwnerRef& who : query.owners) {
-    HeartbeatResult::LeaseStatus& life = alive.lives.emplace_back();
-    if (const Owner* const owner = find_owner(who)) {
-      life.number = owner->number;
-      life.lease_end = std::max(owner->lease_end, now + owner->lease);
-      life.broken = owner->broken;
+  HeartbeatResult result;
+  for (const OwnerRef& owner_ref : query.owners) {
+    HeartbeatResult::LeaseStatus& lease_status = result.lives.emplace_back();
+    if (const Owner* const owner = find_owner(owner_ref)) {
+      lease_status.number = owner->number;
+      lease_status.lease_end = std::max(owner->lease_end, now + owner->lease);
+      lease_status.broken = owner->force_released_count;
     }
   }
-  return alive;
+  return result;
 }
 
 bool State::ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const {
-  if (wake_count > wake_count_ || wake_count_ - wake_count > ended_.size()) {
+  if (wake_count > wake_count_ || wake_count_ - wake_count > ended_tickets_.size()) {
     return false;
   }
-  tickets.assign(ended_.end() - static_cast<std::ptrdiff_t>(wake_count_ - wake_count),
-                 ended_.end());
+  tickets.assign(ended_tickets_.end() - static_cast<std::ptrdiff_t>(wake_count_ - wake_count),
+                 ended_tickets_.end());
   return true;
 }
 
@@ -1213,7 +1223,7 @@ bool State::ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const
 
 WaitEdges State::edges_of(const Owner& owner) {
   WaitEdges edges{
-      .who = {owner.domain, owner.name}, .ticket = owner.wait.ticket, .since = owner.wait.since};
+      .owner = {owner.domain, owner.name}, .ticket = owner.wait.ticket, .since = owner.wait.since};
   for (const WaitItem& item : owner.wait.items) {
     edges.items.push_back(WaitGraph::edges_of(owner, item));
   }
@@ -1232,7 +1242,7 @@ bool State::edges_of(Ticket ticket, WaitEdges& edges) const {
     return false;
   }
   const Owner& owner = *found->second;
-  const bool fits = WaitGraph::semaphore_holders_of(owner) < limits::kLockGraphEdgesMax;
+  const bool fits = WaitGraph::count_semaphore_holders(owner) < limits::kLockGraphEdgesMax;
   edges = fits ? edges_of(owner) : WaitEdges{{owner.domain, owner.name}, ticket, owner.wait.since};
   return true;
 }
@@ -1243,11 +1253,11 @@ Answer State::answer(const GetWaitEdges& query) const {
   WaitGraphPage graph;
   size_t edges = 0;
   for (const std::string_view name : query.owners) {
-    for (auto at = waiting_names_.lower_bound({name, DomainId()});
-         at != waiting_names_.end() && at->first.first == name; ++at) {
+    for (auto at = waiting_by_name_.lower_bound({name, DomainId()});
+         at != waiting_by_name_.end() && at->first.first == name; ++at) {
       // Thousands of waits may list the same holders, so check their number before building a list.
       const bool may_fit =
-          edges + WaitGraph::semaphore_holders_of(*at->second) < limits::kLockGraphEdgesMax;
+          edges + WaitGraph::count_semaphore_holders(*at->second) < limits::kLockGraphEdgesMax;
       WaitEdges wait = may_fit ? edges_of(*at->second) : WaitEdges();
       if (!may_fit || edges + wait.size() > limits::kLockGraphEdgesMax) {
         graph.cut = true;
@@ -1270,7 +1280,7 @@ constexpr uint8_t kImageVersion = 1;
 constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + 8 * sizeof(uint64_t);
 
 // All holders and waiters of a lock must agree on whether it is a semaphore, and on its limit.
-bool is_kind(const Lock& lock, Mode mode, uint64_t limit) {
+bool matches_lock_kind(const Lock& lock, Mode mode, uint64_t limit) {
   return lock.limit == limit && (limit != 0) == (mode == Mode::kPermits);
 }
 
@@ -1280,7 +1290,7 @@ std::unique_ptr<SnapshotSource> State::freeze() {
   std::string header;
   Writer writer(header);
   writer.u8(kImageVersion);
-  for (const uint64_t number : numbers_.all()) {
+  for (const uint64_t number : counters_.to_array()) {
     writer.u64(number);
   }
   return table_.freeze(std::move(header));
@@ -1288,59 +1298,60 @@ std::unique_ptr<SnapshotSource> State::freeze() {
 
 void State::restore_begin() {
   table_.restore_begin(kImageHeaderBytes);
-  due_.clear();
+  timers_.clear();
   owners_.clear();
   locks_.clear();
-  holds_ = 0;
-  queued_ = 0;
+  hold_count_ = 0;
+  queued_count_ = 0;
   waiting_.clear();
-  waiting_names_.clear();
-  ended_.clear();
+  waiting_by_name_.clear();
+  ended_tickets_.clear();
   // A node learns from ended_since() which of its blocked clients can continue. That history was
   // just cleared. Changing the counter makes ended_since() fail, so that all waits are checked.
   ++wake_count_;
-  numbers_ = {};
+  counters_ = {};
 }
 
 bool State::on_header(std::string_view header) {
   Reader reader(header);
   const uint8_t version = reader.u8();
-  numbers_ = {.last_number = reader.u64(), .last_token = Token(reader.u64())};
-  for (uint64_t* const number : {&numbers_.grants, &numbers_.queued, &numbers_.timed_out,
-                                 &numbers_.leases_lost, &numbers_.broken, &numbers_.deadlocks}) {
+  counters_ = {.last_id = reader.u64(), .last_token = Token(reader.u64())};
+  for (uint64_t* const number :
+       {&counters_.grants, &counters_.queued, &counters_.timed_out, &counters_.leases_lost,
+        &counters_.force_released, &counters_.deadlocks}) {
     *number = reader.u64();
   }
   if (MUTANT(lock_tokens_begin_anew)) {
-    numbers_.last_token = Token();
+    counters_.last_token = Token();
   }
   return version == kImageVersion;
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
-  ParsedTableKey parts;
-  if (!parse_key(key, parts)) {
+  ParsedTableKey parsed_key;
+  if (!parse_key(key, parsed_key)) {
     return false;
   }
-  return parts.is_hold ? restore_hold(key, record) : restore_owner(key, record);
+  return parsed_key.is_hold ? restore_hold(key, record) : restore_owner(key, record);
 }
 
 bool State::restore_owner(std::string_view key, std::string_view bytes) {
-  ParsedTableKey parts;
+  ParsedTableKey parsed_key;
   OwnerRecord record;
-  if (!parse_key(key, parts) || !parse_owner(bytes, record)) {
+  if (!parse_key(key, parsed_key) || !parse_owner(bytes, record)) {
     return false;
   }
-  const auto [place, is_new] =
-      owners_.emplace(NameKey(parts.domain, parts.owner), Owner{.domain = parts.domain});
-  Owner& owner = place->second;
-  owner.name = place->first.second;
+  const auto [position, is_new] = owners_.emplace(NameKey(parsed_key.domain, parsed_key.owner),
+                                                  Owner{.domain = parsed_key.domain});
+  Owner& owner = position->second;
+  owner.name = position->first.second;
   owner.number = record.number;
   owner.lease = record.lease;
   owner.lease_end = record.lease_end;
   owner.is_transient = record.is_transient;
-  owner.broken = record.broken;
+  owner.force_released_count = record.force_released_count;
   owner.wait = std::move(record.wait);
-  add_due(DeadlineKind::kLease, owner, owner.lease_end);
+  add_timer(DeadlineKind::kLease, owner, owner.lease_end);
   return !owner.wait.is_waiting() || restore_wait(owner, record.items);
 }
 
@@ -1351,34 +1362,35 @@ bool State::restore_wait(Owner& owner, const std::vector<WaitItemRecord>& items)
       lock = &make_lock(owner.domain, item.name, item.limit);
     }
     owner.wait.items.push_back({lock, item.mode, item.permits});
-    if (!is_kind(*lock, item.mode, item.limit) || !enqueue(owner, owner.wait.items.back())) {
+    if (!matches_lock_kind(*lock, item.mode, item.limit) ||
+        !enqueue(owner, owner.wait.items.back())) {
       return false;
     }
   }
-  note_waiting(owner);
-  add_due(DeadlineKind::kWait, owner, owner.wait.deadline);
+  register_wait(owner);
+  add_timer(DeadlineKind::kWait, owner, owner.wait.deadline);
   return true;
 }
 
 bool State::restore_hold(std::string_view key, std::string_view bytes) {
-  ParsedTableKey parts;
+  ParsedTableKey parsed_key;
   HoldRecord record;
-  if (!parse_key(key, parts) || !parse_hold(bytes, record)) {
+  if (!parse_key(key, parsed_key) || !parse_hold(bytes, record)) {
     return false;
   }
-  Owner* const owner = find_owner({parts.domain, parts.owner});
-  Lock* lock = find_lock(parts.domain, parts.name);
+  Owner* const owner = find_owner({parsed_key.domain, parsed_key.owner});
+  Lock* lock = find_lock(parsed_key.domain, parsed_key.name);
   if (lock == nullptr) {
-    lock = &make_lock(parts.domain, parts.name, record.limit);
+    lock = &make_lock(parsed_key.domain, parsed_key.name, record.limit);
   }
-  if (owner == nullptr || !is_kind(*lock, record.mode, record.limit)) {
+  if (owner == nullptr || !matches_lock_kind(*lock, record.mode, record.limit)) {
     return false;
   }
-  const auto [place, is_new] = lock->holds.try_emplace(
+  const auto [position, is_new] = lock->holds.try_emplace(
       owner->number, Hold{owner, record.mode, record.count, record.token, record.since});
-  lock->used += record.mode == Mode::kPermits ? record.count : 0;
+  lock->used_permits += record.mode == Mode::kPermits ? record.count : 0;
   owner->held.emplace(lock->name, lock);
-  ++holds_;
+  ++hold_count_;
   return is_new;
 }
 
@@ -1386,7 +1398,7 @@ bool State::restore_hold(std::string_view key, std::string_view bytes) {
 uint64_t State::digest() const {
   uint64_t digest = table_.digest();
   uint64_t salt = 0;
-  for (const uint64_t number : numbers_.all()) {
+  for (const uint64_t number : counters_.to_array()) {
     ++salt;
     digest += number == 0 ? 0 : mix64(mix64(number) + salt);
   }
@@ -1395,7 +1407,7 @@ uint64_t State::digest() const {
 
 void State::check_invariants() const {
   table_.check_invariants();
-  due_.check_invariants();
+  timers_.check_invariants();
   ASSERT(touched_.empty());
   size_t holds = 0;
   size_t waits = 0;
@@ -1406,27 +1418,27 @@ void State::check_invariants() const {
     holds += owner.held.size();
     waits += owner.wait.is_waiting() ? 1 : 0;
   }
-  ASSERT(holds == holds_ && waits == waiting_.size() && waits == waiting_names_.size());
-  ASSERT(queued == queued_);
-  ASSERT(table_.size() == owners_.size() + holds_);
-  ASSERT(due_.size() == owners_.size() + waiting_.size());
+  ASSERT(holds == hold_count_ && waits == waiting_.size() && waits == waiting_by_name_.size());
+  ASSERT(queued == queued_count_);
+  ASSERT(table_.size() == owners_.size() + hold_count_);
+  ASSERT(timers_.size() == owners_.size() + waiting_.size());
   size_t holders = 0;
   for (const auto& [key, lock] : locks_) {
     check_lock(lock);
     holders += lock.holds.size();
   }
-  ASSERT(holders == holds_);
+  ASSERT(holders == hold_count_);
 }
 
 void State::check_owner(const Owner& owner) const {
   std::string record;
   encode_owner(owner, record);
   ASSERT(table_.find(TableKey(owner.domain, owner.name).view()) == record);
-  ASSERT(is_due(DeadlineKind::kLease, owner, owner.lease_end));
-  ASSERT(owner.number.value() <= numbers_.last_number);
+  ASSERT(has_timer(DeadlineKind::kLease, owner, owner.lease_end));
+  ASSERT(owner.number.value() <= counters_.last_id);
   for (const auto& [name, lock] : owner.held) {
     const Hold* const hold = find_hold(&owner, lock);
-    ASSERT(hold != nullptr && hold->token <= numbers_.last_token);
+    ASSERT(hold != nullptr && hold->token <= counters_.last_token);
     record.clear();
     encode_hold(*lock, *hold, record);
     ASSERT(table_.find(TableKey(owner.domain, owner.name, name).view()) == record);
@@ -1435,15 +1447,15 @@ void State::check_owner(const Owner& owner) const {
   if (!owner.wait.is_waiting()) {
     return;
   }
-  ASSERT(is_due(DeadlineKind::kWait, owner, owner.wait.deadline));
+  ASSERT(has_timer(DeadlineKind::kWait, owner, owner.wait.deadline));
   ASSERT(waiting_.at(owner.wait.ticket) == &owner);
-  ASSERT(owner.wait.ticket.value() <= numbers_.last_number);
-  bool all_served = true;
+  ASSERT(owner.wait.ticket.value() <= counters_.last_id);
+  bool all_grantable = true;
   for (const WaitItem& item : owner.wait.items) {
     ASSERT(item.lock->queue.at(owner.wait.key()).owner == &owner);
-    all_served = all_served && is_served(owner, item);
+    all_grantable = all_grantable && can_grant_item(owner, item);
   }
-  ASSERT(!all_served, "an owner still waits although all its locks could be granted");
+  ASSERT(!all_grantable, "an owner still waits although all its locks could be granted");
   ASSERT(graph_.find_deadlock(owner).empty(), "the wait-for graph has an unresolved deadlock");
 }
 
@@ -1456,23 +1468,24 @@ void State::check_lock(const Lock& lock) const {
     ASSERT(hold.mode != Mode::kExclusive || lock.holds.size() == 1);
     used += lock.limit != 0 ? hold.count : 0;
   }
-  ASSERT(used == lock.used && used <= lock.limit);
+  ASSERT(used == lock.used_permits && used <= lock.limit);
   size_t exclusives = 0;
   for (const auto& [key, queued] : lock.queue) {
     ASSERT(queued.owner->wait.is_waiting() && queued.owner->wait.key() == key);
-    exclusives += lock.exclusives.contains(key) ? 1 : 0;
-    ASSERT(lock.exclusives.contains(key) == (queued.mode == Mode::kExclusive));
+    exclusives += lock.exclusive_waiters.contains(key) ? 1 : 0;
+    ASSERT(lock.exclusive_waiters.contains(key) == (queued.mode == Mode::kExclusive));
   }
-  ASSERT(exclusives == lock.exclusives.size());
+  ASSERT(exclusives == lock.exclusive_waiters.size());
 }
 
 // Returns an estimate; kNodeBytes is the assumed overhead of one std::map node.
 size_t State::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
-  return table_.memory_bytes() + due_.memory_bytes() +
+  return table_.memory_bytes() + timers_.memory_bytes() +
          owners_.size() * (sizeof(Owner) + kNodeBytes) +
-         locks_.size() * (sizeof(Lock) + kNodeBytes) + holds_ * (sizeof(Hold) + 2 * kNodeBytes) +
-         waiting_.size() * 3 * kNodeBytes + queued_ * (sizeof(QueuedRequest) + kNodeBytes);
+         locks_.size() * (sizeof(Lock) + kNodeBytes) +
+         hold_count_ * (sizeof(Hold) + 2 * kNodeBytes) + waiting_.size() * 3 * kNodeBytes +
+         queued_count_ * (sizeof(QueuedRequest) + kNodeBytes);
 }
 
 }  // namespace quorate::service::lock

@@ -11,7 +11,7 @@
 //
 //   1. The invariants of lock_table.h hold after each command.
 //   2. A new token is larger than all earlier tokens of all locks in the group.
-//   3. due_ contains exactly the lease ends of all owners and the deadlines of all waits.
+//   3. timers_ contains exactly the lease ends of all owners and the deadlines of all waits.
 //   4. A rejected command changes nothing except the deadlock counter.
 //   5. Only the leader's ExpireDue command ends a lease. A wait whose deadline has passed is never
 //      granted, even if that command is late.
@@ -59,9 +59,10 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // A faster form of the query GetWait: reads the state of the owner's most recent wait, but does
   // not compute its queue position (`ahead` stays 0). Returns false if there is no such owner.
-  [[nodiscard]] bool wait_of(const OwnerRef& who, WaitStatus& status) const;
+  [[nodiscard]] bool get_wait_status(const OwnerRef& owner, WaitStatus& status) const;
   // Returns a counter that increases whenever a wait ends. While the counter is unchanged, there is
-  // no need to call wait_of() again. The counter is local to this process and not replicated.
+  // no need to call get_wait_status() again. The counter is local to this process and not
+  // replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   // Fills `tickets` with the ids of the waits that have ended since wake_count() returned
   // `wake_count`, oldest first. Only a limited history is kept. Returns false if it does not reach
@@ -72,7 +73,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] const std::string& last_deadlock() const { return last_deadlock_; }
 
   // For the console: returns the owner, or null if it does not exist.
-  [[nodiscard]] const Owner* find_owner(const OwnerRef& who) const;
+  [[nodiscard]] const Owner* find_owner(const OwnerRef& owner) const;
   // For the console: the owners that are waiting, with the oldest wait first.
   [[nodiscard]] const std::map<Ticket, Owner*>& waiting() const { return waiting_; }
 
@@ -85,9 +86,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // too many for a search. Returns false if the wait has ended.
   [[nodiscard]] bool edges_of(Ticket ticket, WaitEdges& edges) const;
 
-  [[nodiscard]] Stamp next_due() const { return due_.next(); }
+  [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -97,7 +98,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end() { return table_.restore_end(); }
-  [[nodiscard]] bool is_in_use() const { return holds_ > 0; }
+  [[nodiscard]] bool is_in_use() const { return hold_count_ > 0; }
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
@@ -108,17 +109,17 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // The replicated state outside the table: id counters and statistics. A snapshot stores them
   // before the table.
   struct ReplicatedCounters {
-    uint64_t last_number = 0;  // the last owner number or ticket issued
+    uint64_t last_id = 0;  // the last owner number or ticket issued
     Token last_token = {};
     uint64_t grants = 0;
     uint64_t queued = 0;
     uint64_t timed_out = 0;
     uint64_t leases_lost = 0;
-    uint64_t broken = 0;
+    uint64_t force_released = 0;
     uint64_t deadlocks = 0;
-    [[nodiscard]] std::array<uint64_t, 8> all() const {
-      return {last_number, last_token.value(), grants, queued,
-              timed_out,   leases_lost,        broken, deadlocks};
+    [[nodiscard]] std::array<uint64_t, 8> to_array() const {
+      return {last_id,   last_token.value(), grants,         queued,
+              timed_out, leases_lost,        force_released, deadlocks};
     }
   };
 
@@ -144,65 +145,65 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] static WaitEdges edges_of(const Owner& owner);
 
   enum class DeadlineKind : char { kLease = 'e', kWait = 'w' };
-  void add_due(DeadlineKind kind, const Owner& owner, Stamp at);
-  void remove_due(DeadlineKind kind, const Owner& owner, Stamp at);
-  [[nodiscard]] bool is_due(DeadlineKind kind, const Owner& owner, Stamp at) const;
+  void add_timer(DeadlineKind kind, const Owner& owner, Stamp now);
+  void remove_timer(DeadlineKind kind, const Owner& owner, Stamp now);
+  [[nodiscard]] bool has_timer(DeadlineKind kind, const Owner& owner, Stamp now) const;
 
   // Owners and their leases.
-  [[nodiscard]] Owner* find_owner(const OwnerRef& who);
-  Owner& open_owner(const OwnerRef& who, Duration lease, Stamp at);
-  void close_owner(Owner& owner, Stamp at);
-  static void lengthen(Owner& owner, Duration lease);
-  void renew(Owner& owner, Stamp at);
-  void begin_lease(Owner& owner, Stamp at);
-  void cover(Owner& owner, Stamp deadline);
-  void move_lease_end(Owner& owner, Stamp end);
+  [[nodiscard]] Owner* find_owner(const OwnerRef& owner);
+  Owner& open_owner(const OwnerRef& owner, Duration lease, Stamp now);
+  void close_owner(Owner& owner, Stamp now);
+  static void raise_transient_lease(Owner& owner, Duration lease);
+  void renew(Owner& owner, Stamp now);
+  void restart_lease(Owner& owner, Stamp now);
+  void extend_lease_past(Owner& owner, Stamp deadline);
+  void set_lease_end(Owner& owner, Stamp end);
   void save(const Owner& owner);
-  void close_if_idle(Owner& owner, Stamp at);
-  [[nodiscard]] const Owner& owner_of_due(std::string_view item) const;
+  void close_if_idle(Owner& owner, Stamp now);
+  [[nodiscard]] const Owner& owner_of_timer(std::string_view item) const;
   using LiveOwners = std::map<NameView, Duration>;
-  void expire_first(Stamp at, const LiveOwners& heard, ExpireResult& expired);
+  void expire_earliest_timer(Stamp now, const LiveOwners& live_owners, ExpireResult& expired);
 
   // Locks, holds and wait queues.
   [[nodiscard]] Lock* find_lock(DomainId domain, std::string_view name);
   [[nodiscard]] const Lock* find_lock(DomainId domain, std::string_view name) const;
   Lock& make_lock(DomainId domain, std::string_view name, uint64_t limit);
   [[nodiscard]] static const Hold* find_hold(const Owner* owner, const Lock* lock);
-  [[nodiscard]] static bool is_waited_with(const Owner& owner, const Lock& lock);
-  Token hold(Owner& owner, const WaitItem& item, Token token, Stamp at);
-  void raise(Owner& owner, Lock& lock, Stamp at);
-  void take_hold(Owner& owner, Lock& lock, Stamp at);
+  [[nodiscard]] static bool is_waiting_for(const Owner& owner, const Lock& lock);
+  Token add_hold(Owner& owner, const WaitItem& item, Token token, Stamp now);
+  void upgrade_hold(Owner& owner, Lock& lock, Stamp now);
+  void remove_hold(Owner& owner, Lock& lock, Stamp now);
   void save(const Lock& lock, const Hold& hold);
   bool enqueue(Owner& owner, const WaitItem& item);
   void dequeue(Owner& owner);
-  void note_waiting(Owner& owner);
-  void note_ended(const Owner& owner);
-  void end_wait(Owner& owner, WaitState state, Stamp at);
-  [[nodiscard]] static bool is_served(const Owner& owner, const WaitItem& item);
-  [[nodiscard]] static bool are_all_served(Owner& owner);
-  void grant_wait(Owner& owner, Stamp at);
+  void register_wait(Owner& owner);
+  void unregister_wait(const Owner& owner);
+  void end_wait(Owner& owner, WaitState state, Stamp now);
+  [[nodiscard]] static bool can_grant_item(const Owner& owner, const WaitItem& item);
+  [[nodiscard]] static bool can_grant_all_items(Owner& owner);
+  void grant_wait(Owner& owner, Stamp now);
   void touch(Lock& lock);
   void drop_if_unused(const Lock& lock);
   void grant_waiters(const ApplyContext& context);
   void grant_waiters(Lock& lock, const ApplyContext& context);
 
   // The steps of an acquire.
-  [[nodiscard]] bool is_granted_since(const Acquire& command, const Owner& owner) const;
-  void find_asked(const Acquire& command);
-  void make_asked(const Acquire& command);
+  [[nodiscard]] bool is_retry_of_granted_wait(const Acquire& command, const Owner& owner) const;
+  void find_requested_locks(const Acquire& command);
+  void create_missing_locks(const Acquire& command);
   [[nodiscard]] Status check_acquire(const Acquire& command, const Owner* owner) const;
   [[nodiscard]] static Status check_item(const Acquire::Item& item, const Owner* owner,
                                          const Lock* lock);
-  [[nodiscard]] Status check_queues() const;
-  [[nodiscard]] bool is_free(const Acquire& command, const Owner* owner) const;
-  [[nodiscard]] Answer grant(Owner& owner, const Acquire& command, Stamp at);
+  [[nodiscard]] Status check_queue_limits() const;
+  [[nodiscard]] bool can_grant_now(const Acquire& command, const Owner* owner) const;
+  [[nodiscard]] Answer grant(Owner& owner, const Acquire& command, Stamp now);
   // Queues the wait, or rejects it if it would cause a deadlock.
   // REQUIRES: the items, start time and deadline of `wait` are set.
   [[nodiscard]] Answer begin_wait(Owner& owner, Wait wait, Duration lease);
-  [[nodiscard]] Answer ask_again(Owner& owner, Duration wait, Duration lease, Stamp at);
-  [[nodiscard]] Answer go_on_waiting(Owner& owner, Duration lease, Stamp at);
-  [[nodiscard]] static Answer queued(const Owner& owner);
-  [[nodiscard]] static uint64_t ahead_of(const Owner& owner);
+  [[nodiscard]] Answer repeat_wait(Owner& owner, Duration wait, Duration lease, Stamp now);
+  [[nodiscard]] Answer arm_wait(Owner& owner, Duration lease, Stamp now);
+  [[nodiscard]] static Answer queued_result(const Owner& owner);
+  [[nodiscard]] static uint64_t count_waiters_ahead(const Owner& owner);
 
   bool on_header(std::string_view header) override;
   bool on_restored(std::string_view key, std::string_view record) override;
@@ -213,26 +214,26 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   void check_lock(const Lock& lock) const;
 
   Table table_;
-  ReplicatedCounters numbers_;
+  ReplicatedCounters counters_;
   // The members from here on are not in snapshots: they are rebuilt from the table, or are local.
-  DeadlineQueue due_;
+  DeadlineQueue timers_;
   Owners owners_;
   Locks locks_;
-  size_t holds_ = 0;
+  size_t hold_count_ = 0;
   // The total length of the queues. It counts toward limits::kLockHoldsMax, because one release
   // can turn all these entries into holds.
-  size_t queued_ = 0;
+  size_t queued_count_ = 0;
   std::map<Ticket, Owner*> waiting_;
-  std::map<std::pair<std::string_view, DomainId>, Owner*> waiting_names_;  // the same, by name
+  std::map<std::pair<std::string_view, DomainId>, Owner*> waiting_by_name_;  // the same, by name
   uint64_t wake_count_ = 0;
   std::string last_deadlock_;
   HoldTimes hold_times_;
-  std::deque<Ticket> ended_;    // tickets of the most recently ended waits
-  std::vector<Lock*> touched_;  // locks whose waiters the current command may have unblocked
+  std::deque<Ticket> ended_tickets_;  // tickets of the most recently ended waits
+  std::vector<Lock*> touched_;        // locks whose waiters the current command may have unblocked
   // While an Acquire is applied, this has one pointer for each requested lock. The pointer is null
   // if the lock does not exist yet.
-  std::vector<Lock*> asked_;
-  std::string record_;           // scratch buffer for encoding
+  std::vector<Lock*> requested_locks_;
+  std::string record_buffer_;    // scratch buffer for encoding
   uint64_t command_number_ = 0;  // counts the commands that this process has applied
   mutable state::YieldCounter yields_;
   mutable WaitGraph graph_{yields_};

@@ -44,7 +44,7 @@ class LockScript final : public MachineScript<State> {
     explicit Known(const Line& line) {
       for (const std::string& owner : line.args) {
         const size_t at = owner.find(':');
-        silences_[subject_of({DomainId(), owner.substr(0, at)})] =
+        silences_[heartbeat_key_of({DomainId(), owner.substr(0, at)})] =
             at == std::string::npos ? Duration()
                                     : Duration::micros(testing::parse_duration_micros(
                                           std::string_view(owner).substr(at + 1)));
@@ -104,38 +104,38 @@ class LockScript final : public MachineScript<State> {
     if (line.verb == "break") {
       return Break{domain, line.arg(0), line.has_arg(1) ? line.arg(1) : std::string_view()};
     }
-    const OwnerRef who = owner_of(line);
+    const OwnerRef owner = owner_of(line);
     if (line.verb == "open") {
-      return OpenOwner{who, duration_of(line, "lease")};
+      return OpenOwner{owner, duration_of(line, "lease")};
     }
     if (line.verb == "renew") {
-      return Renew{who};
+      return Renew{owner};
     }
     if (line.verb == "close") {
-      return CloseOwner{who};
+      return CloseOwner{owner};
     }
     if (line.verb == "acquire") {
-      Acquire acquire{who, {}, duration_of(line, "wait"), duration_of(line, "lease")};
+      Acquire acquire{owner, {}, duration_of(line, "wait"), duration_of(line, "lease")};
       for (size_t at = 1; at < line.args.size(); ++at) {
         acquire.items.push_back(item_of(line.args[at]));
       }
       return acquire;
     }
     if (line.verb == "upgrade") {
-      return Upgrade{who, line.arg(1), duration_of(line, "wait")};
+      return Upgrade{owner, line.arg(1), duration_of(line, "wait")};
     }
     if (line.verb == "downgrade") {
-      return Downgrade{who, line.arg(1)};
+      return Downgrade{owner, line.arg(1)};
     }
     if (line.verb == "release") {
-      return Release{who, line.arg(1), line.option_number("count", 1),
+      return Release{owner, line.arg(1), line.option_number("count", 1),
                      Token(line.option_number("token", 0))};
     }
     if (line.verb == "cancel") {
-      return Cancel{who, Ticket(line.option_number("ticket", 0))};
+      return Cancel{owner, Ticket(line.option_number("ticket", 0))};
     }
     if (line.verb == "resolve") {
-      return ResolveDeadlock{who, Ticket(line.option_number("ticket", 0)), "a cycle"};
+      return ResolveDeadlock{owner, Ticket(line.option_number("ticket", 0)), "a cycle"};
     }
     throw TranscriptError("unknown verb " + line.verb);
   }
@@ -227,7 +227,8 @@ class LockScript final : public MachineScript<State> {
   std::string show(const Line&, const WaitGraphPage& graph) {
     std::string printed;
     for (const WaitEdges& wait : graph.waits) {
-      printed += std::string(wait.who.owner) + " of domain " + text(wait.who.domain.value()) + ":";
+      printed +=
+          std::string(wait.owner.owner) + " of domain " + text(wait.owner.domain.value()) + ":";
       for (const WaitEdges::Item& item : wait.items) {
         printed += " " + std::string(item.name);
         printed += item.limit == 0 ? "" : " " + text(item.permits) + "/" + text(item.limit);
@@ -301,8 +302,8 @@ TEST(lock_state, an_empty_state_machine_has_a_zero_digest) { EXPECT_EQ(State().d
 
 TEST(lock_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;
-  const OwnerRef who{DomainId(), "a"};
-  (void)state.apply(Acquire{who, {{.name = "x"}}, {}, Duration::seconds(5)},
+  const OwnerRef owner{DomainId(), "a"};
+  (void)state.apply(Acquire{owner, {{.name = "x"}}, {}, Duration::seconds(5)},
                     {Stamp::from_millis(1), Index(1)});
   expect_cut_images_to_be_refused(state);
 }
@@ -366,7 +367,7 @@ TEST(lock_state, a_chain_of_grants_scans_a_blocked_waiter_only_once) {
     acquire(own, items);
   }
   const uint64_t before = state.steps();
-  (void)state.apply(Release{.who = {DomainId(), "holder"}, .name = "0"}, context);
+  (void)state.apply(Release{.owner = {DomainId(), "holder"}, .name = "0"}, context);
   EXPECT_LT(state.steps() - before, 200 * kOwners);
   EXPECT_EQ(std::get<LockStats>(state.query(Stats{}, context.at)).waits, kOwners);
   state.check_invariants();
@@ -382,7 +383,7 @@ TEST(lock_leases, owners_with_many_locks_expire_incrementally) {
     (void)state.apply(OpenOwner{{DomainId(), owner}, Duration::seconds(10)}, {now, Index(++index)});
     for (size_t lock = 0; lock < 400; ++lock) {
       const std::string name = owner + "/" + std::to_string(lock);
-      (void)state.apply(Acquire{.who = {DomainId(), owner}, .items = {{.name = name}}},
+      (void)state.apply(Acquire{.owner = {DomainId(), owner}, .items = {{.name = name}}},
                         {now, Index(++index)});
     }
   }

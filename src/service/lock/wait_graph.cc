@@ -27,10 +27,10 @@ void append_name(std::string_view name, std::string& text) {
 using Blockers = std::vector<const Owner*>;
 
 // Returns the nearest exclusive waiter ahead of `key`, or end() if there is none.
-std::map<WaiterSortKey, QueuedRequest>::const_iterator exclusive_before(const Lock& lock,
-                                                                        const WaiterSortKey& key) {
-  const auto at = lock.exclusives.lower_bound(key);
-  if (at == lock.exclusives.begin()) {
+std::map<WaiterSortKey, QueuedRequest>::const_iterator previous_exclusive_waiter(
+    const Lock& lock, const WaiterSortKey& key) {
+  const auto at = lock.exclusive_waiters.lower_bound(key);
+  if (at == lock.exclusive_waiters.begin()) {
     return lock.queue.end();
   }
   return lock.queue.find(*std::prev(at));
@@ -44,21 +44,21 @@ void add_holders(const Lock& lock, const Owner& owner, Blockers& blockers) {
   }
 }
 
-void add_for_exclusive(const Lock& lock, const Owner& owner, Blockers& blockers) {
-  const auto before = exclusive_before(lock, owner.wait.key());
-  if (before == lock.queue.end()) {
+void add_exclusive_blockers(const Lock& lock, const Owner& owner, Blockers& blockers) {
+  const auto previous = previous_exclusive_waiter(lock, owner.wait.key());
+  if (previous == lock.queue.end()) {
     add_holders(lock, owner, blockers);
   }
-  auto at = before == lock.queue.end() ? lock.queue.begin() : before;
+  auto at = previous == lock.queue.end() ? lock.queue.begin() : previous;
   for (; at->first < owner.wait.key(); ++at) {
     blockers.push_back(at->second.owner);
   }
 }
 
-void add_for_shared(const Lock& lock, const Owner& owner, Blockers& blockers) {
-  const auto before = exclusive_before(lock, owner.wait.key());
-  if (before != lock.queue.end()) {
-    blockers.push_back(before->second.owner);
+void add_shared_blockers(const Lock& lock, const Owner& owner, Blockers& blockers) {
+  const auto previous = previous_exclusive_waiter(lock, owner.wait.key());
+  if (previous != lock.queue.end()) {
+    blockers.push_back(previous->second.owner);
     return;
   }
   // Only an exclusive holder blocks a shared request.
@@ -67,7 +67,7 @@ void add_for_shared(const Lock& lock, const Owner& owner, Blockers& blockers) {
   }
 }
 
-const Owner* queued_before(const Lock& lock, const WaiterSortKey& key) {
+const Owner* previous_waiter(const Lock& lock, const WaiterSortKey& key) {
   const auto at = lock.queue.find(key);
   ASSERT(at != lock.queue.end());
   if (at == lock.queue.begin()) {
@@ -77,14 +77,14 @@ const Owner* queued_before(const Lock& lock, const WaiterSortKey& key) {
 }
 
 void add_predecessor(const Lock& lock, const Owner& owner, Blockers& blockers) {
-  if (const Owner* const before = queued_before(lock, owner.wait.key())) {
-    blockers.push_back(before);
+  if (const Owner* const previous = previous_waiter(lock, owner.wait.key())) {
+    blockers.push_back(previous);
   }
 }
 
 // Adds the owners that block a request for semaphore permits. The requester blocks itself if its
 // held and requested permits together exceed the limit, because such a request can never succeed.
-void add_for_permits(const WaitItem& item, const Owner& owner, Blockers& blockers) {
+void add_semaphore_blockers(const WaitItem& item, const Owner& owner, Blockers& blockers) {
   const Lock& lock = *item.lock;
   add_predecessor(lock, owner, blockers);
   for (const auto& [number, hold] : lock.holds) {
@@ -95,13 +95,13 @@ void add_for_permits(const WaitItem& item, const Owner& owner, Blockers& blocker
 }
 
 void add_blockers(const Owner& owner, const WaitItem& item, Blockers& blockers) {
-  if (is_entered(owner, *item.lock, owner.wait.is_upgrade)) {
+  if (is_reentrant(owner, *item.lock, owner.wait.is_upgrade)) {
     return;
   }
   switch (item.mode) {
-    case Mode::kShared: add_for_shared(*item.lock, owner, blockers); break;
-    case Mode::kExclusive: add_for_exclusive(*item.lock, owner, blockers); break;
-    case Mode::kPermits: add_for_permits(item, owner, blockers); break;
+    case Mode::kShared: add_shared_blockers(*item.lock, owner, blockers); break;
+    case Mode::kExclusive: add_exclusive_blockers(*item.lock, owner, blockers); break;
+    case Mode::kPermits: add_semaphore_blockers(item, owner, blockers); break;
   }
 }
 
@@ -116,7 +116,7 @@ std::string text_of(const std::vector<CycleStep>& cycle) {
     append_name(cycle[at].owner, text);
     text += " waits for ";
     append_name(cycle[at].lock, text);
-    text += cycle[at].note + " of ";
+    text += cycle[at].suffix + " of ";
     append_name(cycle[(at + 1) % cycle.size()].owner, text);
   }
   if (cycle.size() > kShownCycleMax) {
@@ -125,7 +125,7 @@ std::string text_of(const std::vector<CycleStep>& cycle) {
   return text;
 }
 
-size_t WaitGraph::semaphore_holders_of(const Owner& owner) {
+size_t WaitGraph::count_semaphore_holders(const Owner& owner) {
   size_t holders = 0;
   for (const WaitItem& item : owner.wait.items) {
     if (item.mode == Mode::kPermits) {
@@ -152,8 +152,8 @@ WaitEdges::Item WaitGraph::edges_of(const Owner& owner, const WaitItem& item) {
   }
   edges.permits = item.permits;
   edges.limit = item.lock->limit;
-  if (const Owner* const before = queued_before(*item.lock, owner.wait.key())) {
-    edges.blockers.push_back({before->name, 0});
+  if (const Owner* const previous = previous_waiter(*item.lock, owner.wait.key())) {
+    edges.blockers.push_back({previous->name, 0});
   }
   for (const auto& [number, hold] : item.lock->holds) {
     edges.blockers.push_back({hold.owner->name, hold.count});
@@ -161,7 +161,7 @@ WaitEdges::Item WaitGraph::edges_of(const Owner& owner, const WaitItem& item) {
   return edges;
 }
 
-const Lock& WaitGraph::lock_between(const Owner& owner, const Owner& blocker) {
+const Lock& WaitGraph::contended_lock(const Owner& owner, const Owner& blocker) {
   for (const WaitItem& item : owner.wait.items) {
     Blockers blockers;
     add_blockers(owner, item, blockers);
@@ -181,14 +181,14 @@ class WaitGraph::GraphReduction {
   explicit GraphReduction(WaitGraph& graph) : graph_(graph) {}
 
   void run() {
-    for (const Owner* const owner : graph_.seen_) {
-      add_obstacles(*owner);
+    for (const Owner* const owner : graph_.visited_) {
+      count_blockers(*owner);
     }
     for (auto& [name, semaphore] : semaphores_) {
       grant_permits(semaphore);
     }
-    for (size_t at = 0; at < free_.size(); ++at) {
-      finish(*free_[at]);
+    for (size_t at = 0; at < unblocked_.size(); ++at) {
+      mark_unblocked(*unblocked_[at]);
     }
   }
 
@@ -198,7 +198,7 @@ class WaitGraph::GraphReduction {
     std::multimap<uint64_t, const Owner*> waiters = {};  // by the number of requested permits
   };
 
-  void add_obstacles(const Owner& owner) {
+  void count_blockers(const Owner& owner) {
     Blockers blockers;
     size_t semaphores = 0;
     for (const WaitItem& item : owner.wait.items) {
@@ -208,24 +208,24 @@ class WaitGraph::GraphReduction {
         continue;
       }
       add_predecessor(lock, owner, blockers);
-      semaphores_.try_emplace(lock.name, Semaphore{lock.limit - lock.used})
+      semaphores_.try_emplace(lock.name, Semaphore{lock.limit - lock.used_permits})
           .first->second.waiters.emplace(item.permits, &owner);
       ++semaphores;
     }
     for (const Owner* const blocker : blockers) {
-      blocked_by_[blocker->number].push_back(&owner);
+      waiters_by_blocker_[blocker->number].push_back(&owner);
       graph_.yields_.add(4);
     }
-    if ((obstacles_[owner.number] = blockers.size() + semaphores) == 0) {
-      free_.push_back(&owner);
+    if ((blocker_counts_[owner.number] = blockers.size() + semaphores) == 0) {
+      unblocked_.push_back(&owner);
     }
     graph_.yields_.add(4 + 4 * semaphores);
   }
 
-  void finish(const Owner& owner) {
-    owner.finished_in = graph_.search_;
-    for (const Owner* const waiter : blocked_by_[owner.number]) {
-      remove_obstacle(*waiter);
+  void mark_unblocked(const Owner& owner) {
+    owner.cleared_in_search = graph_.search_id_;
+    for (const Owner* const waiter : waiters_by_blocker_[owner.number]) {
+      remove_blocker(*waiter);
     }
     for (const auto& [name, lock] : owner.held) {
       const auto found = semaphores_.find(name);
@@ -242,22 +242,22 @@ class WaitGraph::GraphReduction {
     auto& waiters = semaphore.waiters;
     for (; !waiters.empty() && waiters.begin()->first <= semaphore.available;
          waiters.erase(waiters.begin())) {
-      remove_obstacle(*waiters.begin()->second);
+      remove_blocker(*waiters.begin()->second);
     }
   }
 
-  void remove_obstacle(const Owner& owner) {
-    if (--obstacles_.at(owner.number) == 0) {
-      free_.push_back(&owner);
+  void remove_blocker(const Owner& owner) {
+    if (--blocker_counts_.at(owner.number) == 0) {
+      unblocked_.push_back(&owner);
     }
     graph_.yields_.add(4);
   }
 
   WaitGraph& graph_;
-  std::map<OwnerIncarnation, size_t> obstacles_;
-  std::map<OwnerIncarnation, std::vector<const Owner*>> blocked_by_;  // the reverse edges
+  std::map<OwnerIncarnation, size_t> blocker_counts_;
+  std::map<OwnerIncarnation, std::vector<const Owner*>> waiters_by_blocker_;  // the reverse edges
   std::map<std::string_view, Semaphore> semaphores_;
-  std::vector<const Owner*> free_;  // in the order in which they lost their last obstacle
+  std::vector<const Owner*> unblocked_;  // in the order in which they lost their last obstacle
 };
 
 std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
@@ -266,7 +266,7 @@ std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
     return {};
   }
   GraphReduction(*this).run();
-  if (is_finished(owner)) {
+  if (is_cleared(owner)) {
     return Blockers();
   }
   return shortest_cycle(owner);
@@ -275,14 +275,14 @@ std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
 std::vector<const Owner*> WaitGraph::new_blockers_of(const Owner& owner) {
   Blockers blockers;
   for (const WaitItem& item : owner.wait.items) {
-    if (item.lock->listed_in == search_) {
+    if (item.lock->listed_in_search == search_id_) {
       add_predecessor(*item.lock, owner, blockers);
       continue;
     }
     add_blockers(owner, item, blockers);
     // The list may leave out `owner`. That matters only for the owner whose cycle is sought.
-    if (item.mode == Mode::kPermits && &owner != seen_.front()) {
-      item.lock->listed_in = search_;
+    if (item.mode == Mode::kPermits && &owner != visited_.front()) {
+      item.lock->listed_in_search = search_id_;
     }
   }
   yields_.add(1 + 2 * (owner.wait.items.size() + blockers.size()));
@@ -290,18 +290,18 @@ std::vector<const Owner*> WaitGraph::new_blockers_of(const Owner& owner) {
 }
 
 // Returns true if `owner` waits for itself through a cycle. The breadth-first search leaves in
-// seen_ all owners that `owner` waits for, directly or indirectly.
+// visited_ all owners that `owner` waits for, directly or indirectly.
 bool WaitGraph::reaches_itself(const Owner& owner) {
-  ++search_;
-  seen_.assign(1, &owner);
-  owner.seen_in = search_;
+  ++search_id_;
+  visited_.assign(1, &owner);
+  owner.visited_in_search = search_id_;
   bool is_found = false;
-  for (size_t at = 0; at < seen_.size(); ++at) {
-    for (const Owner* const blocker : new_blockers_of(*seen_[at])) {
+  for (size_t at = 0; at < visited_.size(); ++at) {
+    for (const Owner* const blocker : new_blockers_of(*visited_[at])) {
       is_found = is_found || blocker == &owner;
-      if (blocker->seen_in != search_) {
-        blocker->seen_in = search_;
-        seen_.push_back(blocker);
+      if (blocker->visited_in_search != search_id_) {
+        blocker->visited_in_search = search_id_;
+        visited_.push_back(blocker);
       }
     }
   }
@@ -311,25 +311,26 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
 // A breadth-first search among the deadlocked owners. It must find a cycle through `owner`, because
 // there was no deadlock before this owner began to wait.
 std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
-  const uint64_t finished = search_++;
-  std::map<OwnerIncarnation, const Owner*> waits_for_it;  // predecessors in the search
-  Blockers line{&owner};
-  owner.seen_in = search_;
-  for (size_t at = 0; at < line.size(); ++at) {
-    for (const Owner* const blocker : new_blockers_of(*line[at])) {
+  const uint64_t previous_search = search_id_++;
+  std::map<OwnerIncarnation, const Owner*> predecessors;  // predecessors in the search
+  Blockers queue{&owner};
+  owner.visited_in_search = search_id_;
+  for (size_t at = 0; at < queue.size(); ++at) {
+    for (const Owner* const blocker : new_blockers_of(*queue[at])) {
       if (blocker == &owner) {
         Blockers cycle;
-        for (const Owner* it = line[at]; it != &owner; it = waits_for_it.at(it->number)) {
+        for (const Owner* it = queue[at]; it != &owner; it = predecessors.at(it->number)) {
           cycle.push_back(it);
         }
         cycle.push_back(&owner);
         std::reverse(cycle.begin(), cycle.end());
         return cycle;
       }
-      if (blocker->finished_in != finished && blocker->seen_in != search_) {
-        blocker->seen_in = search_;
-        waits_for_it.emplace(blocker->number, line[at]);
-        line.push_back(blocker);
+      if (blocker->cleared_in_search != previous_search &&
+          blocker->visited_in_search != search_id_) {
+        blocker->visited_in_search = search_id_;
+        predecessors.emplace(blocker->number, queue[at]);
+        queue.push_back(blocker);
         yields_.add(4);
       }
     }

@@ -34,7 +34,7 @@ namespace quorate::service::lock {
 struct CycleStep {
   std::string_view owner = {};
   std::string_view lock = {};
-  std::string note = {};  // printed after the name of the lock
+  std::string suffix = {};  // printed after the name of the lock
 };
 
 inline constexpr size_t kShownCycleMax = 16;
@@ -54,12 +54,12 @@ class WaitGraph {
 
   // Returns how many holds the semaphores have that `owner` waits for. Each is an edge in
   // edges_of().
-  [[nodiscard]] static size_t semaphore_holders_of(const Owner& owner);
+  [[nodiscard]] static size_t count_semaphore_holders(const Owner& owner);
   // Returns the owners that keep `owner` from getting one of its requested locks, in the form that
   // is sent to the detector of deadlocks across lock domains.
   [[nodiscard]] static WaitEdges::Item edges_of(const Owner& owner, const WaitItem& item);
   // Returns the lock that `owner` cannot get because of `blocker`. REQUIRES: there is such a lock.
-  [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);
+  [[nodiscard]] static const Lock& contended_lock(const Owner& owner, const Owner& blocker);
 
  private:
   class GraphReduction;
@@ -69,13 +69,15 @@ class WaitGraph {
   // semaphore wait for the same holders, so a search gets those only once.
   [[nodiscard]] std::vector<const Owner*> new_blockers_of(const Owner& owner);
   [[nodiscard]] bool reaches_itself(const Owner& owner);
-  [[nodiscard]] bool is_finished(const Owner& owner) const { return owner.finished_in == search_; }
+  [[nodiscard]] bool is_cleared(const Owner& owner) const {
+    return owner.cleared_in_search == search_id_;
+  }
   [[nodiscard]] std::vector<const Owner*> shortest_cycle(const Owner& owner);
 
   state::YieldCounter& yields_;
-  uint64_t search_ = 0;  // the number of the current search
+  uint64_t search_id_ = 0;  // the number of the current search
   // The owners that this search has reached, in order of discovery.
-  std::vector<const Owner*> seen_;
+  std::vector<const Owner*> visited_;
 };
 
 }  // namespace quorate::service::lock

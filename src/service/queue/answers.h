@@ -57,23 +57,24 @@ struct MessageCounts {
                                  .metric = "dead_messages"};
   static constexpr Rule kBytes = {.text = "Bytes of messages.", .metric = "bytes"};
   static constexpr Rule kProduced = {
-      .text = "Messages sent.", .metric = "produced", .counter = true};
+      .text = "Messages sent.", .metric = "produced", .is_counter = true};
   static constexpr Rule kDelivered = {
-      .text = "Deliveries.", .metric = "delivered", .counter = true};
+      .text = "Deliveries.", .metric = "delivered", .is_counter = true};
   static constexpr Rule kRedelivered = {
       .text = "Deliveries of messages that had been delivered before.",
       .metric = "redelivered",
-      .counter = true};
-  static constexpr Rule kAcknowledged = {
-      .text = "Messages that consumers acknowledged.", .metric = "acknowledged", .counter = true};
+      .is_counter = true};
+  static constexpr Rule kAcknowledged = {.text = "Messages that consumers acknowledged.",
+                                         .metric = "acknowledged",
+                                         .is_counter = true};
   static constexpr Rule kExpired = {
-      .text = "Messages whose TTL expired.", .metric = "expired", .counter = true};
+      .text = "Messages whose TTL expired.", .metric = "expired", .is_counter = true};
   static constexpr Rule kDied = {
-      .text = "Messages that reached the delivery limit.", .metric = "died", .counter = true};
+      .text = "Messages that reached the delivery limit.", .metric = "died", .is_counter = true};
   static constexpr Rule kDropped = {
       .text = "Messages that were purged, or evicted from a full queue.",
       .metric = "dropped",
-      .counter = true};
+      .is_counter = true};
 
   uint64_t waiting = 0;  // includes messages held back by an earlier one with the same key
   uint64_t delayed = 0;
@@ -132,19 +133,19 @@ struct ProduceResult {
     }
   };
   [[nodiscard]] ClientForm shown() const {
-    ClientForm shown;
-    for (const ProducedId& place : messages) {
-      shown.ids.push_back(place.id);
-      if (!place.is_new) {
-        ++shown.known;
+    ClientForm form;
+    for (const ProducedId& produced : messages) {
+      form.ids.push_back(produced.id);
+      if (!produced.is_new) {
+        ++form.known;
       }
     }
-    return shown;
+    return form;
   }
   bool operator==(const ProduceResult&) const = default;
 };
 
-inline constexpr Rule kLeaseEnd = {.left = "lease_left", .omit_default = true};
+inline constexpr Rule kLeaseEnd = {.remaining_field = "lease_left", .omit_default = true};
 struct ConsumeResult {
   QueueIncarnation queue = {};
   Stamp lease_end = {};
@@ -197,11 +198,11 @@ struct ConsumeResult {
     }
   };
   [[nodiscard]] ClientForm shown() const {
-    ClientForm shown{{}, messages.empty() ? Stamp() : lease_end, stale};
+    ClientForm form{{}, messages.empty() ? Stamp() : lease_end, stale};
     for (const MessageView& message : messages) {
-      shown.messages.push_back(delivery_of(message));
+      form.messages.push_back(delivery_of(message));
     }
-    return shown;
+    return form;
   }
   bool operator==(const ConsumeResult&) const = default;
 };
@@ -248,7 +249,7 @@ struct RunDueResult {
   bool operator==(const RunDueResult&) const = default;
 };
 
-inline constexpr Rule kOldest = {.age = "oldest_age", .omit_default = true};
+inline constexpr Rule kOldest = {.age_field = "oldest_age", .omit_default = true};
 struct QueueDetails {
   QueueIncarnation number = {};
   Settings settings = {};

@@ -16,7 +16,7 @@
 namespace quorate::service::queue {
 namespace {
 
-std::unique_ptr<AnyMachine> make() { return host<State>(); }
+std::unique_ptr<AnyMachine> make() { return make_machine_adapter<State>(); }
 
 std::string shown(const Result<ConsumeResult>& answer) {
   if (!answer.ok()) {
@@ -44,7 +44,7 @@ class QueueApiTest : public ::testing::Test {
   void send(std::string_view body) { (void)call(Produce{"q", {{.body = body}}}); }
   uint64_t consume(std::string& printed, uint64_t limit = 1, Instant until = kSoon,
                    CallOptions options = {}) {
-    options.until = until;
+    options.wait_until = until;
     return api.call(Consume{.queue = "q", .limit = limit}, options,
                     [&printed](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                       printed = shown(answer);
@@ -77,7 +77,7 @@ TEST_F(QueueApiTest, one_command_acknowledges_a_message_and_delivers_the_next_of
   const Consume next = {.queue = "q", .ack = {*Receipt::parse("1-1-1")}};
   EXPECT_EQ(call(next)->messages.size(), 1u);
   EXPECT_EQ(group.index, before.next());
-  EXPECT_EQ(call(next, {.until = kSoon})->stale, next.ack) << "a stale receipt ends the wait";
+  EXPECT_EQ(call(next, {.wait_until = kSoon})->stale, next.ack) << "a stale receipt ends the wait";
   EXPECT_EQ(counts().acknowledged, 1u);
 }
 
@@ -203,7 +203,7 @@ TEST_F(QueueApiTest, a_response_after_the_api_is_destroyed_is_harmless) {
   group.holds_answers = true;
   {
     Api<State> other(group);
-    (void)other.call(Consume{.queue = "q"}, {.until = kSoon},
+    (void)other.call(Consume{.queue = "q"}, {.wait_until = kSoon},
                      [this](const Result<ConsumeResult>&, const AnswerOrigin&) { a = "answered"; });
     other.call(Purge{.queue = "q"}, {},
                [this](const Result<BulkOperationResult>&, const AnswerOrigin&) { a = "answered"; });

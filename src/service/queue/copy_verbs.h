@@ -101,7 +101,7 @@ struct Restore {
       io("age", self.age, kAge);
       io("dead_for", self.dead_for, kDeadFor);
     }
-    [[nodiscard]] FieldError error() const { return headers_error(headers); }
+    [[nodiscard]] FieldError error() const { return validate_headers(headers); }
     bool operator==(const Message&) const = default;
   };
   struct DedupEntry {
@@ -145,7 +145,7 @@ struct Restore {
     io("ids", self.ids, kIds);
     io("through", self.through, kThrough);
   }
-  [[nodiscard]] FieldError error() const { return bodies_error(messages); }
+  [[nodiscard]] FieldError error() const { return validate_bodies(messages); }
   bool operator==(const Restore&) const = default;
 };
 

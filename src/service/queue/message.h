@@ -59,7 +59,7 @@ enum class MessageState : uint8_t {
   kDead = 3,
 };
 
-inline constexpr Rule kUntil = {.left = "until_left", .omit_default = true};
+inline constexpr Rule kUntil = {.remaining_field = "until_left", .omit_default = true};
 struct MessageView {
   MessageId id = {};
   MessageState state = MessageState::kWaiting;

@@ -30,13 +30,13 @@ inline constexpr Rule kLease = {
     .max = limits::kSessionTtlMillisMax,
     .text = "How long the messages are leased to the consumer; 0 uses the queue's default.",
     .example = R"("30s")",
-    .or_zero = true};
+    .allows_zero = true};
 inline constexpr Rule kReceipt = {.example = R"("1-17-42")"};
 inline constexpr Rule kReceipts = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .text = "Receipts of the deliveries, as consume returned them.",
-                                   .each = &kReceipt};
-[[nodiscard]] inline FieldError headers_error(const std::vector<MessageHeader>& headers) {
+                                   .item_rule = &kReceipt};
+[[nodiscard]] inline FieldError validate_headers(const std::vector<MessageHeader>& headers) {
   size_t bytes = 0;
   for (const MessageHeader& header : headers) {
     if (!is_utf8(header.name)) {
@@ -55,7 +55,7 @@ inline constexpr Rule kReceipts = {.min = 1,
 }
 
 template <class Message>
-[[nodiscard]] FieldError bodies_error(const std::vector<Message>& messages) {
+[[nodiscard]] FieldError validate_bodies(const std::vector<Message>& messages) {
   size_t bytes = 0;
   for (const Message& message : messages) {
     bytes += message.body.size();
@@ -119,7 +119,7 @@ struct Produce {
       io("ttl", self.ttl, kTtl);
       io("id", self.dedup, kId);
     }
-    [[nodiscard]] FieldError error() const { return headers_error(headers); }
+    [[nodiscard]] FieldError error() const { return validate_headers(headers); }
     bool operator==(const Message&) const = default;
   };
   static constexpr Rule kMessages = {
@@ -131,7 +131,7 @@ struct Produce {
     io("queue", self.queue, kQueueName);
     io("messages", self.messages, kMessages);
   }
-  [[nodiscard]] FieldError error() const { return bodies_error(messages); }
+  [[nodiscard]] FieldError error() const { return validate_bodies(messages); }
   bool operator==(const Produce&) const = default;
 };
 
@@ -162,7 +162,7 @@ struct Append {
   static constexpr Rule kBodies = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .text = "The messages, in order. Each may contain any bytes.",
-                                   .each = &kBody};
+                                   .item_rule = &kBody};
 
   std::string_view queue = {};
   std::string_view writer = {};
@@ -193,7 +193,7 @@ struct Append {
 // Returns the key under which a blocked consumer waits (see Waiters). The key has the queue's name
 // and the number of partitions that the consumer assumes. If the queue has a different number,
 // State::ready() wakes the consumer. Its next Consume then fails and reports the correct number.
-[[nodiscard]] inline std::string awaited(std::string_view queue, uint64_t partitions) {
+[[nodiscard]] inline std::string consumer_wait_key(std::string_view queue, uint64_t partitions) {
   std::string subject;
   Writer(subject).varint(partitions);
   subject.append(queue);
@@ -227,7 +227,7 @@ struct Consume {
       .text =
           "Receipts to acknowledge first. If some are stale, the response lists them in `stale` "
           "and does not wait for a message.",
-      .each = &kReceipt};
+      .item_rule = &kReceipt};
 
   std::string_view queue = {};
   uint64_t limit = 1;
@@ -242,7 +242,7 @@ struct Consume {
     io("removes", self.removes, kInternal);
   }
   [[nodiscard]] uint64_t demand() const { return limit; }
-  [[nodiscard]] std::string subject() const { return awaited(queue, 1); }
+  [[nodiscard]] std::string subject() const { return consumer_wait_key(queue, 1); }
   [[nodiscard]] static bool is_empty(const ConsumeResult& answer) {
     return answer.messages.empty() && answer.stale.empty();
   }
@@ -263,7 +263,7 @@ struct Ack {
       .http = "POST /v1/queues/{queue...}/ack",
       .reply = "done",
       .cli_text = "acknowledged {done}",
-      .undone = "stale"};
+      .unprocessed_field = "stale"};
 
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};
@@ -282,7 +282,7 @@ struct Nack {
       .rights = kToConsume,
       .reply = "done",
       .cli_text = "returned {done}",
-      .undone = "stale"};
+      .unprocessed_field = "stale"};
   static constexpr Rule kDelay = {
       .text = "Deliver the messages again after this delay (default: no delay).",
       .example = R"("10s")"};
@@ -319,7 +319,7 @@ struct Extend {
       .rights = kToConsume,
       .reply = "done",
       .cli_text = "extended {done}",
-      .undone = "stale"};
+      .unprocessed_field = "stale"};
 
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};

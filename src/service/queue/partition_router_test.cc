@@ -22,7 +22,7 @@ namespace {
 class ManyGroups final : public Proposer, public AnswerSink {
  public:
   explicit ManyGroups(uint32_t count) {
-    registry_.add(ServiceId::kQueue, [] { return host<State>(); });
+    registry_.add(ServiceId::kQueue, [] { return make_machine_adapter<State>(); });
     for (uint32_t group = 1; group <= count; ++group) {
       groups_.push_back(std::make_unique<GroupMachine>(registry_, GroupId(group)));
     }
@@ -61,7 +61,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
   }
   [[nodiscard]] uint32_t groups() const override { return static_cast<uint32_t>(groups_.size()); }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
-    return GroupId(1 + share_of_slot(slot, groups()));
+    return GroupId(1 + partition_of_slot(slot, groups()));
   }
   void on_answer(size_t, const Status& status, std::string_view answer) override {
     status_ = status;
@@ -124,7 +124,7 @@ TEST_F(PartitionRouterTest, a_node_that_is_cut_off_does_not_report_that_the_part
   }
   const Instant until = Instant() + Duration::seconds(1);
   std::vector<Code> codes;
-  (void)api.call(Consume{.queue = "q"}, {.until = until},
+  (void)api.call(Consume{.queue = "q"}, {.wait_until = until},
                  [&codes](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                    codes.push_back(answer.status().code());
                  });
@@ -143,7 +143,7 @@ TEST_F(PartitionRouterTest, a_consume_acknowledges_in_all_partitions_before_it_w
     }
     groups.reads_here = has_replica;
     Api<State> other(groups);
-    const CallOptions waits = {.until = Instant() + Duration::seconds(1)};
+    const CallOptions waits = {.wait_until = Instant() + Duration::seconds(1)};
     const uint64_t id = other.call(
         next, waits, [](const Result<ConsumeResult>&, const AnswerOrigin&) { ADD_FAILURE(); });
     EXPECT_EQ(call(Info{"q"})->counts.in_flight, 0u);
@@ -156,7 +156,7 @@ TEST_F(PartitionRouterTest, a_consume_acknowledges_in_all_partitions_before_it_w
 
 TEST_F(PartitionRouterTest, a_consume_that_may_have_removed_a_message_is_not_repeated) {
   groups.failing[api.group_of("q")] = Status(Code::kUnknownOutcome, "the leader has changed");
-  const CallOptions waits = {.until = Instant() + Duration::seconds(1)};
+  const CallOptions waits = {.wait_until = Instant() + Duration::seconds(1)};
   EXPECT_EQ(call(Consume{.queue = "q", .removes = true}, waits).status().code(),
             Code::kUnknownOutcome);
 }
@@ -184,7 +184,7 @@ TEST_F(PartitionRouterTest, a_retried_produce_is_deduplicated_despite_a_stale_pa
                          again.push_back(answer);
                        });
   }
-  EXPECT_EQ(row_of(again.at(0).status().code()).retry, RetrySafety::kSafe);
+  EXPECT_EQ(info_of(again.at(0).status().code()).retry, RetrySafety::kSafe);
   ASSERT_TRUE(again.at(1).ok());
   EXPECT_EQ(*again[1], *first);
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 5u);
@@ -333,7 +333,7 @@ TEST_F(PartitionRouterTest, a_message_in_any_partition_wakes_a_waiting_consumer_
   std::string heard;
   const Instant until = Instant::from_nanos(1'000'000'000);
   const auto wait = [&] {
-    return api.call(Consume{.queue = "q"}, {.until = until},
+    return api.call(Consume{.queue = "q"}, {.wait_until = until},
                     [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                       heard = answer->messages.empty() ? "nothing" : answer->messages[0].body;
                     });
@@ -375,7 +375,7 @@ TEST_F(PartitionRouterTest, a_leaderless_group_does_not_block_the_other_partitio
   size_t heard = 0;
   const Instant until = Instant::from_nanos(1'000'000'000);
   for (int client = 0; client < 2; ++client) {
-    (void)api.call(Consume{.queue = "q"}, {.until = until},
+    (void)api.call(Consume{.queue = "q"}, {.wait_until = until},
                    [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                      heard += answer->messages.size();
                    });
@@ -527,7 +527,7 @@ TEST_F(PartitionRouterTest, a_waiting_consumer_detects_repartitioning_at_once) {
   const Instant until = Instant::from_nanos(1'000'000'000);
   for (const uint64_t partitions : {3, 1, 2}) {
     heard.clear();
-    (void)api.call(Consume{.queue = "q"}, {.until = until},
+    (void)api.call(Consume{.queue = "q"}, {.wait_until = until},
                    [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                      heard = answer->messages.empty() ? "nothing" : answer->messages[0].body;
                    });
@@ -619,7 +619,7 @@ TEST_F(PartitionRouterTest, a_late_retry_of_a_produce_returns_the_original_messa
     ASSERT_TRUE(first.ok()) << first.status().to_string();
     for (const int late : {1, 20}) {
       const Result<ProduceResult> again =
-          call(produce, {.key = repeated(key, Duration::seconds(late))});
+          call(produce, {.key = key_for_retry(key, Duration::seconds(late))});
       ASSERT_TRUE(again.ok()) << again.status().to_string();
       EXPECT_EQ(again->messages, first->messages);
     }
@@ -636,7 +636,7 @@ TEST_F(PartitionRouterTest, a_consumer_of_a_node_without_a_replica_finds_all_par
   size_t heard = 0;
   for (const Instant until : {Instant(), Instant::from_nanos(1'000'000'000)}) {
     Api<State> elsewhere{groups};
-    (void)elsewhere.call(Consume{.queue = "q"}, {.until = until},
+    (void)elsewhere.call(Consume{.queue = "q"}, {.wait_until = until},
                          [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                            heard += answer->messages.size();
                          });

@@ -62,54 +62,56 @@ struct Partitions {
 };
 
 [[nodiscard]] inline uint64_t partition_of(std::string_view key, uint64_t partitions) {
-  return share_of_slot(slot_of(key), static_cast<uint32_t>(partitions));
+  return partition_of_slot(slot_of(key), static_cast<uint32_t>(partitions));
 }
 [[nodiscard]] inline uint64_t partition_of(MessageId id, uint64_t partitions) {
   return id.value() % partitions;
 }
 
 // The error for an attempt to change the number of partitions.
-[[nodiscard]] inline Status has_partitions(uint64_t partitions) {
+[[nodiscard]] inline Status partition_count_fixed_error(uint64_t partitions) {
   return Status(Code::kPreconditionFailed,
                 "the queue has " + std::to_string(partitions) +
                     " partitions: remove it first to choose another number");
 }
 // The error for an attempt to drop a queue that has messages.
-[[nodiscard]] inline Status not_empty(uint64_t living, uint64_t dead) {
+[[nodiscard]] inline Status not_empty_error(uint64_t live_count, uint64_t dead) {
   return Status(Code::kPreconditionFailed, "the queue is not empty: purge its " +
-                                               std::to_string(living) + " living and " +
+                                               std::to_string(live_count) + " living and " +
                                                std::to_string(dead) + " dead messages first");
 }
 
-// The part of a batch command that goes to one partition. `places` holds the index that each item
-// had in the original command, so that the results can be put back in order.
+// The part of a batch command that goes to one partition. `original_indexes` holds the index that
+// each item had in the original command, so that the results can be put back in order.
 template <class V>
 struct PartitionBatch {
   uint64_t partition = 0;
   V verb = {};
-  std::vector<size_t> places = {};
+  std::vector<size_t> original_indexes = {};
 };
 
 // Splits a batch command into one smaller command (PartitionBatch) per partition. `choose(item)`
-// returns an item's partition. Each new command starts as a copy of `rest`, the original command
-// without its items. The partition's items are then added to the member that `list` points to.
+// returns an item's partition. Each new command starts as a copy of `base_command`, the original
+// command without its items. The partition's items are then added to the member that `list` points
+// to.
 template <class V, class Item, class Choose>
-[[nodiscard]] std::vector<PartitionBatch<V>> split(const V& rest, std::vector<Item> V::*list,
+[[nodiscard]] std::vector<PartitionBatch<V>> split(const V& base_command,
+                                                   std::vector<Item> V::*list,
                                                    const std::vector<Item>& items, Choose choose) {
-  std::vector<PartitionBatch<V>> shares;
+  std::vector<PartitionBatch<V>> batches;
   for (size_t at = 0; at < items.size(); ++at) {
     const uint64_t partition = choose(items[at]);
-    auto share = shares.begin();
-    while (share != shares.end() && share->partition != partition) {
-      ++share;
+    auto batch = batches.begin();
+    while (batch != batches.end() && batch->partition != partition) {
+      ++batch;
     }
-    if (share == shares.end()) {
-      share = shares.insert(shares.end(), {.partition = partition, .verb = rest});
+    if (batch == batches.end()) {
+      batch = batches.insert(batches.end(), {.partition = partition, .verb = base_command});
     }
-    (share->verb.*list).push_back(items[at]);
-    share->places.push_back(at);
+    (batch->verb.*list).push_back(items[at]);
+    batch->original_indexes.push_back(at);
   }
-  return shares;
+  return batches;
 }
 
 }  // namespace quorate::service::queue

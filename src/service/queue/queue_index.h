@@ -2,9 +2,9 @@
 // The in-memory indexes of a queue, which are derived from its stored messages. A stored message is
 // "live" unless it has been dead-lettered. Invariants:
 //
-//   1. Queue::turns contains exactly the messages that can be delivered now: they are waiting, and
+//   1. Queue::ready contains exactly the messages that can be delivered now: they are waiting, and
 //      no earlier live message has the same key.
-//   2. Queue::lines has an entry for each key with live messages, which lists all of them.
+//   2. Queue::ids_by_key has an entry for each key with live messages, which lists all of them.
 //   3. Each live (not dead) message is counted once: as waiting, delayed or in flight.
 #pragma once
 
@@ -41,68 +41,68 @@ class ReadySet {
   [[nodiscard]] size_t size() const { return size_; }
   // REQUIRES: !empty().
   [[nodiscard]] DeliverySortKey first() const {
-    const auto& [place, bits] = *runs_.begin();
+    const auto& [position, bits] = *bitmaps_.begin();
     const auto bit = static_cast<uint64_t>(std::countr_zero(bits));
-    return {place.rank, MessageId(place.run * kRun + bit)};
+    return {position.rank, MessageId(position.block * kRun + bit)};
   }
   // Adds a message to the set; does nothing if it is there already.
-  void insert(const DeliverySortKey& turn) {
-    uint64_t& bits = runs_[place_of(turn)];
-    if ((bits & bit_of(turn)) == 0) {
+  void insert(const DeliverySortKey& key) {
+    uint64_t& bits = bitmaps_[position_of(key)];
+    if ((bits & bit_of(key)) == 0) {
       ++size_;
     }
-    bits |= bit_of(turn);
+    bits |= bit_of(key);
   }
   // Removes a message from the set; does nothing if it is not there.
-  void erase(const DeliverySortKey& turn) {
-    const auto found = runs_.find(place_of(turn));
-    if (found == runs_.end() || (found->second & bit_of(turn)) == 0) {
+  void erase(const DeliverySortKey& key) {
+    const auto found = bitmaps_.find(position_of(key));
+    if (found == bitmaps_.end() || (found->second & bit_of(key)) == 0) {
       return;
     }
     --size_;
-    found->second &= ~bit_of(turn);
+    found->second &= ~bit_of(key);
     if (found->second == 0) {
-      runs_.erase(found);
+      bitmaps_.erase(found);
     }
   }
   // Returns an estimate, which assumes 48 bytes of overhead per std::map node.
-  [[nodiscard]] size_t memory_bytes() const { return runs_.size() * (sizeof(RunPosition) + 48); }
+  [[nodiscard]] size_t memory_bytes() const { return bitmaps_.size() * (sizeof(RunPosition) + 48); }
   bool operator==(const ReadySet&) const = default;
 
  private:
   static constexpr uint64_t kRun = 64;
   struct RunPosition {
     uint64_t rank = 0;
-    uint64_t run = 0;
+    uint64_t block = 0;
     auto operator<=>(const RunPosition&) const = default;
   };
-  [[nodiscard]] static RunPosition place_of(const DeliverySortKey& turn) {
-    return {turn.rank, turn.id.value() / kRun};
+  [[nodiscard]] static RunPosition position_of(const DeliverySortKey& key) {
+    return {key.rank, key.id.value() / kRun};
   }
-  [[nodiscard]] static uint64_t bit_of(const DeliverySortKey& turn) {
-    return uint64_t{1} << (turn.id.value() % kRun);
+  [[nodiscard]] static uint64_t bit_of(const DeliverySortKey& key) {
+    return uint64_t{1} << (key.id.value() % kRun);
   }
 
-  std::map<RunPosition, uint64_t> runs_;
+  std::map<RunPosition, uint64_t> bitmaps_;
   size_t size_ = 0;
 };
 
-[[nodiscard]] inline DeliverySortKey turn_of(const MessageRecord& message, MessageId id) {
+[[nodiscard]] inline DeliverySortKey delivery_key_of(const MessageRecord& message, MessageId id) {
   return {limits::kQueuePriorityMax - message.priority, id};
 }
 
 struct Queue {
   std::string_view name = {};  // points into the key of the map
   QueueRecord record = {};
-  ReadySet turns = {};
+  ReadySet ready = {};
   // For each ordering key, the ids of its live messages. Only the first one may be delivered.
-  std::map<std::string, std::set<MessageId>, std::less<>> lines = {};
-  uint64_t living_bytes = 0;  // size of the records and bodies of live messages
-  bool is_touched = false;    // the record has changed and must be saved
+  std::map<std::string, std::set<MessageId>, std::less<>> ids_by_key = {};
+  uint64_t live_bytes = 0;  // size of the records and bodies of live messages
+  bool is_dirty = false;    // the record has changed and must be saved
 
   [[nodiscard]] MessageCounts& counts() { return record.counts; }
   [[nodiscard]] const MessageCounts& counts() const { return record.counts; }
-  [[nodiscard]] uint64_t living() const {
+  [[nodiscard]] uint64_t live_count() const {
     return counts().waiting + counts().delayed + counts().in_flight;
   }
 };

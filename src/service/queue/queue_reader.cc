@@ -14,28 +14,29 @@ namespace {
 class MessageCursor {
  public:
   MessageCursor(const Table& table, RecordKind kind, QueueIncarnation queue, MessageId after)
-      : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
+      : prefix_(prefix_of(kind, queue)),
+        cursor_(table.at_or_after(key_of(kind, queue, after.next()))) {
     parse_id();
   }
   // Returns the id of the current message, or an unset id after the last one.
   [[nodiscard]] MessageId id() const { return id_; }
-  [[nodiscard]] std::string_view record() const { return at_.record(); }
+  [[nodiscard]] std::string_view record() const { return cursor_.record(); }
   void next() {
-    at_.next();
+    cursor_.next();
     parse_id();
   }
 
  private:
   void parse_id() {
-    ParsedTableKey parts;
-    const bool is_there = at_.valid() && at_.key().starts_with(prefix_);
-    const bool is_key = is_there && parse_key(at_.key(), parts);
-    ASSERT(is_key == is_there);
-    id_ = parts.id;
+    ParsedTableKey parsed_key;
+    const bool is_in_range = cursor_.valid() && cursor_.key().starts_with(prefix_);
+    const bool is_valid_key = is_in_range && parse_key(cursor_.key(), parsed_key);
+    ASSERT(is_valid_key == is_in_range);
+    id_ = parsed_key.id;
   }
 
   const std::string prefix_;
-  Table::Cursor at_;
+  Table::Cursor cursor_;
   MessageId id_;
 };
 
@@ -44,15 +45,15 @@ class MessageCursor {
 MessageRecord QueueReader::message_of(MessageId id) const {
   const auto record = table_.find(key_of(RecordKind::kMessage, queue_.record.number, id));
   ASSERT(record.has_value());
-  return parsed<MessageRecord>(*record);
+  return parse_trusted<MessageRecord>(*record);
 }
 
 DeliveryState QueueReader::delivery_state_of(MessageId id) const {
   const auto record = table_.find(key_of(RecordKind::kDeliveryState, queue_.record.number, id));
-  return record.has_value() ? parsed<DeliveryState>(*record) : DeliveryState();
+  return record.has_value() ? parse_trusted<DeliveryState>(*record) : DeliveryState();
 }
 
-void QueueReader::fetch(MessageRecord& message) const {
+void QueueReader::load_spilled_body(MessageRecord& message) const {
   if (!message.spilled.none()) {
     decode_spilled(spill_.read(message.spilled), message);
   }
@@ -60,7 +61,7 @@ void QueueReader::fetch(MessageRecord& message) const {
 
 MessageView QueueReader::view(MessageId id, MessageRecord message,
                               const DeliveryState& delivery_state) const {
-  fetch(message);
+  load_spilled_body(message);
   return view_of(id, message, delivery_state);
 }
 
@@ -71,8 +72,8 @@ QueueDetails QueueReader::details() const {
   const std::string prefix = prefix_of(RecordKind::kMessage, queue_.record.number);
   const Table::Cursor first = table_.at_or_after(prefix);
   if (first.valid() && first.key().starts_with(prefix)) {
-    MessageRecord oldest = parsed<MessageRecord>(first.record());
-    fetch(oldest);
+    MessageRecord oldest = parse_trusted<MessageRecord>(first.record());
+    load_spilled_body(oldest);
     details.oldest = oldest.produced_at;
   }
   return details;
@@ -84,58 +85,58 @@ MessagePage QueueReader::peek(const Peek& query) const {
   const std::string prefix = prefix_of(kind, queue_.record.number);
   MessagePage page;
   size_t bytes = 0;  // an estimate for the page that is merged from all partitions
-  for (Table::Cursor at =
+  for (Table::Cursor cursor =
            table_.at_or_after(key_of(kind, queue_.record.number, query.after.next()));
-       at.valid() && at.key().starts_with(prefix); at.next()) {
-    ParsedTableKey parts;
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    ParsedTableKey parsed_key;
     MessageRecord message;
     DeliveryState delivery_state;
-    const bool is_whole =
-        parse_key(at.key(), parts) &&
-        (kind == RecordKind::kDead ? parse_dead(at.record(), delivery_state, message)
-                                   : parse(at.record(), message));
-    ASSERT(is_whole);
-    bytes += (at.record().size() + message.spilled.bytes) * queue_.record.settings.partitions;
+    const bool is_valid =
+        parse_key(cursor.key(), parsed_key) &&
+        (kind == RecordKind::kDead ? parse_dead_letter(cursor.record(), delivery_state, message)
+                                   : parse(cursor.record(), message));
+    ASSERT(is_valid);
+    bytes += (cursor.record().size() + message.spilled.bytes) * queue_.record.settings.partitions;
     if (page.messages.size() == max || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
       page.more = true;
       break;
     }
     if (kind != RecordKind::kDead) {
-      delivery_state = delivery_state_of(parts.id);
+      delivery_state = delivery_state_of(parsed_key.id);
     }
-    page.messages.push_back(view(parts.id, message, delivery_state));
+    page.messages.push_back(view(parsed_key.id, message, delivery_state));
   }
   return page;
 }
 
-ExportPage QueueReader::copy(const Export& query) const {
+ExportPage QueueReader::export_page(const Export& query) const {
   ExportPage page{.through = query.through};
   if (page.through.none()) {
-    if (!copy_messages(query.after, page)) {
+    if (!export_messages(query.after, page)) {
       page.more = true;
       return page;
     }
     page.through = queue_.record.last_message;
   }
-  page.more = !copy_ids(query.after_id, page);
+  page.more = !export_dedup_ids(query.after_id, page);
   return page;
 }
 
 // Fills one page of a queue's backup with live and dead messages together, in the order of their
 // ids. A message keeps its id when it becomes a dead letter, so it is copied exactly once even if
 // that happens between two pages.
-bool QueueReader::copy_messages(MessageId after, ExportPage& page) const {
-  MessageCursor living(table_, RecordKind::kMessage, queue_.record.number, after);
+bool QueueReader::export_messages(MessageId after, ExportPage& page) const {
+  MessageCursor live(table_, RecordKind::kMessage, queue_.record.number, after);
   MessageCursor dead(table_, RecordKind::kDead, queue_.record.number, after);
   size_t bytes = 0;
-  while (!living.id().none() || !dead.id().none()) {
-    const bool is_dead = living.id().none() || (!dead.id().none() && dead.id() < living.id());
-    MessageCursor& next = is_dead ? dead : living;
+  while (!live.id().none() || !dead.id().none()) {
+    const bool is_dead = live.id().none() || (!dead.id().none() && dead.id() < live.id());
+    MessageCursor& next = is_dead ? dead : live;
     MessageRecord message;
     DeliveryState delivery_state;
-    const bool is_whole = is_dead ? parse_dead(next.record(), delivery_state, message)
+    const bool is_valid = is_dead ? parse_dead_letter(next.record(), delivery_state, message)
                                   : parse(next.record(), message);
-    ASSERT(is_whole);
+    ASSERT(is_valid);
     bytes += next.record().size() + message.spilled.bytes;
     if (page.messages.size() == limits::kBatchItemsMax ||
         (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
@@ -150,24 +151,24 @@ bool QueueReader::copy_messages(MessageId after, ExportPage& page) const {
   return true;
 }
 
-bool QueueReader::copy_ids(std::string_view after, ExportPage& page) const {
+bool QueueReader::export_dedup_ids(std::string_view after, ExportPage& page) const {
   const std::string prefix = prefix_of(RecordKind::kDedup, queue_.record.number);
   const std::string begin = key_of(RecordKind::kDedup, queue_.record.number, after);
   // The number of deduplication ids that still fit into this page of the backup.
-  size_t steps = limits::kBatchItemsMax;
-  for (Table::Cursor at = table_.at_or_after(begin); at.valid() && at.key().starts_with(prefix);
-       at.next()) {
-    if (at.key() == begin) {
+  size_t remaining = limits::kBatchItemsMax;
+  for (Table::Cursor cursor = table_.at_or_after(begin);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    if (cursor.key() == begin) {
       continue;
     }
-    if (steps-- == 0) {
+    if (remaining-- == 0) {
       return false;
     }
-    ParsedTableKey parts;
-    const bool is_key = parse_key(at.key(), parts);
-    ASSERT(is_key);
-    const DedupRecord dedup = parsed<DedupRecord>(at.record());
-    page.ids.push_back({parts.name, dedup.message, dedup.end});
+    ParsedTableKey parsed_key;
+    const bool is_valid_key = parse_key(cursor.key(), parsed_key);
+    ASSERT(is_valid_key);
+    const DedupRecord dedup = parse_trusted<DedupRecord>(cursor.record());
+    page.ids.push_back({parsed_key.name, dedup.message, dedup.end});
   }
   return true;
 }

@@ -25,19 +25,19 @@ class QueueReader {
   [[nodiscard]] MessageRecord message_of(MessageId id) const;
   [[nodiscard]] DeliveryState delivery_state_of(MessageId id) const;
   // Loads the body of the message if it is stored in the spill, which may read from disk.
-  void fetch(MessageRecord& message) const;
+  void load_spilled_body(MessageRecord& message) const;
   // Returns the message as clients see it, including its body.
   [[nodiscard]] MessageView view(MessageId id, MessageRecord message,
                                  const DeliveryState& delivery_state) const;
 
   [[nodiscard]] QueueDetails details() const;
   [[nodiscard]] MessagePage peek(const Peek& query) const;
-  [[nodiscard]] ExportPage copy(const Export& query) const;
+  [[nodiscard]] ExportPage export_page(const Export& query) const;
 
  private:
   // Both functions add items to a page of a backup, and return false if not all of them fit.
-  [[nodiscard]] bool copy_messages(MessageId after, ExportPage& page) const;
-  [[nodiscard]] bool copy_ids(std::string_view after, ExportPage& page) const;
+  [[nodiscard]] bool export_messages(MessageId after, ExportPage& page) const;
+  [[nodiscard]] bool export_dedup_ids(std::string_view after, ExportPage& page) const;
 
   const Table& table_;
   const SpillStore& spill_;

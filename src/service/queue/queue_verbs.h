@@ -251,9 +251,9 @@ struct List {
     for (const QueuePage& page : pages) {
       merged.more = merged.more || page.more;
       for (const QueuePage::Summary& queue : page.queues) {
-        const auto [place, is_new] = queues.emplace(queue.name, queue);
+        const auto [position, is_new] = queues.emplace(queue.name, queue);
         if (!is_new) {
-          add_up(queue.counts, place->second.counts);
+          add_up(queue.counts, position->second.counts);
         }
       }
     }

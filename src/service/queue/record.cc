@@ -13,7 +13,7 @@ constexpr uint8_t kPriorityMask = 0x0f;
 
 }  // namespace
 
-std::string numbers_key() { return std::string(1, static_cast<char>(RecordKind::kNumbers)); }
+std::string counters_key() { return std::string(1, static_cast<char>(RecordKind::kNumbers)); }
 
 std::string queue_key(std::string_view name) {
   std::string key(1, static_cast<char>(RecordKind::kQueue));
@@ -40,30 +40,30 @@ std::string key_of(RecordKind kind, QueueIncarnation queue, std::string_view nam
   return key;
 }
 
-bool parse_key(std::string_view key, ParsedTableKey& parts) {
+bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   Reader reader(key);
   const uint8_t kind = reader.u8();
   if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kWriter)) {
     return false;
   }
-  parts.kind = static_cast<RecordKind>(kind);
-  switch (parts.kind) {
+  parsed_key.kind = static_cast<RecordKind>(kind);
+  switch (parsed_key.kind) {
     case RecordKind::kNumbers: return reader.done();
     case RecordKind::kQueue:
-      parts.name = reader.rest();
-      return !parts.name.empty() && parts.name.size() <= limits::kNameBytesMax;
+      parsed_key.name = reader.rest();
+      return !parsed_key.name.empty() && parsed_key.name.size() <= limits::kNameBytesMax;
     case RecordKind::kMessage:
     case RecordKind::kDeliveryState:
     case RecordKind::kDead:
-      parts.queue = reader.id<QueueIncarnation>();
-      parts.id = MessageId(__builtin_bswap64(reader.u64()));
-      return reader.done() && !parts.queue.none() && !parts.id.none();
+      parsed_key.queue = reader.id<QueueIncarnation>();
+      parsed_key.id = MessageId(__builtin_bswap64(reader.u64()));
+      return reader.done() && !parsed_key.queue.none() && !parsed_key.id.none();
     case RecordKind::kDedup:
     case RecordKind::kMark:
     case RecordKind::kWriter:
-      parts.queue = reader.id<QueueIncarnation>();
-      parts.name = reader.rest();
-      return reader.ok() && !parts.queue.none() && !parts.name.empty();
+      parsed_key.queue = reader.id<QueueIncarnation>();
+      parsed_key.name = reader.rest();
+      return reader.ok() && !parsed_key.queue.none() && !parsed_key.name.empty();
   }
   return false;
 }
@@ -83,27 +83,27 @@ static bool read_headers(std::string_view bytes, std::vector<MessageHeader>& hea
 
 std::vector<MessageHeader> decode_headers(std::string_view bytes) {
   std::vector<MessageHeader> headers;
-  const bool is_whole = read_headers(bytes, headers);
-  ASSERT(is_whole);
+  const bool is_valid = read_headers(bytes, headers);
+  ASSERT(is_valid);
   return headers;
 }
 
-bool are_headers(std::string_view bytes) {
+bool are_valid_headers(std::string_view bytes) {
   std::vector<MessageHeader> headers;
   return read_headers(bytes, headers);
 }
 
-std::string encode_head(const MessageRecord& message) {
+std::string encode_without_body(const MessageRecord& message) {
   std::string record;
   Writer writer(record);
-  const bool ends = message.expires_at != Stamp::never();
+  const bool has_expiry = message.expires_at != Stamp::never();
   const bool is_spilled = !message.spilled.none();
-  writer.u8(
-      static_cast<uint8_t>(message.priority | (ends ? kEnds : 0) | (is_spilled ? kIsSpilled : 0)));
+  writer.u8(static_cast<uint8_t>(message.priority | (has_expiry ? kEnds : 0) |
+                                 (is_spilled ? kIsSpilled : 0)));
   if (!is_spilled) {
     writer.stamp(message.produced_at);
   }
-  if (ends) {
+  if (has_expiry) {
     writer.stamp(message.expires_at);
   }
   writer.bytes(message.key);
@@ -130,7 +130,7 @@ void decode_spilled(std::string_view bytes, MessageRecord& message) {
   message.body = reader.rest();
 }
 
-std::string encode_death(const DeliveryState& delivery_state, Stamp at) {
+std::string encode_dead_letter_prefix(const DeliveryState& delivery_state, Stamp at) {
   std::string record;
   Writer writer(record);
   writer.varint(delivery_state.deliveries);
@@ -154,11 +154,11 @@ MessageView view_of(MessageId id, const MessageRecord& message,
 
 bool parse(std::string_view record, MessageRecord& message) {
   Reader reader(record);
-  const uint8_t first = reader.u8();
-  message.priority = first & kPriorityMask;
-  const bool is_spilled = (first & kIsSpilled) != 0;
+  const uint8_t flags = reader.u8();
+  message.priority = flags & kPriorityMask;
+  const bool is_spilled = (flags & kIsSpilled) != 0;
   message.produced_at = is_spilled ? Stamp() : reader.stamp();
-  message.expires_at = (first & kEnds) != 0 ? reader.stamp() : Stamp::never();
+  message.expires_at = (flags & kEnds) != 0 ? reader.stamp() : Stamp::never();
   message.key = reader.bytes();
   message.headers = reader.bytes();
   message.spilled = {};
@@ -167,16 +167,16 @@ bool parse(std::string_view record, MessageRecord& message) {
     message.spilled.checksum = reader.u32();
   }
   message.body = reader.rest();
-  const bool has_one_body =
+  const bool is_body_valid =
       !is_spilled ||
       (message.body.empty() && !message.spilled.none() && message.spilled.bytes > sizeof(Stamp) &&
        message.spilled.bytes - sizeof(Stamp) <= limits::kValueBytesMax);
-  return reader.ok() && has_one_body && (first & ~(kPriorityMask | kEnds | kIsSpilled)) == 0 &&
+  return reader.ok() && is_body_valid && (flags & ~(kPriorityMask | kEnds | kIsSpilled)) == 0 &&
          message.priority <= limits::kQueuePriorityMax;
 }
 
 bool parse(std::string_view record, DeliveryState& delivery_state) {
-  return read_value(record, delivery_state) && !delivery_state.is_fresh() &&
+  return read_value(record, delivery_state) && !delivery_state.is_default() &&
          delivery_state.state != MessageState::kDead &&
          (delivery_state.state == MessageState::kWaiting || delivery_state.until != Stamp::never());
 }
@@ -190,7 +190,8 @@ bool parse(std::string_view record, DedupRecord& dedup) {
   return read_value(record, dedup) && dedup.end != Stamp::never();
 }
 
-bool parse_dead(std::string_view record, DeliveryState& delivery_state, MessageRecord& message) {
+bool parse_dead_letter(std::string_view record, DeliveryState& delivery_state,
+                       MessageRecord& message) {
   Reader reader(record);
   delivery_state.state = MessageState::kDead;
   delivery_state.deliveries = reader.varint();

@@ -53,11 +53,11 @@ enum class RecordKind : char {
 // Returns true for the records that serve to reject duplicate or stale writes: deduplication ids,
 // fencing tokens, and producers' sequence numbers. They expire by their own timer instead of being
 // removed with a message.
-[[nodiscard]] constexpr bool is_memory(RecordKind kind) {
+[[nodiscard]] constexpr bool is_dedup_or_fence(RecordKind kind) {
   return kind == RecordKind::kDedup || kind == RecordKind::kMark || kind == RecordKind::kWriter;
 }
 
-[[nodiscard]] std::string numbers_key();
+[[nodiscard]] std::string counters_key();
 [[nodiscard]] std::string queue_key(std::string_view name);
 // Returns the table key of a message, of its delivery state (kDeliveryState), or of a dead message.
 [[nodiscard]] std::string key_of(RecordKind kind, QueueIncarnation queue, MessageId id);
@@ -74,7 +74,7 @@ struct ParsedTableKey {
   std::string_view name = {};
 };
 // Returns false if the key is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parsed_key);
 
 // The maximum size of a message body that is stored in the table itself. A longer body goes to the
 // SpillStore, which can move it to disk, and the record holds only a reference of about 15 bytes.
@@ -105,7 +105,7 @@ struct DeliveryState {
   Stamp until = {};
   // Returns true if the message was never delayed or delivered. This is the default state, so it is
   // not written to the table.
-  [[nodiscard]] bool is_fresh() const { return *this == DeliveryState(); }
+  [[nodiscard]] bool is_default() const { return *this == DeliveryState(); }
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("deliveries", self.deliveries);
@@ -121,12 +121,12 @@ struct QueueRecord {
   DeliveryNumber last_delivery = {};
   Settings settings = {};
   MessageCounts counts = {};
-  uint64_t partition = 0;   // the index of this partition
-  bool is_leaving = false;  // being dropped; accepts no more messages (Drop::prepares)
+  uint64_t partition = 0;    // the index of this partition
+  bool is_dropping = false;  // being dropped; accepts no more messages (Drop::prepares)
 
   // Allocates the next message id. Ids increase in steps of the partition count, such as 1, 5, 9
   // for four partitions, so that id % partitions always identifies this partition.
-  MessageId take_number() {
+  MessageId allocate_message_id() {
     last_message = last_message + settings.partitions;
     return last_message;
   }
@@ -137,7 +137,7 @@ struct QueueRecord {
     io("settings", self.settings);
     io("counts", self.counts);
     io("partition", self.partition);
-    io("leaving", self.is_leaving);
+    io("leaving", self.is_dropping);
   }
   bool operator==(const QueueRecord&) const = default;
 };
@@ -150,7 +150,7 @@ struct DedupRecord {
 
   // Returns the end of the deduplication window. If the clock has jumped forward since the record
   // was written, the end moves by the same amount, so that a jump cannot shorten the window.
-  [[nodiscard]] Stamp end_at(const ApplyContext& context) const {
+  [[nodiscard]] Stamp adjusted_end(const ApplyContext& context) const {
     return end + (context.clock_jumps - clock_jumps);
   }
   static void fields(auto& self, auto& io) {
@@ -162,35 +162,35 @@ struct DedupRecord {
 };
 
 [[nodiscard]] std::string encode_headers(const std::vector<MessageHeader>& headers);
-// REQUIRES: are_headers(bytes) is true.
+// REQUIRES: are_valid_headers(bytes) is true.
 [[nodiscard]] std::vector<MessageHeader> decode_headers(std::string_view bytes);
-[[nodiscard]] bool are_headers(std::string_view bytes);
+[[nodiscard]] bool are_valid_headers(std::string_view bytes);
 
 // Encodes a message record without the body. If the body is short enough to be stored in the
 // record, the caller appends it.
-[[nodiscard]] std::string encode_head(const MessageRecord& message);
+[[nodiscard]] std::string encode_without_body(const MessageRecord& message);
 // Encodes the prefix that turns a message record into the record of a dead message.
-[[nodiscard]] std::string encode_death(const DeliveryState& delivery_state, Stamp at);
+[[nodiscard]] std::string encode_dead_letter_prefix(const DeliveryState& delivery_state, Stamp at);
 
 // These functions parse untrusted snapshot data and return false if it is malformed. Headers are
-// validated separately by are_headers(), to keep ordinary reads cheap.
+// validated separately by are_valid_headers(), to keep ordinary reads cheap.
 [[nodiscard]] bool parse(std::string_view record, MessageRecord& message);
 [[nodiscard]] bool parse(std::string_view record, DeliveryState& delivery_state);
 [[nodiscard]] bool parse(std::string_view record, QueueRecord& queue);
 [[nodiscard]] bool parse(std::string_view record, DedupRecord& dedup);
 // Parses the record of a dead message. `delivery_state.until` receives the time at which it died.
-[[nodiscard]] bool parse_dead(std::string_view record, DeliveryState& delivery_state,
-                              MessageRecord& message);
+[[nodiscard]] bool parse_dead_letter(std::string_view record, DeliveryState& delivery_state,
+                                     MessageRecord& message);
 
 [[nodiscard]] MessageView view_of(MessageId id, const MessageRecord& message,
                                   const DeliveryState& delivery_state);
 
 // REQUIRES: the record comes from the table, so it is well-formed.
 template <class T>
-[[nodiscard]] T parsed(std::string_view record) {
+[[nodiscard]] T parse_trusted(std::string_view record) {
   T value;
-  const bool is_whole = parse(record, value);
-  ASSERT(is_whole);
+  const bool is_valid = parse(record, value);
+  ASSERT(is_valid);
   return value;
 }
 

@@ -19,19 +19,20 @@ struct SnapshotItemSize {
   SpillHandle body = {};
 };
 
-SnapshotItemSize first_entry(std::string_view image) {
+SnapshotItemSize measure_first_entry(std::string_view image) {
   Reader reader(image);
-  const uint64_t key_bytes_and_one = reader.varint();
-  if (key_bytes_and_one == 0) {  // the trailer: a count and a digest
+  const uint64_t key_size_plus_one = reader.varint();
+  if (key_size_plus_one == 0) {  // the trailer: a count and a digest
     (void)reader.varint();
     (void)reader.u64();
-    return {.bytes = reader.ok() ? image.size() - reader.left() : 0};
+    return {.bytes = reader.ok() ? image.size() - reader.remaining() : 0};
   }
   const uint64_t record_bytes = reader.varint();
-  const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_and_one - 1));
+  const std::string_view key = reader.raw(static_cast<size_t>(key_size_plus_one - 1));
   const std::string_view record = reader.raw(static_cast<size_t>(record_bytes));
-  return reader.ok() ? SnapshotItemSize{image.size() - reader.left(), body_of(key, record)}
-                     : SnapshotItemSize();
+  return reader.ok()
+             ? SnapshotItemSize{image.size() - reader.remaining(), spilled_body_of(key, record)}
+             : SnapshotItemSize();
 }
 
 // Wraps a snapshot of the table, and inserts the long message bodies, which are stored separately
@@ -41,39 +42,39 @@ class SnapshotWithBodies final : public SnapshotSource {
  public:
   SnapshotWithBodies(SpillStore& spill, std::unique_ptr<SnapshotSource> table)
       : spill_(spill), table_(std::move(table)) {
-    spill_.hold();
+    spill_.pin();
   }
   ~SnapshotWithBodies() override {
     table_.reset();
-    spill_.release();
+    spill_.unpin();
   }
 
   // If a message body is corrupted on disk, the process is about to exit. Until then, next() keeps
   // returning true, so that the damaged snapshot is never taken for complete.
   bool next(size_t bytes_target, std::string& out) override {
-    if (left_.empty() && has_more_) {
+    if (remaining_.empty() && has_more_) {
       piece_.clear();
       has_more_ = table_->next(bytes_target, piece_);
-      left_ = piece_;
+      remaining_ = piece_;
     }
     const size_t end = out.size() + bytes_target;
-    while (!left_.empty() && out.size() < end && !spill_.is_damaged()) {
-      const SnapshotItemSize entry = first_entry(left_);
+    while (!remaining_.empty() && out.size() < end && !spill_.is_damaged()) {
+      const SnapshotItemSize entry = measure_first_entry(remaining_);
       ASSERT(entry.bytes != 0, "a chunk of the table's snapshot ends inside an entry");
-      out.append(left_.substr(0, entry.bytes));
-      left_.remove_prefix(entry.bytes);
+      out.append(remaining_.substr(0, entry.bytes));
+      remaining_.remove_prefix(entry.bytes);
       if (!entry.body.none()) {
         (void)spill_.append(entry.body, out);
       }
     }
-    return has_more_ || !left_.empty() || spill_.is_damaged();
+    return has_more_ || !remaining_.empty() || spill_.is_damaged();
   }
 
  private:
   SpillStore& spill_;
   std::unique_ptr<SnapshotSource> table_;
   std::string piece_;
-  std::string_view left_;  // the unprocessed part of piece_
+  std::string_view remaining_;  // the unprocessed part of piece_
   bool has_more_ = true;
 };
 
@@ -85,35 +86,35 @@ std::unique_ptr<SnapshotSource> snapshot_of(Table& table, SpillStore& spill) {
 
 Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
   buffer_.append(piece);
-  std::string_view left = buffer_;
-  while (!left.empty()) {
-    const SnapshotItemSize entry = first_entry(left);
-    const std::string_view rest = left.substr(entry.bytes);
-    const bool is_known = entry.bytes != 0 && rest.size() >= entry.body.bytes;
-    if (!is_known && left.size() <= kImageEntryBytesMax) {
+  std::string_view remaining = buffer_;
+  while (!remaining.empty()) {
+    const SnapshotItemSize entry = measure_first_entry(remaining);
+    const std::string_view rest = remaining.substr(entry.bytes);
+    const bool is_complete = entry.bytes != 0 && rest.size() >= entry.body.bytes;
+    if (!is_complete && remaining.size() <= kImageEntryBytesMax) {
       break;  // the entry continues in the next piece
     }
     // Bytes that cannot be a valid entry are passed on too, so that the table reports the error.
-    const Entry next = {.table_entry = is_known ? left.substr(0, entry.bytes) : left,
+    const Entry next = {.table_entry = is_complete ? remaining.substr(0, entry.bytes) : remaining,
                         .body = entry.body,
                         .body_bytes = rest.substr(0, entry.body.bytes)};
     RETURN_IF_ERROR(on_entry(next));
-    left = is_known ? rest.substr(entry.body.bytes) : std::string_view();
+    remaining = is_complete ? rest.substr(entry.body.bytes) : std::string_view();
   }
-  buffer_.erase(0, buffer_.size() - left.size());
+  buffer_.erase(0, buffer_.size() - remaining.size());
   return Status::success();
 }
 
-SpillHandle body_of(std::string_view key, std::string_view record) {
-  ParsedTableKey parts;
+SpillHandle spilled_body_of(std::string_view key, std::string_view record) {
+  ParsedTableKey parsed_key;
   MessageRecord message;
   DeliveryState delivery_state;
-  if (!parse_key(key, parts)) {
+  if (!parse_key(key, parsed_key)) {
     return {};
   }
   const bool is_message =
-      (parts.kind == RecordKind::kMessage && parse(record, message)) ||
-      (parts.kind == RecordKind::kDead && parse_dead(record, delivery_state, message));
+      (parsed_key.kind == RecordKind::kMessage && parse(record, message)) ||
+      (parsed_key.kind == RecordKind::kDead && parse_dead_letter(record, delivery_state, message));
   return is_message ? message.spilled : SpillHandle();
 }
 

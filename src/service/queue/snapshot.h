@@ -42,6 +42,6 @@ class SnapshotParser {
 };
 
 // Returns the spilled body to which a table entry refers, if any.
-[[nodiscard]] SpillHandle body_of(std::string_view key, std::string_view record);
+[[nodiscard]] SpillHandle spilled_body_of(std::string_view key, std::string_view record);
 
 }  // namespace quorate::service::queue

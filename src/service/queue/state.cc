@@ -29,13 +29,13 @@ Status too_many_queues() {
   return Status(Code::kQuotaExceeded, "the group has reached its limit of queues");
 }
 
-Status stale() {
+Status stale_receipt_error() {
   return Status(Code::kLeaseLost,
                 "the receipt is stale: the message was returned, delivered again or removed");
 }
 
 template <class T>
-void set_if(const std::optional<T>& from, T& to) {
+void assign_if_set(const std::optional<T>& from, T& to) {
   to = from.value_or(to);
 }
 
@@ -44,9 +44,9 @@ void set_if(const std::optional<T>& from, T& to) {
 // A command for a partitioned queue must be wrapped in Partitioned, or apply() rejects it. For that
 // check, this returns the queue name of an unwrapped command, and "" for Partitioned and RunDue.
 template <class Fields>
-std::string_view undivided(const Fields& fields) {
+std::string_view unpartitioned_queue_name(const Fields& fields) {
   if constexpr (std::same_as<Fields, Fenced>) {
-    return std::visit([](const auto& guarded) { return guarded.queue; }, fields.op);
+    return std::visit([](const auto& inner) { return inner.queue; }, fields.op);
   } else if constexpr (requires { fields.queue; }) {
     return fields.queue;
   } else {
@@ -56,16 +56,17 @@ std::string_view undivided(const Fields& fields) {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
   spill_.end_reads();
-  removed_.reset();
+  owned_result_.reset();
   Answer answer = std::visit(
       [&](const auto& fields) -> Answer {
-        if (partitioned_ != 0 && partitions_of(undivided(fields)) != 1) {
-          return PartitionMismatch{undivided(fields), partitions_of(undivided(fields))};
+        if (partitioned_count_ != 0 && partitions_of(unpartitioned_queue_name(fields)) != 1) {
+          return PartitionMismatch{unpartitioned_queue_name(fields),
+                                   partitions_of(unpartitioned_queue_name(fields))};
         }
         return run(fields, context);
       },
       command);
-  save_touched();
+  save_dirty();
   if (spill_.is_damaged()) {  // this node is about to exit; the other replicas continue
     return Status(Code::kUnknownOutcome,
                   "a message cannot be read because it is corrupted on disk");
@@ -84,60 +85,60 @@ Queue* State::find(std::string_view name) {
   return const_cast<Queue*>(std::as_const(*this).find(name));
 }
 
-Queue* State::find_or_make(std::string_view name) {
+Queue* State::find_or_create(std::string_view name) {
   if (Queue* const found = find(name)) {
     return found;
   }
   if (queues_.size() >= limits::kQueuesMax) {
     return nullptr;
   }
-  const auto place = queues_.emplace(std::string(name), Queue()).first;
-  Queue& queue = place->second;
-  queue.name = place->first;
-  queue.record.number = ++last_number_;
-  numbers_.emplace(queue.record.number, &queue);
-  has_new_numbers_ = true;
-  touch(queue);
+  const auto position = queues_.emplace(std::string(name), Queue()).first;
+  Queue& queue = position->second;
+  queue.name = position->first;
+  queue.record.number = ++last_incarnation_;
+  queues_by_incarnation_.emplace(queue.record.number, &queue);
+  are_counters_dirty_ = true;
+  mark_dirty(queue);
   return &queue;
 }
 
-void State::touch(Queue& queue) {
-  if (!std::exchange(queue.is_touched, true)) {
-    touched_.push_back(&queue);
+void State::mark_dirty(Queue& queue) {
+  if (!std::exchange(queue.is_dirty, true)) {
+    dirty_queues_.push_back(&queue);
   }
 }
 
-void State::save_touched() {
-  if (std::exchange(has_new_numbers_, false)) {
-    std::string numbers;
-    Writer writer(numbers);
-    writer.id(last_number_);
+void State::save_dirty() {
+  if (std::exchange(are_counters_dirty_, false)) {
+    std::string counters;
+    Writer writer(counters);
+    writer.id(last_incarnation_);
     writer.varint(spill_end_);
-    table_.put(numbers_key(), numbers);
+    table_.put(counters_key(), counters);
   }
-  for (Queue* const queue : touched_) {
-    queue->is_touched = false;
-    table_.put(queue_key(queue->name), encoded(queue->record));
+  for (Queue* const queue : dirty_queues_) {
+    queue->is_dirty = false;
+    table_.put(queue_key(queue->name), encode_record(queue->record));
   }
-  touched_.clear();
+  dirty_queues_.clear();
 }
 
 Answer State::run(const Configure& command, const ApplyContext&) {
   const bool is_new = find(command.queue) == nullptr;
-  Queue* const queue = find_or_make(command.queue);
+  Queue* const queue = find_or_create(command.queue);
   if (queue == nullptr) {
     return too_many_queues();
   }
   Settings& settings = queue->record.settings;
-  set_if(command.lease, settings.lease);
-  set_if(command.deliveries_max, settings.deliveries_max);
-  set_if(command.ttl, settings.ttl);
-  set_if(command.dedup_window, settings.dedup_window);
-  set_if(command.messages_max, settings.messages_max);
-  set_if(command.bytes_max, settings.bytes_max);
-  set_if(command.drops_oldest, settings.drops_oldest);
-  set_if(command.paused, settings.is_paused);
-  touch(*queue);
+  assign_if_set(command.lease, settings.lease);
+  assign_if_set(command.deliveries_max, settings.deliveries_max);
+  assign_if_set(command.ttl, settings.ttl);
+  assign_if_set(command.dedup_window, settings.dedup_window);
+  assign_if_set(command.messages_max, settings.messages_max);
+  assign_if_set(command.bytes_max, settings.bytes_max);
+  assign_if_set(command.drops_oldest, settings.drops_oldest);
+  assign_if_set(command.paused, settings.is_paused);
+  mark_dirty(*queue);
   return ConfigureResult{is_new};
 }
 
@@ -153,23 +154,23 @@ uint64_t State::partitions_of(std::string_view name) const {
 Answer State::run(const Partitioned& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
-  const bool configures = std::holds_alternative<Configure>(command.op);
+  const bool is_configure = std::holds_alternative<Configure>(command.op);
   const bool is_new = find(name) == nullptr;
-  Queue* const queue = configures ? find_or_make(name) : find(name);
-  if (queue == nullptr && configures) {
+  Queue* const queue = is_configure ? find_or_create(name) : find(name);
+  if (queue == nullptr && is_configure) {
     return too_many_queues();
   }
   if (queue == nullptr && std::holds_alternative<Drop>(command.op)) {
     return DropResult{};  // an earlier attempt has dropped this partition
   }
-  if (configures) {
+  if (is_configure) {
     RETURN_IF_ERROR(become_partition(*queue, command));
   }
   if (queue == nullptr || queue->record.partition != command.partition ||
       queue->record.settings.partitions != command.partitions) {
     return PartitionMismatch{name, queue == nullptr ? 0 : queue->record.settings.partitions};
   }
-  if (queue->record.is_leaving && !std::holds_alternative<Drop>(command.op)) {
+  if (queue->record.is_dropping && !std::holds_alternative<Drop>(command.op)) {
     return Status(Code::kUnavailable, "the queue is being removed");
   }
   Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command.op);
@@ -187,30 +188,30 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   // counts, partition 0 rejects the second client. In any other partition, a mismatching count can
   // only be left over from an incomplete drop of the queue, so the count is overwritten.
   if (!is_same && command.partition == 0 && settings.partitions != 1) {
-    return has_partitions(settings.partitions);
+    return partition_count_fixed_error(settings.partitions);
   }
-  if (!is_same && queue.living() + queue.counts().dead != 0) {
+  if (!is_same && queue.live_count() + queue.counts().dead != 0) {
     return Status(Code::kPreconditionFailed,
                   "the number of partitions can change only while the queue is empty");
   }
-  if (std::exchange(queue.record.is_leaving, false)) {
-    touch(queue);
+  if (std::exchange(queue.record.is_dropping, false)) {
+    mark_dirty(queue);
   }
   if (is_same) {
     return Status::success();
   }
   if (settings.partitions == 1) {
-    ++partitioned_;
+    ++partitioned_count_;
   }
   ++wake_count_;
   settings.partitions = command.partitions;
   queue.record.partition = command.partition;
   // A message's id determines its partition (id % partitions). Move the id counter so that the next
   // id belongs to this partition and is larger than all earlier ones.
-  const uint64_t rounds = queue.record.last_message.value() / command.partitions;
+  const uint64_t id_block = queue.record.last_message.value() / command.partitions;
   queue.record.last_message =
-      MessageId((rounds + (rounds == 0 ? 0 : 1)) * command.partitions + command.partition);
-  touch(queue);
+      MessageId((id_block + (id_block == 0 ? 0 : 1)) * command.partitions + command.partition);
+  mark_dirty(queue);
   return Status::success();
 }
 
@@ -219,20 +220,20 @@ Answer State::run(const Drop& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  if (queue->living() + queue->counts().dead != 0) {
-    return not_empty(queue->living(), queue->counts().dead);
+  if (queue->live_count() + queue->counts().dead != 0) {
+    return not_empty_error(queue->live_count(), queue->counts().dead);
   }
   if (command.prepares) {
-    queue->record.is_leaving = true;
-    touch(*queue);
+    queue->record.is_dropping = true;
+    mark_dirty(*queue);
     return DropResult{};
   }
   if (queue->record.settings.partitions != 1) {
-    --partitioned_;
+    --partitioned_count_;
   }
   ++wake_count_;
   table_.erase(queue_key(queue->name));
-  numbers_.erase(queue->record.number);
+  queues_by_incarnation_.erase(queue->record.number);
   queues_.erase(queues_.find(command.queue));
   return DropResult{};  // the queue's deduplication ids and fencing tokens expire on their own
 }
@@ -240,14 +241,14 @@ Answer State::run(const Drop& command, const ApplyContext&) {
 // ---- sending ------------------------------------------------------------------------------------
 
 Answer State::run(const Produce& command, const ApplyContext& context) {
-  const MessageTotals load = load_of(find(command.queue), command, context);
-  RETURN_IF_ERROR(check_room(load.bytes));
-  Queue* const queue = find_or_make(command.queue);
+  const MessageTotals incoming = count_new_messages(find(command.queue), command, context);
+  RETURN_IF_ERROR(check_capacity(incoming.bytes));
+  Queue* const queue = find_or_create(command.queue);
   if (queue == nullptr) {
     return too_many_queues();
   }
-  RETURN_IF_ERROR(make_room(*queue, load));
-  touch(*queue);
+  RETURN_IF_ERROR(enforce_queue_limits(*queue, incoming));
+  mark_dirty(*queue);
   ProduceResult produced;
   produced.messages.reserve(command.messages.size());
   for (const Produce::Message& message : command.messages) {
@@ -256,66 +257,68 @@ Answer State::run(const Produce& command, const ApplyContext& context) {
   return produced;
 }
 
-Status State::check_room(size_t bytes) const {
-  const bool has_room =
+Status State::check_capacity(size_t bytes) const {
+  const bool has_capacity =
       table_.bytes() <= bytes_max_ && table_.bytes() + spilled_bytes_ + bytes <= kStoredBytesMax;
-  return has_room ? Status::success()
-                  : Status(Code::kQuotaExceeded,
-                           "the queues of the group have reached their limit of bytes");
+  return has_capacity ? Status::success()
+                      : Status(Code::kQuotaExceeded,
+                               "the queues of the group have reached their limit of bytes");
 }
 
 // Counts the messages that are not duplicates, and their bytes. `queue` is null if it does not
 // exist yet.
-State::MessageTotals State::load_of(const Queue* queue, const Produce& produce,
-                                    const ApplyContext& context) const {
+State::MessageTotals State::count_new_messages(const Queue* queue, const Produce& produce,
+                                               const ApplyContext& context) const {
   const Settings settings = queue != nullptr ? queue->record.settings : Settings();
-  const bool remembers = settings.dedup_window > Duration();
-  MessageTotals load;
+  const bool is_dedup_enabled = settings.dedup_window > Duration();
+  MessageTotals incoming;
   std::set<std::string_view> ids;
   for (const Produce::Message& message : produce.messages) {
-    const bool is_known = !message.dedup.empty() &&
-                          ((remembers && !ids.insert(message.dedup).second) ||
-                           (queue != nullptr && !known(*queue, message.dedup, context).none()));
-    if (!is_known) {
-      ++load.messages;
-      load.bytes += message.body.size();
+    const bool is_duplicate =
+        !message.dedup.empty() &&
+        ((is_dedup_enabled && !ids.insert(message.dedup).second) ||
+         (queue != nullptr && !find_duplicate(*queue, message.dedup, context).none()));
+    if (!is_duplicate) {
+      ++incoming.messages;
+      incoming.bytes += message.body.size();
     }
   }
-  return load;
+  return incoming;
 }
 
 // Checks that the new messages fit within the queue's limits. With the setting `drops_oldest`, it
 // evicts old messages to make room. Produce creates a missing queue before this check. Such a queue
 // has no limits, so the check passes and the creation never has to be undone.
-Status State::make_room(Queue& queue, const MessageTotals& load) {
+Status State::enforce_queue_limits(Queue& queue, const MessageTotals& incoming) {
   const Settings& settings = queue.record.settings;
-  const auto over = [](uint64_t now, uint64_t more, uint64_t max) {
-    return max != 0 && now + more > max ? now + more - max : 0;
+  const auto excess = [](uint64_t current, uint64_t added, uint64_t max) {
+    return max != 0 && current + added > max ? current + added - max : 0;
   };
-  uint64_t messages_over = over(queue.living(), load.messages, settings.messages_max);
-  uint64_t bytes_over = over(queue.living_bytes, load.bytes, settings.bytes_max);
+  uint64_t messages_over = excess(queue.live_count(), incoming.messages, settings.messages_max);
+  uint64_t bytes_over = excess(queue.live_bytes, incoming.bytes, settings.bytes_max);
   std::vector<MessageId> oldest;
   const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.number);
   size_t scanned = 0;
-  for (Table::Cursor at = table_.at_or_after(prefix);
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
        (messages_over > 0 || bytes_over > 0) && settings.drops_oldest && scanned < kDropScanMax &&
-       at.valid() && at.key().starts_with(prefix);
-       at.next(), ++scanned) {
-    ParsedTableKey parts;
-    const bool is_key = parse_key(at.key(), parts);
-    ASSERT(is_key);
-    if (reader_of(queue).delivery_state_of(parts.id).state != MessageState::kInFlight) {
-      oldest.push_back(parts.id);
+       cursor.valid() && cursor.key().starts_with(prefix);
+       cursor.next(), ++scanned) {
+    ParsedTableKey parsed_key;
+    const bool is_valid_key = parse_key(cursor.key(), parsed_key);
+    ASSERT(is_valid_key);
+    if (reader_of(queue).delivery_state_of(parsed_key.id).state != MessageState::kInFlight) {
+      oldest.push_back(parsed_key.id);
       messages_over -= std::min<uint64_t>(messages_over, 1);
-      const uint64_t bytes = at.record().size() + parsed<MessageRecord>(at.record()).spilled.bytes;
+      const uint64_t bytes =
+          cursor.record().size() + parse_trusted<MessageRecord>(cursor.record()).spilled.bytes;
       bytes_over -= std::min(bytes_over, bytes);
     }
   }
   // If eviction cannot make room for all new messages, reject them and evict nothing.
   if (messages_over > 0 || bytes_over > 0) {
-    return Status(Code::kResourceExhausted, "the queue is full: it has " +
-                                                std::to_string(queue.living()) + " messages of " +
-                                                std::to_string(queue.living_bytes) + " bytes");
+    return Status(Code::kResourceExhausted,
+                  "the queue is full: it has " + std::to_string(queue.live_count()) +
+                      " messages of " + std::to_string(queue.live_bytes) + " bytes");
   }
   for (const MessageId id : oldest) {
     remove(queue, id);
@@ -326,45 +329,49 @@ Status State::make_room(Queue& queue, const MessageTotals& load) {
 
 ProduceResult::ProducedId State::add_message(Queue& queue, const Produce::Message& message,
                                              const ApplyContext& context) {
-  const Stamp at = context.at;
+  const Stamp now = context.at;
   const Settings& settings = queue.record.settings;
-  if (const MessageId before = known(queue, message.dedup, context); !before.none()) {
-    return {before, false};
+  if (const MessageId original_id = find_duplicate(queue, message.dedup, context);
+      !original_id.none()) {
+    return {original_id, false};
   }
   const Duration ttl = message.ttl != Duration() ? message.ttl : settings.ttl;
   const std::string headers = encode_headers(message.headers);
-  MessageRecord stored{.priority = message.priority, .produced_at = at, .key = message.key};
-  stored.expires_at = ttl == Duration() ? Stamp::never() : at + ttl;
+  MessageRecord stored{.priority = message.priority, .produced_at = now, .key = message.key};
+  stored.expires_at = ttl == Duration() ? Stamp::never() : now + ttl;
   stored.headers = headers;
   stored.body = message.body;
   DeliveryState delivery_state;
   if (message.delay != Duration()) {
-    delivery_state = {.state = MessageState::kDelayed, .until = at + message.delay};
+    delivery_state = {.state = MessageState::kDelayed, .until = now + message.delay};
   }
-  const MessageId id = add(queue, stored, delivery_state);
+  const MessageId id = store_message(queue, stored, delivery_state);
   ++queue.counts().produced;
   if (!message.dedup.empty()) {
-    remember(queue, message.dedup, {id, at + settings.dedup_window, context.clock_jumps});
+    store_dedup_id(queue, message.dedup, {id, now + settings.dedup_window, context.clock_jumps});
   }
   return {id, true};
 }
 
-MessageId State::known(const Queue& queue, std::string_view id, const ApplyContext& context) const {
+MessageId State::find_duplicate(const Queue& queue, std::string_view id,
+                                const ApplyContext& context) const {
   if (id.empty() || MUTANT(queue_forgets_ids)) {
     return {};
   }
   const auto record = table_.find(key_of(RecordKind::kDedup, queue.record.number, id));
-  const DedupRecord dedup = record.has_value() ? parsed<DedupRecord>(*record) : DedupRecord();
-  return record.has_value() && dedup.end_at(context) > context.at ? dedup.message : MessageId();
+  const DedupRecord dedup =
+      record.has_value() ? parse_trusted<DedupRecord>(*record) : DedupRecord();
+  return record.has_value() && dedup.adjusted_end(context) > context.at ? dedup.message
+                                                                        : MessageId();
 }
 
-void State::remember(const Queue& queue, std::string_view id, const DedupRecord& dedup) {
+void State::store_dedup_id(const Queue& queue, std::string_view id, const DedupRecord& dedup) {
   const std::string key = key_of(RecordKind::kDedup, queue.record.number, id);
   if (const auto before = table_.find(key)) {
-    due_.remove(parsed<DedupRecord>(*before).end, key);
+    timers_.remove(parse_trusted<DedupRecord>(*before).end, key);
   }
-  due_.add(dedup.end, key);
-  table_.put(key, encoded(dedup));
+  timers_.add(dedup.end, key);
+  table_.put(key, encode_record(dedup));
 }
 
 // ---- consuming ----------------------------------------------------------------------------------
@@ -373,7 +380,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
   Queue* const queue = find(command.queue);
   std::vector<Receipt> stale_receipts;
   for (const Receipt& receipt : command.ack) {
-    if (const std::optional<DeliveryState> delivery_state = delivery_state_by(queue, receipt)) {
+    if (const std::optional<DeliveryState> delivery_state = resolve_receipt(queue, receipt)) {
       acknowledge(*queue, receipt.message, *delivery_state);
     } else {
       stale_receipts.push_back(receipt);
@@ -384,7 +391,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
   if (!command.removes) {
     return delivered;
   }
-  const ConsumeResult& copy = *removed_.emplace(delivered);
+  const ConsumeResult& copy = *owned_result_.emplace(delivered);
   for (const MessageView& message : copy.messages) {
     acknowledge(*queue, message.id, reader_of(*queue).delivery_state_of(message.id));
   }
@@ -394,7 +401,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
 void State::acknowledge(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
   ++queue.counts().acknowledged;
   remove(queue, id, delivery_state);
-  touch(queue);
+  mark_dirty(queue);
 }
 
 ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyContext& context) {
@@ -405,12 +412,12 @@ ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyCo
   const Duration lease = command.lease != Duration() ? command.lease : queue->record.settings.lease;
   delivered.queue = queue->record.number;
   delivered.lease_end = context.at + lease;
-  std::vector<std::pair<MessageId, DeliveryState>> taken;
+  std::vector<std::pair<MessageId, DeliveryState>> leased;
   size_t bytes = 0;
   size_t expired = 0;
-  while (taken.size() < command.limit && !queue->turns.empty() &&
+  while (leased.size() < command.limit && !queue->ready.empty() &&
          expired < limits::kExpireItemsMax) {
-    const MessageId id = queue->turns.first().id;
+    const MessageId id = queue->ready.first().id;
     const MessageRecord message = reader_of(*queue).message_of(id);
     // The periodic removal of expired messages may be late, so check the TTL before delivery.
     if (message.expires_at <= context.at) {
@@ -419,7 +426,7 @@ ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyCo
       continue;
     }
     bytes += message.body_bytes() + message.headers.size();
-    if (!taken.empty() && bytes > limits::kScanBytesMax) {
+    if (!leased.empty() && bytes > limits::kScanBytesMax) {
       break;
     }
     const DeliveryState before = reader_of(*queue).delivery_state_of(id);
@@ -435,64 +442,66 @@ ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyCo
                                           .deliveries = before.deliveries + 1,
                                           .delivery = ++queue->record.last_delivery,
                                           .until = delivered.lease_end};
-    change(*queue, id, message, before, delivery_state);
-    taken.emplace_back(id, delivery_state);
+    set_delivery_state(*queue, id, message, before, delivery_state);
+    leased.emplace_back(id, delivery_state);
   }
   queue->counts().expired += expired;
-  if (!taken.empty() || expired != 0) {
-    touch(*queue);
-    save_touched();  // write now: a later write would invalidate the views built below
+  if (!leased.empty() || expired != 0) {
+    mark_dirty(*queue);
+    save_dirty();  // write now: a later write would invalidate the views built below
   }
   const QueueReader reader = reader_of(*queue);
-  delivered.messages.reserve(taken.size());
-  for (const auto& [id, delivery_state] : taken) {
+  delivered.messages.reserve(leased.size());
+  for (const auto& [id, delivery_state] : leased) {
     delivered.messages.push_back(reader.view(id, reader.message_of(id), delivery_state));
   }
   return delivered;
 }
 
 template <class Action>
-Answer State::settle_all(std::string_view name, const std::vector<Receipt>& receipts,
-                         Action action) {
+Answer State::for_each_valid_receipt(std::string_view name, const std::vector<Receipt>& receipts,
+                                     Action action) {
   Queue* const queue = find(name);
-  SettleResult settled;
+  SettleResult result;
   for (const Receipt& receipt : receipts) {
-    if (const std::optional<DeliveryState> delivery_state = delivery_state_by(queue, receipt)) {
-      ++settled.done;
+    if (const std::optional<DeliveryState> delivery_state = resolve_receipt(queue, receipt)) {
+      ++result.done;
       action(*queue, receipt.message, *delivery_state);
     } else {
-      settled.stale.push_back(receipt);
+      result.stale.push_back(receipt);
     }
   }
-  if (settled.done == 0) {
-    return stale();
+  if (result.done == 0) {
+    return stale_receipt_error();
   }
-  touch(*queue);
-  return settled;
+  mark_dirty(*queue);
+  return result;
 }
 
 Answer State::run(const Ack& command, const ApplyContext&) {
-  return settle_all(command.queue, command.receipts,
-                    [this](Queue& queue, MessageId id, const DeliveryState& delivery_state) {
-                      acknowledge(queue, id, delivery_state);
-                    });
+  return for_each_valid_receipt(
+      command.queue, command.receipts,
+      [this](Queue& queue, MessageId id, const DeliveryState& delivery_state) {
+        acknowledge(queue, id, delivery_state);
+      });
 }
 
 Answer State::run(const Nack& command, const ApplyContext& context) {
-  return settle_all(command.queue, command.receipts,
-                    [&](Queue& queue, MessageId id, const DeliveryState& before) {
-                      DeliveryState delivery_state{.deliveries = before.deliveries -
-                                                                 (command.undelivered ? 1 : 0)};
-                      if (command.delay != Duration()) {
-                        delivery_state.state = MessageState::kDelayed;
-                        delivery_state.until = context.at + command.delay;
-                      }
-                      if (command.undelivered) {
-                        change(queue, id, delivery_state);
-                      } else {
-                        give_back(queue, id, delivery_state, context.at);
-                      }
-                    });
+  return for_each_valid_receipt(
+      command.queue, command.receipts,
+      [&](Queue& queue, MessageId id, const DeliveryState& before) {
+        DeliveryState delivery_state{.deliveries =
+                                         before.deliveries - (command.undelivered ? 1 : 0)};
+        if (command.delay != Duration()) {
+          delivery_state.state = MessageState::kDelayed;
+          delivery_state.until = context.at + command.delay;
+        }
+        if (command.undelivered) {
+          set_delivery_state(queue, id, delivery_state);
+        } else {
+          requeue_or_dead_letter(queue, id, delivery_state, context.at);
+        }
+      });
 }
 
 Answer State::run(const Extend& command, const ApplyContext& context) {
@@ -501,16 +510,17 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
                              ? command.lease
                              : found->record.settings.lease;
   const Stamp end = context.at + lease;
-  Answer answer = settle_all(command.queue, command.receipts,
+  Answer answer =
+      for_each_valid_receipt(command.queue, command.receipts,
                              [&](Queue& queue, MessageId id, DeliveryState delivery_state) {
                                // An expired lease can still be extended, unless the message has
                                // been delivered again.
                                delivery_state.state = MessageState::kInFlight;
                                delivery_state.until = end;
-                               change(queue, id, delivery_state);
+                               set_delivery_state(queue, id, delivery_state);
                              });
-  if (SettleResult* const settled = std::get_if<SettleResult>(&answer)) {
-    settled->lease_end = end;
+  if (SettleResult* const result = std::get_if<SettleResult>(&answer)) {
+    result->lease_end = end;
   }
   return answer;
 }
@@ -521,34 +531,34 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
 Answer State::run(const Fenced& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
-  RETURN_IF_ERROR(check_mark(find(name), command));
-  Queue* const queue = find_or_make(name);
+  RETURN_IF_ERROR(check_fence_capacity(find(name), command));
+  Queue* const queue = find_or_create(name);
   if (queue == nullptr) {
     return too_many_queues();
   }
-  RETURN_IF_ERROR(pass_fence(*queue, command.fence, context.at));
+  RETURN_IF_ERROR(check_and_advance_fence(*queue, command.fence, context.at));
   return std::visit([&](const auto& fields) { return run(fields, context); }, command.op);
 }
 
 // ---- administration and timers ------------------------------------------------------------------
 
-std::vector<MessageId> State::first_of(const Queue& queue, RecordKind kind, MessageId& through,
-                                       bool& more) const {
+std::vector<MessageId> State::next_id_batch(const Queue& queue, RecordKind kind, MessageId& through,
+                                            bool& more) const {
   if (through.none()) {
     through = queue.record.last_message;
   }
   std::vector<MessageId> ids;
   const std::string prefix = prefix_of(kind, queue.record.number);
-  for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
-       at.next()) {
-    ParsedTableKey parts;
-    const bool is_key = parse_key(at.key(), parts);
-    ASSERT(is_key);
-    more = parts.id <= through && ids.size() == limits::kExpireItemsMax;
-    if (parts.id > through || more) {
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    ParsedTableKey parsed_key;
+    const bool is_valid_key = parse_key(cursor.key(), parsed_key);
+    ASSERT(is_valid_key);
+    more = parsed_key.id <= through && ids.size() == limits::kExpireItemsMax;
+    if (parsed_key.id > through || more) {
       break;
     }
-    ids.push_back(parts.id);
+    ids.push_back(parsed_key.id);
   }
   return ids;
 }
@@ -558,24 +568,25 @@ Answer State::run(const Purge& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  BulkOperationResult moved{.through = command.through};
+  BulkOperationResult result{.through = command.through};
   const bool is_dead = command.dead;
-  for (const MessageId id : first_of(*queue, is_dead ? RecordKind::kDead : RecordKind::kMessage,
-                                     moved.through, moved.more)) {
-    ++moved.count;
+  for (const MessageId id :
+       next_id_batch(*queue, is_dead ? RecordKind::kDead : RecordKind::kMessage, result.through,
+                     result.more)) {
+    ++result.count;
     if (is_dead) {
       DeliveryState delivery_state;
       MessageRecord message;
-      const std::string record = take_out_dead(*queue, id);
-      (void)parse_dead(record, delivery_state, message);
-      remove_body(message.spilled);
+      const std::string record = extract_dead_letter(*queue, id);
+      (void)parse_dead_letter(record, delivery_state, message);
+      remove_spilled_body(message.spilled);
     } else {
       remove(*queue, id);
     }
   }
-  queue->counts().dropped += moved.count;
-  touch(*queue);
-  return moved;
+  queue->counts().dropped += result.count;
+  mark_dirty(*queue);
+  return result;
 }
 
 Answer State::run(const Redrive& command, const ApplyContext& context) {
@@ -583,38 +594,38 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  BulkOperationResult moved{.through = command.through};
+  BulkOperationResult result{.through = command.through};
   size_t bytes = 0;  // limited, because reading bodies from disk stalls every replica
-  for (const MessageId id : first_of(*queue, RecordKind::kDead, moved.through, moved.more)) {
+  for (const MessageId id : next_id_batch(*queue, RecordKind::kDead, result.through, result.more)) {
     if (bytes >= limits::kScanBytesMax) {
-      moved.more = true;
+      result.more = true;
       break;
     }
     DeliveryState delivery_state;
     MessageRecord message;
-    const std::string record = take_out_dead(*queue, id);
-    (void)parse_dead(record, delivery_state, message);
+    const std::string record = extract_dead_letter(*queue, id);
+    (void)parse_dead_letter(record, delivery_state, message);
     bytes += message.body_bytes();
-    reader_of(*queue).fetch(message);
+    reader_of(*queue).load_spilled_body(message);
     const SpillHandle before = std::exchange(message.spilled, {});
     message.produced_at = context.at;
     message.expires_at = Stamp::never();  // a redriven message has no TTL
-    (void)add(*queue, message, {});
-    remove_body(before);
-    ++moved.count;
+    (void)store_message(*queue, message, {});
+    remove_spilled_body(before);
+    ++result.count;
   }
-  touch(*queue);
-  return moved;
+  mark_dirty(*queue);
+  return result;
 }
 
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
-  RunDueResult ran;
-  for (; ran.count < max && due_.next() <= through; ++ran.count) {
-    run_first_due(context);
+  RunDueResult result;
+  for (; result.count < max && timers_.next() <= through; ++result.count) {
+    fire_earliest_timer(context);
   }
-  return ran;
+  return result;
 }
 
 std::string State::due_command(Stamp now) const {
@@ -625,155 +636,157 @@ std::string State::due_command(Stamp now) const {
 
 // ---- single messages ----------------------------------------------------------------------------
 
-void State::store_body(MessageRecord& message) {
+void State::spill_body_if_large(MessageRecord& message) {
   if (message.body.size() > kInlineBytesMax) {
     const std::string bytes = encode_spilled(message);
-    message.spilled = spill_.place(bytes, spill_end_);
+    message.spilled = spill_.assign_address(bytes, spill_end_);
     spill_.put(message.spilled, bytes);
     spilled_bytes_ += message.spilled.bytes;
     message.body = {};
-    has_new_numbers_ = true;
+    are_counters_dirty_ = true;
   }
 }
 
-void State::remove_body(const SpillHandle& body) {
+void State::remove_spilled_body(const SpillHandle& body) {
   if (!body.none()) {
     spilled_bytes_ -= body.bytes;
     spill_.remove(body);
   }
 }
 
-MessageId State::add(Queue& queue, MessageRecord message, const DeliveryState& delivery_state) {
-  const MessageId id = queue.record.take_number();
-  stand_in_line(queue, id, message.key);
-  enter(queue, id, message, delivery_state);
-  store_body(message);
-  const std::string head = encode_head(message);
-  queue.living_bytes += head.size() + message.body_bytes();
+MessageId State::store_message(Queue& queue, MessageRecord message,
+                               const DeliveryState& delivery_state) {
+  const MessageId id = queue.record.allocate_message_id();
+  add_to_key_order(queue, id, message.key);
+  add_to_indexes(queue, id, message, delivery_state);
+  spill_body_if_large(message);
+  const std::string head = encode_without_body(message);
+  queue.live_bytes += head.size() + message.body_bytes();
   queue.counts().bytes += head.size() + message.body_bytes();
   table_.put(table_.locate(key_of(RecordKind::kMessage, queue.record.number, id)),
              {head, message.body});
-  if (!delivery_state.is_fresh()) {
+  if (!delivery_state.is_default()) {
     table_.put(key_of(RecordKind::kDeliveryState, queue.record.number, id),
-               encoded(delivery_state));
+               encode_record(delivery_state));
   }
   return id;
 }
 
-// enter() adds a message to the queue's counts and indexes, and leave() removes it. Neither writes
-// to the table, so views into the table stay valid.
-void State::enter(Queue& queue, MessageId id, const MessageRecord& message,
-                  const DeliveryState& delivery_state) {
+// add_to_indexes() adds a message to the queue's counts and indexes, and remove_from_indexes()
+// removes it. Neither writes to the table, so views into the table stay valid.
+void State::add_to_indexes(Queue& queue, MessageId id, const MessageRecord& message,
+                           const DeliveryState& delivery_state) {
   const QueueIncarnation number = queue.record.number;
   if (delivery_state.state == MessageState::kWaiting) {
     ++queue.counts().waiting;
     const bool is_first = message.key.empty() ||
-                          *queue.lines.find(message.key)->second.begin() == id ||
+                          *queue.ids_by_key.find(message.key)->second.begin() == id ||
                           MUTANT(queue_keys_overtake);
     if (is_first) {
-      take_turn(queue, id, message);
+      mark_ready(queue, id, message);
     }
   } else {
     ++(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
                                                       : queue.counts().in_flight);
-    due_.add(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
+    timers_.add(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
   }
   if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
-    due_.add(message.expires_at, key_of(RecordKind::kMessage, number, id));
+    timers_.add(message.expires_at, key_of(RecordKind::kMessage, number, id));
   }
 }
 
-void State::leave(Queue& queue, MessageId id, const MessageRecord& message,
-                  const DeliveryState& delivery_state) {
+void State::remove_from_indexes(Queue& queue, MessageId id, const MessageRecord& message,
+                                const DeliveryState& delivery_state) {
   const QueueIncarnation number = queue.record.number;
   if (delivery_state.state == MessageState::kWaiting) {
     --queue.counts().waiting;
-    queue.turns.erase(turn_of(message, id));
+    queue.ready.erase(delivery_key_of(message, id));
   } else {
     --(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
                                                       : queue.counts().in_flight);
-    due_.remove(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
+    timers_.remove(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
   }
   if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
-    due_.remove(message.expires_at, key_of(RecordKind::kMessage, number, id));
+    timers_.remove(message.expires_at, key_of(RecordKind::kMessage, number, id));
   }
 }
 
-void State::take_turn(Queue& queue, MessageId id, const MessageRecord& message) {
-  if (queue.turns.empty()) {
+void State::mark_ready(Queue& queue, MessageId id, const MessageRecord& message) {
+  if (queue.ready.empty()) {
     ++wake_count_;
   }
-  queue.turns.insert(turn_of(message, id));
+  queue.ready.insert(delivery_key_of(message, id));
 }
 
-void State::stand_in_line(Queue& queue, MessageId id, std::string_view key) {
+void State::add_to_key_order(Queue& queue, MessageId id, std::string_view key) {
   if (!key.empty()) {
-    auto line = queue.lines.find(key);
-    if (line == queue.lines.end()) {
-      line = queue.lines.emplace(std::string(key), std::set<MessageId>()).first;
+    auto key_ids = queue.ids_by_key.find(key);
+    if (key_ids == queue.ids_by_key.end()) {
+      key_ids = queue.ids_by_key.emplace(std::string(key), std::set<MessageId>()).first;
     }
-    line->second.insert(line->second.end(), id);
+    key_ids->second.insert(key_ids->second.end(), id);
   }
 }
 
 // Removes the message from the list of messages with the same ordering key. The next message in
 // that list may become deliverable.
-void State::leave_line(Queue& queue, MessageId id, std::string_view key) {
+void State::remove_from_key_order(Queue& queue, MessageId id, std::string_view key) {
   if (key.empty()) {
     return;
   }
-  const auto line = queue.lines.find(key);
-  line->second.erase(id);
-  if (line->second.empty()) {
-    queue.lines.erase(line);
+  const auto key_ids = queue.ids_by_key.find(key);
+  key_ids->second.erase(id);
+  if (key_ids->second.empty()) {
+    queue.ids_by_key.erase(key_ids);
     return;
   }
-  const MessageId first = *line->second.begin();
+  const MessageId first = *key_ids->second.begin();
   if (first > id && reader_of(queue).delivery_state_of(first).state == MessageState::kWaiting) {
-    take_turn(queue, first, reader_of(queue).message_of(first));
+    mark_ready(queue, first, reader_of(queue).message_of(first));
   }
 }
 
-void State::change(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
-  change(queue, id, reader_of(queue).message_of(id), reader_of(queue).delivery_state_of(id),
-         delivery_state);
+void State::set_delivery_state(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
+  set_delivery_state(queue, id, reader_of(queue).message_of(id),
+                     reader_of(queue).delivery_state_of(id), delivery_state);
 }
 
-void State::change(Queue& queue, MessageId id, const MessageRecord& message,
-                   const DeliveryState& before, const DeliveryState& delivery_state) {
-  leave(queue, id, message, before);
-  enter(queue, id, message, delivery_state);
+void State::set_delivery_state(Queue& queue, MessageId id, const MessageRecord& message,
+                               const DeliveryState& before, const DeliveryState& delivery_state) {
+  remove_from_indexes(queue, id, message, before);
+  add_to_indexes(queue, id, message, delivery_state);
   const std::string key = key_of(RecordKind::kDeliveryState, queue.record.number, id);
-  if (delivery_state.is_fresh()) {
+  if (delivery_state.is_default()) {
     table_.erase(key);
   } else {
-    table_.put(key, encoded(delivery_state));
+    table_.put(key, encode_record(delivery_state));
   }
 }
 
-SpillHandle State::take_out(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
+SpillHandle State::erase_message_record(Queue& queue, MessageId id,
+                                        const DeliveryState& delivery_state) {
   const std::string key = key_of(RecordKind::kMessage, queue.record.number, id);
   const std::string_view record = *table_.find(key);
-  const MessageRecord message = parsed<MessageRecord>(record);
+  const MessageRecord message = parse_trusted<MessageRecord>(record);
   const size_t bytes = record.size() + message.spilled.bytes;
-  leave(queue, id, message, delivery_state);
-  leave_line(queue, id, message.key);
-  queue.living_bytes -= bytes;
+  remove_from_indexes(queue, id, message, delivery_state);
+  remove_from_key_order(queue, id, message.key);
+  queue.live_bytes -= bytes;
   queue.counts().bytes -= bytes;
   table_.erase(key);
-  if (!delivery_state.is_fresh()) {
+  if (!delivery_state.is_default()) {
     table_.erase(key_of(RecordKind::kDeliveryState, queue.record.number, id));
   }
   return message.spilled;
 }
 
-std::string State::take_out_dead(Queue& queue, MessageId id) {
+std::string State::extract_dead_letter(Queue& queue, MessageId id) {
   const std::string key = key_of(RecordKind::kDead, queue.record.number, id);
   std::string record(*table_.find(key));
   DeliveryState delivery_state;
   MessageRecord message;
-  const bool is_whole = parse_dead(record, delivery_state, message);
-  ASSERT(is_whole);
+  const bool is_valid = parse_dead_letter(record, delivery_state, message);
+  ASSERT(is_valid);
   queue.counts().bytes -= record.size() + message.spilled.bytes;
   --queue.counts().dead;
   table_.erase(key);
@@ -782,79 +795,82 @@ std::string State::take_out_dead(Queue& queue, MessageId id) {
 
 // Moves a message that has reached the delivery limit to the dead messages, where it stays until it
 // is purged or redriven.
-void State::move_to_dead_letters(Queue& queue, MessageId id, Stamp at) {
+void State::move_to_dead_letters(Queue& queue, MessageId id, Stamp now) {
   const std::string message(*table_.find(key_of(RecordKind::kMessage, queue.record.number, id)));
-  const std::string death = encode_death(reader_of(queue).delivery_state_of(id), at);
-  const SpillHandle body = take_out(queue, id, reader_of(queue).delivery_state_of(id));
+  const std::string dead_letter_prefix =
+      encode_dead_letter_prefix(reader_of(queue).delivery_state_of(id), now);
+  const SpillHandle body = erase_message_record(queue, id, reader_of(queue).delivery_state_of(id));
   ++queue.counts().died;
   if (MUTANT(queue_forgets_the_dead)) {
-    return remove_body(body);
+    return remove_spilled_body(body);
   }
   ++queue.counts().dead;
-  queue.counts().bytes += death.size() + message.size() + body.bytes;
-  table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.number, id)), {death, message});
+  queue.counts().bytes += dead_letter_prefix.size() + message.size() + body.bytes;
+  table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.number, id)),
+             {dead_letter_prefix, message});
 }
 
 // Returns a message to the queue with the delivery state `delivery_state`, or moves it to the dead
 // messages if it has reached the delivery limit.
-void State::give_back(Queue& queue, MessageId id, const DeliveryState& delivery_state, Stamp at) {
+void State::requeue_or_dead_letter(Queue& queue, MessageId id, const DeliveryState& delivery_state,
+                                   Stamp now) {
   const uint64_t max = queue.record.settings.deliveries_max;
-  change(queue, id, delivery_state);
+  set_delivery_state(queue, id, delivery_state);
   if (max != 0 && delivery_state.deliveries >= max) {
-    move_to_dead_letters(queue, id, at);
+    move_to_dead_letters(queue, id, now);
   }
 }
 
-void State::run_first_due(const ApplyContext& context) {
-  const std::string key(due_.first_item());
-  ParsedTableKey parts;
-  const bool is_key = parse_key(key, parts);
-  ASSERT(is_key);
-  if (parts.kind == RecordKind::kDedup) {
-    const DedupRecord dedup = parsed<DedupRecord>(*table_.find(key));
+void State::fire_earliest_timer(const ApplyContext& context) {
+  const std::string key(timers_.first_item());
+  ParsedTableKey parsed_key;
+  const bool is_valid_key = parse_key(key, parsed_key);
+  ASSERT(is_valid_key);
+  if (parsed_key.kind == RecordKind::kDedup) {
+    const DedupRecord dedup = parse_trusted<DedupRecord>(*table_.find(key));
     // If a clock jump has postponed the end of the deduplication window, reschedule the timer.
-    if (const Stamp end = dedup.end_at(context); end > context.at) {
-      due_.remove_first();
-      due_.add(end, key);
-      table_.put(key, encoded(DedupRecord{dedup.message, end, context.clock_jumps}));
+    if (const Stamp end = dedup.adjusted_end(context); end > context.at) {
+      timers_.remove_first();
+      timers_.add(end, key);
+      table_.put(key, encode_record(DedupRecord{dedup.message, end, context.clock_jumps}));
       return;
     }
   }
-  if (is_memory(parts.kind)) {
-    due_.remove_first();
+  if (is_dedup_or_fence(parsed_key.kind)) {
+    timers_.remove_first();
     table_.erase(key);
     return;
   }
-  Queue& queue = *numbers_.at(parts.queue);
-  touch(queue);
-  if (parts.kind == RecordKind::kMessage) {
+  Queue& queue = *queues_by_incarnation_.at(parsed_key.queue);
+  mark_dirty(queue);
+  if (parsed_key.kind == RecordKind::kMessage) {
     ++queue.counts().expired;
-    remove(queue, parts.id);
+    remove(queue, parsed_key.id);
     return;
   }
   // The message's delay or lease has ended. Keep its delivery number, so that the last consumer's
   // receipt stays valid until the message is delivered again.
-  DeliveryState delivery_state = reader_of(queue).delivery_state_of(parts.id);
+  DeliveryState delivery_state = reader_of(queue).delivery_state_of(parsed_key.id);
   const bool was_in_flight = delivery_state.state == MessageState::kInFlight;
   delivery_state.state = MessageState::kWaiting;
   delivery_state.until = Stamp();
   if (was_in_flight) {
-    give_back(queue, parts.id, delivery_state, context.at);
+    requeue_or_dead_letter(queue, parsed_key.id, delivery_state, context.at);
   } else {
-    change(queue, parts.id, delivery_state);
+    set_delivery_state(queue, parsed_key.id, delivery_state);
   }
 }
 
 // Returns the delivery state of the message, or nothing if the receipt is stale.
-std::optional<DeliveryState> State::delivery_state_by(const Queue* queue,
-                                                      const Receipt& receipt) const {
-  const bool is_here = queue != nullptr && receipt.queue == queue->record.number;
+std::optional<DeliveryState> State::resolve_receipt(const Queue* queue,
+                                                    const Receipt& receipt) const {
+  const bool is_same_queue = queue != nullptr && receipt.queue == queue->record.number;
   const DeliveryState delivery_state =
-      is_here ? reader_of(*queue).delivery_state_of(receipt.message) : DeliveryState();
-  const bool is_good =
+      is_same_queue ? reader_of(*queue).delivery_state_of(receipt.message) : DeliveryState();
+  const bool is_valid_receipt =
       !delivery_state.delivery.none() &&
       (delivery_state.delivery == receipt.delivery || MUTANT(queue_takes_stale_receipts));
-  return is_good ? std::optional(delivery_state) : std::nullopt;
+  return is_valid_receipt ? std::optional(delivery_state) : std::nullopt;
 }
 
 // ---- fencing tokens of locks, and sequence numbers of writers -----------------------------------
@@ -863,35 +879,35 @@ std::optional<DeliveryState> State::delivery_state_by(const Queue* queue,
 // each lock takes space, but consumers must be able to drain a queue even if the table is full. So
 // tokens may exceed the table's size limit by an eighth. Above that, a lock's first token is
 // accepted only if the command acknowledges a message, which frees space.
-Status State::check_mark(const Queue* queue, const Fenced& command) const {
+Status State::check_fence_capacity(const Queue* queue, const Fenced& command) const {
   if (table_.bytes() <= bytes_max_ + bytes_max_ / 8) {
     return Status::success();
   }
-  const auto is_good = [&](const Receipt& receipt) {
-    return delivery_state_by(queue, receipt).has_value();
+  const auto is_valid_receipt = [&](const Receipt& receipt) {
+    return resolve_receipt(queue, receipt).has_value();
   };
   const Ack* const ack = std::get_if<Ack>(&command.op);
-  const bool frees =
-      ack != nullptr && std::any_of(ack->receipts.begin(), ack->receipts.end(), is_good);
-  const bool is_marked =
+  const bool frees_space =
+      ack != nullptr && std::any_of(ack->receipts.begin(), ack->receipts.end(), is_valid_receipt);
+  const bool has_watermark =
       queue != nullptr &&
-      table_.find(key_of(RecordKind::kMark, queue->record.number, mark_name(command.fence)))
+      table_.find(key_of(RecordKind::kMark, queue->record.number, watermark_name(command.fence)))
           .has_value();
-  return frees || is_marked ? Status::success() : check_room(0);
+  return frees_space || has_watermark ? Status::success() : check_capacity(0);
 }
 
-Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
-  const std::string key = key_of(RecordKind::kMark, queue.record.number, mark_name(fence));
+Status State::check_and_advance_fence(const Queue& queue, const Fence& fence, Stamp now) {
+  const std::string key = key_of(RecordKind::kMark, queue.record.number, watermark_name(fence));
   const auto record = table_.find(key);
-  const FenceWatermark before = record.has_value() ? mark_of(*record) : FenceWatermark{};
-  const Result<FenceWatermark> after = pass(fence, before, at);
+  const FenceWatermark before = record.has_value() ? watermark_of(*record) : FenceWatermark{};
+  const Result<FenceWatermark> after = check_fence(fence, before, now);
   RETURN_IF_ERROR(after);
   if (*after != before) {
     if (record.has_value()) {
-      due_.remove(before.end, key);
+      timers_.remove(before.end, key);
     }
-    due_.add(after->end, key);
-    table_.put(key, encode_mark(*after));
+    timers_.add(after->end, key);
+    table_.put(key, encode_watermark(*after));
   }
   return Status::success();
 }
@@ -901,55 +917,57 @@ Answer State::run(const ResetFence& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  const std::string key =
-      key_of(RecordKind::kMark, queue->record.number, mark_name({command.domain, command.lock}));
+  const std::string key = key_of(RecordKind::kMark, queue->record.number,
+                                 watermark_name({command.domain, command.lock}));
   const auto record = table_.find(key);
   if (!record.has_value()) {
     return BulkOperationResult{};
   }
-  due_.remove(mark_of(*record).end, key);
+  timers_.remove(watermark_of(*record).end, key);
   table_.erase(key);
   return BulkOperationResult{.count = 1};
 }
 
 // A producer may number its messages, so that the queue can drop those that it sends again. Returns
 // the last sequence number that a producer has sent, and when that record expires.
-FenceWatermark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
+FenceWatermark State::writer_watermark(const Queue& queue, std::string_view writer,
+                                       Stamp now) const {
   const auto record = table_.find(key_of(RecordKind::kWriter, queue.record.number, writer));
-  FenceWatermark mark = record.has_value() ? mark_of(*record) : FenceWatermark();
-  if (mark.end <= at) {
-    mark.largest = Token();
+  FenceWatermark watermark = record.has_value() ? watermark_of(*record) : FenceWatermark();
+  if (watermark.end <= now) {
+    watermark.largest = Token();
   }
-  return mark;
+  return watermark;
 }
 
 Answer State::run(const Append& command, const ApplyContext& context) {
   const size_t count = command.bodies.size();
   const Queue* const found = find(command.queue);
   const uint64_t last =
-      found == nullptr ? 0 : mark_of_writer(*found, command.writer, context.at).largest.value();
-  const uint64_t known =
+      found == nullptr ? 0 : writer_watermark(*found, command.writer, context.at).largest.value();
+  const uint64_t duplicate_count =
       last < command.first ? 0 : std::min<uint64_t>(last - command.first + 1, count);
-  ProduceResult all{std::vector<ProduceResult::ProducedId>(known)};
-  if (known == count) {
-    return all;
+  ProduceResult result{std::vector<ProduceResult::ProducedId>(duplicate_count)};
+  if (duplicate_count == count) {
+    return result;
   }
   Produce rest{command.queue, {}};
-  for (size_t at = known; at < count; ++at) {
+  for (size_t at = duplicate_count; at < count; ++at) {
     rest.messages.push_back({.body = command.bodies[at]});
   }
   Answer answer = run(rest, context);
   if (const auto* const produced = std::get_if<ProduceResult>(&answer)) {
     const Queue& queue = *find(command.queue);
     const std::string key = key_of(RecordKind::kWriter, queue.record.number, command.writer);
-    if (const Stamp end = mark_of_writer(queue, command.writer, context.at).end; end != Stamp()) {
-      due_.remove(end, key);
+    if (const Stamp end = writer_watermark(queue, command.writer, context.at).end; end != Stamp()) {
+      timers_.remove(end, key);
     }
     const FenceWatermark after{Token(command.first + count - 1), context.at + kFenceKept};
-    due_.add(after.end, key);
-    table_.put(key, encode_mark(after));
-    all.messages.insert(all.messages.end(), produced->messages.begin(), produced->messages.end());
-    answer = std::move(all);
+    timers_.add(after.end, key);
+    table_.put(key, encode_watermark(after));
+    result.messages.insert(result.messages.end(), produced->messages.begin(),
+                           produced->messages.end());
+    answer = std::move(result);
   }
   return answer;
 }
@@ -964,9 +982,9 @@ Answer State::query(const Query& query, Stamp) const {
                              : std::move(response);
 }
 
-const Queue* State::find_staying(std::string_view name) const {
+const Queue* State::find_active(std::string_view name) const {
   const Queue* const queue = find(name);
-  return queue == nullptr || queue->record.is_leaving ? nullptr : queue;
+  return queue == nullptr || queue->record.is_dropping ? nullptr : queue;
 }
 
 uint64_t State::ready(std::string_view subject) const {
@@ -979,11 +997,11 @@ uint64_t State::ready(std::string_view subject) const {
   if (partitions_of(name) != partitions) {
     return std::numeric_limits<uint64_t>::max();
   }
-  return queue == nullptr || queue->record.settings.is_paused ? 0 : queue->turns.size();
+  return queue == nullptr || queue->record.settings.is_paused ? 0 : queue->ready.size();
 }
 
 Answer State::answer(const Info& query) const {
-  const Queue* const queue = find_staying(query.queue);
+  const Queue* const queue = find_active(query.queue);
   if (queue == nullptr) {
     return no_such_queue();
   }
@@ -999,7 +1017,7 @@ Answer State::answer(const List& query) const {
       page.more = true;
       break;
     }
-    if (at->second.record.is_leaving) {
+    if (at->second.record.is_dropping) {
       continue;
     }
     page.queues.push_back(
@@ -1009,7 +1027,7 @@ Answer State::answer(const List& query) const {
 }
 
 Answer State::answer(const Peek& query) const {
-  const Queue* const queue = find_staying(query.queue);
+  const Queue* const queue = find_active(query.queue);
   if (queue == nullptr) {
     return no_such_queue();
   }
@@ -1019,7 +1037,7 @@ Answer State::answer(const Peek& query) const {
 // Reports only this Raft group's partition of the queue. The caller (partition_router.h) merges all
 // of them.
 Answer State::answer(const Partitions& query) const {
-  const Queue* const queue = find_staying(query.queue);
+  const Queue* const queue = find_active(query.queue);
   if (queue == nullptr) {
     return no_such_queue();
   }
@@ -1027,24 +1045,24 @@ Answer State::answer(const Partitions& query) const {
 }
 
 Answer State::answer(const Stats&) const {
-  QueueStats usage;
+  QueueStats stats;
   for (const auto& [name, queue] : queues_) {
     if (queue.record.partition == 0) {
-      ++usage.queues;
+      ++stats.queues;
     }
-    add_up(queue.counts(), usage.counts);
+    add_up(queue.counts(), stats.counts);
   }
-  return usage;
+  return stats;
 }
 
 // ---- backup and restore -------------------------------------------------------------------------
 
 Answer State::answer(const Export& query) const {
-  const Queue* const queue = find_staying(query.queue);
+  const Queue* const queue = find_active(query.queue);
   if (queue == nullptr) {
     return no_such_queue();
   }
-  return reader_of(*queue).copy(query);
+  return reader_of(*queue).export_page(query);
 }
 
 Answer State::run(const Restore& command, const ApplyContext& context) {
@@ -1052,56 +1070,56 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
   for (const Restore::Message& message : command.messages) {
     bytes += message.body.size();
   }
-  RETURN_IF_ERROR(check_room(bytes));
-  Queue* const queue = find_or_make(command.queue);
+  RETURN_IF_ERROR(check_capacity(bytes));
+  Queue* const queue = find_or_create(command.queue);
   if (queue == nullptr) {
     return too_many_queues();
   }
   for (const Restore::Message& message : command.messages) {
-    put_back(*queue, message, context.at);
+    add_from_backup(*queue, message, context.at);
   }
   for (const Restore::DedupEntry& id : command.ids) {
-    remember(*queue, id.id, {id.number, context.at + id.left, context.clock_jumps});
+    store_dedup_id(*queue, id.id, {id.number, context.at + id.left, context.clock_jumps});
   }
   if (partition_of(command.through, queue->record.settings.partitions) == queue->record.partition) {
     queue->record.last_message = std::max(queue->record.last_message, command.through);
   }
-  touch(*queue);
+  mark_dirty(*queue);
   return BulkOperationResult{.count = command.messages.size()};
 }
 
-void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
+void State::add_from_backup(Queue& queue, const Restore::Message& message, Stamp now) {
   const uint64_t partitions = queue.record.settings.partitions;
   // If the id from the backup is larger than all ids so far, keep it: set the counter so that
-  // take_number() returns this id next.
+  // allocate_message_id() returns this id next.
   if (message.number > queue.record.last_message &&
       partition_of(message.number, partitions) == queue.record.partition) {
     queue.record.last_message = message.number - partitions;
   }
   const std::string headers = encode_headers(message.headers);
   MessageRecord stored{.priority = message.priority,
-                       .produced_at = std::max(at - message.age, Stamp()),
+                       .produced_at = std::max(now - message.age, Stamp()),
                        .key = message.key};
-  stored.expires_at = message.ttl == Duration() ? Stamp::never() : at + message.ttl;
+  stored.expires_at = message.ttl == Duration() ? Stamp::never() : now + message.ttl;
   stored.headers = headers;
   stored.body = message.body;
   DeliveryState delivery_state{.deliveries = message.deliveries};
   if (message.dead_for.has_value()) {
-    store_body(stored);
-    const std::string record =
-        encode_death(delivery_state, at - *message.dead_for) + encode_head(stored);
+    spill_body_if_large(stored);
+    const std::string record = encode_dead_letter_prefix(delivery_state, now - *message.dead_for) +
+                               encode_without_body(stored);
     ++queue.counts().dead;
     queue.counts().bytes += record.size() + stored.body_bytes();
-    table_.put(
-        table_.locate(key_of(RecordKind::kDead, queue.record.number, queue.record.take_number())),
-        {record, stored.body});
+    table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.number,
+                                    queue.record.allocate_message_id())),
+               {record, stored.body});
     return;
   }
   if (message.delay != Duration()) {
     delivery_state.state = MessageState::kDelayed;
-    delivery_state.until = at + message.delay;
+    delivery_state.until = now + message.delay;
   }
-  (void)add(queue, stored, delivery_state);
+  (void)store_message(queue, stored, delivery_state);
 }
 
 // ---- snapshots and invariants -------------------------------------------------------------------
@@ -1110,19 +1128,19 @@ std::unique_ptr<SnapshotSource> State::freeze() { return snapshot_of(table_, spi
 
 void State::restore_begin() {
   table_.restore_begin();
-  snapshot_.clear();
+  snapshot_parser_.clear();
   spill_.clear();
   spill_end_ = 0;
   spilled_bytes_ = 0;
-  due_.clear();
+  timers_.clear();
   queues_.clear();
-  numbers_.clear();
-  last_number_ = {};
-  partitioned_ = 0;
+  queues_by_incarnation_.clear();
+  last_incarnation_ = {};
+  partitioned_count_ = 0;
 }
 
 Status State::restore_piece(std::string_view piece) {
-  const Status status = snapshot_.parse(
+  const Status status = snapshot_parser_.parse(
       piece, [this](const SnapshotParser::Entry& entry) { return restore_entry(entry); });
   if (!status.ok()) {
     restore_begin();
@@ -1136,7 +1154,7 @@ Status State::restore_entry(const SnapshotParser::Entry& entry) {
   if (body.none()) {
     return Status::success();
   }
-  if (!spill_.is_place(body, spill_end_) || crc32c(bytes) != body.checksum) {
+  if (!spill_.is_valid_address(body, spill_end_) || crc32c(bytes) != body.checksum) {
     return Status(Code::kCorrupted, "the body of a message does not match its record");
   }
   spill_.put(body, bytes, SpillStore::SpillTiming::kRestoring);
@@ -1145,7 +1163,7 @@ Status State::restore_entry(const SnapshotParser::Entry& entry) {
 }
 
 Status State::restore_end() {
-  Status status = snapshot_.is_between_entries()
+  Status status = snapshot_parser_.is_between_entries()
                       ? table_.restore_end()
                       : Status(Code::kCorrupted, "the snapshot of the queues is truncated");
   if (status.ok()) {
@@ -1157,33 +1175,33 @@ Status State::restore_end() {
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
-  ParsedTableKey parts;
-  if (!parse_key(key, parts)) {
+  ParsedTableKey parsed_key;
+  if (!parse_key(key, parsed_key)) {
     return false;
   }
-  switch (parts.kind) {
+  switch (parsed_key.kind) {
     case RecordKind::kNumbers: {
       Reader reader(record);
-      last_number_ = reader.id<QueueIncarnation>();
+      last_incarnation_ = reader.id<QueueIncarnation>();
       spill_end_ = reader.varint();
       return reader.done();
     }
-    case RecordKind::kQueue: return restore_queue(parts.name, record);
+    case RecordKind::kQueue: return restore_queue(parsed_key.name, record);
     case RecordKind::kMessage:
     case RecordKind::kDeliveryState:
-    case RecordKind::kDead: return restore_message(parts, record);
+    case RecordKind::kDead: return restore_message(parsed_key, record);
     case RecordKind::kDedup: {
       DedupRecord dedup;
-      const bool is_whole = parse(record, dedup);
-      due_.add(is_whole ? dedup.end : Stamp(), key);
-      return is_whole;
+      const bool is_valid = parse(record, dedup);
+      timers_.add(is_valid ? dedup.end : Stamp(), key);
+      return is_valid;
     }
     case RecordKind::kMark:
     case RecordKind::kWriter: {
-      FenceWatermark mark;
-      const bool is_whole = parse_mark(record, mark) && mark.end != Stamp::never();
-      due_.add(is_whole ? mark.end : Stamp(), key);
-      return is_whole;
+      FenceWatermark watermark;
+      const bool is_valid = parse_watermark(record, watermark) && watermark.end != Stamp::never();
+      timers_.add(is_valid ? watermark.end : Stamp(), key);
+      return is_valid;
     }
   }
   return false;
@@ -1192,46 +1210,46 @@ bool State::on_restored(std::string_view key, std::string_view record) {
 // The counts are reset, because restore_message() counts each message of the snapshot again.
 bool State::restore_queue(std::string_view name, std::string_view record) {
   QueueRecord stored;
-  if (!parse(record, stored) || numbers_.contains(stored.number)) {
+  if (!parse(record, stored) || queues_by_incarnation_.contains(stored.number)) {
     return false;
   }
-  const auto place = queues_.emplace(std::string(name), Queue()).first;
-  Queue& queue = place->second;
-  queue.name = place->first;
+  const auto position = queues_.emplace(std::string(name), Queue()).first;
+  Queue& queue = position->second;
+  queue.name = position->first;
   queue.record = stored;
   MessageCounts& counts = queue.counts();
   counts.waiting = counts.delayed = counts.in_flight = counts.dead = counts.bytes = 0;
-  numbers_.emplace(stored.number, &queue);
+  queues_by_incarnation_.emplace(stored.number, &queue);
   if (stored.settings.partitions != 1) {
-    ++partitioned_;
+    ++partitioned_count_;
   }
   return true;
 }
 
-bool State::restore_message(const ParsedTableKey& parts, std::string_view record) {
-  const auto found = numbers_.find(parts.queue);
-  if (found == numbers_.end()) {
+bool State::restore_message(const ParsedTableKey& parsed_key, std::string_view record) {
+  const auto found = queues_by_incarnation_.find(parsed_key.queue);
+  if (found == queues_by_incarnation_.end()) {
     return false;
   }
   Queue& queue = *found->second;
   MessageRecord message;
   DeliveryState delivery_state;
-  if (parts.kind == RecordKind::kDeliveryState) {
-    if (!table_.find(key_of(RecordKind::kMessage, parts.queue, parts.id)) ||
+  if (parsed_key.kind == RecordKind::kDeliveryState) {
+    if (!table_.find(key_of(RecordKind::kMessage, parsed_key.queue, parsed_key.id)) ||
         !parse(record, delivery_state)) {
       return false;
     }
     // In a snapshot, a message comes before its delivery state, so it was first counted and indexed
     // as waiting. This record has its real state, so correct the counts and indexes.
-    message = reader_of(queue).message_of(parts.id);
-    leave(queue, parts.id, message, {});
-    enter(queue, parts.id, message, delivery_state);
+    message = reader_of(queue).message_of(parsed_key.id);
+    remove_from_indexes(queue, parsed_key.id, message, {});
+    add_to_indexes(queue, parsed_key.id, message, delivery_state);
     return true;
   }
-  const bool is_dead = parts.kind == RecordKind::kDead;
-  const bool is_whole =
-      is_dead ? parse_dead(record, delivery_state, message) : parse(record, message);
-  if (!is_whole || !are_headers(message.headers)) {
+  const bool is_dead = parsed_key.kind == RecordKind::kDead;
+  const bool is_valid =
+      is_dead ? parse_dead_letter(record, delivery_state, message) : parse(record, message);
+  if (!is_valid || !are_valid_headers(message.headers)) {
     return false;
   }
   const size_t bytes = record.size() + message.spilled.bytes;
@@ -1240,25 +1258,25 @@ bool State::restore_message(const ParsedTableKey& parts, std::string_view record
     ++queue.counts().dead;
     return true;
   }
-  queue.living_bytes += bytes;
-  stand_in_line(queue, parts.id, message.key);
-  enter(queue, parts.id, message, {});
+  queue.live_bytes += bytes;
+  add_to_key_order(queue, parsed_key.id, message.key);
+  add_to_indexes(queue, parsed_key.id, message, {});
   return true;
 }
 
 void State::check_invariants() const {
   table_.check_invariants();
-  due_.check_invariants();
+  timers_.check_invariants();
   spill_.check_invariants();
-  ASSERT(touched_.empty() && numbers_.size() == queues_.size());
-  size_t due = 0;
-  size_t entries = last_number_.none() ? 0 : 1;
-  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    ParsedTableKey parts;
-    const bool is_key = parse_key(at.key(), parts);
-    ASSERT(is_key);
-    if (is_memory(parts.kind)) {
-      ++due;
+  ASSERT(dirty_queues_.empty() && queues_by_incarnation_.size() == queues_.size());
+  size_t timer_count = 0;
+  size_t entries = last_incarnation_.none() ? 0 : 1;
+  for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
+    ParsedTableKey parsed_key;
+    const bool is_valid_key = parse_key(cursor.key(), parsed_key);
+    ASSERT(is_valid_key);
+    if (is_dedup_or_fence(parsed_key.kind)) {
+      ++timer_count;
       ++entries;
     }
   }
@@ -1268,73 +1286,76 @@ void State::check_invariants() const {
     if (queue.record.settings.partitions != 1) {
       ++partitioned;
     }
-    entries += 1 + queue.living() + queue.counts().dead;
-    due += queue.counts().delayed + queue.counts().in_flight;
+    entries += 1 + queue.live_count() + queue.counts().dead;
+    timer_count += queue.counts().delayed + queue.counts().in_flight;
   }
-  size_t courses = 0;
+  size_t delivery_states = 0;
   uint64_t spilled = 0;
-  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    ParsedTableKey parts;
-    (void)parse_key(at.key(), parts);
-    spilled += body_of(at.key(), at.record()).bytes;
-    if (parts.kind == RecordKind::kDeliveryState) {
-      ++courses;
+  for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
+    ParsedTableKey parsed_key;
+    (void)parse_key(cursor.key(), parsed_key);
+    spilled += spilled_body_of(cursor.key(), cursor.record()).bytes;
+    if (parsed_key.kind == RecordKind::kDeliveryState) {
+      ++delivery_states;
     }
-    if (parts.kind == RecordKind::kMessage) {
-      const Queue& queue = *numbers_.at(parts.queue);
-      const bool expires = reader_of(queue).message_of(parts.id).expires_at != Stamp::never();
+    if (parsed_key.kind == RecordKind::kMessage) {
+      const Queue& queue = *queues_by_incarnation_.at(parsed_key.queue);
+      const bool expires = reader_of(queue).message_of(parsed_key.id).expires_at != Stamp::never();
       if (expires &&
-          reader_of(queue).delivery_state_of(parts.id).state != MessageState::kInFlight) {
-        ++due;
+          reader_of(queue).delivery_state_of(parsed_key.id).state != MessageState::kInFlight) {
+        ++timer_count;
       }
     }
   }
-  ASSERT(table_.size() == entries + courses);
-  ASSERT(due_.size() == due && partitioned_ == partitioned && spilled_bytes_ == spilled);
+  ASSERT(table_.size() == entries + delivery_states);
+  ASSERT(timers_.size() == timer_count && partitioned_count_ == partitioned &&
+         spilled_bytes_ == spilled);
 }
 
 void State::check_queue(const Queue& queue) const {
-  ASSERT(numbers_.at(queue.record.number) == &queue && queue.record.number <= last_number_);
-  ASSERT(table_.find(queue_key(queue.name)) == encoded(queue.record));
-  ReadySet turns;
-  std::map<std::string_view, MessageId> firsts;
-  uint64_t in_lines = 0;
-  uint64_t living = 0;
+  ASSERT(queues_by_incarnation_.at(queue.record.number) == &queue &&
+         queue.record.number <= last_incarnation_);
+  ASSERT(table_.find(queue_key(queue.name)) == encode_record(queue.record));
+  ReadySet expected_ready;
+  std::map<std::string_view, MessageId> first_id_by_key;
+  uint64_t keyed_count = 0;
+  uint64_t live_count = 0;
   const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.number);
-  for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
-       at.next(), ++living) {
-    ParsedTableKey parts;
-    (void)parse_key(at.key(), parts);
-    const MessageRecord message = parsed<MessageRecord>(at.record());
-    const DeliveryState delivery_state = reader_of(queue).delivery_state_of(parts.id);
-    const bool is_first = message.key.empty() || firsts.emplace(message.key, parts.id).second;
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next(), ++live_count) {
+    ParsedTableKey parsed_key;
+    (void)parse_key(cursor.key(), parsed_key);
+    const MessageRecord message = parse_trusted<MessageRecord>(cursor.record());
+    const DeliveryState delivery_state = reader_of(queue).delivery_state_of(parsed_key.id);
+    const bool is_first =
+        message.key.empty() || first_id_by_key.emplace(message.key, parsed_key.id).second;
     if (!message.key.empty()) {
-      ++in_lines;
+      ++keyed_count;
     }
     if (is_first && delivery_state.state == MessageState::kWaiting) {
-      turns.insert(turn_of(message, parts.id));
+      expected_ready.insert(delivery_key_of(message, parsed_key.id));
     }
     ASSERT(is_first || delivery_state.state != MessageState::kInFlight,
            "only the oldest message with a given key may be in flight");
     ASSERT(delivery_state.delivery <= queue.record.last_delivery);
   }
-  ASSERT(turns == queue.turns && living == queue.living());
+  ASSERT(expected_ready == queue.ready && live_count == queue.live_count());
   ASSERT(partition_of(queue.record.last_message, queue.record.settings.partitions) ==
          queue.record.partition);
-  for (const auto& [key, line] : queue.lines) {
-    ASSERT(!line.empty() && firsts.at(key) == *line.begin());
-    in_lines -= line.size();
+  for (const auto& [key, key_ids] : queue.ids_by_key) {
+    ASSERT(!key_ids.empty() && first_id_by_key.at(key) == *key_ids.begin());
+    keyed_count -= key_ids.size();
   }
-  ASSERT(in_lines == 0);
+  ASSERT(keyed_count == 0);
 }
 
 // Returns an estimate; kNodeBytes is the assumed overhead of one map or set node.
 size_t State::memory_bytes() const {
   constexpr size_t kNodeBytes = 48;
-  size_t bytes = table_.memory_bytes() + due_.memory_bytes() + spill_.memory_bytes();
+  size_t bytes = table_.memory_bytes() + timers_.memory_bytes() + spill_.memory_bytes();
   for (const auto& [name, queue] : queues_) {
-    bytes += sizeof(Queue) + name.size() + 2 * kNodeBytes + queue.turns.memory_bytes() +
-             queue.lines.size() * (sizeof(std::set<MessageId>) + 2 * kNodeBytes);
+    bytes += sizeof(Queue) + name.size() + 2 * kNodeBytes + queue.ready.memory_bytes() +
+             queue.ids_by_key.size() * (sizeof(std::set<MessageId>) + 2 * kNodeBytes);
   }
   return bytes;
 }

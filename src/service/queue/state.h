@@ -10,7 +10,8 @@
 //      flight.
 //   3. A receipt is valid until its message is delivered again, nacked, removed or dead. It
 //      outlasts its lease as long as no other consumer has received the message.
-//   4. due_ contains exactly the end of each delay and lease, the expiry of each live message that
+//   4. timers_ contains exactly the end of each delay and lease, the expiry of each live message
+//   that
 //      is not in flight, and the expiry of each deduplication id and mark.
 //   5. A rejected command changes nothing, except that it may raise a fence mark.
 //   6. A body of more than kInlineBytesMax is stored outside the table, in spill_. Its message
@@ -66,7 +67,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   explicit State(const Options& options)
       : spill_(options.spill_block_bytes), bytes_max_(options.bytes_max) {
     if (options.disk != nullptr) {
-      spill_.use(*options.disk);
+      spill_.attach_disk(*options.disk);
     }
   }
 
@@ -86,7 +87,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
-  [[nodiscard]] Stamp next_due() const { return due_.next(); }
+  [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
@@ -122,7 +123,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // The common part of Ack, Nack and Extend: calls action(queue, id, course) for each valid
   // receipt, and lists the stale ones in the result. Fails if all receipts are stale.
   template <class Action>
-  Answer settle_all(std::string_view queue, const std::vector<Receipt>& receipts, Action action);
+  Answer for_each_valid_receipt(std::string_view queue, const std::vector<Receipt>& receipts,
+                                Action action);
 
   Answer answer(const Info& query) const;
   Answer answer(const List& query) const;
@@ -135,99 +137,100 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] Queue* find(std::string_view name);
   [[nodiscard]] const Queue* find(std::string_view name) const;
   // Like find(), but also returns null if the queue is being dropped.
-  [[nodiscard]] const Queue* find_staying(std::string_view name) const;
+  [[nodiscard]] const Queue* find_active(std::string_view name) const;
   // Creates the queue if necessary. Returns null if the group has reached its limit of queues.
-  [[nodiscard]] Queue* find_or_make(std::string_view name);
+  [[nodiscard]] Queue* find_or_create(std::string_view name);
   [[nodiscard]] Status become_partition(Queue& queue, const Partitioned& command);
-  void touch(Queue& queue);
-  void save_touched();
+  void mark_dirty(Queue& queue);
+  void save_dirty();
   [[nodiscard]] QueueReader reader_of(const Queue& queue) const { return {table_, spill_, queue}; }
 
   // The life cycle of a single message.
-  [[nodiscard]] MessageId add(Queue& queue, MessageRecord message,
-                              const DeliveryState& delivery_state);
-  void enter(Queue& queue, MessageId id, const MessageRecord& message,
-             const DeliveryState& delivery_state);
-  void leave(Queue& queue, MessageId id, const MessageRecord& message,
-             const DeliveryState& delivery_state);
-  void take_turn(Queue& queue, MessageId id, const MessageRecord& message);
-  void stand_in_line(Queue& queue, MessageId id, std::string_view key);
-  void leave_line(Queue& queue, MessageId id, std::string_view key);
-  void change(Queue& queue, MessageId id, const DeliveryState& delivery_state);
+  [[nodiscard]] MessageId store_message(Queue& queue, MessageRecord message,
+                                        const DeliveryState& delivery_state);
+  void add_to_indexes(Queue& queue, MessageId id, const MessageRecord& message,
+                      const DeliveryState& delivery_state);
+  void remove_from_indexes(Queue& queue, MessageId id, const MessageRecord& message,
+                           const DeliveryState& delivery_state);
+  void mark_ready(Queue& queue, MessageId id, const MessageRecord& message);
+  void add_to_key_order(Queue& queue, MessageId id, std::string_view key);
+  void remove_from_key_order(Queue& queue, MessageId id, std::string_view key);
+  void set_delivery_state(Queue& queue, MessageId id, const DeliveryState& delivery_state);
   // Changes the delivery state of a message from `before` to `delivery_state`.
   // REQUIRES: `message` and `before` are what the table currently stores for `id`.
-  void change(Queue& queue, MessageId id, const MessageRecord& message, const DeliveryState& before,
-              const DeliveryState& delivery_state);
+  void set_delivery_state(Queue& queue, MessageId id, const MessageRecord& message,
+                          const DeliveryState& before, const DeliveryState& delivery_state);
   void remove(Queue& queue, MessageId id) {
     remove(queue, id, reader_of(queue).delivery_state_of(id));
   }
   void remove(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
-    remove_body(take_out(queue, id, delivery_state));
+    remove_spilled_body(erase_message_record(queue, id, delivery_state));
   }
   // Removes the message from the table. A long body, which is stored separately in spill_, is kept,
   // and its location is returned.
-  SpillHandle take_out(Queue& queue, MessageId id, const DeliveryState& delivery_state);
+  SpillHandle erase_message_record(Queue& queue, MessageId id, const DeliveryState& delivery_state);
   // Removes a dead-lettered message from the table and returns its record.
-  [[nodiscard]] std::string take_out_dead(Queue& queue, MessageId id);
+  [[nodiscard]] std::string extract_dead_letter(Queue& queue, MessageId id);
   // Moves a long body to spill_, the storage outside the table, and records its location in the
   // message.
-  void store_body(MessageRecord& message);
-  void remove_body(const SpillHandle& body);
-  [[nodiscard]] Status check_room(size_t bytes) const;
-  void move_to_dead_letters(Queue& queue, MessageId id, Stamp at);
-  void give_back(Queue& queue, MessageId id, const DeliveryState& delivery_state, Stamp at);
-  void run_first_due(const ApplyContext& context);
+  void spill_body_if_large(MessageRecord& message);
+  void remove_spilled_body(const SpillHandle& body);
+  [[nodiscard]] Status check_capacity(size_t bytes) const;
+  void move_to_dead_letters(Queue& queue, MessageId id, Stamp now);
+  void requeue_or_dead_letter(Queue& queue, MessageId id, const DeliveryState& delivery_state,
+                              Stamp now);
+  void fire_earliest_timer(const ApplyContext& context);
 
   struct MessageTotals {
     uint64_t messages = 0;
     uint64_t bytes = 0;
   };
-  [[nodiscard]] MessageTotals load_of(const Queue* queue, const Produce& produce,
-                                      const ApplyContext& context) const;
-  [[nodiscard]] Status make_room(Queue& queue, const MessageTotals& load);
+  [[nodiscard]] MessageTotals count_new_messages(const Queue* queue, const Produce& produce,
+                                                 const ApplyContext& context) const;
+  [[nodiscard]] Status enforce_queue_limits(Queue& queue, const MessageTotals& incoming);
   [[nodiscard]] ProduceResult::ProducedId add_message(Queue& queue, const Produce::Message& message,
                                                       const ApplyContext& context);
-  [[nodiscard]] MessageId known(const Queue& queue, std::string_view id,
-                                const ApplyContext& context) const;
-  void remember(const Queue& queue, std::string_view id, const DedupRecord& dedup);
-  [[nodiscard]] FenceWatermark mark_of_writer(const Queue& queue, std::string_view writer,
-                                              Stamp at) const;
-  [[nodiscard]] std::optional<DeliveryState> delivery_state_by(const Queue* queue,
-                                                               const Receipt& receipt) const;
-  [[nodiscard]] Status check_mark(const Queue* queue, const Fenced& command) const;
-  [[nodiscard]] Status pass_fence(const Queue& queue, const Fence& fence, Stamp at);
+  [[nodiscard]] MessageId find_duplicate(const Queue& queue, std::string_view id,
+                                         const ApplyContext& context) const;
+  void store_dedup_id(const Queue& queue, std::string_view id, const DedupRecord& dedup);
+  [[nodiscard]] FenceWatermark writer_watermark(const Queue& queue, std::string_view writer,
+                                                Stamp now) const;
+  [[nodiscard]] std::optional<DeliveryState> resolve_receipt(const Queue* queue,
+                                                             const Receipt& receipt) const;
+  [[nodiscard]] Status check_fence_capacity(const Queue* queue, const Fenced& command) const;
+  [[nodiscard]] Status check_and_advance_fence(const Queue& queue, const Fence& fence, Stamp now);
   // Adds a message from a backup.
-  void put_back(Queue& queue, const Restore::Message& message, Stamp at);
+  void add_from_backup(Queue& queue, const Restore::Message& message, Stamp now);
   // Returns the ids of the next batch of messages for Purge or Redrive. `kind` selects live or dead
   // messages. The batch has at most kExpireItemsMax ids. `through` is the largest id to include; if
   // the caller leaves it unset, this function sets `through` to the newest id.
-  [[nodiscard]] std::vector<MessageId> first_of(const Queue& queue, RecordKind kind,
-                                                MessageId& through, bool& more) const;
+  [[nodiscard]] std::vector<MessageId> next_id_batch(const Queue& queue, RecordKind kind,
+                                                     MessageId& through, bool& more) const;
 
   bool on_restored(std::string_view key, std::string_view record) override;
   [[nodiscard]] Status restore_entry(const SnapshotParser::Entry& entry);
   [[nodiscard]] bool restore_queue(std::string_view name, std::string_view record);
-  [[nodiscard]] bool restore_message(const ParsedTableKey& parts, std::string_view record);
+  [[nodiscard]] bool restore_message(const ParsedTableKey& parsed_key, std::string_view record);
   void check_queue(const Queue& queue) const;
 
   // Owns the strings of the last answer, if its messages are no longer in the table.
-  std::optional<OwnedVerb<ConsumeResult>> removed_;
+  std::optional<OwnedVerb<ConsumeResult>> owned_result_;
   Table table_;
-  SpillStore spill_;              // long message bodies
-  const uint64_t bytes_max_;      // Options::bytes_max
-  uint64_t spill_end_ = 0;        // the address after the last spilled body; stored in the table
-  SnapshotParser snapshot_;       // for the snapshot being restored
-  bool has_new_numbers_ = false;  // last_number_ or spill_end_ must be saved
-  uint64_t spilled_bytes_ = 0;    // total size of the bodies in spill_; derived from the table
+  SpillStore spill_;                 // long message bodies
+  const uint64_t bytes_max_;         // Options::bytes_max
+  uint64_t spill_end_ = 0;           // the address after the last spilled body; stored in the table
+  SnapshotParser snapshot_parser_;   // for the snapshot being restored
+  bool are_counters_dirty_ = false;  // last_incarnation_ or spill_end_ must be saved
+  uint64_t spilled_bytes_ = 0;       // total size of the bodies in spill_; derived from the table
   // The timers for delays, leases and expiry, each with the key of its record in table_. This and
   // the members below are rebuilt from the table.
-  DeadlineQueue due_;
+  DeadlineQueue timers_;
   Queues queues_;
-  std::map<QueueIncarnation, Queue*> numbers_;
-  QueueIncarnation last_number_ = {};  // stored in the table
-  size_t partitioned_ = 0;             // number of partitioned queues
+  std::map<QueueIncarnation, Queue*> queues_by_incarnation_;
+  QueueIncarnation last_incarnation_ = {};  // stored in the table
+  size_t partitioned_count_ = 0;            // number of partitioned queues
   uint64_t wake_count_ = 0;
-  std::vector<Queue*> touched_;  // queues changed by the current command
+  std::vector<Queue*> dirty_queues_;  // queues changed by the current command
 };
 
 static_assert(Machine<State>);

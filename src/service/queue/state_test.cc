@@ -31,7 +31,7 @@ class QueueScript final : public MachineScript<State> {
     if (line.verb == "ready") {
       std::string printed;
       for (const std::string_view queue : line.args) {
-        printed += text(machine().ready(awaited(queue, 1))) + " ";
+        printed += text(machine().ready(consumer_wait_key(queue, 1))) + " ";
       }
       return printed + "ready";
     }
@@ -296,7 +296,7 @@ TEST(queue_state, a_large_queue_is_purged_incrementally) {
   }
   EXPECT_EQ(count, kMessages);
   EXPECT_EQ(steps, 3u);
-  EXPECT_EQ(state.ready(awaited("q", 1)), steps);
+  EXPECT_EQ(state.ready(consumer_wait_key("q", 1)), steps);
   state.check_invariants();
 }
 
@@ -321,7 +321,7 @@ TEST(queue_state, large_dead_letters_are_redriven_incrementally) {
     more = moved.more;
   }
   EXPECT_EQ(counts, (std::vector<uint64_t>{3, 2}));
-  EXPECT_EQ(state.ready(awaited("q", 1)), kMessages);
+  EXPECT_EQ(state.ready(consumer_wait_key("q", 1)), kMessages);
   state.check_invariants();
 }
 

@@ -136,8 +136,8 @@ struct JobLoadMetrics {
 
 // The progress of a job. This struct is also the storage format, so fields may only be appended.
 struct Progress {
-  static constexpr Rule kCheckpointAt = {.age = "checkpoint_age", .omit_default = true};
-  static constexpr Rule kEventTime = {.age = "event_time_lag", .omit_default = true};
+  static constexpr Rule kCheckpointAt = {.age_field = "checkpoint_age", .omit_default = true};
+  static constexpr Rule kEventTime = {.age_field = "event_time_lag", .omit_default = true};
 
   uint64_t checkpoint = 0;       // number of the newest complete checkpoint
   uint64_t state_bytes = 0;      // state size of that checkpoint
@@ -372,11 +372,11 @@ struct WorkerPage {
 // Event counters since the group was created. This struct is also their storage format.
 struct EventCounters {
   static constexpr Rule kCheckpoints = {
-      .text = "Checkpoints completed.", .metric = "checkpoints", .counter = true};
+      .text = "Checkpoints completed.", .metric = "checkpoints", .is_counter = true};
   static constexpr Rule kFailures = {
-      .text = "Attempts that failed.", .metric = "failures", .counter = true};
+      .text = "Attempts that failed.", .metric = "failures", .is_counter = true};
   static constexpr Rule kWorkersLost = {
-      .text = "Workers whose lease expired.", .metric = "workers_lost", .counter = true};
+      .text = "Workers whose lease expired.", .metric = "workers_lost", .is_counter = true};
   uint64_t checkpoints = 0;
   uint64_t failures = 0;
   uint64_t workers_lost = 0;

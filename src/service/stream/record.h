@@ -40,18 +40,18 @@ struct PoolScopedName {
 };
 
 [[nodiscard]] std::string totals_key();
-[[nodiscard]] std::string key_of(RecordKind kind, const PoolScopedName& address);
+[[nodiscard]] std::string key_of(RecordKind kind, const PoolScopedName& scoped_name);
 // The common prefix of the keys of a job's savepoints.
-[[nodiscard]] std::string savepoints_of(const PoolScopedName& job);
+[[nodiscard]] std::string savepoint_prefix(const PoolScopedName& job);
 [[nodiscard]] std::string savepoint_key(const PoolScopedName& job, uint64_t number);
 
 struct ParsedTableKey {
   RecordKind kind = RecordKind::kTotals;
-  PoolScopedName address = {};
+  PoolScopedName scoped_name = {};
   uint64_t number = 0;  // set only for a savepoint
 };
 // Returns false if the key is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parsed_key);
 
 struct JobRecord {
   JobStatus job_status = {};

@@ -38,7 +38,7 @@ struct JobReport {
     bool operator==(const StepReport&) const = default;
   };
   struct PartitionLag {
-    static constexpr Rule kEventTime = {.age = "event_time_lag", .omit_default = true};
+    static constexpr Rule kEventTime = {.age_field = "event_time_lag", .omit_default = true};
     std::string_view name = {};
     Stamp event_time = {};  // zero if no row of this partition has been read yet
     uint64_t lag = 0;
@@ -50,19 +50,19 @@ struct JobReport {
     bool operator==(const PartitionLag&) const = default;
   };
   struct CheckpointSummary {
-    static constexpr Rule kAt = {.age = "age"};
+    static constexpr Rule kAt = {.age_field = "age"};
     static constexpr Rule kTook = {.omit_default = true};
     uint64_t number = 0;
     Stamp at = {};
     Duration took = {};  // zero until the worker reports it, with the next checkpoint
     uint64_t bytes = 0;
-    bool is_whole = false;  // false for an incremental checkpoint
+    bool is_full = false;  // false for an incremental checkpoint
     static void fields(auto& self, auto& io) {
       io("number", self.number);
       io("at", self.at, kAt);
       io("took", self.took, kTook);
       io("bytes", self.bytes);
-      io("whole", self.is_whole);
+      io("whole", self.is_full);
     }
     bool operator==(const CheckpointSummary&) const = default;
   };

@@ -22,8 +22,8 @@ constexpr Duration kPauseWhileFull = Duration::seconds(5);
 constexpr Duration kRanWell = Duration::seconds(60);
 
 // Returns rows per second. For huge counts it divides first, to avoid an overflow.
-uint64_t rate_of(uint64_t rows, Duration passed) {
-  const auto micros = static_cast<uint64_t>(std::max<int64_t>(passed.micros(), 1));
+uint64_t rows_per_second(uint64_t rows, Duration elapsed) {
+  const auto micros = static_cast<uint64_t>(std::max<int64_t>(elapsed.micros(), 1));
   constexpr uint64_t kRowsMax = UINT64_MAX / 1'000'000;
   if (rows > kRowsMax) {
     return std::min(rows / micros, kRowsMax) * 1'000'000;
@@ -31,8 +31,9 @@ uint64_t rate_of(uint64_t rows, Duration passed) {
   return rows * 1'000'000 / micros;
 }
 
-Status full(std::string_view what) {
-  return Status(Code::kQuotaExceeded, "the group has reached its limit of " + std::string(what));
+Status quota_error(std::string_view limit_name) {
+  return Status(Code::kQuotaExceeded,
+                "the group has reached its limit of " + std::string(limit_name));
 }
 
 Stamp event_stamp(uint64_t micros) {
@@ -40,7 +41,7 @@ Stamp event_stamp(uint64_t micros) {
 }
 
 // Clamps invalid metrics instead of failing, so that they cannot cause a checkpoint to be rejected.
-std::vector<JobReport::StepReport> plausible(std::vector<JobReport::StepReport> steps) {
+std::vector<JobReport::StepReport> clamp_step_metrics(std::vector<JobReport::StepReport> steps) {
   for (JobReport::StepReport& step : steps) {
     std::erase_if(step.inputs, [&steps](uint64_t input) { return input >= steps.size(); });
     for (uint64_t& busy : step.busy) {
@@ -65,10 +66,10 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 // ---- records ------------------------------------------------------------------------------------
 
 template <class Record>
-bool State::find(RecordKind kind, const PoolScopedName& address, Record& record) const {
-  const auto found = table_.find(key_of(kind, address));
+bool State::find(RecordKind kind, const PoolScopedName& scoped_name, Record& record) const {
+  const auto found = table_.find(key_of(kind, scoped_name));
   if (found.has_value()) {
-    record = parsed<Record>(*found);
+    record = decode_record<Record>(*found);
   }
   return found.has_value();
 }
@@ -77,9 +78,9 @@ template <class V>
 Status State::find_running(const V& command, JobRecord& job) const {
   const bool is_running = find(RecordKind::kJob, {command.pool, command.job}, job) &&
                           job.job_status.state == JobState::kRunning;
-  const bool is_its =
+  const bool is_current_attempt =
       job.job_status.token == command.token && job.job_status.worker == command.worker;
-  if (!is_running || (!is_its && !MUTANT(stream_takes_stale_tokens))) {
+  if (!is_running || (!is_current_attempt && !MUTANT(stream_takes_stale_tokens))) {
     return Status(Code::kLeaseLost, "the job was given to another worker since, or it has ended");
   }
   return Status::success();
@@ -90,75 +91,78 @@ bool State::is_in_flink(const PoolScopedName& job) const {
   return find(RecordKind::kSpec, job, spec) && !spec.runner.empty();
 }
 
-// Adds the job to the in-memory index that matches its state (held_, waiting_ or due_). If `add` is
-// false, removes it from that index.
-void State::index(std::string_view key, const JobRecord& job, bool add) {
-  ParsedTableKey parts;
-  const bool is_key = parse_key(key, parts);
-  ASSERT(is_key);
-  const PoolScopedName& address = parts.address;
-  const auto change = [add](auto& all, const std::string& group, auto item) {
+// Adds the job to the in-memory index that matches its state (jobs_by_worker_, waiting_by_pool_ or
+// timers_). If `add` is false, removes it from that index.
+void State::update_indexes(std::string_view key, const JobRecord& job, bool add) {
+  ParsedTableKey parsed_key;
+  const bool is_valid_key = parse_key(key, parsed_key);
+  ASSERT(is_valid_key);
+  const PoolScopedName& scoped_name = parsed_key.scoped_name;
+  const auto update_index = [add](auto& index_map, const std::string& group, auto item) {
     if (add) {
-      all[group].insert(std::move(item));
+      index_map[group].insert(std::move(item));
       return;
     }
-    const auto found = all.find(group);
+    const auto found = index_map.find(group);
     found->second.erase(item);
     if (found->second.empty()) {
-      all.erase(found);
+      index_map.erase(found);
     }
   };
   if (job.job_status.state == JobState::kRunning) {
-    change(held_, key_of(RecordKind::kWorker, {address.pool, job.job_status.worker}),
-           std::string(address.name));
+    update_index(jobs_by_worker_,
+                 key_of(RecordKind::kWorker, {scoped_name.pool, job.job_status.worker}),
+                 std::string(scoped_name.name));
   } else if (job.job_status.state == JobState::kWaiting && job.job_status.resume_at == Stamp()) {
-    change(waiting_, std::string(address.pool), std::pair(job.turn, std::string(address.name)));
+    update_index(waiting_by_pool_, std::string(scoped_name.pool),
+                 std::pair(job.turn, std::string(scoped_name.name)));
     if (add) {
       ++wake_count_;
     }
   } else if (job.job_status.state == JobState::kWaiting && add) {
-    due_.add(job.job_status.resume_at, key);
+    timers_.add(job.job_status.resume_at, key);
   } else if (job.job_status.state == JobState::kWaiting) {
-    due_.remove(job.job_status.resume_at, key);
+    timers_.remove(job.job_status.resume_at, key);
   }
 }
 
-void State::save(const PoolScopedName& address, const JobRecord& job) {
-  const std::string key = key_of(RecordKind::kJob, address);
-  const std::string bytes = encoded(job);
+void State::save(const PoolScopedName& scoped_name, const JobRecord& job) {
+  const std::string key = key_of(RecordKind::kJob, scoped_name);
+  const std::string bytes = encode_record(job);
   if (const auto before = table_.find(key)) {
-    index(key, parsed<JobRecord>(*before), false);
+    update_indexes(key, decode_record<JobRecord>(*before), false);
   } else {
-    ++jobs_;
+    ++job_count_;
   }
   table_.put(key, bytes);
   // Parsed from the copy, because put() may have invalidated the views in `job`.
-  index(key, parsed<JobRecord>(bytes), true);
+  update_indexes(key, decode_record<JobRecord>(bytes), true);
 }
 
-void State::save(const PoolScopedName& address, const WorkerRecord& worker) {
-  const std::string key = key_of(RecordKind::kWorker, address);
+void State::save(const PoolScopedName& scoped_name, const WorkerRecord& worker) {
+  const std::string key = key_of(RecordKind::kWorker, scoped_name);
   if (const auto before = table_.find(key)) {
-    due_.remove(parsed<WorkerRecord>(*before).lease_end, key);
+    timers_.remove(decode_record<WorkerRecord>(*before).lease_end, key);
   } else {
-    ++workers_;
+    ++worker_count_;
   }
-  table_.put(key, encoded(worker));
-  due_.add(worker.lease_end, key);
+  table_.put(key, encode_record(worker));
+  timers_.add(worker.lease_end, key);
 }
 
 template <class Change>
-void State::count(const Change& change) {
+void State::update_counters(const Change& change) {
   const auto before = table_.find(totals_key());
-  EventCounters totals = before.has_value() ? parsed<EventCounters>(*before) : EventCounters();
+  EventCounters totals =
+      before.has_value() ? decode_record<EventCounters>(*before) : EventCounters();
   change(totals);
-  table_.put(totals_key(), encoded(totals));
+  table_.put(totals_key(), encode_record(totals));
 }
 
 // ---- jobs ---------------------------------------------------------------------------------------
 
 Answer State::run(const Submit& command, const ApplyContext& context) {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   const JobSpec spec{.interval = command.interval,
                      .failures_max = command.failures_max,
                      .parallel = command.parallel,
@@ -166,24 +170,24 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
                      .script = command.script,
                      .from = command.from,
                      .savepoint = command.savepoint};
-  const bool is_held = !command.held.empty();
+  const bool is_on_hold = !command.held.empty();
   JobRecord before;
   JobSpec old;
-  const bool exists = find(RecordKind::kJob, address, before);
-  if (exists && (is_held || is_active(before.job_status.state))) {
-    (void)find(RecordKind::kSpec, address, old);
+  const bool exists = find(RecordKind::kJob, scoped_name, before);
+  if (exists && (is_on_hold || is_active(before.job_status.state))) {
+    (void)find(RecordKind::kSpec, scoped_name, old);
     if (old == spec) {
       return SubmitResult{false};  // a retry; the response to the first Submit may have been lost
     }
     return Status(Code::kAlreadyExists,
-                  is_held ? "a job with this name exists"
-                          : "a job with this name exists and has not ended; cancel it first");
+                  is_on_hold ? "a job with this name exists"
+                             : "a job with this name exists and has not ended; cancel it first");
   }
   if (command.keeps_checkpoint) {
     RETURN_IF_ERROR(check_checkpoint_is_kept(command));
   }
-  if (!exists && jobs_ >= limits::kStreamJobsMax) {
-    return full("jobs");
+  if (!exists && job_count_ >= limits::kStreamJobsMax) {
+    return quota_error("jobs");
   }
   if (!command.from.empty() && find(RecordKind::kSpec, {command.pool, command.from}, old) &&
       (engine_of(old.runner) != engine_of(command.runner) ||
@@ -192,37 +196,37 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
                   "the state of a job cannot move into or out of Flink, or to another job or "
                   "gateway there; submit it without 'from'");
   }
-  RETURN_IF_ERROR(check_room(command.script.size(), {key_of(RecordKind::kSpec, address)}));
+  RETURN_IF_ERROR(check_capacity(command.script.size(), {key_of(RecordKind::kSpec, scoped_name)}));
   JobRecord job;
-  RETURN_IF_ERROR(begin_with(command, address, job));
-  table_.erase(key_of(RecordKind::kReport, address));
+  RETURN_IF_ERROR(set_initial_state(command, scoped_name, job));
+  table_.erase(key_of(RecordKind::kReport, scoped_name));
   job.job_status.submitted_at = context.at;
-  if (is_held) {
+  if (is_on_hold) {
     job.job_status.state = JobState::kCancelled;
     job.job_status.error = command.held;
     job.job_status.ended_at = context.at;
   }
   job.turn = context.index.value();
-  table_.put(key_of(RecordKind::kSpec, address), encoded(spec));
-  save(address, job);
+  table_.put(key_of(RecordKind::kSpec, scoped_name), encode_record(spec));
+  save(scoped_name, job);
   return SubmitResult{true};
 }
 
 // Protects the checkpoint of a job that the submission replaces. Fails if that checkpoint would be
 // lost. It is not lost if the new job continues from it, or if a savepoint holds a copy.
 Status State::check_checkpoint_is_kept(const Submit& command) const {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   if (command.from == command.job && command.savepoint == 0) {
     return Status::success();
   }
-  const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, address));
+  const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, scoped_name));
   if (!checkpoint.has_value()) {
     return Status::success();
   }
-  const std::string savepoints = savepoints_of(address);
-  for (Table::Cursor at = table_.at_or_after(savepoints);
-       at.valid() && at.key().starts_with(savepoints); at.next()) {
-    if (at.record() == *checkpoint) {
+  const std::string prefix = savepoint_prefix(scoped_name);
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    if (cursor.record() == *checkpoint) {
       return Status::success();
     }
   }
@@ -234,22 +238,23 @@ Status State::check_checkpoint_is_kept(const Submit& command) const {
                     "of the job or remove it");
 }
 
-Status State::check_room(uint64_t bytes, std::initializer_list<std::string> replaced) const {
-  uint64_t kept = table_.bytes();
+Status State::check_capacity(uint64_t bytes, std::initializer_list<std::string> replaced) const {
+  uint64_t used_bytes = table_.bytes();
   for (const std::string& key : replaced) {
     const auto old = table_.find(key);
     if (old.has_value()) {
-      kept -= old->size();
+      used_bytes -= old->size();
     }
   }
-  if (kept + bytes > bytes_max_) {
-    return full("bytes of state");
+  if (used_bytes + bytes > bytes_max_) {
+    return quota_error("bytes of state");
   }
   return Status::success();
 }
 
 // Sets the state with which a new job begins: none, or that of another job.
-Status State::begin_with(const Submit& command, const PoolScopedName& job, JobRecord& record) {
+Status State::set_initial_state(const Submit& command, const PoolScopedName& job,
+                                JobRecord& record) {
   const std::string key = key_of(RecordKind::kCheckpoint, job);
   if (command.from.empty()) {
     table_.erase(key);
@@ -261,8 +266,8 @@ Status State::begin_with(const Submit& command, const PoolScopedName& job, JobRe
   if (!found.has_value()) {
     return Status(Code::kNotFound, "'from' has no such state");
   }
-  const std::string kept(*found);
-  Checkpoint checkpoint = parsed<Checkpoint>(kept);
+  const std::string record_copy(*found);
+  Checkpoint checkpoint = decode_record<Checkpoint>(record_copy);
   if (command.savepoint == 0 && command.from != command.job && !checkpoint.place.empty()) {
     // The new job cannot start from another job's checkpoint file, because the other job deletes
     // that file after its next checkpoint. The file of a savepoint is not deleted in this way.
@@ -270,14 +275,14 @@ Status State::begin_with(const Submit& command, const PoolScopedName& job, JobRe
                   "the state of 'from' is in a file; make a savepoint of that job and pass it as "
                   "'savepoint'");
   }
-  // The state file is not copied. Record which job wrote it, so that check_unused() keeps that job
-  // from deleting the file while the new job needs it.
+  // The state file is not copied. Record which job wrote it, so that check_files_unreferenced()
+  // keeps that job from deleting the file while the new job needs it.
   if (!checkpoint.place.empty()) {
     const std::string_view owner = checkpoint.owner.empty() ? command.from : checkpoint.owner;
     checkpoint.owner = owner == command.job ? std::string_view() : owner;
   }
-  const std::string state = encoded(checkpoint);
-  RETURN_IF_ERROR(check_room(command.script.size() + state.size(), {key}));
+  const std::string state = encode_record(checkpoint);
+  RETURN_IF_ERROR(check_capacity(command.script.size() + state.size(), {key}));
   record.progress.checkpoint = checkpoint.number;
   record.progress.state_bytes = checkpoint.state.size();
   table_.put(key, state);
@@ -285,9 +290,9 @@ Status State::begin_with(const Submit& command, const PoolScopedName& job, JobRe
 }
 
 Answer State::run(const Cancel& command, const ApplyContext& context) {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   JobRecord job;
-  if (!find(RecordKind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
   }
   if (is_active(job.job_status.state)) {
@@ -295,99 +300,100 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
     job.job_status.token = {};
     job.job_status.resume_at = {};
     job.job_status.ended_at = context.at;
-    save(address, job);
+    save(scoped_name, job);
     return JobEndResult{JobState::kCancelled};
   }
   return JobEndResult{job.job_status.state};
 }
 
 Answer State::run(const Rescale& command, const ApplyContext& context) {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   JobRecord job;
-  if (!find(RecordKind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
   }
   if (!is_active(job.job_status.state)) {
     return Status(Code::kPreconditionFailed, "the job has ended; submit it again");
   }
   JobSpec spec;
-  (void)find(RecordKind::kSpec, address, spec);
+  (void)find(RecordKind::kSpec, scoped_name, spec);
   if (spec.parallel == command.parallel) {
     return RescaleResult{command.parallel};  // nothing to change; a retry also ends here
   }
   spec.parallel = command.parallel;
-  table_.put(key_of(RecordKind::kSpec, address), encoded(spec));
-  (void)find(RecordKind::kJob, address, job);  // read again: put() invalidated the views in `job`
+  table_.put(key_of(RecordKind::kSpec, scoped_name), encode_record(spec));
+  (void)find(RecordKind::kJob, scoped_name,
+             job);  // read again: put() invalidated the views in `job`
   // Requeue a running job, which invalidates its fencing token. The worker stops the job after its
   // next heartbeat, and the next attempt uses the new number of threads.
   if (job.job_status.state == JobState::kRunning) {
-    wait_in_front(command.pool, job, context);
-    save(address, job);
+    requeue_at_front(command.pool, job, context);
+    save(scoped_name, job);
   }
   return RescaleResult{command.parallel};
 }
 
 Answer State::run(const Remove& command, const ApplyContext&) {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   JobRecord job;
-  if (!find(RecordKind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
   }
   if (is_active(job.job_status.state)) {
     return Status(Code::kPreconditionFailed, "the job has not ended; cancel it first");
   }
-  RETURN_IF_ERROR(check_unused(address, needed_places(address)));
-  const std::string savepoints = savepoints_of(address);
-  for (Table::Cursor at = table_.at_or_after(savepoints);
-       at.valid() && at.key().starts_with(savepoints); at = table_.at_or_after(savepoints)) {
-    table_.erase(std::string(at.key()));
+  RETURN_IF_ERROR(check_files_unreferenced(scoped_name, referenced_state_files(scoped_name)));
+  const std::string prefix = savepoint_prefix(scoped_name);
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor = table_.at_or_after(prefix)) {
+    table_.erase(std::string(cursor.key()));
   }
   for (const RecordKind kind :
        {RecordKind::kJob, RecordKind::kSpec, RecordKind::kCheckpoint, RecordKind::kReport}) {
-    table_.erase(key_of(kind, address));
+    table_.erase(key_of(kind, scoped_name));
   }
-  --jobs_;
+  --job_count_;
   return RemoveResult{};
 }
 
 Answer State::run(const Savepoint& command, const ApplyContext& context) {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   JobRecord job;
-  if (!find(RecordKind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
   }
   if (command.drop != 0) {
-    const std::string key = savepoint_key(address, command.drop);
+    const std::string key = savepoint_key(scoped_name, command.drop);
     const auto savepoint = table_.find(key);
     if (!savepoint.has_value()) {
       return Status(Code::kNotFound, "there is no such savepoint");
     }
-    if (const std::string_view place = parsed<Checkpoint>(*savepoint).place; !place.empty()) {
-      RETURN_IF_ERROR(check_unused(address, {place}));
+    if (const std::string_view path = decode_record<Checkpoint>(*savepoint).place; !path.empty()) {
+      RETURN_IF_ERROR(check_files_unreferenced(scoped_name, {path}));
     }
     table_.erase(key);
     return SavepointResult{command.drop};
   }
-  if (is_in_flink(address)) {
+  if (is_in_flink(scoped_name)) {
     return Status(Code::kPreconditionFailed,
                   "a job in Flink takes a savepoint when you cancel it, and resumes from there");
   }
-  const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, address));
+  const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, scoped_name));
   if (!checkpoint.has_value()) {
     return Status(Code::kPreconditionFailed, "the job has no complete checkpoint yet");
   }
   size_t count = 0;
-  const std::string savepoints = savepoints_of(address);
-  for (Table::Cursor at = table_.at_or_after(savepoints);
-       at.valid() && at.key().starts_with(savepoints); at.next()) {
+  const std::string prefix = savepoint_prefix(scoped_name);
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
     ++count;
   }
   if (count >= limits::kStreamSavepointsMax) {
     return Status(Code::kQuotaExceeded, "the job has reached its limit of savepoints; drop one");
   }
-  RETURN_IF_ERROR(check_room(checkpoint->size()));
+  RETURN_IF_ERROR(check_capacity(checkpoint->size()));
   const uint64_t number = context.index.value();
-  table_.put(savepoint_key(address, number), std::string(*checkpoint));
+  table_.put(savepoint_key(scoped_name, number), std::string(*checkpoint));
   return SavepointResult{number};
 }
 
@@ -396,75 +402,77 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
 Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   const PoolScopedName worker{command.pool, command.worker};
   WorkerRecord record{.joined_at = context.at};
-  if (!find(RecordKind::kWorker, worker, record) && workers_ >= limits::kStreamWorkersMax) {
-    return full("workers");
+  if (!find(RecordKind::kWorker, worker, record) && worker_count_ >= limits::kStreamWorkersMax) {
+    return quota_error("workers");
   }
   record.slots = command.slots;
   record.lease = command.lease;
   record.lease_end = context.at + command.lease;
   save(worker, record);
-  const auto held = held_.find(key_of(RecordKind::kWorker, worker));
-  const auto waiting = waiting_.find(command.pool);
-  if (waiting == waiting_.end() || (held != held_.end() && held->second.size() >= command.slots)) {
+  const auto assigned = jobs_by_worker_.find(key_of(RecordKind::kWorker, worker));
+  const auto waiting = waiting_by_pool_.find(command.pool);
+  if (waiting == waiting_by_pool_.end() ||
+      (assigned != jobs_by_worker_.end() && assigned->second.size() >= command.slots)) {
     return LeasedJobs{};
   }
   const std::string name = waiting->second.begin()->second;
-  const PoolScopedName address{command.pool, name};
+  const PoolScopedName scoped_name{command.pool, name};
   JobRecord job;
-  (void)find(RecordKind::kJob, address, job);
+  (void)find(RecordKind::kJob, scoped_name, job);
   ++job.job_status.attempt;
   job.job_status.state = JobState::kRunning;
   job.job_status.token = Token(context.index.value());
   job.job_status.worker = command.worker;
   job.job_status.started_at = context.at;
-  save(address, job);
+  save(scoped_name, job);
   // From here on the table does not change, so the views below stay valid.
-  Assignment given{.token = job.job_status.token,
-                   .attempt = job.job_status.attempt,
-                   .submitted_at = job.job_status.submitted_at};
+  Assignment assignment{.token = job.job_status.token,
+                        .attempt = job.job_status.attempt,
+                        .submitted_at = job.job_status.submitted_at};
   // The name in the result must point into the table, because `name` is a local copy.
-  ParsedTableKey parts;
-  (void)parse_key(table_.at_or_after(key_of(RecordKind::kSpec, address)).key(), parts);
-  given.job = parts.address.name;
+  ParsedTableKey parsed_key;
+  (void)parse_key(table_.at_or_after(key_of(RecordKind::kSpec, scoped_name)).key(), parsed_key);
+  assignment.job = parsed_key.scoped_name.name;
   JobSpec spec;
-  (void)find(RecordKind::kSpec, address, spec);
-  given.script = spec.script;
-  given.interval = spec.interval;
-  given.parallel = spec.parallel;
-  given.runner = spec.runner;
+  (void)find(RecordKind::kSpec, scoped_name, spec);
+  assignment.script = spec.script;
+  assignment.interval = spec.interval;
+  assignment.parallel = spec.parallel;
+  assignment.runner = spec.runner;
   if (!MUTANT(stream_forgets_checkpoints)) {
-    (void)find(RecordKind::kCheckpoint, address, given.checkpoint);
+    (void)find(RecordKind::kCheckpoint, scoped_name, assignment.checkpoint);
   }
-  return LeasedJobs{{given}};
+  return LeasedJobs{{assignment}};
 }
 
 Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   JobRecord job;
-  const Status running = find_running(command, job);
+  const Status running_check = find_running(command, job);
   const bool is_final_savepoint = job.job_status.state == JobState::kCancelled &&
-                                  job.job_status.worker == command.worker && is_in_flink(address);
+                                  job.job_status.worker == command.worker &&
+                                  is_in_flink(scoped_name);
   if (!is_final_savepoint) {
-    RETURN_IF_ERROR(running);
+    RETURN_IF_ERROR(running_check);
   }
   Progress& progress = job.progress;
   if (command.number == progress.checkpoint) {
-    return CommitResult{needed_places(address)};  // a retry after a lost response
+    return CommitResult{referenced_state_files(scoped_name)};  // a retry after a lost response
   }
   if (command.number != progress.checkpoint + 1 && !MUTANT(stream_skips_checkpoints)) {
     return Status(Code::kPreconditionFailed,
                   "the next checkpoint has the number " + std::to_string(progress.checkpoint + 1));
   }
-  std::string report;
+  std::string report_key;
   if (!command.steps.empty()) {
-    report = key_of(RecordKind::kReport, address);
+    report_key = key_of(RecordKind::kReport, scoped_name);
   }
-  RETURN_IF_ERROR(check_room(
-      command.state.size() + command.report_bytes(),
-      {key_of(RecordKind::kCheckpoint, address), key_of(RecordKind::kJob, address), report}));
+  RETURN_IF_ERROR(check_capacity(command.state.size() + command.report_bytes(),
+                                 {key_of(RecordKind::kCheckpoint, scoped_name),
+                                  key_of(RecordKind::kJob, scoped_name), report_key}));
   const Stamp since = std::max(progress.checkpoint_at, job.job_status.started_at);
   progress.rows_per_second =
-      rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
+      rows_per_second(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
   // Clear the job's error and failure count once the job has run for kRanWell. A full sink sets an
@@ -483,20 +491,20 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   progress.state_bytes = std::max<uint64_t>(command.bytes, command.state.size());
   progress.rows = command.rows;
   progress.event_time = event_stamp(command.event_time);
-  save(address, job);
+  save(scoped_name, job);
   // A worker that completes a checkpoint is alive, so this renews its lease.
   if (WorkerRecord worker; find(RecordKind::kWorker, {command.pool, command.worker}, worker)) {
     worker.lease_end = context.at + worker.lease;
     save({command.pool, command.worker}, worker);
   }
-  table_.put(key_of(RecordKind::kCheckpoint, address),
-             encoded(Checkpoint{command.number, command.place, command.state}));
-  save_report(address, command, context.at);
-  count([](EventCounters& totals) { ++totals.checkpoints; });
-  return CommitResult{needed_places(address)};
+  table_.put(key_of(RecordKind::kCheckpoint, scoped_name),
+             encode_record(Checkpoint{command.number, command.place, command.state}));
+  save_report(scoped_name, command, context.at);
+  update_counters([](EventCounters& totals) { ++totals.checkpoints; });
+  return CommitResult{referenced_state_files(scoped_name)};
 }
 
-void State::save_report(const PoolScopedName& job, const CommitCheckpoint& command, Stamp at) {
+void State::save_report(const PoolScopedName& job, const CommitCheckpoint& command, Stamp now) {
   JobReport report;
   (void)find(RecordKind::kReport, job, report);
   report.url = command.url;
@@ -507,40 +515,41 @@ void State::save_report(const PoolScopedName& job, const CommitCheckpoint& comma
     checkpoints.back().took = command.load.checkpoint_time;
   }
   checkpoints.push_back({.number = command.number,
-                         .at = at,
+                         .at = now,
                          .bytes = std::max<uint64_t>(command.bytes, command.state.size()),
-                         .is_whole = !command.changes});
+                         .is_full = !command.changes});
   if (checkpoints.size() > limits::kStreamCheckpointsListedMax) {
     checkpoints.erase(checkpoints.begin());
   }
   if (!command.steps.empty()) {
-    report.steps = plausible(command.steps);
+    report.steps = clamp_step_metrics(command.steps);
     report.partitions.clear();
-    for (const CommitCheckpoint::PartitionLag& each : command.partitions) {
-      report.partitions.push_back({each.name, event_stamp(each.event_time), each.lag});
+    for (const CommitCheckpoint::PartitionLag& partition : command.partitions) {
+      report.partitions.push_back(
+          {partition.name, event_stamp(partition.event_time), partition.lag});
     }
   }
-  table_.put(key_of(RecordKind::kReport, job), encoded(report));
+  table_.put(key_of(RecordKind::kReport, job), encode_record(report));
 }
 
-void State::wait_again(JobRecord& job, const ApplyContext& context, Duration pause) {
+void State::requeue(JobRecord& job, const ApplyContext& context, Duration backoff) {
   job.job_status.state = JobState::kWaiting;
   job.job_status.token = {};
   job.job_status.worker = {};
-  job.job_status.resume_at = pause == Duration() ? Stamp() : context.at + pause;
+  job.job_status.resume_at = backoff == Duration() ? Stamp() : context.at + backoff;
   job.turn = context.index.value();
 }
 
-Duration State::pause_after(uint64_t failures) {
+Duration State::backoff_after(uint64_t failures) {
   return kFirstPause * (int64_t{1} << std::min(failures - 1, kDoublingsMax));
 }
 
 // Puts the job at the front of the pool's queue, so that it gets the next free worker slot. This is
 // for jobs that must restart although they have not failed.
-void State::wait_in_front(std::string_view pool, JobRecord& job,
-                          const ApplyContext& context) const {
-  wait_again(job, context, {});
-  if (const auto waiting = waiting_.find(pool); waiting != waiting_.end()) {
+void State::requeue_at_front(std::string_view pool, JobRecord& job,
+                             const ApplyContext& context) const {
+  requeue(job, context, {});
+  if (const auto waiting = waiting_by_pool_.find(pool); waiting != waiting_by_pool_.end()) {
     job.turn = std::max<uint64_t>(waiting->second.begin()->first, 1) - 1;
   }
 }
@@ -548,95 +557,97 @@ void State::wait_in_front(std::string_view pool, JobRecord& job,
 // Requeues a job whose worker was lost or has handed the job back. Normally the job restarts at
 // once. After repeated interruptions without a checkpoint in between, the job restarts with a
 // backoff, because it may be crashing its workers and so interrupting other jobs.
-void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const {
+void State::requeue_interrupted(std::string_view pool, JobRecord& job,
+                                const ApplyContext& context) const {
   ++job.interruptions;
   if (job.interruptions <= kInterruptionsFree) {
-    wait_in_front(pool, job, context);
+    requeue_at_front(pool, job, context);
   } else {
-    wait_again(job, context, pause_after(job.interruptions - kInterruptionsFree));
+    requeue(job, context, backoff_after(job.interruptions - kInterruptionsFree));
   }
 }
 
 Answer State::run(const EndAttempt& command, const ApplyContext& context) {
-  const PoolScopedName address{command.pool, command.job};
+  const PoolScopedName scoped_name{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
   JobStatus& job_status = job.job_status;
   if (command.outcome == AttemptOutcome::kReturned) {
-    interrupt(command.pool, job, context);
-    save(address, job);
+    requeue_interrupted(command.pool, job, context);
+    save(scoped_name, job);
     return JobEndResult{JobState::kWaiting};
   }
   if (command.outcome == AttemptOutcome::kFull) {
     job_status.error = command.error;
-    wait_again(job, context, kPauseWhileFull);
-    save(address, job);
+    requeue(job, context, kPauseWhileFull);
+    save(scoped_name, job);
     return JobEndResult{JobState::kWaiting};
   }
   if (command.outcome == AttemptOutcome::kFinished) {
     job_status.state = JobState::kFinished;
   } else {
     JobSpec spec;
-    (void)find(RecordKind::kSpec, address, spec);
+    (void)find(RecordKind::kSpec, scoped_name, spec);
     if (context.at - job_status.started_at > kRanWell) {
       job_status.failures = 1;
     } else {
       ++job_status.failures;
     }
     job_status.error = command.error;
-    const bool is_over =
+    const bool is_permanent =
         (command.outcome == AttemptOutcome::kFatal && !MUTANT(stream_repeats_the_hopeless)) ||
         job_status.failures > spec.failures_max;
-    job_status.state = is_over ? JobState::kFailed : JobState::kWaiting;
+    job_status.state = is_permanent ? JobState::kFailed : JobState::kWaiting;
   }
   const bool failed = command.outcome != AttemptOutcome::kFinished;
   if (job_status.state == JobState::kWaiting) {
-    wait_again(job, context, pause_after(job_status.failures));
+    requeue(job, context, backoff_after(job_status.failures));
   } else {
     job_status.token = {};
     job_status.ended_at = context.at;
   }
   const JobState state = job_status.state;
-  save(address, job);
+  save(scoped_name, job);
   if (failed) {
-    count([](EventCounters& totals) { ++totals.failures; });
+    update_counters([](EventCounters& totals) { ++totals.failures; });
   }
   return JobEndResult{state};
 }
 
 Answer State::run(const Leave& command, const ApplyContext& context) {
-  const PoolScopedName address{command.pool, command.worker};
+  const PoolScopedName scoped_name{command.pool, command.worker};
   WorkerRecord worker;
-  if (!find(RecordKind::kWorker, address, worker)) {
+  if (!find(RecordKind::kWorker, scoped_name, worker)) {
     return Status(Code::kNotFound, "there is no such worker");
   }
-  return LeaveResult{remove_worker(address, context, false)};
+  return LeaveResult{remove_worker(scoped_name, context, false)};
 }
 
 // Unregisters the worker and requeues its jobs. Returns the number of jobs.
-uint64_t State::remove_worker(const PoolScopedName& address, const ApplyContext& context,
+uint64_t State::remove_worker(const PoolScopedName& scoped_name, const ApplyContext& context,
                               bool is_lost) {
-  const std::string pool(address.pool);
-  const std::string key = key_of(RecordKind::kWorker, address);
-  const auto held = held_.find(key);
-  const std::set<std::string> jobs = held == held_.end() ? std::set<std::string>() : held->second;
-  due_.remove(parsed<WorkerRecord>(*table_.find(key)).lease_end, key);
+  const std::string pool(scoped_name.pool);
+  const std::string key = key_of(RecordKind::kWorker, scoped_name);
+  const auto assigned = jobs_by_worker_.find(key);
+  const std::set<std::string> jobs =
+      assigned == jobs_by_worker_.end() ? std::set<std::string>() : assigned->second;
+  timers_.remove(decode_record<WorkerRecord>(*table_.find(key)).lease_end, key);
   table_.erase(key);
-  --workers_;
+  --worker_count_;
   // Each job is put at the front of the queue, so the reverse order leaves them sorted by name.
   for (auto name = jobs.rbegin(); name != jobs.rend(); ++name) {
-    const PoolScopedName at{pool, *name};
+    const PoolScopedName job_name{pool, *name};
     JobRecord job;
-    (void)find(RecordKind::kJob, at, job);
+    (void)find(RecordKind::kJob, job_name, job);
     if (is_lost) {
-      interrupt(pool, job, context);
+      requeue_interrupted(pool, job, context);
     } else {
-      wait_in_front(pool, job, context);
+      requeue_at_front(pool, job, context);
     }
     if (MUTANT(stream_loses_jobs)) {
       job.job_status.resume_at = context.at + Duration::seconds(3'600);
     }
-    save(at, job);
+    save(job_name, job);
   }
   return jobs.size();
 }
@@ -646,33 +657,33 @@ uint64_t State::remove_worker(const PoolScopedName& address, const ApplyContext&
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const RenewedLeases renewed(command.heard);
-  RunDueResult ran;
-  while (ran.count < limits::kExpireItemsMax && due_.next() <= through) {
-    const std::string key(due_.first_item());
-    ParsedTableKey parts;
-    (void)parse_key(key, parts);
-    ++ran.count;
-    if (parts.kind == RecordKind::kJob) {
+  RunDueResult result;
+  while (result.count < limits::kExpireItemsMax && timers_.next() <= through) {
+    const std::string key(timers_.first_item());
+    ParsedTableKey parsed_key;
+    (void)parse_key(key, parsed_key);
+    ++result.count;
+    if (parsed_key.kind == RecordKind::kJob) {
       JobRecord job;
-      (void)find(RecordKind::kJob, parts.address, job);
+      (void)find(RecordKind::kJob, parsed_key.scoped_name, job);
       job.job_status.resume_at = {};
       job.turn = context.index.value();
-      save(parts.address, job);
+      save(parsed_key.scoped_name, job);
       continue;
     }
     WorkerRecord worker;
-    (void)find(RecordKind::kWorker, parts.address, worker);
+    (void)find(RecordKind::kWorker, parsed_key.scoped_name, worker);
     // Heartbeats are not logged, so the command lists the workers that the leader has heard from.
-    const std::optional<Stamp> lease_end = renewed.end_of(key, worker.lease, context.at);
+    const std::optional<Stamp> lease_end = renewed.expiry_of(key, worker.lease, context.at);
     if (lease_end.has_value() && !MUTANT(stream_ignores_heartbeats)) {
       worker.lease_end = *lease_end;
-      save(parts.address, worker);
+      save(parsed_key.scoped_name, worker);
       continue;
     }
-    (void)remove_worker(parts.address, context, true);
-    count([](EventCounters& totals) { ++totals.workers_lost; });
+    (void)remove_worker(parsed_key.scoped_name, context, true);
+    update_counters([](EventCounters& totals) { ++totals.workers_lost; });
   }
-  return ran;
+  return result;
 }
 
 std::string State::due_command(Stamp now) const {
@@ -681,53 +692,53 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
   const auto lease_of = [this](std::string_view item) {
     return static_cast<RecordKind>(item.front()) == RecordKind::kWorker
-               ? std::optional(parsed<WorkerRecord>(*table_.find(item)).lease)
+               ? std::optional(decode_record<WorkerRecord>(*table_.find(item)).lease)
                : std::nullopt;
   };
-  return step_beside_workers<Command>(due_, RunDue{.through = now}, kService, heard, lease_of);
+  return decide_expiry<Command>(timers_, RunDue{.through = now}, kService, heartbeats, lease_of);
 }
 
 // Returns the state files that the job's checkpoint and savepoints refer to.
-std::vector<std::string_view> State::needed_places(const PoolScopedName& job) const {
-  std::vector<std::string_view> places;
-  const auto add = [&places](std::string_view record) {
-    if (const auto place = parsed<Checkpoint>(record).place; !place.empty()) {
-      places.push_back(place);
+std::vector<std::string_view> State::referenced_state_files(const PoolScopedName& job) const {
+  std::vector<std::string_view> paths;
+  const auto add = [&paths](std::string_view record) {
+    if (const auto path = decode_record<Checkpoint>(record).place; !path.empty()) {
+      paths.push_back(path);
     }
   };
   if (const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, job))) {
     add(*checkpoint);
   }
-  const std::string savepoints = savepoints_of(job);
-  for (Table::Cursor at = table_.at_or_after(savepoints);
-       at.valid() && at.key().starts_with(savepoints); at.next()) {
-    add(at.record());
+  const std::string prefix = savepoint_prefix(job);
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    add(cursor.record());
   }
-  return places;
+  return paths;
 }
 
 // Fails if another job still needs one of these state files of `owner`. If job B was started
 // from the state of job A, B refers to A's state file. B needs that file until it completes a
 // checkpoint of its own. A savepoint of B that was taken before that checkpoint needs the file too.
-Status State::check_unused(const PoolScopedName& owner,
-                           const std::vector<std::string_view>& places) const {
+Status State::check_files_unreferenced(const PoolScopedName& owner,
+                                       const std::vector<std::string_view>& paths) const {
   for (const RecordKind kind : {RecordKind::kCheckpoint, RecordKind::kSavepoint}) {
     const std::string prefix = key_of(kind, {owner.pool, {}});
-    for (Table::Cursor at = table_.at_or_after(prefix);
-         !places.empty() && at.valid() && at.key().starts_with(prefix); at.next()) {
-      const Checkpoint other = parsed<Checkpoint>(at.record());
-      if (other.owner != owner.name || std::ranges::count(places, other.place) == 0) {
+    for (Table::Cursor cursor = table_.at_or_after(prefix);
+         !paths.empty() && cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+      const Checkpoint other = decode_record<Checkpoint>(cursor.record());
+      if (other.owner != owner.name || std::ranges::count(paths, other.place) == 0) {
         continue;
       }
-      ParsedTableKey parts;
-      (void)parse_key(at.key(), parts);
-      const std::string name(parts.address.name);
+      ParsedTableKey parsed_key;
+      (void)parse_key(cursor.key(), parsed_key);
+      const std::string name(parsed_key.scoped_name.name);
       return Status(Code::kPreconditionFailed,
                     kind == RecordKind::kSavepoint
-                        ? "savepoint " + std::to_string(parts.number) + " of the job " + name +
+                        ? "savepoint " + std::to_string(parsed_key.number) + " of the job " + name +
                               " needs this state; drop that first"
                         : "the job " + name +
                               " begins with this state, and has no checkpoint of its own yet");
@@ -743,21 +754,21 @@ Answer State::query(const Query& query, Stamp) const {
 }
 
 uint64_t State::ready(std::string_view pool) const {
-  const auto found = waiting_.find(pool);
-  if (found == waiting_.end()) {
+  const auto found = waiting_by_pool_.find(pool);
+  if (found == waiting_by_pool_.end()) {
     return 0;
   }
   return found->second.size();
 }
 
 Answer State::answer(const Info& query) const {
-  const PoolScopedName address{query.pool, query.job};
-  const auto record = table_.find(key_of(RecordKind::kJob, address));
+  const PoolScopedName scoped_name{query.pool, query.job};
+  const auto record = table_.find(key_of(RecordKind::kJob, scoped_name));
   if (!record.has_value()) {
     return no_such_job();
   }
-  const JobRecord job = parsed<JobRecord>(*record);
-  const JobSpec spec = parsed<JobSpec>(*table_.find(key_of(RecordKind::kSpec, address)));
+  const JobRecord job = decode_record<JobRecord>(*record);
+  const JobSpec spec = decode_record<JobSpec>(*table_.find(key_of(RecordKind::kSpec, scoped_name)));
   JobDetails details{.name = query.job,
                      .pool = query.pool,
                      .job_status = job.job_status,
@@ -767,30 +778,31 @@ Answer State::answer(const Info& query) const {
                      .runner = spec.runner,
                      .script = spec.script,
                      .failures_max = spec.failures_max};
-  if (const auto report = table_.find(key_of(RecordKind::kReport, address))) {
-    details.report = parsed<JobReport>(*report);
+  if (const auto report = table_.find(key_of(RecordKind::kReport, scoped_name))) {
+    details.report = decode_record<JobReport>(*report);
   }
-  const std::string savepoints = savepoints_of(address);
-  for (Table::Cursor at = table_.at_or_after(savepoints);
-       at.valid() && at.key().starts_with(savepoints); at.next()) {
-    ParsedTableKey parts;
-    (void)parse_key(at.key(), parts);
-    details.savepoints.push_back(parts.number);
+  const std::string prefix = savepoint_prefix(scoped_name);
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    ParsedTableKey parsed_key;
+    (void)parse_key(cursor.key(), parsed_key);
+    details.savepoints.push_back(parsed_key.number);
   }
   return details;
 }
 
 Answer State::answer(const GetState& query) const {
-  const PoolScopedName address{query.pool, query.job};
-  if (!table_.find(key_of(RecordKind::kJob, address)).has_value()) {
+  const PoolScopedName scoped_name{query.pool, query.job};
+  if (!table_.find(key_of(RecordKind::kJob, scoped_name)).has_value()) {
     return no_such_job();
   }
-  const auto found = table_.find(query.savepoint == 0 ? key_of(RecordKind::kCheckpoint, address)
-                                                      : savepoint_key(address, query.savepoint));
+  const auto found =
+      table_.find(query.savepoint == 0 ? key_of(RecordKind::kCheckpoint, scoped_name)
+                                       : savepoint_key(scoped_name, query.savepoint));
   if (!found.has_value()) {
     return Status(Code::kNotFound, "the job has no such state");
   }
-  return parsed<Checkpoint>(*found);
+  return decode_record<Checkpoint>(*found);
 }
 
 Answer State::answer(const List& query) const {
@@ -798,19 +810,20 @@ Answer State::answer(const List& query) const {
   JobPage page;
   size_t details_bytes = 0;
   const std::string prefix(1, static_cast<char>(RecordKind::kJob));
-  for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
-       at.next()) {
-    ParsedTableKey parts;
-    (void)parse_key(at.key(), parts);
-    if (parts.address.name.starts_with(query.prefix)) {
-      JobRecord job = parsed<JobRecord>(at.record());
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    ParsedTableKey parsed_key;
+    (void)parse_key(cursor.key(), parsed_key);
+    if (parsed_key.scoped_name.name.starts_with(query.prefix)) {
+      JobRecord job = decode_record<JobRecord>(cursor.record());
       details_bytes += job.progress.load.name_bytes() + job.job_status.error.size();
       if (details_bytes > limits::kStreamListDetailsBytesMax) {
         job.progress.load.slowest = {};
         job.progress.load.sources.clear();
         job.job_status.error = job.job_status.error.substr(0, kShortErrorBytes);
       }
-      page.jobs.push_back({parts.address.name, parts.address.pool, job.job_status, job.progress});
+      page.jobs.push_back(
+          {parsed_key.scoped_name.name, parsed_key.scoped_name.pool, job.job_status, job.progress});
     }
   }
   return page;
@@ -819,18 +832,19 @@ Answer State::answer(const List& query) const {
 Answer State::answer(const ListWorkers& query) const {
   WorkerPage page;
   const std::string prefix(1, static_cast<char>(RecordKind::kWorker));
-  for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
-       at.next()) {
-    ParsedTableKey parts;
-    (void)parse_key(at.key(), parts);
-    if (parts.address.pool.starts_with(query.pool)) {
-      const WorkerRecord worker = parsed<WorkerRecord>(at.record());
-      const auto held = held_.find(at.key());
-      page.workers.push_back({.name = parts.address.name,
-                              .pool = parts.address.pool,
-                              .slots = worker.slots,
-                              .jobs = held == held_.end() ? 0 : held->second.size(),
-                              .joined_at = worker.joined_at});
+  for (Table::Cursor cursor = table_.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    ParsedTableKey parsed_key;
+    (void)parse_key(cursor.key(), parsed_key);
+    if (parsed_key.scoped_name.pool.starts_with(query.pool)) {
+      const WorkerRecord worker = decode_record<WorkerRecord>(cursor.record());
+      const auto assigned = jobs_by_worker_.find(cursor.key());
+      page.workers.push_back(
+          {.name = parsed_key.scoped_name.name,
+           .pool = parsed_key.scoped_name.pool,
+           .slots = worker.slots,
+           .jobs = assigned == jobs_by_worker_.end() ? 0 : assigned->second.size(),
+           .joined_at = worker.joined_at});
     }
   }
   return page;
@@ -843,49 +857,49 @@ Answer State::answer(const Heartbeat& query) const {
                   "there is no such worker: its lease has expired, or it has left");
   }
   HeartbeatResult heartbeat_result;
-  if (const auto held = held_.find(key); held != held_.end()) {
-    for (const std::string& name : held->second) {
+  if (const auto assigned = jobs_by_worker_.find(key); assigned != jobs_by_worker_.end()) {
+    for (const std::string& name : assigned->second) {
       const auto record = table_.find(key_of(RecordKind::kJob, {query.pool, name}));
-      heartbeat_result.jobs.push_back({name, parsed<JobRecord>(*record).job_status.token});
+      heartbeat_result.jobs.push_back({name, decode_record<JobRecord>(*record).job_status.token});
     }
   }
   return heartbeat_result;
 }
 
 Answer State::answer(const Stats&) const {
-  JobStats usage;
-  for (const auto& [pool, jobs] : waiting_) {
-    usage.waiting += jobs.size();
+  JobStats stats;
+  for (const auto& [pool, jobs] : waiting_by_pool_) {
+    stats.waiting += jobs.size();
   }
-  for (const auto& [worker, jobs] : held_) {
-    usage.running += jobs.size();
+  for (const auto& [worker, jobs] : jobs_by_worker_) {
+    stats.running += jobs.size();
   }
-  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    const RecordKind kind = static_cast<RecordKind>(at.key().front());
+  for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
+    const RecordKind kind = static_cast<RecordKind>(cursor.key().front());
     if (kind == RecordKind::kJob) {
-      const JobRecord job = parsed<JobRecord>(at.record());
+      const JobRecord job = decode_record<JobRecord>(cursor.record());
       const JobStatus& job_status = job.job_status;
       if (job_status.state == JobState::kRunning && is_slow(job.progress.load)) {
-        ++usage.slow;
+        ++stats.slow;
       }
       if (job_status.state == JobState::kFailed) {
-        ++usage.failed;
+        ++stats.failed;
       }
       if (job_status.state == JobState::kWaiting && job_status.resume_at != Stamp()) {
-        ++usage.waiting;
+        ++stats.waiting;
       }
     } else if (kind == RecordKind::kWorker) {
-      usage.slots += parsed<WorkerRecord>(at.record()).slots;
+      stats.slots += decode_record<WorkerRecord>(cursor.record()).slots;
     } else if (kind == RecordKind::kTotals) {
-      usage.totals = parsed<EventCounters>(at.record());
+      stats.totals = decode_record<EventCounters>(cursor.record());
     }
   }
-  return usage;
+  return stats;
 }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
-  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
-    if (std::string key = key_of(RecordKind::kWorker, {beat->pool, beat->worker});
+  if (const Heartbeat* const heartbeat = std::get_if<Heartbeat>(&query)) {
+    if (std::string key = key_of(RecordKind::kWorker, {heartbeat->pool, heartbeat->worker});
         has_subject(key)) {
       out.push_back(std::move(key));
     }
@@ -898,18 +912,18 @@ bool State::has_subject(std::string_view subject) const { return table_.find(sub
 
 void State::restore_begin() {
   table_.restore_begin();
-  due_.clear();
-  waiting_.clear();
-  held_.clear();
-  jobs_ = workers_ = 0;
+  timers_.clear();
+  waiting_by_pool_.clear();
+  jobs_by_worker_.clear();
+  job_count_ = worker_count_ = 0;
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
-  ParsedTableKey parts;
-  if (!parse_key(key, parts)) {
+  ParsedTableKey parsed_key;
+  if (!parse_key(key, parsed_key)) {
     return false;
   }
-  switch (parts.kind) {
+  switch (parsed_key.kind) {
     case RecordKind::kTotals: {
       EventCounters totals;
       return read_value(record, totals);
@@ -919,8 +933,8 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       if (!read_value(record, job) || job.job_status.resume_at == Stamp::never()) {
         return false;
       }
-      ++jobs_;
-      index(key, job, true);
+      ++job_count_;
+      update_indexes(key, job, true);
       return true;
     }
     case RecordKind::kSpec: {
@@ -941,8 +955,8 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       if (!read_value(record, worker) || worker.lease_end == Stamp::never()) {
         return false;
       }
-      ++workers_;
-      due_.add(worker.lease_end, key);
+      ++worker_count_;
+      timers_.add(worker.lease_end, key);
       return true;
     }
   }
@@ -951,54 +965,57 @@ bool State::on_restored(std::string_view key, std::string_view record) {
 
 void State::check_invariants() const {
   table_.check_invariants();
-  due_.check_invariants();
+  timers_.check_invariants();
   size_t jobs = 0;
   size_t workers = 0;
   size_t waiting = 0;
-  size_t held = 0;
-  size_t pauses = 0;
-  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    ParsedTableKey parts;
-    const bool is_key = parse_key(at.key(), parts);
-    ASSERT(is_key);
-    if (parts.kind == RecordKind::kWorker) {
+  size_t running_count = 0;
+  size_t backoff_count = 0;
+  for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
+    ParsedTableKey parsed_key;
+    const bool is_valid_key = parse_key(cursor.key(), parsed_key);
+    ASSERT(is_valid_key);
+    if (parsed_key.kind == RecordKind::kWorker) {
       ++workers;
-      ASSERT(due_.contains(parsed<WorkerRecord>(at.record()).lease_end, at.key()));
-    } else if (parts.kind == RecordKind::kJob) {
+      ASSERT(
+          timers_.contains(decode_record<WorkerRecord>(cursor.record()).lease_end, cursor.key()));
+    } else if (parsed_key.kind == RecordKind::kJob) {
       ++jobs;
-      const JobRecord job = parsed<JobRecord>(at.record());
+      const JobRecord job = decode_record<JobRecord>(cursor.record());
       const JobStatus& job_status = job.job_status;
-      ASSERT(table_.find(key_of(RecordKind::kSpec, parts.address)).has_value());
+      ASSERT(table_.find(key_of(RecordKind::kSpec, parsed_key.scoped_name)).has_value());
       ASSERT((job_status.state == JobState::kRunning) == !job_status.token.none());
       if (job_status.state == JobState::kRunning) {
-        ++held;
+        ++running_count;
         const std::string worker =
-            key_of(RecordKind::kWorker, {parts.address.pool, job_status.worker});
+            key_of(RecordKind::kWorker, {parsed_key.scoped_name.pool, job_status.worker});
         ASSERT(table_.find(worker).has_value() &&
-               held_.at(worker).contains(std::string(parts.address.name)));
+               jobs_by_worker_.at(worker).contains(std::string(parsed_key.scoped_name.name)));
       } else if (job_status.state == JobState::kWaiting) {
-        const bool rests = job_status.resume_at != Stamp();
-        ++(rests ? pauses : waiting);
-        ASSERT(!rests || due_.contains(job_status.resume_at, at.key()));
+        const bool is_backing_off = job_status.resume_at != Stamp();
+        ++(is_backing_off ? backoff_count : waiting);
+        ASSERT(!is_backing_off || timers_.contains(job_status.resume_at, cursor.key()));
       }
-      const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, parts.address));
-      ASSERT((checkpoint ? parsed<Checkpoint>(*checkpoint).number : 0) == job.progress.checkpoint);
+      const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, parsed_key.scoped_name));
+      ASSERT((checkpoint ? decode_record<Checkpoint>(*checkpoint).number : 0) ==
+             job.progress.checkpoint);
     }
   }
-  ASSERT(jobs == jobs_ && workers == workers_ && due_.size() == workers + pauses);
-  for (const auto& [pool, all] : waiting_) {
-    waiting -= all.size();
+  ASSERT(jobs == job_count_ && workers == worker_count_ &&
+         timers_.size() == workers + backoff_count);
+  for (const auto& [pool, job_set] : waiting_by_pool_) {
+    waiting -= job_set.size();
   }
-  for (const auto& [worker, all] : held_) {
-    held -= all.size();
+  for (const auto& [worker, job_set] : jobs_by_worker_) {
+    running_count -= job_set.size();
   }
-  ASSERT(waiting == 0 && held == 0);
+  ASSERT(waiting == 0 && running_count == 0);
 }
 
 // Returns an estimate; kNodeBytes is the assumed size of the index entries for a job or worker.
 size_t State::memory_bytes() const {
   constexpr size_t kNodeBytes = 128;
-  return table_.memory_bytes() + due_.memory_bytes() + (jobs_ + workers_) * kNodeBytes;
+  return table_.memory_bytes() + timers_.memory_bytes() + (job_count_ + worker_count_) * kNodeBytes;
 }
 
 }  // namespace quorate::service::stream

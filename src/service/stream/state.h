@@ -7,7 +7,7 @@
 //   1. A job has one attempt at a time. Commands with the token of another attempt are rejected.
 //   2. Checkpoints of a job are numbered without gaps, and an attempt starts from the newest one.
 //   3. The worker of a running job is registered.
-//   4. due_ has one timer for each worker's lease and each failed job's backoff, and no others.
+//   4. timers_ has one timer for each worker's lease and each failed job's backoff, and no others.
 #pragma once
 
 #include <cstdint>
@@ -60,9 +60,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // blocked worker may now get a job. The counter is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
-  [[nodiscard]] Stamp next_due() const { return due_.next(); }
+  [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -72,7 +72,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end() { return table_.restore_end(); }
-  [[nodiscard]] bool is_in_use() const { return jobs_ > 0; }
+  [[nodiscard]] bool is_in_use() const { return job_count_ > 0; }
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
@@ -101,54 +101,57 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Reads a record, or returns false if there is none. String views in `record` are valid until the
   // table changes.
   template <class Record>
-  [[nodiscard]] bool find(RecordKind kind, const PoolScopedName& address, Record& record) const;
+  [[nodiscard]] bool find(RecordKind kind, const PoolScopedName& scoped_name, Record& record) const;
   // Reads the job's record. Fails with lease_lost unless the command has the fencing token and the
   // worker name of the job's current attempt. The token alone is not unique: it is a log index, and
   // one log entry can hold several commands.
   template <class V>
   [[nodiscard]] Status find_running(const V& command, JobRecord& job) const;
   // Writes the record and updates the derived indexes. `job` may contain views into the old record.
-  void save(const PoolScopedName& address, const JobRecord& job);
-  void save(const PoolScopedName& address, const WorkerRecord& worker);
-  void index(std::string_view key, const JobRecord& job, bool add);
+  void save(const PoolScopedName& scoped_name, const JobRecord& job);
+  void save(const PoolScopedName& scoped_name, const WorkerRecord& worker);
+  void update_indexes(std::string_view key, const JobRecord& job, bool add);
 
   // Fails if adding `bytes` and removing the records `replaced` would exceed the size limit.
-  [[nodiscard]] Status check_room(uint64_t bytes,
-                                  std::initializer_list<std::string> replaced = {}) const;
+  [[nodiscard]] Status check_capacity(uint64_t bytes,
+                                      std::initializer_list<std::string> replaced = {}) const;
   [[nodiscard]] bool is_in_flink(const PoolScopedName& job) const;
   [[nodiscard]] Status check_checkpoint_is_kept(const Submit& command) const;
-  [[nodiscard]] Status begin_with(const Submit& command, const PoolScopedName& job,
-                                  JobRecord& record);
-  [[nodiscard]] std::vector<std::string_view> needed_places(const PoolScopedName& job) const;
-  void save_report(const PoolScopedName& job, const CommitCheckpoint& command, Stamp at);
+  [[nodiscard]] Status set_initial_state(const Submit& command, const PoolScopedName& job,
+                                         JobRecord& record);
+  [[nodiscard]] std::vector<std::string_view> referenced_state_files(
+      const PoolScopedName& job) const;
+  void save_report(const PoolScopedName& job, const CommitCheckpoint& command, Stamp now);
   // A job that starts from the state of another job shares that job's state file. Fails if one of
-  // the files `places` of the job `owner` is still needed in this way, and so must not be deleted.
-  [[nodiscard]] Status check_unused(const PoolScopedName& owner,
-                                    const std::vector<std::string_view>& places) const;
-  // Puts the job at the back of the queue once `pause` has passed.
-  static void wait_again(JobRecord& job, const ApplyContext& context, Duration pause);
+  // the files `paths` of the job `owner` is still needed in this way, and so must not be deleted.
+  [[nodiscard]] Status check_files_unreferenced(const PoolScopedName& owner,
+                                                const std::vector<std::string_view>& paths) const;
+  // Puts the job at the back of the queue once `backoff` has passed.
+  static void requeue(JobRecord& job, const ApplyContext& context, Duration backoff);
   // Puts the job at the front of its pool's queue.
-  void wait_in_front(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
-  void interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
+  void requeue_at_front(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
+  void requeue_interrupted(std::string_view pool, JobRecord& job,
+                           const ApplyContext& context) const;
   // Returns the backoff after this number of consecutive failures.
-  [[nodiscard]] static Duration pause_after(uint64_t failures);
-  uint64_t remove_worker(const PoolScopedName& address, const ApplyContext& context, bool is_lost);
+  [[nodiscard]] static Duration backoff_after(uint64_t failures);
+  uint64_t remove_worker(const PoolScopedName& scoped_name, const ApplyContext& context,
+                         bool is_lost);
   template <class Change>
-  void count(const Change& change);
+  void update_counters(const Change& change);
 
   bool on_restored(std::string_view key, std::string_view record) override;
 
   Table table_;
   uint64_t bytes_max_;
   // Timers; each item is a key of table_. This and the members below are rebuilt from the table.
-  DeadlineQueue due_;
-  size_t jobs_ = 0;
-  size_t workers_ = 0;
+  DeadlineQueue timers_;
+  size_t job_count_ = 0;
+  size_t worker_count_ = 0;
   // The jobs of each pool that wait for a worker, as pairs of queue position (JobRecord::turn) and
   // job name.
-  std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_;
+  std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_by_pool_;
   // The names of the running jobs, by the table key of their worker.
-  std::map<std::string, std::set<std::string>, std::less<>> held_;
+  std::map<std::string, std::set<std::string>, std::less<>> jobs_by_worker_;
   uint64_t wake_count_ = 0;
 };
 

@@ -228,11 +228,11 @@ struct EndAttempt {
 };
 
 inline EndAttempt LeaseJobs::undo(const LeasedJobs& answer) const {
-  const Assignment& given = answer.jobs.front();
+  const Assignment& assignment = answer.jobs.front();
   return {.worker = worker,
           .pool = pool,
-          .job = given.job,
-          .token = given.token,
+          .job = assignment.job,
+          .token = assignment.token,
           .outcome = AttemptOutcome::kReturned};
 }
 

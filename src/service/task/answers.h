@@ -239,11 +239,12 @@ struct TaskCounts {
   static constexpr Rule kAttempts = {
       .text = "Attempts started: each assignment of a task to a worker counts as one.",
       .metric = "attempts",
-      .counter = true};
-  static constexpr Rule kExpired = {
-      .text = "Task attempts whose worker was lost.", .metric = "attempts_lost", .counter = true};
+      .is_counter = true};
+  static constexpr Rule kExpired = {.text = "Task attempts whose worker was lost.",
+                                    .metric = "attempts_lost",
+                                    .is_counter = true};
   static constexpr Rule kSuperseded = {
-      .text = "Results that came too late to count.", .metric = "superseded", .counter = true};
+      .text = "Results that came too late to count.", .metric = "superseded", .is_counter = true};
 
   uint64_t blocked = 0;
   uint64_t waiting = 0;
@@ -273,7 +274,7 @@ struct TaskCounts {
     io("attempts_lost", self.attempts_lost, kExpired);
     io("superseded", self.superseded, kSuperseded);
   }
-  [[nodiscard]] uint64_t living() const { return blocked + waiting + running; }
+  [[nodiscard]] uint64_t unfinished() const { return blocked + waiting + running; }
   [[nodiscard]] uint64_t ended() const {
     return passed + skipped + failed + lost + cancelled + not_run;
   }
@@ -290,7 +291,7 @@ struct OwnedText {
   static void fields(auto& self, auto& io) { io("text", self.text); }
   bool operator==(const OwnedText&) const = default;
 };
-[[nodiscard]] inline std::string text_of(const OwnedText& sentence) { return sentence.text; }
+[[nodiscard]] inline std::string text_of(const OwnedText& owned) { return owned.text; }
 
 // One reason why tasks of a run have not started, and how many tasks it applies to.
 struct WaitReason {
@@ -307,7 +308,7 @@ struct WaitReason {
   bool operator==(const WaitReason&) const = default;
 };
 
-inline constexpr Rule kCreated = {.age = "age"};
+inline constexpr Rule kCreated = {.age_field = "age"};
 // A timestamp is omitted until it is set.
 inline constexpr Rule kWhenEnded = {.omit_default = true};
 struct RunView {
@@ -391,7 +392,7 @@ struct TaskView {
   static constexpr Rule kSequence = {
       .text = "Increasing sequence number of the task's last change; the cursor for `events`."};
   static constexpr Rule kWhy = {.text = "Why the task has not started.", .omit_default = true};
-  static constexpr Rule kRetryAt = {.left = "retry_in", .omit_default = true};
+  static constexpr Rule kRetryAt = {.remaining_field = "retry_in", .omit_default = true};
   TaskNumber task = {};
   std::string_view name = {};
   TaskState state = TaskState::kBlocked;

@@ -11,7 +11,7 @@ namespace {
 class TaskChoice : public TaskComponentTest {
  protected:
   TaskNumber chosen_for(const Worker& one) {
-    return choose(scheduler, one, steps).value_or(ChosenTask()).task;
+    return choose_task(scheduler, one, steps).value_or(ChosenTask()).task;
   }
 
   uint64_t steps = 0;
@@ -26,7 +26,7 @@ TEST_F(TaskChoice, tasks_of_unknown_duration_go_first_and_then_the_longest_that_
   lease(run, unknown, worker);
   EXPECT_EQ(chosen_for(worker), longer);
   lease(run, longer, worker);
-  EXPECT_FALSE(choose(scheduler, worker, steps).has_value());
+  EXPECT_FALSE(choose_task(scheduler, worker, steps).has_value());
 }
 
 TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_other_could_run_it) {
@@ -53,9 +53,9 @@ TEST_F(TaskChoice, a_batch_contains_tasks_of_only_one_family) {
   for (const std::string_view family : {"a", "a", "a", "b", "a"}) {
     add(run, {.family = family, .expected = Duration::millis(1)});
   }
-  const ChosenTask choice = *choose(scheduler, worker, steps);
-  EXPECT_EQ(batch_of(scheduler, choice, 10).size(), 3u);
-  EXPECT_EQ(batch_of(scheduler, choice, 2).size(), 2u);
+  const ChosenTask choice = *choose_task(scheduler, worker, steps);
+  EXPECT_EQ(build_batch(scheduler, choice, 10).size(), 3u);
+  EXPECT_EQ(build_batch(scheduler, choice, 2).size(), 2u);
 }
 
 TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
@@ -64,11 +64,11 @@ TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
   const Sequence known(large.record->leases);
   const AttemptId fresh = lease(run, add(run, {.name = "fresh"}), large);
   const AttemptId cancelled = lease(run, add(run), large);
-  (void)tasks.end_unrun(run, cancelled.task, Verdict::kCancelled, next());
-  const LeaseResult taken = taken_of(scheduler, leased_after(scheduler, large, known));
-  ASSERT_EQ(taken.tasks.size(), 1u);
-  EXPECT_EQ(taken.tasks[0].attempt, fresh);
-  EXPECT_EQ(taken.last, Sequence(large.record->leases));
+  (void)tasks.abort_task(run, cancelled.task, Verdict::kCancelled, next());
+  const LeaseResult result = make_lease_result(scheduler, leases_after(scheduler, large, known));
+  ASSERT_EQ(result.tasks.size(), 1u);
+  EXPECT_EQ(result.tasks[0].attempt, fresh);
+  EXPECT_EQ(result.last, Sequence(large.record->leases));
 }
 
 }  // namespace

@@ -18,22 +18,22 @@ bool has_label(const Worker& worker, std::string_view label) {
   return label == worker.name || std::find(labels.begin(), labels.end(), label) != labels.end();
 }
 
-bool has_labels(const Worker& worker, const Requirements& needs) {
-  return std::all_of(needs.labels.begin(), needs.labels.end(),
+bool has_labels(const Worker& worker, const Requirements& requirements) {
+  return std::all_of(requirements.labels.begin(), requirements.labels.end(),
                      [&worker](std::string_view label) { return has_label(worker, label); });
 }
 
-uint64_t slots_of(const std::vector<ResourceAmount>& all, std::string_view name) {
+uint64_t resource_count(const std::vector<ResourceAmount>& resources, std::string_view name) {
   uint64_t count = 0;
-  for (const ResourceAmount& slots : all) {
-    if (slots.name == name) {
-      count += slots.count;
+  for (const ResourceAmount& resource : resources) {
+    if (resource.name == name) {
+      count += resource.count;
     }
   }
   return count;
 }
 
-uint64_t slots_used(const Worker& worker, std::string_view name) {
+uint64_t resource_in_use(const Worker& worker, std::string_view name) {
   const auto found = worker.slots_used.find(name);
   if (found == worker.slots_used.end()) {
     return 0;
@@ -41,179 +41,193 @@ uint64_t slots_used(const Worker& worker, std::string_view name) {
   return found->second;
 }
 
-bool is_large_enough(const WorkerRecord& record, const Requirements& needs) {
-  return needs.cpu <= record.cpu && (record.memory == 0 || needs.memory <= record.memory) &&
-         std::all_of(needs.slots.begin(), needs.slots.end(),
-                     [&record](const ResourceAmount& slots) {
-                       return slots.count <= slots_of(record.slots, slots.name);
+bool is_large_enough(const WorkerRecord& record, const Requirements& requirements) {
+  return requirements.cpu <= record.cpu &&
+         (record.memory == 0 || requirements.memory <= record.memory) &&
+         std::all_of(requirements.slots.begin(), requirements.slots.end(),
+                     [&record](const ResourceAmount& resource) {
+                       return resource.count <= resource_count(record.slots, resource.name);
                      });
 }
 
-auto held_lock(const Pool& pool, const Requirements& needs) {
-  return std::find_if(needs.locks.begin(), needs.locks.end(),
+auto find_held_lock(const Pool& pool, const Requirements& requirements) {
+  return std::find_if(requirements.locks.begin(), requirements.locks.end(),
                       [&pool](std::string_view lock) { return pool.locks.contains(lock); });
 }
 
-MismatchReason obstacle_of(const Run& run, const Worker& worker, const Requirements& needs) {
-  if (!has_labels(worker, needs)) {
+MismatchReason mismatch_reason(const Run& run, const Worker& worker,
+                               const Requirements& requirements) {
+  if (!has_labels(worker, requirements)) {
     return MismatchReason::kLabels;
   }
-  if (!is_large_enough(*worker.record, needs)) {
+  if (!is_large_enough(*worker.record, requirements)) {
     return MismatchReason::kSize;
   }
-  if (is_unfit(run, worker)) {
+  if (has_refused_run(run, worker)) {
     return MismatchReason::kUnfit;
   }
   if (worker.record->draining) {
     return MismatchReason::kDraining;
   }
-  if (!fits_now(*run.pool, worker, needs)) {
+  if (!fits_now(*run.pool, worker, requirements)) {
     return MismatchReason::kRoom;
   }
   return MismatchReason::kNone;
 }
 
 // Formats the resources that a task needs, such as "2 processors, 512 MiB, 1 gpu".
-std::string size_text(const Requirements& needs) {
+std::string resources_text(const Requirements& requirements) {
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
-  std::string text = std::to_string(needs.cpu) + (needs.cpu == 1 ? " processor" : " processors");
-  if (needs.memory != 0) {
-    text += ", " + std::to_string((needs.memory - 1) / kMebibyte + 1) + " MiB";
+  std::string text =
+      std::to_string(requirements.cpu) + (requirements.cpu == 1 ? " processor" : " processors");
+  if (requirements.memory != 0) {
+    text += ", " + std::to_string((requirements.memory - 1) / kMebibyte + 1) + " MiB";
   }
-  for (const ResourceAmount& slots : needs.slots) {
-    text += ", " + std::to_string(slots.count) + " " + readable(slots.name);
+  for (const ResourceAmount& resource : requirements.slots) {
+    text += ", " + std::to_string(resource.count) + " " + printable(resource.name);
   }
   return text;
 }
 
 // Builds the message for a task whose required labels match no worker. `missing` lists the labels
 // that no worker has. The list is empty if each label exists, but no single worker has them all.
-std::string labels_text(const Requirements& needs, const std::vector<std::string_view>& missing) {
+std::string missing_labels_text(const Requirements& requirements,
+                                const std::vector<std::string_view>& missing) {
   if (!missing.empty()) {
-    return "no worker has the label " + readable(missing.front());
+    return "no worker has the label " + printable(missing.front());
   }
   std::string labels;
-  for (const std::string_view label : needs.labels) {
+  for (const std::string_view label : requirements.labels) {
     if (!labels.empty()) {
       labels += ", ";
     }
-    labels += readable(label);
+    labels += printable(label);
   }
   return "no worker has all of the labels " + labels;
 }
 
-std::string room_text(const Pool& pool, const Requirements& needs) {
-  const auto lock = held_lock(pool, needs);
-  if (lock != needs.locks.end()) {
-    return "another task holds the lock " + readable(*lock);
+std::string no_capacity_text(const Pool& pool, const Requirements& requirements) {
+  const auto lock = find_held_lock(pool, requirements);
+  if (lock != requirements.locks.end()) {
+    return "another task holds the lock " + printable(*lock);
   }
-  if (needs.alone) {
+  if (requirements.alone) {
     return "no worker is idle";
   }
-  return "no worker has enough free slots (" + size_text(needs) + ")";
+  return "no worker has enough free slots (" + resources_text(requirements) + ")";
 }
 
-// Builds the explanation of why a task is waiting. `why` is truncated, because it may name 64 long
-// labels and resources, and one response may list thousands of tasks.
-WaitReason wait_reason_of(std::string why, bool is_stuck) {
+// Builds the explanation of why a task is waiting. `explanation` is truncated, because it may name
+// 64 long labels and resources, and one response may list thousands of tasks.
+WaitReason wait_reason_of(std::string explanation, bool is_stuck) {
   constexpr size_t kBytesMax = 300;
-  if (why.size() > kBytesMax) {
-    why.resize(kBytesMax);
-    while (!is_utf8(why)) {
-      why.pop_back();
+  if (explanation.size() > kBytesMax) {
+    explanation.resize(kBytesMax);
+    while (!is_utf8(explanation)) {
+      explanation.pop_back();
     }
-    why += "...";
+    explanation += "...";
   }
-  return {{std::move(why)}, is_stuck};
+  return {{std::move(explanation)}, is_stuck};
 }
 
 }  // namespace
 
-bool could_fit(const Worker& worker, const Requirements& needs) {
-  return is_large_enough(*worker.record, needs) && has_labels(worker, needs);
+bool fits_when_idle(const Worker& worker, const Requirements& requirements) {
+  return is_large_enough(*worker.record, requirements) && has_labels(worker, requirements);
 }
 
-bool fits_now(const Pool& pool, const Worker& worker, const Requirements& needs) {
+bool fits_now(const Pool& pool, const Worker& worker, const Requirements& requirements) {
   const WorkerRecord& record = *worker.record;
-  const bool is_taken =
-      !worker.batches.empty() && (needs.alone || worker.batches.begin()->second.shape->needs.alone);
-  const bool has_room =
-      (worker.cpu_used + needs.cpu <= record.cpu || needs.cpu == 0) &&
-      (worker.memory_used + needs.memory <= record.memory || record.memory == 0) &&
-      std::all_of(needs.slots.begin(), needs.slots.end(), [&](const ResourceAmount& slots) {
-        return slots_used(worker, slots.name) + slots.count <= slots_of(record.slots, slots.name);
-      });
-  return !is_taken && (has_room || MUTANT(task_overloads_workers)) &&
-         (MUTANT(task_ignores_locks) || held_lock(pool, needs) == needs.locks.end());
+  const bool has_exclusive_conflict =
+      !worker.batches.empty() &&
+      (requirements.alone || worker.batches.begin()->second.requirement_class->requirements.alone);
+  const bool has_capacity =
+      (worker.cpu_used + requirements.cpu <= record.cpu || requirements.cpu == 0) &&
+      (worker.memory_used + requirements.memory <= record.memory || record.memory == 0) &&
+      std::all_of(requirements.slots.begin(), requirements.slots.end(),
+                  [&](const ResourceAmount& resource) {
+                    return resource_in_use(worker, resource.name) + resource.count <=
+                           resource_count(record.slots, resource.name);
+                  });
+  return !has_exclusive_conflict && (has_capacity || MUTANT(task_overloads_workers)) &&
+         (MUTANT(task_ignores_locks) ||
+          find_held_lock(pool, requirements) == requirements.locks.end());
 }
 
-bool is_unfit(const Run& run, const Worker& worker) {
-  const auto found = run.unfit.find(worker.name);
-  return found != run.unfit.end() && found->second == worker.record->instance;
+bool has_refused_run(const Run& run, const Worker& worker) {
+  const auto found = run.refusing_workers.find(worker.name);
+  return found != run.refusing_workers.end() && found->second == worker.record->instance;
 }
 
-std::string readable(std::string_view name) {
+std::string printable(std::string_view name) {
   if (is_plain_text(name)) {
     return std::string(name);
   }
   return percent_encode(name);
 }
 
-std::vector<WaitReason> WaitExplainer::of(const Run& run) {
+std::vector<WaitReason> WaitExplainer::explain(const Run& run) {
   // Counts the waiting tasks by reason. The key is (!is_stuck, text), so that permanent obstacles
   // sort before temporary ones.
   std::map<std::pair<bool, std::string>, uint64_t> counts;
-  for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
-       ++at) {
-    const WaitReason& wait_reason = of(run, run.pool->shapes.find(at->first)->second);
-    for (const auto& [avoided, turns] : at->second) {
-      counts[{!wait_reason.is_stuck, wait_reason.why.text}] += turns.size();
+  for (auto at = run.wait_queues.begin();
+       at != run.wait_queues.end() && work_done_ < limits::kTaskWhySeenMax; ++at) {
+    const WaitReason& wait_reason =
+        explain(run, run.pool->requirement_classes.find(at->first)->second);
+    for (const auto& [avoided_worker, tasks] : at->second) {
+      counts[{!wait_reason.is_stuck, wait_reason.why.text}] += tasks.size();
     }
   }
   counts[{true, std::string(kWhyDelayed)}] = run.delayed.size();
   counts[{true, "earlier tasks must end first"}] = run.blocked.size();
-  std::vector<WaitReason> all;
+  std::vector<WaitReason> reasons;
   for (const auto& [reason, tasks] : counts) {
-    if (tasks != 0 && !reason.second.empty() && all.size() < limits::kTaskWhyMax) {
-      all.push_back({{reason.second}, !reason.first, tasks});
+    if (tasks != 0 && !reason.second.empty() && reasons.size() < limits::kTaskWhyMax) {
+      reasons.push_back({{reason.second}, !reason.first, tasks});
     }
   }
-  return all;
+  return reasons;
 }
 
-const WaitReason& WaitExplainer::of(const Run& run, const RequirementClass& shape) {
-  const auto [place, is_new] = known_.try_emplace({run.number, shape.key});
+const WaitReason& WaitExplainer::explain(const Run& run,
+                                         const RequirementClass& requirement_class) {
+  const auto [position, is_new] = cache_.try_emplace({run.number, requirement_class.key});
   if (is_new) {
-    place->second = diagnose(run, shape.needs);
+    position->second = diagnose(run, requirement_class.requirements);
   }
-  return place->second;
+  return position->second;
 }
 
-WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& needs) {
+WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& requirements) {
   constexpr uint64_t kCostOfSentence = 20;
-  seen_ += kCostOfSentence;
-  MismatchReason least = MismatchReason::kNoWorker;
-  std::vector<std::string_view> missing = needs.labels;
+  work_done_ += kCostOfSentence;
+  MismatchReason closest_mismatch = MismatchReason::kNoWorker;
+  std::vector<std::string_view> missing = requirements.labels;
   for (const auto& [name, worker] : run.pool->workers) {
-    seen_ += 1 + (needs.labels.size() + 1) * worker.record->labels.size() +
-             needs.slots.size() * worker.record->slots.size() + needs.locks.size();
-    if (seen_ > limits::kTaskWhySeenMax) {
+    work_done_ += 1 + (requirements.labels.size() + 1) * worker.record->labels.size() +
+                  requirements.slots.size() * worker.record->slots.size() +
+                  requirements.locks.size();
+    if (work_done_ > limits::kTaskWhySeenMax) {
       return {};
     }
-    least = std::max(least, obstacle_of(run, worker, needs));
+    closest_mismatch = std::max(closest_mismatch, mismatch_reason(run, worker, requirements));
     std::erase_if(missing, [&worker](std::string_view label) { return has_label(worker, label); });
   }
-  switch (least) {
+  switch (closest_mismatch) {
     case MismatchReason::kNoWorker:
-      return wait_reason_of("the pool " + readable(run.pool->name) + " has no worker", true);
-    case MismatchReason::kLabels: return wait_reason_of(labels_text(needs, missing), true);
+      return wait_reason_of("the pool " + printable(run.pool->name) + " has no worker", true);
+    case MismatchReason::kLabels:
+      return wait_reason_of(missing_labels_text(requirements, missing), true);
     case MismatchReason::kSize:
-      return wait_reason_of("no worker is large enough (" + size_text(needs) + ")", true);
+      return wait_reason_of("no worker is large enough (" + resources_text(requirements) + ")",
+                            true);
     case MismatchReason::kUnfit:
       return wait_reason_of("the workers that fit have refused the run", true);
     case MismatchReason::kDraining:
       return wait_reason_of("the workers that fit take no more tasks", true);
-    case MismatchReason::kRoom: return wait_reason_of(room_text(*run.pool, needs), false);
+    case MismatchReason::kRoom:
+      return wait_reason_of(no_capacity_text(*run.pool, requirements), false);
     case MismatchReason::kNone: break;
   }
   return wait_reason_of("a worker has room, but has not taken the task yet", false);

@@ -14,14 +14,15 @@
 namespace quorate::service::task {
 
 // Returns true if the worker could run a task with these needs when idle.
-[[nodiscard]] bool could_fit(const Worker& worker, const Requirements& needs);
+[[nodiscard]] bool fits_when_idle(const Worker& worker, const Requirements& requirements);
 // Returns true if the worker has enough free resources now, and the task's locks are free.
-[[nodiscard]] bool fits_now(const Pool& pool, const Worker& worker, const Requirements& needs);
+[[nodiscard]] bool fits_now(const Pool& pool, const Worker& worker,
+                            const Requirements& requirements);
 // Returns true if the worker has reported that it cannot run any task of the run.
-[[nodiscard]] bool is_unfit(const Run& run, const Worker& worker);
+[[nodiscard]] bool has_refused_run(const Run& run, const Worker& worker);
 
 // Makes a name, which may contain any bytes, printable for use in a message.
-[[nodiscard]] std::string readable(std::string_view name);
+[[nodiscard]] std::string printable(std::string_view name);
 
 inline constexpr std::string_view kWhyDelayed = "the backoff before a retry has not passed yet";
 
@@ -30,17 +31,18 @@ inline constexpr std::string_view kWhyDelayed = "the backoff before a retry has 
 // reports what that worker lacks.
 class WaitExplainer {
  public:
-  [[nodiscard]] std::vector<WaitReason> of(const Run& run);
-  // Explains why the run's tasks with the requirements `shape` are waiting. To bound the cost of a
-  // query, at most kTaskWhySeenMax workers and labels are examined in total. After that,
-  // explanations are empty.
-  [[nodiscard]] const WaitReason& of(const Run& run, const RequirementClass& shape);
+  [[nodiscard]] std::vector<WaitReason> explain(const Run& run);
+  // Explains why the run's tasks with the requirements `requirement_class` are waiting. To bound
+  // the cost of a query, at most kTaskWhySeenMax workers and labels are examined in total. After
+  // that, explanations are empty.
+  [[nodiscard]] const WaitReason& explain(const Run& run,
+                                          const RequirementClass& requirement_class);
 
  private:
-  [[nodiscard]] WaitReason diagnose(const Run& run, const Requirements& needs);
+  [[nodiscard]] WaitReason diagnose(const Run& run, const Requirements& requirements);
 
-  std::map<std::pair<RunNumber, std::string_view>, WaitReason> known_;
-  uint64_t seen_ = 0;
+  std::map<std::pair<RunNumber, std::string_view>, WaitReason> cache_;
+  uint64_t work_done_ = 0;
 };
 
 }  // namespace quorate::service::task

@@ -43,9 +43,9 @@ class TaskLimitsTest : public ::testing::Test {
   }
   // Takes up to `limit` tasks, and reports `result` for each.
   void work(uint64_t limit, const TaskResult& result) {
-    const LeaseResult taken = *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limit});
+    const LeaseResult lease_result = *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limit});
     std::vector<TaskResult> results;
-    for (const LeasedTask& lease : taken.tasks) {
+    for (const LeasedTask& lease : lease_result.tasks) {
       results.push_back(result);
       results.back().attempt = lease.attempt;
     }
@@ -63,9 +63,9 @@ class TaskLimitsTest : public ::testing::Test {
       (void)state.apply(*State::decode_command(step.command), context);
     }
   }
-  static size_t bytes_of(const LeaseResult& taken) {
+  static size_t bytes_of(const LeaseResult& result) {
     std::string bytes;
-    State::encode_answer(taken, bytes);
+    State::encode_answer(result, bytes);
     return bytes.size();
   }
 
@@ -87,7 +87,7 @@ TEST_F(TaskLimitsTest, the_mean_of_the_longest_durations_does_not_overflow) {
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 8}).ok());
   ASSERT_TRUE(apply(Submit{.run = "r",
                            .tasks = std::vector<Submit::Task>(4, {.name = "t"}),
-                           .plan = {.suite = "s"}})
+                           .settings = {.suite = "s"}})
                   .ok());
   work(4, {.verdict = Verdict::kPassed, .duration = kLongest});
   const HistoryPage page = ask(History{.suite = "s"});
@@ -102,9 +102,9 @@ TEST_F(TaskLimitsTest, a_backlog_of_due_work_does_not_make_a_worker_count_as_los
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 1'000}).ok());
   ASSERT_TRUE(apply(Submit{.run = "first",
                            .tasks = std::vector<Submit::Task>(500, {.name = "t"}),
-                           .plan = {.time_limit = Duration::seconds(1),
-                                    .retries = 1,
-                                    .backoff = Duration::seconds(2)}})
+                           .settings = {.time_limit = Duration::seconds(1),
+                                        .retries = 1,
+                                        .backoff = Duration::seconds(2)}})
                   .ok());
   work(500, {.verdict = Verdict::kFailed});
   for (int run = 0; run < 600; ++run) {
@@ -166,9 +166,9 @@ TEST_F(TaskLimitsTest, a_lease_request_compares_a_limited_number_of_requirements
   ASSERT_TRUE(apply(submit).ok());
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 10'000}).ok());
   for (uint64_t number = 1; number <= 3; ++number) {
-    const LeaseResult taken =
+    const LeaseResult result =
         *apply(LeaseTasks{.worker = "w", .number = number, .limit = limits::kTaskHeldMax});
-    EXPECT_EQ(taken.tasks.size(), limits::kTaskShapesSeenMax / locks.size());
+    EXPECT_EQ(result.tasks.size(), limits::kTaskShapesSeenMax / locks.size());
   }
 }
 
@@ -232,25 +232,25 @@ TEST_F(TaskLimitsTest, a_lease_response_with_large_task_payloads_stays_within_th
   for (int part = 0; part < 4; ++part) {
     ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector<Submit::Task>(60, task)}).ok());
   }
-  const LeaseResult taken =
+  const LeaseResult result =
       *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
-  EXPECT_GT(taken.tasks.size(), 1u);
-  EXPECT_LE(bytes_of(taken), limits::kEntryBytesMax);
+  EXPECT_GT(result.tasks.size(), 1u);
+  EXPECT_LE(bytes_of(result), limits::kEntryBytesMax);
 }
 
 TEST_F(TaskLimitsTest, the_shared_payloads_of_many_runs_fit_into_a_response) {
   const std::string text(limits::kTaskSharedBytesMax, 'x');
   const auto submit = [&](const std::string& run) {
-    return apply(Submit{.run = run, .tasks = {{.name = "t"}}, .plan = {.shared = text}}).ok();
+    return apply(Submit{.run = run, .tasks = {{.name = "t"}}, .settings = {.shared = text}}).ok();
   };
   for (int run = 0; run < 100; ++run) {
     ASSERT_TRUE(submit("run " + std::to_string(run)));
   }
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 1'000}).ok());
-  const LeaseResult taken =
+  const LeaseResult result =
       *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
-  EXPECT_GT(taken.tasks.size(), 1u);
-  EXPECT_LE(bytes_of(taken), limits::kEntryBytesMax);
+  EXPECT_GT(result.tasks.size(), 1u);
+  EXPECT_LE(bytes_of(result), limits::kEntryBytesMax);
 
   ASSERT_TRUE(apply(LeaseTasks{.worker = "w", .number = 2, .limit = 0, .push = true}).ok());
   const LeaseResult next = ask(FetchAssigned{.worker = "w"});
@@ -278,13 +278,13 @@ TEST_F(FullTaskMachineTest, a_result_is_accepted_but_its_output_is_dropped) {
 TEST_F(FullTaskMachineTest, shared_payloads_are_refused) {
   const SettingsUpdate plan = {.shared = text};
   for (const std::string_view run : {"a", "b", "c", "d"}) {
-    ASSERT_TRUE(apply(Configure{.run = run, .plan = plan}).ok());
+    ASSERT_TRUE(apply(Configure{.run = run, .settings = plan}).ok());
   }
-  EXPECT_EQ(apply(Configure{.run = "e", .plan = plan}).status().code(), Code::kQuotaExceeded);
-  EXPECT_EQ(apply(Submit{.run = "e", .tasks = {{.name = "t"}}, .plan = plan}).status().code(),
+  EXPECT_EQ(apply(Configure{.run = "e", .settings = plan}).status().code(), Code::kQuotaExceeded);
+  EXPECT_EQ(apply(Submit{.run = "e", .tasks = {{.name = "t"}}, .settings = plan}).status().code(),
             Code::kQuotaExceeded);
   EXPECT_EQ(ask(Stats{}).runs, 4u) << "a refusal changes nothing";
-  EXPECT_TRUE(apply(Configure{.run = "a", .plan = plan}).ok()) << "it takes no more room";
+  EXPECT_TRUE(apply(Configure{.run = "a", .settings = plan}).ok()) << "it takes no more room";
 }
 
 }  // namespace

@@ -109,7 +109,7 @@ class Walk {
     for (const auto& [worker, cpu] : kCpuOfWorkers) {
       (void)apply(Register{.worker = worker, .cpu = cpu});
     }
-    (void)apply(Configure{.run = "r", .plan = {.retries = kRetries}});
+    (void)apply(Configure{.run = "r", .settings = {.retries = kRetries}});
   }
 
   void step() {
@@ -168,12 +168,12 @@ class Walk {
       }
     }
     Entry* const expected = model_.next_for(worker);
-    ASSERT_EQ(state_.ready(subject_of(kTakes, kDefaultPool, worker)),
+    ASSERT_EQ(state_.ready(make_wait_key(kTakes, kDefaultPool, worker)),
               expected == nullptr ? 0u : 1u);
-    const LeaseResult taken = std::get<LeaseResult>(apply(command));
-    ASSERT_EQ(taken.tasks.size(), expected == nullptr ? 0u : 1u);
+    const LeaseResult result = std::get<LeaseResult>(apply(command));
+    ASSERT_EQ(result.tasks.size(), expected == nullptr ? 0u : 1u);
     if (expected != nullptr) {
-      const AttemptId attempt = taken.tasks.front().attempt;
+      const AttemptId attempt = result.tasks.front().attempt;
       ASSERT_EQ(attempt.task.value(), expected->number);
       if (!expected->attempt.token.none()) {
         older_.push_back({expected->attempt, expected->verdict == Verdict::kLost});

@@ -32,7 +32,7 @@ Result<AttemptId> AttemptId::parse(std::string_view text) {
                    Sequence(numbers[2])};
 }
 
-std::string subject_of(char kind, std::string_view pool, std::string_view name, Sequence after) {
+std::string make_wait_key(char kind, std::string_view pool, std::string_view name, Sequence after) {
   std::string subject(1, kind);
   Writer writer(subject);
   writer.bytes(pool);

@@ -104,15 +104,15 @@ enum class ResultDisposition : uint8_t {
   kUnknown = 4,     // the run or the attempt no longer exists
 };
 
-// The kinds of event that a blocked client can wait for. subject_of() puts one of these letters at
-// the start of the "subject", the string that tells Waiters what the client is waiting for.
+// The kinds of event that a blocked client can wait for. make_wait_key() puts one of these letters
+// at the start of the "subject", the string that tells Waiters what the client is waiting for.
 inline constexpr char kTakes = 't';        // tasks that a worker may take
 inline constexpr char kLeases = 'l';       // tasks pushed to a worker after lease number `after`
 inline constexpr char kWaitsForEnd = 'w';  // the end of a run
 inline constexpr char kFollows = 'e';      // events of a run after the sequence `after`
 inline constexpr char kFollowsEnds = 'f';  // like kFollows, but only for tasks that end
-[[nodiscard]] std::string subject_of(char kind, std::string_view pool, std::string_view name,
-                                     Sequence after = {});
+[[nodiscard]] std::string make_wait_key(char kind, std::string_view pool, std::string_view name,
+                                        Sequence after = {});
 
 }  // namespace quorate::service::task
 

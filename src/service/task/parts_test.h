@@ -19,10 +19,10 @@ class TaskComponentTest : public ::testing::Test {
     return context;
   }
   task::Run& make_run(std::string_view name) {
-    return **scheduler.find_or_make(kDefaultPool, name, context);
+    return **scheduler.find_or_create_run(kDefaultPool, name, context);
   }
   Worker& make_worker(std::string_view name, uint64_t cpu) {
-    Worker& made = scheduler.find_or_make_worker(kDefaultPool, name);
+    Worker& made = scheduler.find_or_create_worker(kDefaultPool, name);
     made.record->cpu = cpu;
     made.pool->cpu += cpu;
     return made;

@@ -22,7 +22,7 @@ inline constexpr Rule kAfterTask = {.text = "Continue after this position in the
 inline constexpr Rule kLimitOfPage = {.text = "Maximum number of items to return (default: 1000).",
                                       .word = "count"};
 inline constexpr uint64_t kPageDefault = 1'000;
-[[nodiscard]] constexpr uint64_t page_of(uint64_t limit) {
+[[nodiscard]] constexpr uint64_t page_size_for(uint64_t limit) {
   if (limit == 0) {
     return kPageDefault;
   }
@@ -61,7 +61,7 @@ struct Wait {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
   }
-  [[nodiscard]] std::string subject() const { return subject_of(kWaitsForEnd, pool, run); }
+  [[nodiscard]] std::string subject() const { return make_wait_key(kWaitsForEnd, pool, run); }
   [[nodiscard]] static bool is_empty(const WaitResult& answer) { return !answer.ended; }
   bool operator==(const Wait&) const = default;
 };
@@ -103,7 +103,7 @@ struct List {
     return merge_pages(
         pages, &RunPage::runs,
         [](const RunView& a, const RunView& b) { return a.created_at > b.created_at; },
-        page_of(limit));
+        page_size_for(limit));
   }
   bool operator==(const List&) const = default;
 };
@@ -184,7 +184,7 @@ struct ListEvents {
     io("values", self.values, kValues);
   }
   [[nodiscard]] std::string subject() const {
-    return subject_of(only_ends ? kFollowsEnds : kFollows, pool, run, after);
+    return make_wait_key(only_ends ? kFollowsEnds : kFollows, pool, run, after);
   }
   [[nodiscard]] static bool is_empty(const EventPage& answer) {
     return answer.tasks.empty() && !answer.ended;
@@ -216,17 +216,18 @@ struct ListWorkers {
     io("limit", self.limit, kLimitOfPage);
   }
   [[nodiscard]] WorkerPage merge(const std::vector<WorkerPage>& pages) const {
-    WorkerPage all =
+    WorkerPage merged =
         merge_pages(pages, &WorkerPage::workers, [](const WorkerView& a, const WorkerView& b) {
           return std::pair(a.name, a.pool) < std::pair(b.name, b.pool);
         });
-    size_t size = std::min<size_t>(all.workers.size(), page_of(limit));
-    while (size < all.workers.size() && all.workers[size].name == all.workers[size - 1].name) {
+    size_t size = std::min<size_t>(merged.workers.size(), page_size_for(limit));
+    while (size < merged.workers.size() &&
+           merged.workers[size].name == merged.workers[size - 1].name) {
       ++size;
     }
-    all.more = all.more || size < all.workers.size();
-    all.workers.resize(size);
-    return all;
+    merged.more = merged.more || size < merged.workers.size();
+    merged.workers.resize(size);
+    return merged;
   }
   bool operator==(const ListWorkers&) const = default;
 };

@@ -11,18 +11,18 @@ bool is_name_of_record(std::string_view name, size_t max) {
   return !name.empty() && name.size() <= max;
 }
 
-bool parse_task_key(Reader& reader, ParsedTableKey& parts) {
-  parts.run = RunNumber(__builtin_bswap64(reader.u64()));
-  parts.task = TaskNumber(__builtin_bswap32(reader.u32()));
-  const uint8_t part = reader.u8();
-  if (!reader.ok() || part > static_cast<uint8_t>(TaskRecordKind::kAttemptRecord)) {
+bool parse_task_key(Reader& reader, ParsedTableKey& parsed_key) {
+  parsed_key.run = RunNumber(__builtin_bswap64(reader.u64()));
+  parsed_key.task = TaskNumber(__builtin_bswap32(reader.u32()));
+  const uint8_t kind_byte = reader.u8();
+  if (!reader.ok() || kind_byte > static_cast<uint8_t>(TaskRecordKind::kAttemptRecord)) {
     return false;
   }
-  parts.part = static_cast<TaskRecordKind>(part);
-  if (parts.part == TaskRecordKind::kAttemptRecord) {
-    parts.token = Sequence(__builtin_bswap64(reader.u64()));
+  parsed_key.task_record_kind = static_cast<TaskRecordKind>(kind_byte);
+  if (parsed_key.task_record_kind == TaskRecordKind::kAttemptRecord) {
+    parsed_key.token = Sequence(__builtin_bswap64(reader.u64()));
   }
-  return reader.done() && !parts.run.none() && !parts.task.none();
+  return reader.done() && !parsed_key.run.none() && !parsed_key.task.none();
 }
 
 }  // namespace
@@ -47,16 +47,16 @@ std::string unfit_key(RunNumber run, std::string_view worker) {
   return run_key(RecordKind::kUnfit, run).append(worker);
 }
 
-std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind part) {
+std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind kind) {
   std::string key(1, static_cast<char>(RecordKind::kTask));
   Writer writer(key);
   writer.u64(__builtin_bswap64(run.value()));
   writer.u32(__builtin_bswap32(task.value()));
-  writer.u8(static_cast<uint8_t>(part));
+  writer.u8(static_cast<uint8_t>(kind));
   return key;
 }
 
-std::string try_key(const AttemptId& attempt) {
+std::string attempt_key(const AttemptId& attempt) {
   std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kAttemptRecord);
   Writer(key).u64(__builtin_bswap64(attempt.token.value()));
   return key;
@@ -71,42 +71,42 @@ std::string test_key(std::string_view pool, std::string_view suite, std::string_
   return key;
 }
 
-void erase_all(Table& table, const std::string& prefix) {
-  for (Table::Cursor at = table.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
-       at = table.at_or_after(prefix)) {
-    table.erase(std::string(at.key()));
+void erase_prefix(Table& table, const std::string& prefix) {
+  for (Table::Cursor cursor = table.at_or_after(prefix);
+       cursor.valid() && cursor.key().starts_with(prefix); cursor = table.at_or_after(prefix)) {
+    table.erase(std::string(cursor.key()));
   }
 }
 
-bool parse_key(std::string_view key, ParsedTableKey& parts) {
+bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   Reader reader(key);
   const uint8_t kind = reader.u8();
   if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kTest)) {
     return false;
   }
-  parts.kind = static_cast<RecordKind>(kind);
-  switch (parts.kind) {
+  parsed_key.kind = static_cast<RecordKind>(kind);
+  switch (parsed_key.kind) {
     case RecordKind::kTotals: return reader.done();
-    case RecordKind::kTask: return parse_task_key(reader, parts);
+    case RecordKind::kTask: return parse_task_key(reader, parsed_key);
     case RecordKind::kWorker:
     case RecordKind::kTest:
-      parts.pool = reader.bytes();
-      if (parts.kind == RecordKind::kTest) {
-        parts.suite = reader.bytes();
+      parsed_key.pool = reader.bytes();
+      if (parsed_key.kind == RecordKind::kTest) {
+        parsed_key.suite = reader.bytes();
       } else {
-        parts.suite = std::string_view();
+        parsed_key.suite = std::string_view();
       }
-      parts.name = reader.rest();
-      return reader.done() && is_name_of_record(parts.pool, limits::kNameBytesMax) &&
-             is_name_of_record(parts.name, limits::kTaskNameBytesMax) &&
-             parts.suite.empty() == (parts.kind == RecordKind::kWorker);
+      parsed_key.name = reader.rest();
+      return reader.done() && is_name_of_record(parsed_key.pool, limits::kNameBytesMax) &&
+             is_name_of_record(parsed_key.name, limits::kTaskNameBytesMax) &&
+             parsed_key.suite.empty() == (parsed_key.kind == RecordKind::kWorker);
     case RecordKind::kRun:
     case RecordKind::kShared:
     case RecordKind::kUnfit:
-      parts.run = RunNumber(__builtin_bswap64(reader.u64()));
-      parts.name = reader.rest();
-      return reader.done() && !parts.run.none() &&
-             parts.name.empty() == (parts.kind != RecordKind::kUnfit);
+      parsed_key.run = RunNumber(__builtin_bswap64(reader.u64()));
+      parsed_key.name = reader.rest();
+      return reader.done() && !parsed_key.run.none() &&
+             parsed_key.name.empty() == (parsed_key.kind != RecordKind::kUnfit);
   }
   return false;
 }

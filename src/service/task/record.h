@@ -45,11 +45,11 @@ struct ParsedTableKey {
   std::string_view name = {};  // the name of a worker or a test
   RunNumber run = {};
   TaskNumber task = {};
-  TaskRecordKind part = TaskRecordKind::kSpec;
+  TaskRecordKind task_record_kind = TaskRecordKind::kSpec;
   Sequence token = {};
 };
 // Returns false if the key is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parsed_key);
 
 [[nodiscard]] std::string totals_key();
 [[nodiscard]] std::string worker_key(std::string_view pool, std::string_view name);
@@ -57,14 +57,14 @@ struct ParsedTableKey {
 // kTask), returns their common key prefix.
 [[nodiscard]] std::string run_key(RecordKind kind, RunNumber run);
 [[nodiscard]] std::string unfit_key(RunNumber run, std::string_view worker);
-[[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind part);
-[[nodiscard]] std::string try_key(const AttemptId& attempt);
+[[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind kind);
+[[nodiscard]] std::string attempt_key(const AttemptId& attempt);
 // Returns the table key of a test's history. Without `name`, returns the prefix of the whole suite.
 [[nodiscard]] std::string test_key(std::string_view pool, std::string_view suite,
                                    std::string_view name = {});
 
 // Erases the records whose keys begin with the prefix.
-void erase_all(Table& table, const std::string& prefix);
+void erase_prefix(Table& table, const std::string& prefix);
 
 struct GroupCounters {
   RunNumber last_run = {};

@@ -11,19 +11,19 @@ namespace quorate::service::task {
 namespace {
 
 template <class T>
-void set_if(const std::optional<T>& from, T& to) {
+void assign_if_set(const std::optional<T>& from, T& to) {
   to = from.value_or(to);
 }
 
-bool has_same_needs(const Submit::Task& a, const Submit::Task& b) {
+bool has_same_requirements(const Submit::Task& a, const Submit::Task& b) {
   return a.family == b.family && a.cpu == b.cpu && a.memory == b.memory && a.slots == b.slots &&
          a.locks == b.locks && a.labels == b.labels && a.alone == b.alone;
 }
 
 // Returns the number of tasks that depend on this task, including cancelled ones.
-size_t followers_of(const Run& run, TaskNumber number) {
-  const auto found = run.followers.find(number);
-  if (found == run.followers.end()) {
+size_t count_dependents(const Run& run, TaskNumber number) {
+  const auto found = run.dependents.find(number);
+  if (found == run.dependents.end()) {
     return 0;
   }
   return found->second.size();
@@ -37,13 +37,13 @@ size_t size_of_task(const Submit::Task& task) {
 // Cancelling or erasing many tasks takes several log entries, and a timer triggers each next step.
 // Returns that timer's name, which must be a table key. The key of the run's record already names
 // the deadline timer, so this timer borrows the key of the run's shared data.
-std::string work_item(RunNumber run) { return run_key(RecordKind::kShared, run); }
+std::string cleanup_timer_key(RunNumber run) { return run_key(RecordKind::kShared, run); }
 
 bool accepts_tasks(const RunRecord& run) {
   return run.state == RunState::kOpen && run.outcome == RunOutcome::kNone;
 }
 
-Stamp end_of_time(const RunRecord& run) {
+Stamp time_limit_deadline(const RunRecord& run) {
   const Duration limit = run.settings.time_limit;
   if (limit == Duration()) {
     return Stamp::never();
@@ -51,9 +51,9 @@ Stamp end_of_time(const RunRecord& run) {
   return run.created_at + limit;
 }
 
-Stamp end_of_idleness(const RunRecord& run) {
+Stamp idle_deadline(const RunRecord& run) {
   const Duration limit = run.settings.seal_after;
-  if (limit == Duration() || run.counts.living() != 0) {
+  if (limit == Duration() || run.counts.unfinished() != 0) {
     return Stamp::never();
   }
   return run.changed_at + limit;
@@ -69,7 +69,7 @@ Stamp deadline_of(const RunRecord& run) {
   if (run.outcome != RunOutcome::kNone) {
     return Stamp::never();
   }
-  return std::min(end_of_time(run), end_of_idleness(run));
+  return std::min(time_limit_deadline(run), idle_deadline(run));
 }
 
 RunOutcome outcome_of(const TaskCounts& counts) {
@@ -84,9 +84,10 @@ RunOutcome outcome_of(const TaskCounts& counts) {
 
 void finish_if_done(Run& run, const ApplyContext& context) {
   RunRecord& record = *run.record;
-  const bool is_whole = record.state == RunState::kSealed ||
-                        (record.state == RunState::kOpen && record.outcome != RunOutcome::kNone);
-  if (is_whole && record.counts.living() == 0) {
+  const bool accepts_no_more =
+      record.state == RunState::kSealed ||
+      (record.state == RunState::kOpen && record.outcome != RunOutcome::kNone);
+  if (accepts_no_more && record.counts.unfinished() == 0) {
     record.state = RunState::kEnded;
     if (record.outcome == RunOutcome::kNone) {
       record.outcome = outcome_of(record.counts);
@@ -105,82 +106,83 @@ Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
     return add_tasks(command, context);
   }
   const Submit::Task& task = command.tasks.front();
-  const auto known = current->by_name.find(task.name);
-  if (known != current->by_name.end() && current->record->outcome == RunOutcome::kNone) {
-    if (scheduler_.task_of(*current, known->second).spec.payload != task.payload) {
+  const auto existing = current->by_name.find(task.name);
+  if (existing != current->by_name.end() && current->record->outcome == RunOutcome::kNone) {
+    if (scheduler_.task_of(*current, existing->second).spec.payload != task.payload) {
       return Status(Code::kAlreadyExists, "a different task with this id was submitted before");
     }
-    return SubmitResult{.first = known->second.value(), .known = 1};
+    return SubmitResult{.first = existing->second.value(), .known = 1};
   }
   if (!accepts_tasks(*current->record) || current->record->tasks == limits::kTasksOfRunMax) {
     // A rejected command must change nothing, so check first that the new run will accept the task.
     RETURN_IF_ERROR(check_tasks(nullptr, command, 1, 0));
-    RETURN_IF_ERROR(check_shared(nullptr, command.plan));
+    RETURN_IF_ERROR(check_shared_data_fits(nullptr, command.settings));
     if (scheduler_.runs().size() >= limits::kTaskRunsMax) {
-      return full_of("runs");
+      return quota_error("runs");
     }
-    close_rolling(*current, context);
+    rotate_rolling_run(*current, context);
   }
   return add_tasks(command, context);
 }
 
-void RunLifecycle::close_rolling(Run& run, const ApplyContext& context) {
+void RunLifecycle::rotate_rolling_run(Run& run, const ApplyContext& context) {
   const std::string name = std::string(kClosedRunPrefix) + std::to_string(run.number.value());
-  run.pool->names.emplace(name, run.number);
-  run.pool->names.erase(run.pool->names.find(kRollingRun));
+  run.pool->runs_by_name.emplace(name, run.number);
+  run.pool->runs_by_name.erase(run.pool->runs_by_name.find(kRollingRun));
   RunRecord record = *run.record;
   record.name = name;
   record.state = std::max(record.state, RunState::kSealed);
   run.record = OwnedVerb<RunRecord>(record);
   finish_if_done(run, context);
-  scheduler_.touch(run);
-  schedule(run);
+  scheduler_.mark_dirty(run);
+  update_timers(run);
 }
 
 // Adds tasks to a run, and creates the run if necessary. A client may safely repeat a submission:
 // if the run already has a task at a position, the submitted task is skipped and counted as
-// `known`.
+// `duplicate_count`.
 Answer RunLifecycle::add_tasks(const Submit& command, const ApplyContext& context) {
-  const Run* const before = scheduler_.find_run(command.pool, command.run);
-  const uint64_t there = before == nullptr ? 0 : before->record->tasks;
-  const uint64_t first = command.first == 0 ? there + 1 : command.first;
-  if (first > there + 1) {
+  const Run* const existing = scheduler_.find_run(command.pool, command.run);
+  const uint64_t existing_count = existing == nullptr ? 0 : existing->record->tasks;
+  const uint64_t first = command.first == 0 ? existing_count + 1 : command.first;
+  if (first > existing_count + 1) {
     return Status(Code::kPreconditionFailed, "tasks are missing before position " +
                                                  std::to_string(first) + ": the run has " +
-                                                 std::to_string(there));
+                                                 std::to_string(existing_count));
   }
-  const size_t known = std::min<uint64_t>(command.tasks.size(), there + 1 - first);
-  RETURN_IF_ERROR(check_tasks(before, command, first, known));
-  RETURN_IF_ERROR(check_shared(before, command.plan));
-  const Result<Run*> made = scheduler_.find_or_make(command.pool, command.run, context);
-  RETURN_IF_ERROR(made);
-  Run& run = **made;
-  configure(run, command.plan);
-  if (!run.stands) {
+  const size_t duplicate_count =
+      std::min<uint64_t>(command.tasks.size(), existing_count + 1 - first);
+  RETURN_IF_ERROR(check_tasks(existing, command, first, duplicate_count));
+  RETURN_IF_ERROR(check_shared_data_fits(existing, command.settings));
+  const Result<Run*> created = scheduler_.find_or_create_run(command.pool, command.run, context);
+  RETURN_IF_ERROR(created);
+  Run& run = **created;
+  configure(run, command.settings);
+  if (!run.is_queued) {
     // Fair scheduling prefers the run that has used the least worker time. A run that had no
     // waiting tasks may have used far less than the others, and would now starve them. So raise its
     // usage to the lowest usage among the competing runs of the same priority.
     const uint64_t rank = run.rank();
-    const auto turn = run.pool->order.lower_bound({.rank = rank});
-    if (turn != run.pool->order.end() && turn->rank == rank) {
-      run.record->served = std::max(run.record->served, turn->served);
+    const auto first_of_rank = run.pool->run_queue.lower_bound({.rank = rank});
+    if (first_of_rank != run.pool->run_queue.end() && first_of_rank->rank == rank) {
+      run.record->served = std::max(run.record->served, first_of_rank->weighted_usage);
     }
   }
-  for (size_t at = known; at < command.tasks.size(); ++at) {
+  for (size_t at = duplicate_count; at < command.tasks.size(); ++at) {
     tasks_.add(run, TaskNumber(static_cast<uint32_t>(first + at)), command.tasks[at]);
   }
   if (command.last && run.record->state == RunState::kOpen) {
     run.record->state = RunState::kSealed;
   }
-  work(run, context);
-  return SubmitResult{first, command.tasks.size() - known, known};
+  advance_run(run, context);
+  return SubmitResult{first, command.tasks.size() - duplicate_count, duplicate_count};
 }
 
-// Checks that the command's tasks can be added to the run. `known` is the number of leading tasks
-// that the run already has; they are skipped.
+// Checks that the command's tasks can be added to the run. `duplicate_count` is the number of
+// leading tasks that the run already has; they are skipped.
 Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t first,
-                                 size_t known) const {
-  const uint64_t added = command.tasks.size() - known;
+                                 size_t duplicate_count) const {
+  const uint64_t added = command.tasks.size() - duplicate_count;
   if (added == 0) {
     return Status::success();
   }
@@ -193,27 +195,27 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
     return Status(Code::kQuotaExceeded, "the run has reached its limit of tasks");
   }
   size_t bytes = 0;
-  std::set<std::string> needs;
-  std::map<TaskNumber, size_t> followers;
-  for (size_t at = known; at < command.tasks.size(); ++at) {
+  std::set<std::string> requirement_keys;
+  std::map<TaskNumber, size_t> dependent_counts;
+  for (size_t at = duplicate_count; at < command.tasks.size(); ++at) {
     const Submit::Task& task = command.tasks[at];
     bytes += size_of_task(task);
-    if (at == known || !has_same_needs(task, command.tasks[at - 1])) {
-      needs.insert(needs_key(task));
+    if (at == duplicate_count || !has_same_requirements(task, command.tasks[at - 1])) {
+      requirement_keys.insert(requirements_key(task));
     }
-    for (const auto* const list : {&task.after, &task.after_success}) {
-      for (const TaskNumber other : *list) {
-        if (other.value() >= first + at) {
+    for (const auto* const dependencies : {&task.after, &task.after_success}) {
+      for (const TaskNumber dependency : *dependencies) {
+        if (dependency.value() >= first + at) {
           return Status(Code::kInvalidArgument,
                         "task " + std::to_string(first + at) + " waits for task " +
-                            std::to_string(other.value()) + ", which must come before it");
+                            std::to_string(dependency.value()) + ", which must come before it");
         }
-        ++followers[other];
+        ++dependent_counts[dependency];
       }
     }
   }
-  for (const auto& [number, count] : followers) {
-    if (count + (run == nullptr ? 0 : followers_of(*run, number)) > limits::kTaskFollowersMax) {
+  for (const auto& [number, count] : dependent_counts) {
+    if (count + (run == nullptr ? 0 : count_dependents(*run, number)) > limits::kTaskFollowersMax) {
       return Status(Code::kQuotaExceeded, "too many tasks wait for task " +
                                               std::to_string(number.value()) +
                                               ": let them wait for an intermediate task");
@@ -221,66 +223,68 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
   }
   const Pool* const pool = scheduler_.find_pool(command.pool);
   if (pool != nullptr) {
-    std::erase_if(needs, [pool](const std::string& key) { return pool->shapes.contains(key); });
+    std::erase_if(requirement_keys, [pool](const std::string& key) {
+      return pool->requirement_classes.contains(key);
+    });
   }
-  const size_t shapes = pool == nullptr ? 0 : pool->shapes.size();
-  if (shapes + needs.size() > limits::kTaskShapesMax) {
+  const size_t class_count = pool == nullptr ? 0 : pool->requirement_classes.size();
+  if (class_count + requirement_keys.size() > limits::kTaskShapesMax) {
     return Status(Code::kQuotaExceeded,
                   "the tasks of the pool have too many different requirements");
   }
-  if (!scheduler_.has_room(bytes)) {
-    return full_of("bytes of tasks");
+  if (!scheduler_.has_capacity(bytes)) {
+    return quota_error("bytes of tasks");
   }
   return Status::success();
 }
 
-// Checks that the table has room for `plan.shared`, the data that workers receive with each task of
-// the run. The check always passes if the data does not grow.
-Status RunLifecycle::check_shared(const Run* run, const SettingsUpdate& plan) const {
-  const size_t size = plan.shared.value_or("").size();
-  const auto before =
+// Checks that the table has room for `update.shared`, the data that workers receive with each task
+// of the run. The check always passes if the data does not grow.
+Status RunLifecycle::check_shared_data_fits(const Run* run, const SettingsUpdate& update) const {
+  const size_t size = update.shared.value_or("").size();
+  const auto old_data =
       run == nullptr ? std::nullopt : table_.find(run_key(RecordKind::kShared, run->number));
-  const size_t old = before.value_or("").size();
-  if (size > old && !scheduler_.has_room(size - old)) {
+  const size_t old_size = old_data.value_or("").size();
+  if (size > old_size && !scheduler_.has_capacity(size - old_size)) {
     return Status(Code::kQuotaExceeded,
                   "the group has no room for 'shared': drop runs that have ended");
   }
   return Status::success();
 }
 
-void RunLifecycle::configure(Run& run, const SettingsUpdate& plan) {
-  scheduler_.touch(run);
-  if (plan == SettingsUpdate()) {
-    schedule(run);
+void RunLifecycle::configure(Run& run, const SettingsUpdate& update) {
+  scheduler_.mark_dirty(run);
+  if (update == SettingsUpdate()) {
+    update_timers(run);
     return;
   }
-  run.stand_down();
+  run.leave_run_queue();
   RunRecord record = *run.record;
   RunSettings& settings = record.settings;
-  set_if(plan.priority, settings.priority);
-  set_if(plan.weight, settings.weight);
-  set_if(plan.failures_max, settings.failures_max);
-  set_if(plan.time_limit, settings.time_limit);
-  set_if(plan.retries, settings.retries);
-  set_if(plan.backoff, settings.backoff);
-  set_if(plan.keep, settings.keep);
-  set_if(plan.suite, settings.suite);
-  set_if(plan.seal_after, settings.seal_after);
+  assign_if_set(update.priority, settings.priority);
+  assign_if_set(update.weight, settings.weight);
+  assign_if_set(update.failures_max, settings.failures_max);
+  assign_if_set(update.time_limit, settings.time_limit);
+  assign_if_set(update.retries, settings.retries);
+  assign_if_set(update.backoff, settings.backoff);
+  assign_if_set(update.keep, settings.keep);
+  assign_if_set(update.suite, settings.suite);
+  assign_if_set(update.seal_after, settings.seal_after);
   run.record = OwnedVerb<RunRecord>(record);
-  run.stand();
-  schedule(run);
-  if (plan.shared.has_value()) {
-    table_.put(run_key(RecordKind::kShared, run.number), *plan.shared);
+  run.join_run_queue();
+  update_timers(run);
+  if (update.shared.has_value()) {
+    table_.put(run_key(RecordKind::kShared, run.number), *update.shared);
   }
 }
 
 Answer RunLifecycle::run(const Configure& command, const ApplyContext& context) {
-  const Run* const before = scheduler_.find_run(command.pool, command.run);
-  const bool is_new = before == nullptr;
-  RETURN_IF_ERROR(check_shared(before, command.plan));
-  const Result<Run*> made = scheduler_.find_or_make(command.pool, command.run, context);
-  RETURN_IF_ERROR(made);
-  configure(**made, command.plan);
+  const Run* const existing = scheduler_.find_run(command.pool, command.run);
+  const bool is_new = existing == nullptr;
+  RETURN_IF_ERROR(check_shared_data_fits(existing, command.settings));
+  const Result<Run*> created = scheduler_.find_or_create_run(command.pool, command.run, context);
+  RETURN_IF_ERROR(created);
+  configure(**created, command.settings);
   scheduler_.bump_wake_count();
   return ConfigureResult{is_new};
 }
@@ -307,21 +311,21 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
   Submit submit = {.run = name,
                    .pool = command.pool,
                    .last = true,
-                   .plan = {.priority = settings.priority,
-                            .weight = settings.weight,
-                            .failures_max = settings.failures_max,
-                            .time_limit = settings.time_limit,
-                            .retries = settings.retries,
-                            .backoff = settings.backoff,
-                            .keep = settings.keep,
-                            .suite = settings.suite,
-                            .shared = table_.find(run_key(RecordKind::kShared, old->number))}};
-  size_t others = 0;
+                   .settings = {.priority = settings.priority,
+                                .weight = settings.weight,
+                                .failures_max = settings.failures_max,
+                                .time_limit = settings.time_limit,
+                                .retries = settings.retries,
+                                .backoff = settings.backoff,
+                                .keep = settings.keep,
+                                .suite = settings.suite,
+                                .shared = table_.find(run_key(RecordKind::kShared, old->number))}};
+  size_t dependency_count = 0;
   for (const TaskNumber number : std::set(command.tasks.begin(), command.tasks.end())) {
     Result<Submit::Task> task = task_to_retry(*old, number);
     RETURN_IF_ERROR(task);
-    others += task->after.size() + task->after_success.size();
-    if (others > limits::kTaskAfterOfBatchMax) {
+    dependency_count += task->after.size() + task->after_success.size();
+    if (dependency_count > limits::kTaskAfterOfBatchMax) {
       return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
     }
     // The copy in the new run gets no dependencies. They have all ended, and their task numbers are
@@ -345,19 +349,19 @@ Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber numb
     return Status(Code::kNotFound, "the run has no such task");
   }
   Task task = scheduler_.task_of(run, number);
-  const std::string title = "task " + std::to_string(number.value());
+  const std::string task_label = "task " + std::to_string(number.value());
   if (task.task_status.state != TaskState::kEnded) {
-    return Status(Code::kPreconditionFailed, title + " has not ended");
+    return Status(Code::kPreconditionFailed, task_label + " has not ended");
   }
-  for (const auto* const list : {&task.spec.after_success, &task.spec.after}) {
-    for (const TaskNumber other : *list) {
-      const TaskStatus task_status = scheduler_.task_status_of(run.number, other);
+  for (const auto* const dependencies : {&task.spec.after_success, &task.spec.after}) {
+    for (const TaskNumber dependency : *dependencies) {
+      const TaskStatus task_status = scheduler_.task_status_of(run.number, dependency);
       const bool has_ended = task_status.state == TaskState::kEnded;
       if (!has_ended ||
-          (list == &task.spec.after_success && !is_success(task_status.last.verdict))) {
+          (dependencies == &task.spec.after_success && !is_success(task_status.last.verdict))) {
         return Status(Code::kPreconditionFailed,
-                      title + " needs task " + std::to_string(other.value()) + ", which has not " +
-                          (has_ended ? "succeeded" : "ended"));
+                      task_label + " needs task " + std::to_string(dependency.value()) +
+                          ", which has not " + (has_ended ? "succeeded" : "ended"));
       }
     }
   }
@@ -371,13 +375,13 @@ Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
   if (run == nullptr) {
     return no_such_run();
   }
-  const uint64_t before = run->record->counts.living();
+  const uint64_t unfinished = run->record->counts.unfinished();
   if (command.tasks.empty()) {
     if (run->record->state != RunState::kEnded) {
       run->stop(RunOutcome::kCancelled, command.reason);
     }
-    work(*run, context);
-    return CancelResult{before};
+    advance_run(*run, context);
+    return CancelResult{unfinished};
   }
   if (!std::all_of(command.tasks.begin(), command.tasks.end(),
                    [run](TaskNumber task) { return has_task(*run, task); })) {
@@ -387,11 +391,11 @@ Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
   for (const TaskNumber task : command.tasks) {
     const TaskStatus task_status = scheduler_.task_status_of(run->number, task);
     if (task_status.state != TaskState::kEnded) {
-      spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, context));
+      charge_steps(tasks_.abort_task(*run, task, Verdict::kCancelled, context));
       ++count;
     }
   }
-  work(*run, context);
+  advance_run(*run, context);
   return CancelResult{count};
 }
 
@@ -409,9 +413,9 @@ Answer RunLifecycle::run(const Drop& command, const ApplyContext& context) {
 
 void RunLifecycle::drop(Run& run, const ApplyContext& context) {
   run.record->dropped = true;
-  run.pool->names.erase(run.pool->names.find(run.record->name));
-  scheduler_.touch(run);
-  work(run, context);
+  run.pool->runs_by_name.erase(run.pool->runs_by_name.find(run.record->name));
+  scheduler_.mark_dirty(run);
+  advance_run(run, context);
 }
 
 // ---- incremental work --------------------------------------------------------------------------
@@ -419,98 +423,100 @@ void RunLifecycle::drop(Run& run, const ApplyContext& context) {
 // Advances a run after a change: ends the tasks that can no longer run, and finishes the run if it
 // is done. A dropped run is deleted, but only when no worker can still be running one of its tasks,
 // because such a task holds resources and locks.
-void RunLifecycle::work(Run& run, const ApplyContext& context) {
+void RunLifecycle::advance_run(Run& run, const ApplyContext& context) {
   scheduler_.bump_wake_count();
-  ++run.pool->changes;
-  scheduler_.touch(run);
+  ++run.pool->change_count;
+  scheduler_.mark_dirty(run);
   run.record->changed_at = context.at;
   if (run.record->dropped) {
     if (!run.stopping.empty() || !purge(run)) {
-      schedule(run);
+      update_timers(run);
     }
     return;
   }
-  const bool is_over = run.record->outcome != RunOutcome::kNone;
+  const bool is_stopped = run.record->outcome != RunOutcome::kNone;
   while (steps_left_ > 0) {
-    const std::optional<TaskNumber> next = run.next_to_end();
+    const std::optional<TaskNumber> next = run.next_task_to_abort();
     if (!next.has_value()) {
       break;
     }
     --steps_left_;
-    spend(tasks_.end_unrun(run, *next, is_over ? Verdict::kCancelled : Verdict::kNotRun, context));
+    charge_steps(tasks_.abort_task(run, *next, is_stopped ? Verdict::kCancelled : Verdict::kNotRun,
+                                   context));
   }
   finish_if_done(run, context);
-  schedule(run);
+  update_timers(run);
 }
 
 bool RunLifecycle::purge(Run& run) {
-  const std::string tasks = run_key(RecordKind::kTask, run.number);
+  const std::string prefix = run_key(RecordKind::kTask, run.number);
   for (;; --steps_left_) {
-    ParsedTableKey parts;
-    const Table::Cursor first = table_.at_or_after(tasks);
-    if (!first.valid() || !first.key().starts_with(tasks)) {
+    ParsedTableKey parsed_key;
+    const Table::Cursor first = table_.at_or_after(prefix);
+    if (!first.valid() || !first.key().starts_with(prefix)) {
       break;
     }
     if (steps_left_ == 0) {
       return false;
     }
-    (void)parse_key(first.key(), parts);
-    tasks_.erase(run, parts.task);
+    (void)parse_key(first.key(), parsed_key);
+    tasks_.erase(run, parsed_key.task);
   }
-  erase_all(table_, run_key(RecordKind::kUnfit, run.number));
-  if (run.has_work) {
-    due_.remove(Stamp(), work_item(run.number));
+  erase_prefix(table_, run_key(RecordKind::kUnfit, run.number));
+  if (run.has_cleanup_timer) {
+    timers_.remove(Stamp(), cleanup_timer_key(run.number));
   }
   if (run.deadline != Stamp::never()) {
-    due_.remove(run.deadline, run_key(RecordKind::kRun, run.number));
+    timers_.remove(run.deadline, run_key(RecordKind::kRun, run.number));
   }
   table_.erase(run_key(RecordKind::kShared, run.number));
-  scheduler_.forget(run);
+  scheduler_.remove(run);
   return true;
 }
 
 // Updates the run's two timers: its deadline, and the timer that continues cancelling or erasing
 // its tasks if one log entry was not enough.
-void RunLifecycle::schedule(Run& run) {
+void RunLifecycle::update_timers(Run& run) {
   const std::string key = run_key(RecordKind::kRun, run.number);
   const Stamp deadline = deadline_of(*run.record);
   if (deadline != run.deadline) {
     if (run.deadline != Stamp::never()) {
-      due_.remove(run.deadline, key);
+      timers_.remove(run.deadline, key);
     }
     if (deadline != Stamp::never()) {
-      due_.add(deadline, key);
+      timers_.add(deadline, key);
     }
     run.deadline = deadline;
   }
-  const bool has_work = run.record->dropped ? run.stopping.empty() : run.next_to_end().has_value();
-  if (has_work != run.has_work) {
+  const bool has_work =
+      run.record->dropped ? run.stopping.empty() : run.next_task_to_abort().has_value();
+  if (has_work != run.has_cleanup_timer) {
     if (has_work) {
-      due_.add(Stamp(), work_item(run.number));
+      timers_.add(Stamp(), cleanup_timer_key(run.number));
     } else {
-      due_.remove(Stamp(), work_item(run.number));
+      timers_.remove(Stamp(), cleanup_timer_key(run.number));
     }
-    run.has_work = has_work;
+    run.has_cleanup_timer = has_work;
   }
 }
 
-void RunLifecycle::schedule_all() {
+void RunLifecycle::update_all_timers() {
   for (const auto& [number, run] : scheduler_.runs()) {
-    schedule(*scheduler_.find_run(number));
+    update_timers(*scheduler_.find_run(number));
   }
 }
 
-void RunLifecycle::pass_deadline(Run& run, const ApplyContext& context) {
+void RunLifecycle::on_deadline(Run& run, const ApplyContext& context) {
   if (run.record->state == RunState::kEnded) {
     drop(run, context);
     return;
   }
-  if (run.deadline < end_of_time(*run.record)) {
+  if (run.deadline < time_limit_deadline(*run.record)) {
     run.record->state = RunState::kSealed;  // the run was idle for RunSettings::seal_after
   } else {
     run.stop(RunOutcome::kTimedOut);
   }
-  work(run, context);
+  advance_run(run, context);
 }
 
 }  // namespace quorate::service::task

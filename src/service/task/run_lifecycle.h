@@ -20,13 +20,13 @@ namespace quorate::service::task {
 
 class RunLifecycle {
  public:
-  RunLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& scheduler, TaskLifecycle& tasks)
-      : table_(table), due_(due), scheduler_(scheduler), tasks_(tasks) {}
+  RunLifecycle(Table& table, DeadlineQueue& timers, SchedulerIndex& scheduler, TaskLifecycle& tasks)
+      : table_(table), timers_(timers), scheduler_(scheduler), tasks_(tasks) {}
 
   // Large runs are cancelled or erased over several commands, to keep each command short. Sets how
   // many tasks the next command may cancel or erase. Called before each command.
-  void begin(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
-  void spend(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
+  void reset_step_budget(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
+  void charge_steps(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
   Answer run(const Submit& command, const ApplyContext& context);
   Answer run(const Configure& command, const ApplyContext& context);
   Answer run(const Cancel& command, const ApplyContext& context);
@@ -35,34 +35,34 @@ class RunLifecycle {
   // Does the follow-up work for a run: cancels tasks that cannot run any more, ends the run if all
   // tasks are done, and updates its timers. It must be called after each change to the run. If the
   // run was dropped, this may delete the Run object.
-  void work(Run& run, const ApplyContext& context);
+  void advance_run(Run& run, const ApplyContext& context);
   // Handles the expired timer of a run. An idle run is sealed (closed to new tasks), a run over its
   // time limit is stopped, and an ended run is dropped, which may delete the Run object.
-  void pass_deadline(Run& run, const ApplyContext& context);
+  void on_deadline(Run& run, const ApplyContext& context);
   // Schedules the timers of all runs after a snapshot has been restored.
-  void schedule_all();
+  void update_all_timers();
 
-  [[nodiscard]] bool has_steps() const { return steps_left_ > 0; }
+  [[nodiscard]] bool has_steps_left() const { return steps_left_ > 0; }
 
  private:
   Answer add_tasks(const Submit& command, const ApplyContext& context);
   // Seals and renames the rolling run. Its unfinished tasks continue.
-  void close_rolling(Run& run, const ApplyContext& context);
-  void configure(Run& run, const SettingsUpdate& plan);
+  void rotate_rolling_run(Run& run, const ApplyContext& context);
+  void configure(Run& run, const SettingsUpdate& update);
   [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first,
-                                   size_t known) const;
-  [[nodiscard]] Status check_shared(const Run* run, const SettingsUpdate& plan) const;
+                                   size_t duplicate_count) const;
+  [[nodiscard]] Status check_shared_data_fits(const Run* run, const SettingsUpdate& update) const;
   // Returns the definition of a task, so that it can be run again. Fails if the task has not ended,
   // or if its dependencies are not satisfied.
   [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
   void drop(Run& run, const ApplyContext& context);
-  // Erases the tasks of a dropped run, up to the limit per command that begin() has set. Returns
-  // true if all tasks are gone and the Run object has been deleted.
+  // Erases the tasks of a dropped run, up to the limit per command that reset_step_budget() has
+  // set. Returns true if all tasks are gone and the Run object has been deleted.
   [[nodiscard]] bool purge(Run& run);
-  void schedule(Run& run);
+  void update_timers(Run& run);
 
   Table& table_;
-  DeadlineQueue& due_;
+  DeadlineQueue& timers_;
   SchedulerIndex& scheduler_;
   TaskLifecycle& tasks_;
   uint64_t steps_left_ = 0;

@@ -15,12 +15,12 @@ class RunLifecycleTest : public TaskComponentTest {
  protected:
   template <class V>
   Answer apply(const V& command, uint64_t steps = limits::kTaskStepMax) {
-    runs.begin(steps);
+    runs.reset_step_budget(steps);
     return runs.run(command, next());
   }
   void work(uint64_t steps) {
-    runs.begin(steps);
-    runs.work(run, next());
+    runs.reset_step_budget(steps);
+    runs.advance_run(run, next());
   }
 
   const std::vector<Submit::Task> three{3};
@@ -44,7 +44,7 @@ TEST_F(RunLifecycleTest, a_cancelled_run_has_background_work_until_its_last_task
   apply(Cancel{.run = "r"}, 2);
   EXPECT_EQ(run.record->counts.cancelled, 2u);
   EXPECT_EQ(due.next(), Stamp());
-  EXPECT_TRUE(run.pool->order.empty());
+  EXPECT_TRUE(run.pool->run_queue.empty());
   EXPECT_EQ(refusal_of(apply(Drop{.run = "r"})), Code::kPreconditionFailed);
   work(2);
   EXPECT_EQ(run.record->state, RunState::kEnded);
@@ -52,7 +52,7 @@ TEST_F(RunLifecycleTest, a_cancelled_run_has_background_work_until_its_last_task
 }
 
 TEST_F(RunLifecycleTest, a_dropped_run_frees_its_name_at_once_and_its_records_incrementally) {
-  apply(Submit{.run = "r", .tasks = three, .plan = {.shared = "text"}});
+  apply(Submit{.run = "r", .tasks = three, .settings = {.shared = "text"}});
   apply(Cancel{.run = "r"});
   apply(Drop{.run = "r"}, 2);
   EXPECT_EQ(scheduler.find_run(kDefaultPool, "r"), nullptr);
@@ -64,14 +64,14 @@ TEST_F(RunLifecycleTest, a_dropped_run_frees_its_name_at_once_and_its_records_in
 }
 
 TEST_F(RunLifecycleTest, at_its_deadline_an_idle_run_passes_and_an_unfinished_run_times_out) {
-  apply(
-      Configure{.run = "r",
-                .plan = {.time_limit = Duration::seconds(9), .seal_after = Duration::seconds(1)}});
-  runs.pass_deadline(run, next());
+  apply(Configure{
+      .run = "r",
+      .settings = {.time_limit = Duration::seconds(9), .seal_after = Duration::seconds(1)}});
+  runs.on_deadline(run, next());
   EXPECT_EQ(run.record->outcome, RunOutcome::kPassed);
-  apply(Submit{.run = "late", .tasks = three, .plan = {.time_limit = Duration::seconds(9)}});
+  apply(Submit{.run = "late", .tasks = three, .settings = {.time_limit = Duration::seconds(9)}});
   task::Run& late = make_run("late");
-  runs.pass_deadline(late, next());
+  runs.on_deadline(late, next());
   EXPECT_EQ(late.record->outcome, RunOutcome::kTimedOut);
   EXPECT_EQ(late.record->counts.cancelled, 3u);
 }

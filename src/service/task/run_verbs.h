@@ -142,22 +142,22 @@ struct Submit {
     static constexpr Rule kLocks = {
         .max = limits::kTaskNeedsMax,
         .text = "Lock names. Tasks of a pool that share a lock never run at the same time.",
-        .each = &kNeedName};
+        .item_rule = &kNeedName};
     static constexpr Rule kLabels = {
         .max = limits::kTaskNeedsMax,
         .text = "Only a worker that has all of these labels may run the task.",
-        .each = &kNeedName};
+        .item_rule = &kNeedName};
     static constexpr Rule kAlone = {
         .text = "Run no other task on the same worker at the same time (default: false).",
         .example = "false"};
     static constexpr Rule kAfter = {
         .max = limits::kTaskAfterMax,
         .text = "Positions of earlier tasks that must end before this task starts.",
-        .each = &kPosition};
+        .item_rule = &kPosition};
     static constexpr Rule kNeeds = {
         .max = limits::kTaskAfterMax,
         .text = "Positions of earlier tasks. This task runs only if all of them succeed.",
-        .each = &kPosition};
+        .item_rule = &kPosition};
     static constexpr Rule kExpected = {.text =
                                            "Expected duration (default: estimated from the suite's "
                                            "history). The longest tasks start first.",
@@ -225,7 +225,7 @@ struct Submit {
   uint64_t first = 0;
   std::vector<Task> tasks = {};
   bool last = false;
-  SettingsUpdate plan = {};
+  SettingsUpdate settings = {};
   // Set for a submission to kRollingRun. Its task is deduplicated by name, and opens a new run if
   // the current one accepts no more tasks.
   bool is_rolling = false;
@@ -235,7 +235,7 @@ struct Submit {
     io("first", self.first, kFirst);
     io("tasks", self.tasks, kTasks);
     io("last", self.last, kLast);
-    io("", self.plan);
+    io("", self.settings);
     io("rolling", self.is_rolling, kRolling);
   }
   [[nodiscard]] FieldError error() const {
@@ -243,12 +243,12 @@ struct Submit {
       return {Code::kInvalidArgument, "a rolling submission must append one task to 'tasks'"};
     }
     size_t bytes = 0;
-    size_t others = 0;
+    size_t dependency_count = 0;
     for (const Task& task : tasks) {
       bytes += task.name.size() + task.payload.size() + task.arguments.size();
-      others += task.after.size() + task.after_success.size();
+      dependency_count += task.after.size() + task.after_success.size();
     }
-    if (others > limits::kTaskAfterOfBatchMax) {
+    if (dependency_count > limits::kTaskAfterOfBatchMax) {
       return {Code::kTooLarge,
               "the tasks of a batch must wait for at most 100,000 others together"};
     }
@@ -273,11 +273,11 @@ struct Configure {
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
-  SettingsUpdate plan = {};
+  SettingsUpdate settings = {};
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
-    io("", self.plan);
+    io("", self.settings);
   }
   bool operator==(const Configure&) const = default;
 };
@@ -295,7 +295,7 @@ struct Cancel {
   static constexpr Rule kTasks = {
       .max = limits::kTaskBatchMax,
       .text = "Cancel only the tasks at these positions (default: the whole run).",
-      .each = &kPosition};
+      .item_rule = &kPosition};
   static constexpr Rule kReason = {.max = limits::kNameBytesMax,
                                    .text = "Reason to show in the status of the run.",
                                    .example = R"("a newer commit")"};
@@ -331,7 +331,7 @@ struct Rerun {
                                   .max = limits::kTaskBatchMax,
                                   .text = "Positions of the tasks.",
                                   .example = "[1]",
-                                  .each = &kPosition};
+                                  .item_rule = &kPosition};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;

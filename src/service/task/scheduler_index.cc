@@ -16,9 +16,9 @@ void describe_numbers(std::string& text, const auto&... numbers) {
   text += '\n';
 }
 
-void describe_tasks(std::string& text, char mark, const std::set<TaskNumber>& tasks) {
+void describe_tasks(std::string& text, char tag, const std::set<TaskNumber>& tasks) {
   for (const TaskNumber task : tasks) {
-    text.append(1, mark).append(std::to_string(task.value())).append(" ");
+    text.append(1, tag).append(std::to_string(task.value())).append(" ");
   }
 }
 
@@ -30,117 +30,122 @@ Status no_such_worker() {
   return Status(Code::kNotFound, "there is no such worker: its lease has expired, or it has left");
 }
 
-Status full_of(std::string_view what) {
-  return Status(Code::kQuotaExceeded, "the group has reached its limit of " + std::string(what));
+Status quota_error(std::string_view limit_name) {
+  return Status(Code::kQuotaExceeded,
+                "the group has reached its limit of " + std::string(limit_name));
 }
 
 // ---- pools, workers and runs -------------------------------------------------------------------
 
-RequirementClass& Pool::shape_of(const Submit::Task& task) {
-  const auto [place, is_new] = shapes.try_emplace(needs_key(task));
+RequirementClass& Pool::requirement_class_of(const Submit::Task& task) {
+  const auto [position, is_new] = requirement_classes.try_emplace(requirements_key(task));
   if (is_new) {
-    place->second.key = place->first;
-    place->second.needs = parsed<Requirements>(place->first);
+    position->second.key = position->first;
+    position->second.requirements = decode_record<Requirements>(position->first);
   }
-  return place->second;
+  return position->second;
 }
 
-void Pool::release(RequirementClass& shape) {
-  if (--shape.tasks == 0) {
-    shapes.erase(shapes.find(shape.key));
+void Pool::release(RequirementClass& requirement_class) {
+  if (--requirement_class.ref_count == 0) {
+    requirement_classes.erase(requirement_classes.find(requirement_class.key));
   }
 }
 
 std::vector<AttemptId> Worker::attempts() const {
-  std::vector<AttemptId> all;
+  std::vector<AttemptId> result;
   for (const auto& [key, batch] : batches) {
     for (const TaskNumber task : batch.tasks) {
-      all.push_back({key.first, task, key.second});
+      result.push_back({key.first, task, key.second});
     }
   }
-  return all;
+  return result;
 }
 
-void Run::stand_in_line(const Task& task, RequirementClass& shape) {
-  ++pool->changes;
-  WaitQueue& line = lines[shape.key];
-  const std::string_view avoided = worker_to_avoid(task.task_status);
-  auto turns = line.find(avoided);
-  if (turns == line.end()) {
-    turns = line.emplace(std::string(avoided), std::set<TaskSortKey>()).first;
+void Run::enqueue_task(const Task& task, RequirementClass& requirement_class) {
+  ++pool->change_count;
+  WaitQueue& queue = wait_queues[requirement_class.key];
+  const std::string_view avoided_worker = worker_to_avoid(task.task_status);
+  auto sorted_tasks = queue.find(avoided_worker);
+  if (sorted_tasks == queue.end()) {
+    sorted_tasks = queue.emplace(std::string(avoided_worker), std::set<TaskSortKey>()).first;
   }
-  turns->second.insert(turns->second.end(), TaskSortKey::of(task.number, task.spec.expected));
+  sorted_tasks->second.insert(sorted_tasks->second.end(),
+                              TaskSortKey::of(task.number, task.spec.expected));
   ++record->counts.waiting;
-  ++shape.waiting;
-  shape.runs.insert(number);
+  ++requirement_class.waiting;
+  requirement_class.runs.insert(number);
   if (++waiting == 1) {
-    stand();
+    join_run_queue();
   }
 }
 
-void Run::leave_line(const Task& task, RequirementClass& shape) {
-  const auto line = lines.find(shape.key);
-  const auto turns = line->second.find(worker_to_avoid(task.task_status));
-  turns->second.erase(TaskSortKey::of(task.number, task.spec.expected));
-  if (turns->second.empty()) {
-    line->second.erase(turns);
+void Run::dequeue_task(const Task& task, RequirementClass& requirement_class) {
+  const auto queue = wait_queues.find(requirement_class.key);
+  const auto sorted_tasks = queue->second.find(worker_to_avoid(task.task_status));
+  sorted_tasks->second.erase(TaskSortKey::of(task.number, task.spec.expected));
+  if (sorted_tasks->second.empty()) {
+    queue->second.erase(sorted_tasks);
   }
-  if (line->second.empty()) {
-    lines.erase(line);
-    shape.runs.erase(number);
+  if (queue->second.empty()) {
+    wait_queues.erase(queue);
+    requirement_class.runs.erase(number);
   }
   --record->counts.waiting;
-  --shape.waiting;
+  --requirement_class.waiting;
   if (--waiting == 0) {
-    stand_down();
+    leave_run_queue();
   }
 }
 
-void Run::stand() {
-  if (!stands && waiting > 0 && record->outcome == RunOutcome::kNone) {
-    pool->order.insert({rank(), record->served, number});
-    stands = true;
-    ++pool->changes;
+void Run::join_run_queue() {
+  if (!is_queued && waiting > 0 && record->outcome == RunOutcome::kNone) {
+    pool->run_queue.insert({rank(), record->served, number});
+    is_queued = true;
+    ++pool->change_count;
   }
 }
 
-void Run::stand_down() {
-  if (std::exchange(stands, false)) {
-    pool->order.erase({rank(), record->served, number});
+void Run::leave_run_queue() {
+  if (std::exchange(is_queued, false)) {
+    pool->run_queue.erase({rank(), record->served, number});
   }
 }
 
 // For fair scheduling, a task's expected duration is added to the run's usage as soon as the task
 // is leased, so that the next decision already reflects it. When the result arrives, the actual
 // duration replaces the estimate.
-void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
-  const uint64_t share = std::max<uint64_t>(task.cpu, 1);
+void Run::charge_usage(const Submit::Task& task, Duration elapsed, Duration previous_estimate) {
+  const uint64_t cpus = std::max<uint64_t>(task.cpu, 1);
   const auto units = [&](Duration time) {
-    return static_cast<uint64_t>(counted(time).micros()) * share / record->settings.weight;
+    return static_cast<uint64_t>(capped_duration(time).micros()) * cpus / record->settings.weight;
   };
-  stand_down();
-  uint64_t& served = record->served;
-  served = served + units(worked) - std::min(served, units(before));
-  stand();
+  leave_run_queue();
+  uint64_t& usage = record->served;
+  usage = usage + units(elapsed) - std::min(usage, units(previous_estimate));
+  join_run_queue();
 }
 
 // Records that a task is running on a worker. The tasks of a batch share one process, so only the
-// first task reserves resources. vacate() releases the resources when the last task ends.
-void Run::occupy(TaskNumber task, const AttemptRecord& attempt, const RequirementClass& shape) {
+// first task reserves resources. release_resources() releases the resources when the last task
+// ends.
+void Run::reserve_resources(TaskNumber task, const AttemptRecord& attempt,
+                            const RequirementClass& requirement_class) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   LeasedBatch& batch = worker.batches[{number, attempt.token}];
   ++worker.task_count;
-  if (batch.shape == nullptr) {
-    batch.shape = &shape;
-    batch.lease = attempt.lease;
-    pool->use(worker, worker.cpu_used + shape.needs.cpu);
-    worker.reserve(shape.needs);
-    pool->locks.insert(shape.needs.locks.begin(), shape.needs.locks.end());
+  if (batch.requirement_class == nullptr) {
+    batch.requirement_class = &requirement_class;
+    batch.lease_number = attempt.lease;
+    pool->set_cpu_used(worker, worker.cpu_used + requirement_class.requirements.cpu);
+    worker.reserve(requirement_class.requirements);
+    pool->locks.insert(requirement_class.requirements.locks.begin(),
+                       requirement_class.requirements.locks.end());
   }
   batch.tasks.insert(task);
 }
 
-void Run::vacate(TaskNumber task, const AttemptRecord& attempt) {
+void Run::release_resources(TaskNumber task, const AttemptRecord& attempt) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   const auto batch = worker.batches.find({number, attempt.token});
   --worker.task_count;
@@ -148,11 +153,11 @@ void Run::vacate(TaskNumber task, const AttemptRecord& attempt) {
   if (!batch->second.tasks.empty()) {
     return;
   }
-  ++pool->changes;
-  const Requirements& needs = batch->second.shape->needs;
-  pool->use(worker, worker.cpu_used - needs.cpu);
-  worker.release(needs);
-  for (const std::string_view lock : needs.locks) {
+  ++pool->change_count;
+  const Requirements& requirements = batch->second.requirement_class->requirements;
+  pool->set_cpu_used(worker, worker.cpu_used - requirements.cpu);
+  worker.release(requirements);
+  for (const std::string_view lock : requirements.locks) {
     pool->locks.erase(std::string(lock));
   }
   worker.batches.erase(batch);
@@ -165,7 +170,7 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
   if (record->outcome != RunOutcome::kNone) {
     return;
   }
-  stand_down();
+  leave_run_queue();
   RunRecord next = *record;
   next.outcome = outcome;
   next.reason = reason;
@@ -181,25 +186,25 @@ Sequence Run::next_sequence(const ApplyContext& context) {
   return last;
 }
 
-std::optional<TaskNumber> Run::next_to_end() const {
+std::optional<TaskNumber> Run::next_task_to_abort() const {
   if (record->outcome == RunOutcome::kNone) {
-    if (doomed.empty()) {
+    if (unrunnable.empty()) {
       return std::nullopt;
     }
-    return *doomed.begin();
+    return *unrunnable.begin();
   }
-  for (const std::set<TaskNumber>* const all : {&running, &delayed, &doomed}) {
-    if (!all->empty()) {
-      return *all->begin();
+  for (const std::set<TaskNumber>* const task_set : {&running, &delayed, &unrunnable}) {
+    if (!task_set->empty()) {
+      return *task_set->begin();
     }
   }
   if (!blocked.empty()) {
     return blocked.begin()->first;
   }
-  if (lines.empty()) {
+  if (wait_queues.empty()) {
     return std::nullopt;
   }
-  return lines.begin()->second.begin()->second.begin()->task;
+  return wait_queues.begin()->second.begin()->second.begin()->task;
 }
 
 // ---- finding -----------------------------------------------------------------------------------
@@ -213,24 +218,24 @@ const Pool* SchedulerIndex::find_pool(std::string_view name) const {
 }
 
 const Run* SchedulerIndex::find_run(std::string_view pool, std::string_view name) const {
-  const Pool* const home = find_pool(pool);
-  if (home == nullptr) {
+  const Pool* const found_pool = find_pool(pool);
+  if (found_pool == nullptr) {
     return nullptr;
   }
-  const auto found = home->names.find(name);
-  if (found == home->names.end()) {
+  const auto found = found_pool->runs_by_name.find(name);
+  if (found == found_pool->runs_by_name.end()) {
     return nullptr;
   }
   return &runs_.at(found->second);
 }
 
 const Worker* SchedulerIndex::find_worker(std::string_view pool, std::string_view name) const {
-  const Pool* const home = find_pool(pool);
-  if (home == nullptr) {
+  const Pool* const found_pool = find_pool(pool);
+  if (found_pool == nullptr) {
     return nullptr;
   }
-  const auto found = home->workers.find(name);
-  if (found == home->workers.end()) {
+  const auto found = found_pool->workers.find(name);
+  if (found == found_pool->workers.end()) {
     return nullptr;
   }
   return &found->second;
@@ -273,7 +278,7 @@ bool SchedulerIndex::has_run(std::string_view pool, RunNumber number) const {
 Task SchedulerIndex::task_of(const Run& run, TaskNumber number) const {
   const auto spec = table_.find(task_key(run.number, number, TaskRecordKind::kSpec));
   ASSERT(spec.has_value());
-  return {number, parsed<Submit::Task>(*spec), task_status_of(run.number, number)};
+  return {number, decode_record<Submit::Task>(*spec), task_status_of(run.number, number)};
 }
 
 TaskStatus SchedulerIndex::task_status_of(RunNumber run, TaskNumber number) const {
@@ -281,25 +286,25 @@ TaskStatus SchedulerIndex::task_status_of(RunNumber run, TaskNumber number) cons
   if (!task_status.has_value()) {
     return TaskStatus();
   }
-  return parsed<TaskStatus>(*task_status);
+  return decode_record<TaskStatus>(*task_status);
 }
 
 // ---- changing ----------------------------------------------------------------------------------
 
-Pool& SchedulerIndex::pool_of(std::string_view name) {
-  const auto place = pools_.try_emplace(std::string(name)).first;
-  place->second.name = place->first;
-  return place->second;
+Pool& SchedulerIndex::find_or_create_pool(std::string_view name) {
+  const auto position = pools_.try_emplace(std::string(name)).first;
+  position->second.name = position->first;
+  return position->second;
 }
 
-void SchedulerIndex::forget_if_unused(Pool& pool) {
-  if (pool.runs == 0 && pool.workers.empty()) {
+void SchedulerIndex::erase_if_unused(Pool& pool) {
+  if (pool.run_count == 0 && pool.workers.empty()) {
     pools_.erase(pools_.find(pool.name));
   }
 }
 
-Result<Run*> SchedulerIndex::find_or_make(std::string_view pool, std::string_view name,
-                                          const ApplyContext& context) {
+Result<Run*> SchedulerIndex::find_or_create_run(std::string_view pool, std::string_view name,
+                                                const ApplyContext& context) {
   if (Run* const found = find_run(pool, name)) {
     return found;
   }
@@ -307,84 +312,84 @@ Result<Run*> SchedulerIndex::find_or_make(std::string_view pool, std::string_vie
     return Status(Code::kInvalidArgument, "names that begin with 'tasks-closed-' are reserved");
   }
   if (runs_.size() >= limits::kTaskRunsMax) {
-    return full_of("runs");
+    return quota_error("runs");
   }
   Run& run =
-      add_run(++touch_totals().last_run,
+      add_run(++mutable_totals().last_run,
               {.pool = pool, .name = name, .created_at = context.at, .changed_at = context.at});
-  run.pool->names.emplace(name, run.number);
+  run.pool->runs_by_name.emplace(name, run.number);
   return &run;
 }
 
 Run& SchedulerIndex::add_run(RunNumber number, const RunRecord& record) {
   Run& run = runs_[number];
   run.number = number;
-  run.pool = &pool_of(record.pool);
+  run.pool = &find_or_create_pool(record.pool);
   run.record = OwnedVerb<RunRecord>(record);
-  ++run.pool->runs;
+  ++run.pool->run_count;
   return run;
 }
 
-Worker& SchedulerIndex::find_or_make_worker(std::string_view pool, std::string_view name) {
-  Pool& home = pool_of(pool);
-  const auto [place, is_new] = home.workers.try_emplace(std::string(name));
-  place->second.name = place->first;
-  place->second.pool = &home;
+Worker& SchedulerIndex::find_or_create_worker(std::string_view pool, std::string_view name) {
+  Pool& found_pool = find_or_create_pool(pool);
+  const auto [position, is_new] = found_pool.workers.try_emplace(std::string(name));
+  position->second.name = position->first;
+  position->second.pool = &found_pool;
   if (is_new) {
-    ++workers_;
+    ++worker_count_;
   }
-  return place->second;
+  return position->second;
 }
 
-void SchedulerIndex::forget(Run& run) {
+void SchedulerIndex::remove(Run& run) {
   table_.erase(run_key(RecordKind::kRun, run.number));
-  std::erase(touched_runs_, &run);
+  std::erase(dirty_runs_, &run);
   Pool& pool = *run.pool;
-  --pool.runs;
+  --pool.run_count;
   runs_.erase(runs_.find(run.number));
-  forget_if_unused(pool);
+  erase_if_unused(pool);
 }
 
-void SchedulerIndex::forget(Worker& worker) {
+void SchedulerIndex::remove(Worker& worker) {
   Pool& pool = *worker.pool;
   table_.erase(worker_key(pool.name, worker.name));
-  std::erase(touched_workers_, &worker);
-  pool.rooms.erase(worker.room());
+  std::erase(dirty_workers_, &worker);
+  pool.push_workers.erase(worker.capacity_key());
   pool.cpu -= worker.record->cpu;
   pool.workers.erase(pool.workers.find(worker.name));
-  --workers_;
-  ++pool.changes;
-  forget_if_unused(pool);
+  --worker_count_;
+  ++pool.change_count;
+  erase_if_unused(pool);
 }
 
-void SchedulerIndex::touch(Run& run) {
-  if (!std::exchange(run.is_touched, true)) {
-    touched_runs_.push_back(&run);
-  }
-}
-
-void SchedulerIndex::touch(Worker& worker) {
-  if (!std::exchange(worker.is_touched, true)) {
-    touched_workers_.push_back(&worker);
+void SchedulerIndex::mark_dirty(Run& run) {
+  if (!std::exchange(run.is_dirty, true)) {
+    dirty_runs_.push_back(&run);
   }
 }
 
-void SchedulerIndex::save(std::string_view hand) {
-  for (Run* const run : touched_runs_) {
-    run->is_touched = false;
-    table_.put(run_key(RecordKind::kRun, run->number), encoded(*run->record));
+void SchedulerIndex::mark_dirty(Worker& worker) {
+  if (!std::exchange(worker.is_dirty, true)) {
+    dirty_workers_.push_back(&worker);
   }
-  for (Worker* const worker : touched_workers_) {
-    worker->is_touched = false;
-    table_.put(worker_key(worker->pool->name, worker->name), encoded(*worker->record));
+}
+
+void SchedulerIndex::save_dirty(std::string_view eviction_cursor) {
+  for (Run* const run : dirty_runs_) {
+    run->is_dirty = false;
+    table_.put(run_key(RecordKind::kRun, run->number), encode_record(*run->record));
   }
-  if (std::exchange(totals_touched_, false)) {
+  for (Worker* const worker : dirty_workers_) {
+    worker->is_dirty = false;
+    table_.put(worker_key(worker->pool->name, worker->name), encode_record(*worker->record));
+  }
+  if (std::exchange(are_totals_dirty_, false)) {
     GroupCounters totals = totals_;
-    totals.hand = hand;
-    table_.put(totals_key(), encoded(totals));
+    totals.hand = eviction_cursor;
+    table_.put(totals_key(), encode_record(totals));
   }
-  touched_runs_.clear();
-  touched_workers_.clear();
+  dirty_runs_.clear();
+  dirty_workers_.clear();
 }
 
 // ---- restoring ---------------------------------------------------------------------------------
@@ -393,7 +398,7 @@ void SchedulerIndex::clear() {
   pools_.clear();
   runs_.clear();
   totals_ = {};
-  workers_ = 0;
+  worker_count_ = 0;
 }
 
 void SchedulerIndex::restore(const GroupCounters& totals) {
@@ -401,19 +406,19 @@ void SchedulerIndex::restore(const GroupCounters& totals) {
   totals_.hand = {};  // the view would dangle: it points into the snapshot data
 }
 
-bool SchedulerIndex::restore(const ParsedTableKey& parts, std::string_view record) {
-  if (parts.kind == RecordKind::kRun) {
-    return restore_run(parts.run, record);
+bool SchedulerIndex::restore(const ParsedTableKey& parsed_key, std::string_view record) {
+  if (parsed_key.kind == RecordKind::kRun) {
+    return restore_run(parsed_key.run, record);
   }
-  Run* const run = find_run(parts.run);
-  if (run == nullptr || parts.kind == RecordKind::kShared) {
+  Run* const run = find_run(parsed_key.run);
+  if (run == nullptr || parsed_key.kind == RecordKind::kShared) {
     return run != nullptr;
   }
   UnfitWorkerRecord unfit;
   if (!read_value(record, unfit)) {
     return false;
   }
-  run->unfit.emplace(parts.name, unfit.instance);
+  run->refusing_workers.emplace(parsed_key.name, unfit.instance);
   return true;
 }
 
@@ -430,85 +435,86 @@ bool SchedulerIndex::restore_run(RunNumber number, std::string_view record) {
                    .superseded = stored.counts.superseded};
   stored.expected_left = {};
   const Run& run = add_run(number, stored);
-  return stored.dropped || run.pool->names.emplace(stored.name, run.number).second;
+  return stored.dropped || run.pool->runs_by_name.emplace(stored.name, run.number).second;
 }
 
 // ---- invariants --------------------------------------------------------------------------------
 
-std::string SchedulerIndex::describe() const {
+std::string SchedulerIndex::debug_string() const {
   std::string text;
   const auto add = [&text](const auto&... numbers) { describe_numbers(text, numbers...); };
-  const auto add_all = [&text](char mark, const auto& tasks) { describe_tasks(text, mark, tasks); };
+  const auto add_all = [&text](char tag, const auto& tasks) { describe_tasks(text, tag, tasks); };
   for (const auto& [pool_name, pool] : pools_) {
-    add(pool.runs, pool.cpu, pool.names.size());
-    for (const auto& [key, shape] : pool.shapes) {
+    add(pool.run_count, pool.cpu, pool.runs_by_name.size());
+    for (const auto& [key, requirement_class] : pool.requirement_classes) {
       text += key;
-      add(shape.tasks, shape.waiting);
+      add(requirement_class.ref_count, requirement_class.waiting);
     }
     for (const std::string& lock : pool.locks) {
       text += lock;
     }
-    for (const RunSortKey& turn : pool.order) {
-      add(turn.rank, turn.served, turn.run.value());
+    for (const RunSortKey& sort_key : pool.run_queue) {
+      add(sort_key.rank, sort_key.weighted_usage, sort_key.run.value());
     }
     for (const auto& [name, worker] : pool.workers) {
-      text += name + encoded(*worker.record);
-      add(worker.cpu_used, worker.memory_used, pool.rooms.contains(worker.room()));
-      for (const auto& [slots, count] : worker.slots_used) {
-        text += slots;
+      text += name + encode_record(*worker.record);
+      add(worker.cpu_used, worker.memory_used, pool.push_workers.contains(worker.capacity_key()));
+      for (const auto& [resource_name, count] : worker.slots_used) {
+        text += resource_name;
         add(count);
       }
       for (const auto& [key, batch] : worker.batches) {
-        text += batch.shape->key;
-        add(batch.lease);
+        text += batch.requirement_class->key;
+        add(batch.lease_number);
         add_all('w', batch.tasks);
       }
     }
   }
   for (const auto& [number, run] : runs_) {
-    text += encoded(*run.record);
-    add(number.value(), run.waiting, run.has_work, run.stands, run.deadline.micros());
+    text += encode_record(*run.record);
+    add(number.value(), run.waiting, run.has_cleanup_timer, run.is_queued, run.deadline.micros());
     add_all('r', run.running);
     add_all('d', run.delayed);
-    add_all('x', run.doomed);
-    for (const auto& [key, line] : run.lines) {
-      for (const auto& [avoided, turns] : line) {
-        text.append(key).append(avoided);
-        for (const TaskSortKey& turn : turns) {
-          add(turn.is_known, turn.inverted_duration, turn.task.value());
+    add_all('x', run.unrunnable);
+    for (const auto& [key, queue] : run.wait_queues) {
+      for (const auto& [avoided_worker, sorted_tasks] : queue) {
+        text.append(key).append(avoided_worker);
+        for (const TaskSortKey& sort_key : sorted_tasks) {
+          add(sort_key.has_estimate, sort_key.inverted_duration, sort_key.task.value());
         }
       }
     }
-    for (const auto& [task, left] : run.blocked) {
-      add(task.value(), left);
+    for (const auto& [task, pending_dependencies] : run.blocked) {
+      add(task.value(), pending_dependencies);
     }
-    for (const auto& [task, others] : run.followers) {
-      add(task.value(), others.size());
+    for (const auto& [task, dependents] : run.dependents) {
+      add(task.value(), dependents.size());
     }
     for (const auto& [task, token] : run.stopping) {
       add(task.value(), token.value());
     }
-    for (const auto* const events : {&run.ended, &run.changed}) {
+    for (const auto* const events : {&run.ended_by_sequence, &run.unfinished_by_sequence}) {
       for (const auto& [sequence, task] : *events) {
         add(sequence.value(), task.value());
       }
       text += '/';
     }
-    for (const auto& [worker, instance] : run.unfit) {
+    for (const auto& [worker, instance] : run.refusing_workers) {
       text += worker;
       add(instance.value());
     }
   }
-  add(workers_, totals_.attempts);
+  add(worker_count_, totals_.attempts);
   return text;
 }
 
 void SchedulerIndex::check_invariants() const {
-  ASSERT(touched_runs_.empty() && touched_workers_.empty() && !totals_touched_);
+  ASSERT(dirty_runs_.empty() && dirty_workers_.empty() && !are_totals_dirty_);
   for (const auto& [pool_name, pool] : pools_) {
     for (const auto& [name, worker] : pool.workers) {
       ASSERT(worker.running() == worker.attempts().size());
-      ASSERT(worker.batches.size() <= 1 || !worker.batches.begin()->second.shape->needs.alone);
+      ASSERT(worker.batches.size() <= 1 ||
+             !worker.batches.begin()->second.requirement_class->requirements.alone);
     }
   }
 }
@@ -517,7 +523,7 @@ void SchedulerIndex::check_invariants() const {
 // and a task is in about as many sets as it has records.
 size_t SchedulerIndex::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
-  return workers_ * sizeof(Worker) + runs_.size() * (sizeof(Run) + 4 * kNodeBytes) +
+  return worker_count_ * sizeof(Worker) + runs_.size() * (sizeof(Run) + 4 * kNodeBytes) +
          table_.size() * kNodeBytes;
 }
 

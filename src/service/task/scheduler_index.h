@@ -3,8 +3,8 @@
 // tasks of each run and the running tasks of each worker. All of it is derived from the records in
 // the table, and is rebuilt when a snapshot is restored.
 //
-// Commands modify the records of runs and workers in the book and call touch(). At the end of the
-// command, save() writes each touched record to the table once.
+// Commands modify the records of runs and workers in the book and call mark_dirty(). At the end of
+// the command, save_dirty() writes each touched record to the table once.
 //
 // For determinism, containers that influence a decision are ordered by value, never by address.
 #pragma once
@@ -49,9 +49,9 @@ struct Requirements {
   }
 };
 
-[[nodiscard]] inline std::string needs_key(const Submit::Task& task) {
-  return encoded(Requirements{task.family, task.cpu, task.memory, task.slots, task.locks,
-                              task.labels, task.alone});
+[[nodiscard]] inline std::string requirements_key(const Submit::Task& task) {
+  return encode_record(Requirements{task.family, task.cpu, task.memory, task.slots, task.locks,
+                                    task.labels, task.alone});
 }
 
 // A task as read from the table. Its views are valid until the table changes.
@@ -64,10 +64,10 @@ struct Task {
 // One distinct set of Requirements, shared by all tasks of a pool that have these needs. It is
 // deleted when the last of those tasks has finished.
 struct RequirementClass {
-  std::string_view key = {};  // the encoded needs; `needs` points into it
-  Requirements needs = {};
+  std::string_view key = {};  // the encoded needs; `requirements` points into it
+  Requirements requirements = {};
   // Reference count: unfinished tasks, and aborted attempts whose processes have not exited yet.
-  uint64_t tasks = 0;
+  uint64_t ref_count = 0;
   uint64_t waiting = 0;
   std::set<RunNumber> runs = {};  // the runs of the waiting tasks
 };
@@ -75,7 +75,7 @@ struct RequirementClass {
 // The order in which the waiting tasks of a run start. The longest go first, so that no long
 // task is left for the end. Tasks of unknown duration precede all others, since they may be long.
 struct TaskSortKey {
-  bool is_known = false;
+  bool has_estimate = false;
   uint64_t inverted_duration = 0;  // bitwise NOT of the duration, so that longer tasks sort first
   TaskNumber task = {};
   [[nodiscard]] static TaskSortKey of(TaskNumber task, Duration expected) {
@@ -103,20 +103,22 @@ struct Run {
   RunNumber number = {};
   Pool* pool = nullptr;
   OwnedVerb<RunRecord> record{RunRecord()};
-  std::map<std::string_view, WaitQueue> lines = {};  // the waiting tasks, by RequirementClass::key
-  uint64_t waiting = 0;                              // tasks in `lines`
+  std::map<std::string_view, WaitQueue> wait_queues =
+      {};                // the waiting tasks, by RequirementClass::key
+  uint64_t waiting = 0;  // tasks in `wait_queues`
   std::set<TaskNumber> running = {};
   std::set<TaskNumber> delayed = {};
   // For each blocked task, the number of its dependencies that have not ended.
   std::map<TaskNumber, uint64_t> blocked = {};
   // For each unfinished task, the tasks that depend on it. Cancelled dependents stay in the list.
-  std::map<TaskNumber, std::vector<Dependent>> followers = {};
+  std::map<TaskNumber, std::vector<Dependent>> dependents = {};
   // Tasks that will not run, because a required dependency has failed.
-  std::set<TaskNumber> doomed = {};
+  std::set<TaskNumber> unrunnable = {};
   // The tasks that have ended, keyed by the sequence number of their last change. This index serves
   // the ListEvents query.
-  std::map<Sequence, TaskNumber> ended = {};
-  std::map<Sequence, TaskNumber> changed = {};  // like `ended`, for unfinished tasks
+  std::map<Sequence, TaskNumber> ended_by_sequence = {};
+  std::map<Sequence, TaskNumber> unfinished_by_sequence =
+      {};  // like `ended_by_sequence`, for unfinished tasks
   // The newest task with each name. Only kRollingRun and its predecessors have this index.
   std::map<std::string, TaskNumber, std::less<>> by_name = {};
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
@@ -124,36 +126,39 @@ struct Run {
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};
   // The workers that have declared themselves unable to execute this run's tasks. The key is the
   // worker's name, and the value is the id of the worker process that said so.
-  std::map<std::string, Sequence, std::less<>> unfit = {};
+  std::map<std::string, Sequence, std::less<>> refusing_workers = {};
   // The run has up to two timers in the timer queue (DeadlineQueue): one at `deadline`, and one for
-  // pending cleanup if `has_work` is set. They are recorded here so that RunLifecycle::schedule()
-  // can remove them when they are outdated.
+  // pending cleanup if `has_cleanup_timer` is set. They are recorded here so that
+  // RunLifecycle::schedule() can remove them when they are outdated.
   Stamp deadline = Stamp::never();
-  bool has_work = false;
-  bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
-  bool is_touched = false;
+  bool has_cleanup_timer = false;
+  bool is_queued = false;  // true while the run is in the scheduling queue (Pool::run_queue)
+  bool is_dirty = false;
 
   void index_name(const Task& task) {
     if (record->name == kRollingRun || record->name.starts_with(kClosedRunPrefix)) {
       by_name.insert_or_assign(std::string(task.spec.name), task.number);
     }
   }
-  // stand_in_line() adds a task to the run's queues of waiting tasks (`lines`), and leave_line()
-  // removes the task. Run's methods never change the table, so the views in `task` stay valid.
-  void stand_in_line(const Task& task, RequirementClass& shape);
-  void leave_line(const Task& task, RequirementClass& shape);
-  // stand() adds the run to the scheduling queue (Pool::order), and stand_down() removes it. The
-  // queue is sorted by priority and by used worker time (`served`), so remove the run before
-  // changing either.
-  void stand();
-  void stand_down();
-  // Adds `worked` to the run's used worker time (RunRecord::served), on which fair scheduling is
+  // enqueue_task() adds a task to the run's queues of waiting tasks (`wait_queues`), and
+  // dequeue_task() removes the task. Run's methods never change the table, so the views in `task`
+  // stay valid.
+  void enqueue_task(const Task& task, RequirementClass& requirement_class);
+  void dequeue_task(const Task& task, RequirementClass& requirement_class);
+  // join_run_queue() adds the run to the scheduling queue (Pool::run_queue), and leave_run_queue()
+  // removes it. The queue is sorted by priority and by used worker time (`served`), so remove the
+  // run before changing either.
+  void join_run_queue();
+  void leave_run_queue();
+  // Adds `elapsed` to the run's used worker time (RunRecord::served), on which fair scheduling is
   // based. A task is charged an estimate when it starts. To correct the estimate later, pass it as
-  // `before`, which is subtracted.
-  void charge(const Submit::Task& task, Duration worked, Duration before);
-  // occupy() reserves the worker resources and the locks of an attempt; vacate() releases them.
-  void occupy(TaskNumber task, const AttemptRecord& attempt, const RequirementClass& shape);
-  void vacate(TaskNumber task, const AttemptRecord& attempt);
+  // `previous_estimate`, which is subtracted.
+  void charge_usage(const Submit::Task& task, Duration elapsed, Duration previous_estimate);
+  // reserve_resources() reserves the worker resources and the locks of an attempt;
+  // release_resources() releases them.
+  void reserve_resources(TaskNumber task, const AttemptRecord& attempt,
+                         const RequirementClass& requirement_class);
+  void release_resources(TaskNumber task, const AttemptRecord& attempt);
   // Ends the run early with this outcome, unless it has an outcome already. RunLifecycle::work()
   // then cancels the remaining tasks. `reason` is the text that a client gave for cancelling.
   void stop(RunOutcome outcome, std::string_view reason = {});
@@ -161,7 +166,7 @@ struct Run {
   [[nodiscard]] Sequence next_sequence(const ApplyContext& context);
   // Returns the next task that must be ended without a result, if any. That is a task whose
   // required dependency has failed or, once the run has been stopped, any unfinished task.
-  [[nodiscard]] std::optional<TaskNumber> next_to_end() const;
+  [[nodiscard]] std::optional<TaskNumber> next_task_to_abort() const;
   // The sort key for the priority: a higher priority has a smaller rank.
   [[nodiscard]] uint64_t rank() const {
     return SettingsUpdate::kPriority.max - record->settings.priority;
@@ -169,7 +174,7 @@ struct Run {
 };
 
 // Caps a task's duration at two hours, so that the sums over all tasks of a run cannot overflow.
-[[nodiscard]] inline Duration counted(Duration time) {
+[[nodiscard]] inline Duration capped_duration(Duration time) {
   return std::min(time, Duration::seconds(7'200));
 }
 
@@ -180,8 +185,8 @@ struct Run {
 // Tasks that a worker has leased together, under the same attempt token. They run in one
 // process, so the whole batch reserves only the resources of a single task.
 struct LeasedBatch {
-  const RequirementClass* shape = nullptr;
-  uint64_t lease = 0;  // counts the leases granted to this worker; see AttemptRecord::lease
+  const RequirementClass* requirement_class = nullptr;
+  uint64_t lease_number = 0;  // counts the leases granted to this worker; see AttemptRecord::lease
   std::set<TaskNumber> tasks = {};
 };
 
@@ -189,7 +194,7 @@ struct LeasedBatch {
 // asked. The worker with the most free processors gets tasks first.
 struct FreeCapacityKey {
   // Bitwise NOT of the number of free processors, so that the idlest worker sorts first.
-  uint64_t busy = 0;
+  uint64_t inverted_free_cpu = 0;
   std::string_view worker = {};
   auto operator<=>(const FreeCapacityKey&) const = default;
 };
@@ -204,31 +209,32 @@ struct Worker {
   // Units in use of each named resource, such as "gpu". Unused resources have no entry.
   std::map<std::string, uint64_t, std::less<>> slots_used = {};
   uint64_t task_count = 0;  // the tasks of all batches
-  bool is_touched = false;
-  mutable uint64_t idle_at = 0;  // value of Pool::changes when a search last found nothing
+  bool is_dirty = false;
+  mutable uint64_t idle_at_change =
+      0;  // value of Pool::change_count when a search last found nothing
 
-  // reserve() and release() track the use of memory and named resources. Pool::use() tracks
-  // processors.
-  void reserve(const Requirements& needs) {
-    memory_used += needs.memory;
-    for (const ResourceAmount& slots : needs.slots) {
-      if (slots.count != 0) {
-        slots_used[std::string(slots.name)] += slots.count;
+  // reserve() and release() track the use of memory and named resources. Pool::set_cpu_used()
+  // tracks processors.
+  void reserve(const Requirements& requirements) {
+    memory_used += requirements.memory;
+    for (const ResourceAmount& resource : requirements.slots) {
+      if (resource.count != 0) {
+        slots_used[std::string(resource.name)] += resource.count;
       }
     }
   }
-  void release(const Requirements& needs) {
-    memory_used -= needs.memory;
-    for (const ResourceAmount& slots : needs.slots) {
-      const auto used = slots_used.find(slots.name);
-      if (slots.count != 0 && (used->second -= slots.count) == 0) {
+  void release(const Requirements& requirements) {
+    memory_used -= requirements.memory;
+    for (const ResourceAmount& resource : requirements.slots) {
+      const auto used = slots_used.find(resource.name);
+      if (resource.count != 0 && (used->second -= resource.count) == 0) {
         slots_used.erase(used);
       }
     }
   }
 
   [[nodiscard]] uint64_t cpu_free() const { return record->cpu - std::min(record->cpu, cpu_used); }
-  [[nodiscard]] FreeCapacityKey room() const { return {~cpu_free(), name}; }
+  [[nodiscard]] FreeCapacityKey capacity_key() const { return {~cpu_free(), name}; }
   // attempts() and running() include cancelled attempts whose processes have not exited yet.
   [[nodiscard]] std::vector<AttemptId> attempts() const;
   [[nodiscard]] uint64_t running() const { return task_count; }
@@ -238,7 +244,7 @@ struct Worker {
 // priority, highest first, and then by used worker time divided by weight, lowest first.
 struct RunSortKey {
   uint64_t rank = 0;  // Run::rank()
-  uint64_t served = 0;
+  uint64_t weighted_usage = 0;
   RunNumber run = {};
   auto operator<=>(const RunSortKey&) const = default;
 };
@@ -247,37 +253,37 @@ struct Pool {
   std::string_view name = {};
   std::map<std::string, Worker, std::less<>> workers = {};
   // The runs by name, except those that were dropped.
-  std::map<std::string, RunNumber, std::less<>> names = {};
-  std::map<std::string, RequirementClass, std::less<>> shapes = {};
+  std::map<std::string, RunNumber, std::less<>> runs_by_name = {};
+  std::map<std::string, RequirementClass, std::less<>> requirement_classes = {};
   std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
-  std::set<RunSortKey> order = {};                // runs with waiting tasks, in scheduling order
-  std::set<FreeCapacityKey> rooms =
+  std::set<RunSortKey> run_queue = {};            // runs with waiting tasks, in scheduling order
+  std::set<FreeCapacityKey> push_workers =
       {};  // workers in push mode (LeaseTasks::push), the least busy first
   // Incremented on every change that could make a task available to an idle worker. This
   // invalidates the cached results of may_have_work().
-  uint64_t changes = 1;
-  uint64_t runs = 0;  // includes dropped runs that are not yet purged
-  uint64_t cpu = 0;   // processors of all workers together
+  uint64_t change_count = 1;
+  uint64_t run_count = 0;  // includes dropped runs that are not yet purged
+  uint64_t cpu = 0;        // processors of all workers together
 
-  // Tasks with the same resource requirements share one reference-counted entry of `shapes`.
-  // shape_of() finds or adds the task's entry. release() drops a reference, and removes the entry
-  // when no reference is left.
-  [[nodiscard]] RequirementClass& shape_of(const Submit::Task& task);
-  void release(RequirementClass& shape);
+  // Tasks with the same resource requirements share one reference-counted entry of
+  // `requirement_classes`. requirement_class_of() finds or adds the task's entry. release() drops a
+  // reference, and removes the entry when no reference is left.
+  [[nodiscard]] RequirementClass& requirement_class_of(const Submit::Task& task);
+  void release(RequirementClass& requirement_class);
   // Sets how many processors the tasks of a worker use.
-  void use(Worker& worker, uint64_t cpu_used) {
-    rooms.erase(worker.room());
+  void set_cpu_used(Worker& worker, uint64_t cpu_used) {
+    push_workers.erase(worker.capacity_key());
     worker.cpu_used = cpu_used;
     if (worker.record->push) {
-      rooms.insert(worker.room());
+      push_workers.insert(worker.capacity_key());
     }
   }
 };
 
 [[nodiscard]] Status no_such_run();
 [[nodiscard]] Status no_such_worker();
-// Returns the quota_exceeded error for a limit of the group; `what` names the limit.
-[[nodiscard]] Status full_of(std::string_view what);
+// Returns the quota_exceeded error for a limit of the group; `limit_name` names the limit.
+[[nodiscard]] Status quota_error(std::string_view limit_name);
 
 // Holds all pools, runs and workers of a group. The find functions that return a plain pointer
 // return null if the object does not exist.
@@ -288,30 +294,30 @@ class SchedulerIndex {
   // `bytes_max` limits the size of the table. It must be equal on all replicas.
   SchedulerIndex(Table& table, uint64_t bytes_max) : table_(table), bytes_max_(bytes_max) {}
 
-  [[nodiscard]] Result<Run*> find_or_make(std::string_view pool, std::string_view name,
-                                          const ApplyContext& context);
+  [[nodiscard]] Result<Run*> find_or_create_run(std::string_view pool, std::string_view name,
+                                                const ApplyContext& context);
   // Finds or adds a worker. The caller must fill in the record of a new one.
-  [[nodiscard]] Worker& find_or_make_worker(std::string_view pool, std::string_view name);
+  [[nodiscard]] Worker& find_or_create_worker(std::string_view pool, std::string_view name);
   // Erases the run or worker, and also its pool if that becomes empty. REQUIRES: the run or worker
   // has no tasks.
-  void forget(Run& run);
-  void forget(Worker& worker);
-  // Marks a record as dirty, so that save() writes it to the table.
-  void touch(Run& run);
-  void touch(Worker& worker);
-  [[nodiscard]] GroupCounters& touch_totals() {
-    totals_touched_ = true;
+  void remove(Run& run);
+  void remove(Worker& worker);
+  // Marks a record as dirty, so that save_dirty() writes it to the table.
+  void mark_dirty(Run& run);
+  void mark_dirty(Worker& worker);
+  [[nodiscard]] GroupCounters& mutable_totals() {
+    are_totals_dirty_ = true;
     return totals_;
   }
-  // Writes all dirty records to the table. `hand` is the cursor for evicting old test histories
-  // (SuiteHistory::hand()); it is saved in the GroupCounters record.
-  void save(std::string_view hand);
+  // Writes all dirty records to the table. `eviction_cursor` is the cursor for evicting old test
+  // histories (SuiteHistory::hand()); it is saved in the GroupCounters record.
+  void save_dirty(std::string_view eviction_cursor);
   void bump_wake_count() { ++wake_count_; }
 
   void clear();
   void restore(const GroupCounters& totals);
   // Restores a kRun, kShared or kUnfit record from a snapshot. Returns false if it is malformed.
-  [[nodiscard]] bool restore(const ParsedTableKey& parts, std::string_view record);
+  [[nodiscard]] bool restore(const ParsedTableKey& parsed_key, std::string_view record);
 
   [[nodiscard]] Run* find_run(RunNumber number);
   [[nodiscard]] Run* find_run(std::string_view pool, std::string_view name);
@@ -336,23 +342,25 @@ class SchedulerIndex {
     return runs_.at(attempt.run).stopping.contains({attempt.task, attempt.token});
   }
   // Returns true if the table may grow by `bytes`.
-  [[nodiscard]] bool has_room(uint64_t bytes) const { return table_.bytes() + bytes <= bytes_max_; }
+  [[nodiscard]] bool has_capacity(uint64_t bytes) const {
+    return table_.bytes() + bytes <= bytes_max_;
+  }
 
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const Pools& pools() const { return pools_; }
   [[nodiscard]] const std::map<RunNumber, Run>& runs() const { return runs_; }
   [[nodiscard]] const GroupCounters& totals() const { return totals_; }
-  [[nodiscard]] size_t workers() const { return workers_; }
+  [[nodiscard]] size_t worker_count() const { return worker_count_; }
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   [[nodiscard]] state::YieldCounter& yields() const { return yields_; }
   // Returns all derived state as text, so that two SchedulerIndex objects can be compared.
-  [[nodiscard]] std::string describe() const;
+  [[nodiscard]] std::string debug_string() const;
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
-  [[nodiscard]] Pool& pool_of(std::string_view name);
-  void forget_if_unused(Pool& pool);
+  [[nodiscard]] Pool& find_or_create_pool(std::string_view name);
+  void erase_if_unused(Pool& pool);
   [[nodiscard]] Run& add_run(RunNumber number, const RunRecord& record);
   [[nodiscard]] bool restore_run(RunNumber number, std::string_view record);
 
@@ -361,12 +369,13 @@ class SchedulerIndex {
   mutable state::YieldCounter yields_;
   Pools pools_;
   std::map<RunNumber, Run> runs_;
-  GroupCounters totals_;  // GroupCounters::hand is left empty here; save() fills it in
-  size_t workers_ = 0;
+  GroupCounters totals_;  // GroupCounters::hand is left empty here; save_dirty() fills it in
+  size_t worker_count_ = 0;
   uint64_t wake_count_ = 0;
-  bool totals_touched_ = false;  // this and the next two members list what save() must write
-  std::vector<Run*> touched_runs_;
-  std::vector<Worker*> touched_workers_;
+  bool are_totals_dirty_ =
+      false;  // this and the next two members list what save_dirty() must write
+  std::vector<Run*> dirty_runs_;
+  std::vector<Worker*> dirty_workers_;
 };
 
 }  // namespace quorate::service::task

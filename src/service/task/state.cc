@@ -15,37 +15,37 @@
 namespace quorate::service::task {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
-  runs_.begin();
-  dispatcher_.begin();
+  runs_.reset_step_budget();
+  worker_commands_.reset_search_budget();
   scheduler_.yields().reset(context.yielder);
   Answer answer = std::visit([&](const auto& verb) { return run(verb, context); }, command);
   scheduler_.yields().reset(nullptr);
-  scheduler_.save(suites_.hand());
+  scheduler_.save_dirty(suites_.eviction_cursor());
   return answer;
 }
 
 // Any command may add a task or free resources, so every successful command ends by assigning tasks
-// to the workers in push mode, which receive tasks without polling (LeaseTasks::push).
+// to the workers in push mode, which receive tasks without polling (LeaseTasks::push_tasks).
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
   if constexpr (requires { runs_.run(command, context); }) {
     answer = runs_.run(command, context);
   } else {
-    answer = dispatcher_.run(command, context);
+    answer = worker_commands_.run(command, context);
   }
   if (!std::holds_alternative<Status>(answer)) {
-    dispatcher_.push(command.pool, context);
+    worker_commands_.push_tasks(command.pool, context);
   }
   return answer;
 }
 
 Answer State::run(const LeaseTasks& command, const ApplyContext& context) {
-  const Result<NewLeases> leases = dispatcher_.lease_tasks(command, context);
+  const Result<NewLeases> leases = worker_commands_.lease_tasks(command, context);
   RETURN_IF_ERROR(leases);
-  scheduler_.save(
-      suites_.hand());  // write first: a later write would invalidate the result's views
-  return taken_of(scheduler_, *leases);
+  scheduler_.save_dirty(
+      suites_.eviction_cursor());  // write first: a later write would invalidate the result's views
+  return make_lease_result(scheduler_, *leases);
 }
 
 // ---- timers -------------------------------------------------------------------------------------
@@ -53,34 +53,35 @@ Answer State::run(const LeaseTasks& command, const ApplyContext& context) {
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const RenewedLeases renewed(command.heard);
-  RunDueResult ran;
-  for (; ran.count < command.limit && runs_.has_steps() && dispatcher_.may_search() &&
-         due_.next() <= through;
-       ++ran.count) {
-    dispatcher_.push(run_first_due(renewed, context), context);
+  RunDueResult result;
+  for (; result.count < command.limit && runs_.has_steps_left() && worker_commands_.may_search() &&
+         timers_.next() <= through;
+       ++result.count) {
+    worker_commands_.push_tasks(fire_earliest_timer(renewed, context), context);
   }
-  return ran;
+  return result;
 }
 
-std::string State::run_first_due(const RenewedLeases& renewed, const ApplyContext& context) {
-  const std::string key(due_.first_item());
-  ParsedTableKey parts;
-  const bool is_key = parse_key(key, parts);
-  ASSERT(is_key);
-  if (parts.kind == RecordKind::kWorker) {
-    dispatcher_.run_due(*scheduler_.find_worker(parts.pool, parts.name), renewed, context);
-    return std::string(parts.pool);
+std::string State::fire_earliest_timer(const RenewedLeases& renewed, const ApplyContext& context) {
+  const std::string key(timers_.first_item());
+  ParsedTableKey parsed_key;
+  const bool is_valid_key = parse_key(key, parsed_key);
+  ASSERT(is_valid_key);
+  if (parsed_key.kind == RecordKind::kWorker) {
+    worker_commands_.on_lease_timer(*scheduler_.find_worker(parsed_key.pool, parsed_key.name),
+                                    renewed, context);
+    return std::string(parsed_key.pool);
   }
-  Run& run = *scheduler_.find_run(parts.run);
+  Run& run = *scheduler_.find_run(parsed_key.run);
   std::string pool(run.pool->name);  // the pool may be deleted with its last run
-  if (parts.kind == RecordKind::kRun) {
-    runs_.pass_deadline(run, context);
+  if (parsed_key.kind == RecordKind::kRun) {
+    runs_.on_deadline(run, context);
     return pool;
   }
-  if (parts.kind == RecordKind::kTask) {
-    tasks_.run_due(run, parts.task, context);
+  if (parsed_key.kind == RecordKind::kTask) {
+    tasks_.on_timer(run, parsed_key.task, context);
   }
-  runs_.work(run, context);
+  runs_.advance_run(run, context);
   return pool;
 }
 
@@ -90,24 +91,25 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
   const auto lease_of = [this](std::string_view item) {
-    ParsedTableKey parts;
-    (void)parse_key(item, parts);
-    return parts.kind == RecordKind::kWorker
-               ? std::optional(scheduler_.find_worker(parts.pool, parts.name)->record->lease)
+    ParsedTableKey parsed_key;
+    (void)parse_key(item, parsed_key);
+    return parsed_key.kind == RecordKind::kWorker
+               ? std::optional(
+                     scheduler_.find_worker(parsed_key.pool, parsed_key.name)->record->lease)
                : std::nullopt;
   };
-  return step_beside_workers<Command>(
-      due_, RunDue{.through = now, .limit = limits::kExpireItemsMax}, kService, heard, lease_of);
+  return decide_expiry<Command>(timers_, RunDue{.through = now, .limit = limits::kExpireItemsMax},
+                                kService, heartbeats, lease_of);
 }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
-  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
-    const Worker* const worker = scheduler_.find_worker(beat->pool, beat->worker);
+  if (const Heartbeat* const heartbeat = std::get_if<Heartbeat>(&query)) {
+    const Worker* const worker = scheduler_.find_worker(heartbeat->pool, heartbeat->worker);
     if (worker != nullptr &&
-        (beat->instance.none() || beat->instance == worker->record->instance)) {
-      out.push_back(worker_key(beat->pool, beat->worker));
+        (heartbeat->instance.none() || heartbeat->instance == worker->record->instance)) {
+      out.push_back(worker_key(heartbeat->pool, heartbeat->worker));
     }
   }
 }
@@ -118,37 +120,37 @@ bool State::has_subject(std::string_view subject) const { return table_.find(sub
 
 void State::restore_begin() {
   table_.restore_begin();
-  due_.clear();
+  timers_.clear();
   scheduler_.clear();
   suites_.clear();
 }
 
 Status State::restore_end() {
   RETURN_IF_ERROR(table_.restore_end());
-  runs_.schedule_all();
+  runs_.update_all_timers();
   return Status::success();
 }
 
 // Records arrive in key order: workers before runs, runs before tasks, and the definition of a task
 // before its state.
 bool State::on_restored(std::string_view key, std::string_view record) {
-  ParsedTableKey parts;
-  if (!parse_key(key, parts)) {
+  ParsedTableKey parsed_key;
+  if (!parse_key(key, parsed_key)) {
     return false;
   }
-  switch (parts.kind) {
+  switch (parsed_key.kind) {
     case RecordKind::kTotals: {
       GroupCounters totals;
       const bool is_valid = read_value(record, totals);
       scheduler_.restore(totals);
-      suites_.restore_hand(totals.hand);
+      suites_.restore_eviction_cursor(totals.hand);
       return is_valid;
     }
-    case RecordKind::kWorker: return dispatcher_.restore(parts, record);
+    case RecordKind::kWorker: return worker_commands_.restore(parsed_key, record);
     case RecordKind::kRun:
     case RecordKind::kShared:
-    case RecordKind::kUnfit: return scheduler_.restore(parts, record);
-    case RecordKind::kTask: return tasks_.restore(parts, record);
+    case RecordKind::kUnfit: return scheduler_.restore(parsed_key, record);
+    case RecordKind::kTask: return tasks_.restore(parsed_key, record);
     case RecordKind::kTest: return suites_.restore(record);
   }
   return false;
@@ -158,23 +160,24 @@ bool State::on_restored(std::string_view key, std::string_view record) {
 // equal, or a replica that starts from a snapshot would make different decisions.
 void State::check_invariants() const {
   table_.check_invariants();
-  due_.check_invariants();
+  timers_.check_invariants();
   scheduler_.check_invariants();
-  State fresh;
-  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    fresh.table_.put(at.key(), at.record());
-    const bool is_sane = fresh.on_restored(at.key(), at.record());
-    ASSERT(is_sane);
+  State rebuilt;
+  for (Table::Cursor cursor = table_.first(); cursor.valid(); cursor.next()) {
+    rebuilt.table_.put(cursor.key(), cursor.record());
+    const bool is_valid = rebuilt.on_restored(cursor.key(), cursor.record());
+    ASSERT(is_valid);
   }
-  fresh.runs_.schedule_all();
-  ASSERT(fresh.scheduler_.describe() == scheduler_.describe(),
+  rebuilt.runs_.update_all_timers();
+  ASSERT(rebuilt.scheduler_.debug_string() == scheduler_.debug_string(),
          "the in-memory task state differs from the state rebuilt from the table");
-  ASSERT(fresh.due_.size() == due_.size() && fresh.due_.next() == due_.next());
-  ASSERT(fresh.suites_.size() == suites_.size() && fresh.suites_.hand() == suites_.hand());
+  ASSERT(rebuilt.timers_.size() == timers_.size() && rebuilt.timers_.next() == timers_.next());
+  ASSERT(rebuilt.suites_.size() == suites_.size() &&
+         rebuilt.suites_.eviction_cursor() == suites_.eviction_cursor());
 }
 
 size_t State::memory_bytes() const {
-  return table_.memory_bytes() + due_.memory_bytes() + scheduler_.memory_bytes();
+  return table_.memory_bytes() + timers_.memory_bytes() + scheduler_.memory_bytes();
 }
 
 // ---- queries ------------------------------------------------------------------------------------
@@ -182,7 +185,7 @@ namespace {
 
 // Returns why a run was stopped. If the cluster itself stopped the run, the text is generated here
 // instead of being stored, so that its wording can change without affecting the replicated state.
-std::string_view reason_of(const RunRecord& run) {
+std::string_view stop_reason_of(const RunRecord& run) {
   if (run.outcome == RunOutcome::kTimedOut) {
     return "its time limit was exceeded";
   }
@@ -202,19 +205,19 @@ std::string_view message_of(const AttemptRecord& last) {
   return last.message;
 }
 
-TaskResult result_of(const AttemptId& attempt, const AttemptRecord& last, bool details) {
+TaskResult result_of(const AttemptId& attempt, const AttemptRecord& last, bool with_details) {
   return {.attempt = last.token.none() ? AttemptId() : attempt,
           .verdict = last.verdict,
           .duration = last.duration,
           .code = last.code,
           .message = message_of(last),
-          .output = details ? last.output : std::string_view(),
+          .output = with_details ? last.output : std::string_view(),
           .output_size = last.output_size};
 }
 
-bool is_wanted(const TaskView& task, ListResults::StateFilter which) {
+bool matches_filter(const TaskView& task, ListResults::StateFilter filter) {
   const Verdict verdict = task.result.verdict;
-  switch (which) {
+  switch (filter) {
     case ListResults::StateFilter::kAll: return true;
     case ListResults::StateFilter::kFailed:
       return task.state == TaskState::kEnded && !is_success(verdict) &&
@@ -227,8 +230,8 @@ bool is_wanted(const TaskView& task, ListResults::StateFilter which) {
   return false;
 }
 
-bool is_wanted(const RunRecord& run, List::StateFilter which) {
-  switch (which) {
+bool matches_filter(const RunRecord& run, List::StateFilter filter) {
+  switch (filter) {
     case List::StateFilter::kAll: return true;
     case List::StateFilter::kRunning: return run.state != RunState::kEnded;
     case List::StateFilter::kFailed:
@@ -251,7 +254,7 @@ RunView view_of(const SchedulerIndex& scheduler, const Run& run, WaitExplainer& 
                   .number = run.number,
                   .state = record.state,
                   .outcome = record.outcome,
-                  .reason = reason_of(record),
+                  .reason = stop_reason_of(record),
                   .priority = record.settings.priority,
                   .weight = record.settings.weight,
                   .tasks = record.tasks,
@@ -259,15 +262,16 @@ RunView view_of(const SchedulerIndex& scheduler, const Run& run, WaitExplainer& 
                   .expected_left = record.expected_left,
                   .created_at = record.created_at,
                   .ended_at = record.ended_at,
-                  .waits = explainer.of(run)};
-  for (const auto& [worker, instance] : run.unfit) {
+                  .waits = explainer.explain(run)};
+  for (const auto& [worker, instance] : run.refusing_workers) {
     view.unfit.push_back(
-        parsed<UnfitWorkerRecord>(*scheduler.table().find(unfit_key(run.number, worker))).text);
+        decode_record<UnfitWorkerRecord>(*scheduler.table().find(unfit_key(run.number, worker)))
+            .text);
   }
   return view;
 }
 
-Answer answer(const SchedulerIndex& scheduler, const Info& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const Info& query) {
   const Run* const run = scheduler.find_run(query.pool, query.run);
   WaitExplainer explainer;
   if (run == nullptr) {
@@ -276,7 +280,7 @@ Answer answer(const SchedulerIndex& scheduler, const Info& query) {
   return view_of(scheduler, *run, explainer);
 }
 
-Answer answer(const SchedulerIndex& scheduler, const Wait& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const Wait& query) {
   const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
@@ -291,7 +295,7 @@ Answer answer(const SchedulerIndex& scheduler, const Wait& query) {
 // Runs are listed newest first, and the cursor for the next page is a creation time in
 // milliseconds. So a page includes all runs that were created in the same millisecond as its last
 // run, even beyond the limit. Otherwise the next page would skip them.
-Answer answer(const SchedulerIndex& scheduler, const List& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const List& query) {
   RunPage page;
   WaitExplainer explainer;
   for (auto at = scheduler.runs().rbegin(); at != scheduler.runs().rend(); ++at) {
@@ -299,10 +303,10 @@ Answer answer(const SchedulerIndex& scheduler, const List& query) {
     const auto created = static_cast<uint64_t>(record.created_at.millis());
     if (record.dropped || !record.name.starts_with(query.prefix) ||
         (!query.pool.empty() && record.pool != query.pool) ||
-        (query.before != 0 && created >= query.before) || !is_wanted(record, query.which)) {
+        (query.before != 0 && created >= query.before) || !matches_filter(record, query.which)) {
       continue;
     }
-    if (page.runs.size() >= page_of(query.limit) &&
+    if (page.runs.size() >= page_size_for(query.limit) &&
         page.runs.back().created_at.millis() != record.created_at.millis()) {
       page.more = true;
       break;
@@ -314,10 +318,11 @@ Answer answer(const SchedulerIndex& scheduler, const List& query) {
 
 // ---- tasks --------------------------------------------------------------------------------------
 
-TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& task, bool details) {
+TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& task,
+                 bool with_details) {
   const TaskStatus& task_status = task.task_status;
   const AttemptRecord& last = task_status.last;
-  const bool is_blocked = run.blocked.contains(task.number) || run.doomed.contains(task.number);
+  const bool is_blocked = run.blocked.contains(task.number) || run.unrunnable.contains(task.number);
   TaskView view = {
       .task = task.number,
       .name = task.spec.name,
@@ -327,20 +332,21 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
       .sequence = task_status.changed,
       .worker = last.worker,
       .started_at = last.started_at,
-      .result = result_of({run.number, task.number, last.token}, last, details),
+      .result = result_of({run.number, task.number, last.token}, last, with_details),
       .arguments = task.spec.arguments,
       .retry_at = task_status.state == TaskState::kDelayed ? task_status.until : Stamp()};
   if (const Worker* const worker = scheduler.find_worker(run.pool->name, last.worker)) {
     view.address = worker->record->address;
   }
-  if (!details) {
+  if (!with_details) {
     return view;
   }
   view.result.value = last.value;
-  const std::string tries = task_key(run.number, task.number, TaskRecordKind::kAttemptRecord);
-  for (Table::Cursor at = scheduler.table().at_or_after(tries);
-       at.valid() && at.key().starts_with(tries); at.next()) {
-    const AttemptRecord other = parsed<AttemptRecord>(at.record());
+  const std::string attempt_prefix =
+      task_key(run.number, task.number, TaskRecordKind::kAttemptRecord);
+  for (Table::Cursor cursor = scheduler.table().at_or_after(attempt_prefix);
+       cursor.valid() && cursor.key().starts_with(attempt_prefix); cursor.next()) {
+    const AttemptRecord other = decode_record<AttemptRecord>(cursor.record());
     view.others.push_back({result_of({run.number, task.number, other.token}, other, true),
                            other.superseded, other.worker, other.started_at});
   }
@@ -348,28 +354,30 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
 }
 
 // Explains why a task has not started. The text is empty if the task is not waiting.
-OwnedText why_of(const SchedulerIndex& scheduler, const Run& run, const Task& task,
-                 WaitExplainer& explainer) {
+OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Task& task,
+                       WaitExplainer& explainer) {
   constexpr size_t kNamedMax = 8;  // dependencies listed by number; each costs a lookup
   if (task.task_status.state == TaskState::kDelayed) {
     return {std::string(kWhyDelayed)};
   }
-  if (task.task_status.state != TaskState::kWaiting || run.doomed.contains(task.number)) {
+  if (task.task_status.state != TaskState::kWaiting || run.unrunnable.contains(task.number)) {
     return {};
   }
   const auto blocked = run.blocked.find(task.number);
   if (blocked == run.blocked.end()) {
-    return explainer.of(run, run.pool->shapes.find(needs_key(task.spec))->second).why;
+    return explainer
+        .explain(run, run.pool->requirement_classes.find(requirements_key(task.spec))->second)
+        .why;
   }
-  const bool is_one = blocked->second == 1;
+  const bool is_singular = blocked->second == 1;
   if (task.spec.after.size() + task.spec.after_success.size() > kNamedMax) {
-    return {std::to_string(blocked->second) + " earlier " + (is_one ? "task" : "tasks") +
+    return {std::to_string(blocked->second) + " earlier " + (is_singular ? "task" : "tasks") +
             " must end first"};
   }
-  std::set<TaskNumber> others(task.spec.after.begin(), task.spec.after.end());
-  others.insert(task.spec.after_success.begin(), task.spec.after_success.end());
+  std::set<TaskNumber> dependencies(task.spec.after.begin(), task.spec.after.end());
+  dependencies.insert(task.spec.after_success.begin(), task.spec.after_success.end());
   std::string numbers;
-  for (const TaskNumber other : others) {
+  for (const TaskNumber other : dependencies) {
     if (scheduler.task_status_of(run.number, other).state != TaskState::kEnded) {
       if (!numbers.empty()) {
         numbers += ", ";
@@ -377,7 +385,7 @@ OwnedText why_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
       numbers += std::to_string(other.value());
     }
   }
-  return {(is_one ? "task " : "tasks ") + numbers + " must end first"};
+  return {(is_singular ? "task " : "tasks ") + numbers + " must end first"};
 }
 
 // The total size of the variable-length fields of a task.
@@ -399,8 +407,8 @@ const Run* find_run_with_task(const SchedulerIndex& scheduler, const ListResults
     return nullptr;
   }
   const Run* newest = nullptr;
-  for (auto at = pool->names.lower_bound(kRollingRun);
-       at != pool->names.end() && at->first.starts_with(kRollingRun); ++at) {
+  for (auto at = pool->runs_by_name.lower_bound(kRollingRun);
+       at != pool->runs_by_name.end() && at->first.starts_with(kRollingRun); ++at) {
     const Run& run = scheduler.runs().at(at->second);
     if (run.by_name.contains(query.name) && (newest == nullptr || newest->number < run.number)) {
       newest = &run;
@@ -417,12 +425,12 @@ Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query
   const Task task = scheduler.task_of(*run, run->by_name.find(query.name)->second);
   WaitExplainer explainer;
   TaskView view = view_of(scheduler, *run, task, query.details);
-  view.why = why_of(scheduler, *run, task, explainer);
+  view.why = explain_wait(scheduler, *run, task, explainer);
   view.payload = query.payloads ? task.spec.payload : std::string_view();
   return TaskPage{.tasks = {std::move(view)}};
 }
 
-Answer answer(const SchedulerIndex& scheduler, const ListResults& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const ListResults& query) {
   if (!query.name.empty()) {
     return find_named_task(scheduler, query);
   }
@@ -436,7 +444,7 @@ Answer answer(const SchedulerIndex& scheduler, const ListResults& query) {
   uint64_t scanned = 0;
   // `query.after` comes from the client, so adding 1 may overflow. `at > query.after` detects that.
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
-    if (page.tasks.size() == page_of(query.limit) || bytes > limits::kScanBytesMax ||
+    if (page.tasks.size() == page_size_for(query.limit) || bytes > limits::kScanBytesMax ||
         scanned++ == limits::kTaskScannedMax) {
       page.more = true;
       page.next = at - 1;
@@ -444,8 +452,8 @@ Answer answer(const SchedulerIndex& scheduler, const ListResults& query) {
     }
     const Task task = scheduler.task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
     TaskView view = view_of(scheduler, *run, task, query.details);
-    if (is_wanted(view, query.which)) {
-      view.why = why_of(scheduler, *run, task, explainer);
+    if (matches_filter(view, query.which)) {
+      view.why = explain_wait(scheduler, *run, task, explainer);
       view.payload = query.payloads ? task.spec.payload : std::string_view();
       bytes += size_of(view);
       page.tasks.push_back(std::move(view));
@@ -454,7 +462,7 @@ Answer answer(const SchedulerIndex& scheduler, const ListResults& query) {
   return page;
 }
 
-Answer answer(const SchedulerIndex& scheduler, const ListEvents& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const ListEvents& query) {
   const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
@@ -462,25 +470,27 @@ Answer answer(const SchedulerIndex& scheduler, const ListEvents& query) {
   EventPage page;
   size_t bytes = 0;
   // Ended and unfinished tasks are indexed separately. Merge both indexes by sequence number.
-  auto ended = run->ended.upper_bound(query.after);
-  auto changed = query.only_ends ? run->changed.end() : run->changed.upper_bound(query.after);
-  while (page.tasks.size() < page_of(query.limit) && bytes <= limits::kScanBytesMax &&
-         (ended != run->ended.end() || changed != run->changed.end())) {
-    const bool is_end = changed == run->changed.end() ||
-                        (ended != run->ended.end() && ended->first < changed->first);
-    const TaskNumber number = is_end ? (ended++)->second : (changed++)->second;
+  auto ended = run->ended_by_sequence.upper_bound(query.after);
+  auto changed = query.only_ends ? run->unfinished_by_sequence.end()
+                                 : run->unfinished_by_sequence.upper_bound(query.after);
+  while (page.tasks.size() < page_size_for(query.limit) && bytes <= limits::kScanBytesMax &&
+         (ended != run->ended_by_sequence.end() || changed != run->unfinished_by_sequence.end())) {
+    const bool is_from_ended =
+        changed == run->unfinished_by_sequence.end() ||
+        (ended != run->ended_by_sequence.end() && ended->first < changed->first);
+    const TaskNumber number = is_from_ended ? (ended++)->second : (changed++)->second;
     const Task task = scheduler.task_of(*run, number);
     TaskView& view = page.tasks.emplace_back(view_of(scheduler, *run, task, false));
     view.result.value = query.values ? task.task_status.last.value : std::string_view();
     bytes += size_of(view);
   }
-  page.ended = run->record->state == RunState::kEnded && ended == run->ended.end();
+  page.ended = run->record->state == RunState::kEnded && ended == run->ended_by_sequence.end();
   return page;
 }
 
 // Lists the tasks of a run with their verdicts, for an audit. The list is built from the task
 // records and not from the run's counters, so that clients can use it to verify those counters.
-Answer answer(const SchedulerIndex& scheduler, const Audit& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const Audit& query) {
   const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
@@ -489,49 +499,51 @@ Answer answer(const SchedulerIndex& scheduler, const Audit& query) {
                     .submitted = run->record->tasks,
                     .ended = run->record->counts.ended()};
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
-    if (page.tasks.size() == page_of(query.limit)) {
+    if (page.tasks.size() == page_size_for(query.limit)) {
       page.more = true;
       break;
     }
     const TaskNumber number(static_cast<uint32_t>(at));
     const TaskStatus task_status = scheduler.task_status_of(run->number, number);
     const bool has_ended = task_status.state == TaskState::kEnded;
-    AuditEntry proof = {.task = number, .tries = task_status.tries};
+    AuditEntry entry = {.task = number, .tries = task_status.tries};
     if (has_ended) {
-      proof.verdict = task_status.last.verdict;
-      proof.token = task_status.last.token;
-      proof.counted = task_status.changed;
+      entry.verdict = task_status.last.verdict;
+      entry.token = task_status.last.token;
+      entry.counted = task_status.changed;
     }
-    const std::string tries = task_key(run->number, number, TaskRecordKind::kAttemptRecord);
-    for (Table::Cursor one = scheduler.table().at_or_after(tries);
-         one.valid() && one.key().starts_with(tries); one.next()) {
-      if (parsed<AttemptRecord>(one.record()).superseded) {
-        ++proof.superseded;
+    const std::string attempt_prefix =
+        task_key(run->number, number, TaskRecordKind::kAttemptRecord);
+    for (Table::Cursor cursor = scheduler.table().at_or_after(attempt_prefix);
+         cursor.valid() && cursor.key().starts_with(attempt_prefix); cursor.next()) {
+      if (decode_record<AttemptRecord>(cursor.record()).superseded) {
+        ++entry.superseded;
       }
     }
-    page.tasks.push_back(proof);
+    page.tasks.push_back(entry);
   }
   return page;
 }
 
 // ---- workers ------------------------------------------------------------------------------------
 
-Answer answer(const SchedulerIndex& scheduler, const ListWorkers& query) {
-  std::vector<const Worker*> all;
+Answer answer_query(const SchedulerIndex& scheduler, const ListWorkers& query) {
+  std::vector<const Worker*> workers;
   for (const auto& [pool_name, pool] : scheduler.pools()) {
     if (!query.pool.empty() && pool_name != query.pool) {
       continue;
     }
     for (auto at = pool.workers.upper_bound(query.after); at != pool.workers.end(); ++at) {
-      all.push_back(&at->second);
+      workers.push_back(&at->second);
     }
   }
-  std::sort(all.begin(), all.end(), [](const auto& a, const auto& b) {
+  std::sort(workers.begin(), workers.end(), [](const auto& a, const auto& b) {
     return std::pair(a->name, a->pool->name) < std::pair(b->name, b->pool->name);
   });
   WorkerPage page;
-  for (const Worker* const worker : all) {
-    if (page.workers.size() >= page_of(query.limit) && page.workers.back().name != worker->name) {
+  for (const Worker* const worker : workers) {
+    if (page.workers.size() >= page_size_for(query.limit) &&
+        page.workers.back().name != worker->name) {
       page.more = true;
       break;
     }
@@ -561,7 +573,7 @@ Answer answer(const SchedulerIndex& scheduler, const ListWorkers& query) {
 // attempts are included even if the heartbeat does not mention them, for example because the worker
 // has not received them yet. Their resources and locks stay reserved until the worker confirms that
 // they are not running.
-Answer answer(const SchedulerIndex& scheduler, const Heartbeat& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const Heartbeat& query) {
   const Result<const Worker*> found =
       scheduler.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
@@ -583,24 +595,24 @@ Answer answer(const SchedulerIndex& scheduler, const Heartbeat& query) {
   return heartbeat_result;
 }
 
-Answer answer(const SchedulerIndex& scheduler, const FetchAssigned& query) {
+Answer answer_query(const SchedulerIndex& scheduler, const FetchAssigned& query) {
   const Result<const Worker*> found =
       scheduler.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
-  return taken_of(scheduler, leased_after(scheduler, **found, query.after));
+  return make_lease_result(scheduler, leases_after(scheduler, **found, query.after));
 }
 
-Answer answer(const SchedulerIndex& scheduler, const Stats&) {
-  TaskStats usage = {.runs = scheduler.runs().size(),
-                     .workers = scheduler.workers(),
+Answer answer_query(const SchedulerIndex& scheduler, const Stats&) {
+  TaskStats stats = {.runs = scheduler.runs().size(),
+                     .workers = scheduler.worker_count(),
                      .bytes = scheduler.table().bytes()};
   for (const auto& [number, run] : scheduler.runs()) {
-    add_up(run.record->counts, usage.counts);
+    add_up(run.record->counts, stats.counts);
   }
-  usage.counts.attempts = scheduler.totals().attempts;
-  usage.counts.attempts_lost = scheduler.totals().attempts_lost;
-  usage.counts.superseded = scheduler.totals().superseded;
-  return usage;
+  stats.counts.attempts = scheduler.totals().attempts;
+  stats.counts.attempts_lost = scheduler.totals().attempts_lost;
+  stats.counts.superseded = scheduler.totals().superseded;
+  return stats;
 }
 
 }  // namespace
@@ -610,7 +622,7 @@ Answer State::query(const Query& query, Stamp) const {
     if constexpr (std::is_same_v<V, History>) {
       return suites_.page(fields);
     } else {
-      return answer(scheduler_, fields);
+      return answer_query(scheduler_, fields);
     }
   };
   return std::visit(answer_one, query);
@@ -629,20 +641,22 @@ uint64_t State::ready(std::string_view subject) const {
   }
   if (kind == kTakes || kind == kLeases) {
     const Worker* const worker = scheduler_.find_worker(pool, name);
-    const bool has_gone = worker == nullptr;
+    const bool is_removed = worker == nullptr;
     const bool has_task =
-        !has_gone && (kind == kTakes ? may_have_work(scheduler_, *worker)
-                                     : !leased_after(scheduler_, *worker, after).tasks.empty());
-    return has_gone || has_task ? 1 : 0;
+        !is_removed &&
+        (kind == kTakes ? may_have_work(scheduler_, *worker)
+                        : !leases_after(scheduler_, *worker, after).attempts.empty());
+    return is_removed || has_task ? 1 : 0;
   }
   const Run* const run = scheduler_.find_run(pool, name);
   if (run == nullptr || run->record->state == RunState::kEnded) {
     return 1;
   }
-  const bool has_ends = kind != kWaitsForEnd && run->ended.upper_bound(after) != run->ended.end();
-  const bool has_changes =
-      kind == kFollows && run->changed.upper_bound(after) != run->changed.end();
-  return has_ends || has_changes ? 1 : 0;
+  const bool has_ended_tasks = kind != kWaitsForEnd && run->ended_by_sequence.upper_bound(after) !=
+                                                           run->ended_by_sequence.end();
+  const bool has_changes = kind == kFollows && run->unfinished_by_sequence.upper_bound(after) !=
+                                                   run->unfinished_by_sequence.end();
+  return has_ended_tasks || has_changes ? 1 : 0;
 }
 
 }  // namespace quorate::service::task

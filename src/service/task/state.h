@@ -66,11 +66,13 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // A counter that increases with each change that a client may be waiting for. It is local to this
   // process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return scheduler_.wake_count(); }
-  [[nodiscard]] const LostWorkerStats& lost_workers() const { return dispatcher_.lost_workers(); }
+  [[nodiscard]] const LostWorkerStats& lost_workers() const {
+    return worker_commands_.lost_workers();
+  }
 
-  [[nodiscard]] Stamp next_due() const { return due_.next(); }
+  [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -93,16 +95,16 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   Answer run(const LeaseTasks& command, const ApplyContext& context);
   Answer run(const RunDue& command, const ApplyContext& context);
   // Processes the earliest timer, and returns the name of the affected pool.
-  std::string run_first_due(const RenewedLeases& renewed, const ApplyContext& context);
+  std::string fire_earliest_timer(const RenewedLeases& renewed, const ApplyContext& context);
   bool on_restored(std::string_view key, std::string_view record) override;
 
   Table table_;
-  DeadlineQueue due_;  // the timers; each is named by a key of table_
+  DeadlineQueue timers_;  // the timers; each is named by a key of table_
   SchedulerIndex scheduler_;
   SuiteHistory suites_{table_};
-  TaskLifecycle tasks_{table_, due_, scheduler_, suites_};
-  RunLifecycle runs_{table_, due_, scheduler_, tasks_};
-  WorkerCommandExecutor dispatcher_{table_, due_, scheduler_, tasks_, runs_};
+  TaskLifecycle tasks_{table_, timers_, scheduler_, suites_};
+  RunLifecycle runs_{table_, timers_, scheduler_, tasks_};
+  WorkerCommandExecutor worker_commands_{table_, timers_, scheduler_, tasks_, runs_};
 };
 
 static_assert(Machine<State> && HasLeases<State>);

@@ -91,8 +91,8 @@ class TaskScript final : public MachineScript<State> {
       return why(line.arg(0));
     }
     if (line.verb == "ready") {
-      return text(machine().ready(subject_of(line.arg(0).front(), kDefaultPool, line.arg(1),
-                                             Sequence(line.option_number("after", 0)))));
+      return text(machine().ready(make_wait_key(line.arg(0).front(), kDefaultPool, line.arg(1),
+                                                Sequence(line.option_number("after", 0)))));
     }
     if (const std::optional<Query> query = make_query(line)) {
       return shown(ask(*query));
@@ -155,7 +155,7 @@ class TaskScript final : public MachineScript<State> {
     Submit submit{.run = line.arg(0),
                   .first = line.option_number("first", 0),
                   .last = is_set(line, "last"),
-                  .plan = plan_of(line)};
+                  .settings = plan_of(line)};
     for (size_t at = 1; at < line.args.size(); ++at) {
       if (line.args[at] == "last" || line.args[at] == "alone") {
         continue;
@@ -231,7 +231,7 @@ class TaskScript final : public MachineScript<State> {
       return submit(line);
     }
     if (line.verb == "set") {
-      return Configure{.run = line.arg(0), .plan = plan_of(line)};
+      return Configure{.run = line.arg(0), .settings = plan_of(line)};
     }
     if (line.verb == "cancel") {
       return Cancel{.run = line.arg(0),
@@ -446,11 +446,11 @@ class TaskScript final : public MachineScript<State> {
   }
   static std::string show(const AuditPage& answer) {
     std::string printed;
-    for (const AuditEntry& proof : answer.tasks) {
-      printed += text(proof.task.value()) + " " + named(proof.verdict) + " leased " +
-                 text(proof.token.value()) + " counted " + text(proof.counted.value()) + " tries " +
-                 text(proof.tries) +
-                 (proof.superseded == 0 ? "" : " superseded " + text(proof.superseded)) + "\n";
+    for (const AuditEntry& entry : answer.tasks) {
+      printed += text(entry.task.value()) + " " + named(entry.verdict) + " leased " +
+                 text(entry.token.value()) + " counted " + text(entry.counted.value()) + " tries " +
+                 text(entry.tries) +
+                 (entry.superseded == 0 ? "" : " superseded " + text(entry.superseded)) + "\n";
     }
     return printed + text(answer.ended) + " of " + text(answer.submitted) + " ended, run " +
            named(answer.state);

@@ -16,10 +16,10 @@ constexpr int kForgetAmong = 16;
 
 // Updates a test's statistics with one outcome. A failed test may have ended early, so a failure
 // does not change the test's expected duration, unless this is its first run.
-void SuiteHistory::remember(const std::string& key, const Outcome& outcome, Stamp at) {
-  const auto before = table_.find(key);
+void SuiteHistory::record_outcome(const std::string& key, const Outcome& outcome, Stamp now) {
+  const auto existing = table_.find(key);
   TestHistoryRecord test =
-      before.has_value() ? parsed<TestHistoryRecord>(*before) : TestHistoryRecord();
+      existing.has_value() ? decode_record<TestHistoryRecord>(*existing) : TestHistoryRecord();
   if (test.runs == 0) {
     test.expected = outcome.duration;
   } else if (!outcome.has_failed) {
@@ -33,82 +33,83 @@ void SuiteHistory::remember(const std::string& key, const Outcome& outcome, Stam
   if (outcome.is_flaky) {
     ++test.flakes;
   }
-  std::string last = "p";
+  std::string recent_results = "p";
   if (outcome.has_failed) {
-    last = "F";
+    recent_results = "F";
   } else if (outcome.is_flaky) {
-    last = "f";
+    recent_results = "f";
   }
-  last.append(test.last.substr(0, TestHistoryRecord::kResultsMax - 1));
-  test.last = last;
-  test.at = at;
-  const std::string bytes = encoded(test);
-  if (!before.has_value()) {
-    ++tests_;
-    forget_a_test();
+  recent_results.append(test.last.substr(0, TestHistoryRecord::kResultsMax - 1));
+  test.last = recent_results;
+  test.at = now;
+  const std::string bytes = encode_record(test);
+  if (!existing.has_value()) {
+    ++test_count_;
+    evict_if_full();
   }
   table_.put(key, bytes);
 }
 
 // Evicts the statistics of one test if too many are stored. To approximate LRU, it examines
-// kForgetAmong tests, starting at the cursor hand_, and picks the least recently run.
-void SuiteHistory::forget_a_test() {
-  if (tests_ <= tests_max_) {
+// kForgetAmong tests, starting at the cursor eviction_cursor_, and picks the least recently run.
+void SuiteHistory::evict_if_full() {
+  if (test_count_ <= tests_max_) {
     return;
   }
   std::string oldest;
   Stamp oldest_at = Stamp::never();
   const std::string first(1, static_cast<char>(RecordKind::kTest));
-  Table::Cursor at = table_.at_or_after(std::max(hand_, first));
-  for (int scanned = 0; scanned < kForgetAmong; ++scanned, at.next()) {
-    if (!at.valid()) {
-      at = table_.at_or_after(first);  // wrap around; test records are the last in the table
+  Table::Cursor cursor = table_.at_or_after(std::max(eviction_cursor_, first));
+  for (int scanned = 0; scanned < kForgetAmong; ++scanned, cursor.next()) {
+    if (!cursor.valid()) {
+      cursor = table_.at_or_after(first);  // wrap around; test records are the last in the table
     }
-    if (const Stamp stamp = parsed<TestHistoryRecord>(at.record()).at; stamp < oldest_at) {
+    if (const Stamp stamp = decode_record<TestHistoryRecord>(cursor.record()).at;
+        stamp < oldest_at) {
       oldest_at = stamp;
-      oldest = at.key();
+      oldest = cursor.key();
     }
   }
-  hand_ = at.valid() ? std::string(at.key()) : first;
+  eviction_cursor_ = cursor.valid() ? std::string(cursor.key()) : first;
   table_.erase(oldest);
-  --tests_;
+  --test_count_;
 }
 
 void SuiteHistory::clear() {
-  tests_ = 0;
-  hand_.clear();
+  test_count_ = 0;
+  eviction_cursor_.clear();
 }
 
 bool SuiteHistory::restore(std::string_view record) {
   TestHistoryRecord test;
-  ++tests_;
+  ++test_count_;
   return read_value(record, test);
 }
 
-Duration SuiteHistory::expected(std::string_view key) const {
+Duration SuiteHistory::expected_duration(std::string_view key) const {
   const auto test = table_.find(key);
   if (!test.has_value()) {
     return Duration();
   }
-  return parsed<TestHistoryRecord>(*test).expected;
+  return decode_record<TestHistoryRecord>(*test).expected;
 }
 
 HistoryPage SuiteHistory::page(const History& query) const {
   HistoryPage page;
-  const std::string suite = test_key(query.pool, query.suite);
+  const std::string prefix = test_key(query.pool, query.suite);
   uint64_t scanned = 0;
-  for (Table::Cursor at = table_.at_or_after(suite + std::string(query.after));
-       at.valid() && at.key().starts_with(suite); at.next()) {
-    const std::string_view name = at.key().substr(suite.size());
+  for (Table::Cursor cursor = table_.at_or_after(prefix + std::string(query.after));
+       cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    const std::string_view name = cursor.key().substr(prefix.size());
     if (name == query.after) {
       continue;
     }
-    if (page.tests.size() == page_of(query.limit) || scanned++ == limits::kTaskScannedMax) {
+    if (page.tests.size() == page_size_for(query.limit) || scanned++ == limits::kTaskScannedMax) {
       page.more = true;
       break;
     }
     page.next = name;
-    const TestHistoryRecord test = parsed<TestHistoryRecord>(at.record());
+    const TestHistoryRecord test = decode_record<TestHistoryRecord>(cursor.record());
     if (!query.flaky || test.last.find('f') != std::string_view::npos) {
       page.tests.push_back({name, test.expected, test.runs, test.failures, test.flakes, test.last});
     }

@@ -12,7 +12,7 @@ class SuiteHistoryTest : public ::testing::Test {
  protected:
   void ran(std::string_view name, const SuiteHistory::Outcome& outcome = {}) {
     now = now + Duration::seconds(1);
-    suites.remember(test_key("p", "s", name), outcome, now);
+    suites.record_outcome(test_key("p", "s", name), outcome, now);
   }
   std::string names(History query = {}) const {
     query.pool = "p";
@@ -32,12 +32,12 @@ class SuiteHistoryTest : public ::testing::Test {
 
 TEST_F(SuiteHistoryTest, a_failure_does_not_change_a_known_duration) {
   const std::string key = test_key("p", "s", "a");
-  EXPECT_EQ(suites.expected(key), Duration());
+  EXPECT_EQ(suites.expected_duration(key), Duration());
   ran("a", {.duration = Duration::seconds(4)});
   ran("a", {.duration = Duration::seconds(8)});
-  EXPECT_EQ(suites.expected(key), Duration::seconds(5));
+  EXPECT_EQ(suites.expected_duration(key), Duration::seconds(5));
   ran("a", {.duration = Duration::millis(1), .has_failed = true});
-  EXPECT_EQ(suites.expected(key), Duration::seconds(5));
+  EXPECT_EQ(suites.expected_duration(key), Duration::seconds(5));
   EXPECT_EQ(names(), "a:Fpp ");
 }
 
@@ -56,7 +56,7 @@ TEST_F(SuiteHistoryTest, a_new_test_replaces_the_one_that_ran_longest_ago) {
   }
   EXPECT_EQ(names(), "a:pp c:p d:p ");
   EXPECT_EQ(suites.size(), 3u);
-  EXPECT_FALSE(suites.hand().empty());
+  EXPECT_FALSE(suites.eviction_cursor().empty());
 }
 
 TEST_F(SuiteHistoryTest, a_page_has_a_cursor_for_the_next_page) {

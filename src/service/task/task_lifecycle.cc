@@ -21,20 +21,20 @@ constexpr Duration kPauseMax = Duration::seconds(3'600);
 // decode, so every kOthersPerStep dependencies count as one more task towards that limit.
 constexpr size_t kOthersPerStep = 50;
 
-Duration time_of(const Submit::Task& task) {
+Duration estimated_duration(const Submit::Task& task) {
   return task.expected == Duration() ? kUnknownTime : task.expected;
 }
 
-Duration pause_after(uint64_t failures, Duration first) {
-  Duration pause = first;
-  for (; failures > 1 && pause < kPauseMax && pause > Duration(); --failures) {
-    pause = std::min(pause * 2, kPauseMax);
+Duration backoff_after(uint64_t failures, Duration initial_backoff) {
+  Duration backoff = initial_backoff;
+  for (; failures > 1 && backoff < kPauseMax && backoff > Duration(); --failures) {
+    backoff = std::min(backoff * 2, kPauseMax);
   }
-  return pause;
+  return backoff;
 }
 
 // Returns the counter of the tasks that ended with this verdict.
-uint64_t& place_of(TaskCounts& counts, Verdict verdict) {
+uint64_t& verdict_counter(TaskCounts& counts, Verdict verdict) {
   switch (verdict) {
     case Verdict::kSkipped: return counts.skipped;
     case Verdict::kFailed:
@@ -58,132 +58,137 @@ Stamp result_deadline(const Submit::Task& task, Stamp started_at) {
   return started_at + task.time_limit + kResultGrace;
 }
 
-void enter_stopping(Run& run, const Task& task, const AttemptRecord& attempt) {
-  RequirementClass& shape = run.pool->shape_of(task.spec);
-  ++shape.tasks;
+void index_stopping_attempt(Run& run, const Task& task, const AttemptRecord& attempt) {
+  RequirementClass& requirement_class = run.pool->requirement_class_of(task.spec);
+  ++requirement_class.ref_count;
   run.stopping.emplace(task.number, attempt.token);
-  run.occupy(task.number, attempt, shape);
+  run.reserve_resources(task.number, attempt, requirement_class);
 }
 
 }  // namespace
 
 // ---- indexes -----------------------------------------------------------------------------------
 
-// Adds a task to the in-memory counters and indexes that match its state. leave() is the exact
-// inverse.
-void TaskLifecycle::enter(Run& run, const Task& task) {
+// Adds a task to the in-memory counters and indexes that match its state. remove_from_indexes() is
+// the exact inverse.
+void TaskLifecycle::add_to_indexes(Run& run, const Task& task) {
   const TaskStatus& task_status = task.task_status;
   RunRecord& record = *run.record;
   if (!task_status.changed.none()) {
-    auto& events = task_status.state == TaskState::kEnded ? run.ended : run.changed;
+    auto& events =
+        task_status.state == TaskState::kEnded ? run.ended_by_sequence : run.unfinished_by_sequence;
     events.emplace_hint(events.end(), task_status.changed, task.number);
   }
   if (task_status.state == TaskState::kEnded) {
-    ++place_of(record.counts, task_status.last.verdict);
+    ++verdict_counter(record.counts, task_status.last.verdict);
     if (task_status.flaky) {
       ++record.counts.flaky;
     }
     return;
   }
-  record.expected_left = record.expected_left + counted(task.spec.expected);
-  RequirementClass& shape = run.pool->shape_of(task.spec);
-  ++shape.tasks;
+  record.expected_left = record.expected_left + capped_duration(task.spec.expected);
+  RequirementClass& requirement_class = run.pool->requirement_class_of(task.spec);
+  ++requirement_class.ref_count;
   if (task_status.until != Stamp()) {
-    due_.add(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
+    timers_.add(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
   }
   if (task_status.state == TaskState::kRunning) {
     ++record.counts.running;
     run.running.insert(task.number);
-    run.occupy(task.number, task_status.last, shape);
+    run.reserve_resources(task.number, task_status.last, requirement_class);
   } else if (task_status.state == TaskState::kDelayed) {
     ++record.counts.waiting;
     run.delayed.insert(task.number);
   } else {
-    wait_or_block(run, task, shape);
+    enqueue_or_block(run, task, requirement_class);
   }
 }
 
-void TaskLifecycle::leave(Run& run, const Task& task) {
+void TaskLifecycle::remove_from_indexes(Run& run, const Task& task) {
   const TaskStatus& task_status = task.task_status;
   RunRecord& record = *run.record;
   if (!task_status.changed.none()) {
-    (task_status.state == TaskState::kEnded ? run.ended : run.changed).erase(task_status.changed);
+    (task_status.state == TaskState::kEnded ? run.ended_by_sequence : run.unfinished_by_sequence)
+        .erase(task_status.changed);
   }
   if (task_status.state == TaskState::kEnded) {
-    --place_of(record.counts, task_status.last.verdict);
+    --verdict_counter(record.counts, task_status.last.verdict);
     if (task_status.flaky) {
       --record.counts.flaky;
     }
     return;
   }
-  record.expected_left = record.expected_left - counted(task.spec.expected);
-  RequirementClass& shape = run.pool->shape_of(task.spec);
+  record.expected_left = record.expected_left - capped_duration(task.spec.expected);
+  RequirementClass& requirement_class = run.pool->requirement_class_of(task.spec);
   if (task_status.until != Stamp()) {
-    due_.remove(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
+    timers_.remove(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
   }
   if (task_status.state == TaskState::kRunning) {
     --record.counts.running;
     run.running.erase(task.number);
-    run.vacate(task.number, task_status.last);
+    run.release_resources(task.number, task_status.last);
   } else if (task_status.state == TaskState::kDelayed) {
     --record.counts.waiting;
     run.delayed.erase(task.number);
-  } else if (run.blocked.erase(task.number) + run.doomed.erase(task.number) > 0) {
+  } else if (run.blocked.erase(task.number) + run.unrunnable.erase(task.number) > 0) {
     --record.counts.blocked;
   } else {
-    run.leave_line(task, shape);
+    run.dequeue_task(task, requirement_class);
   }
-  run.pool->release(shape);
+  run.pool->release(requirement_class);
 }
 
 // Queues the task for a worker, or blocks it until its dependencies have ended. The dependencies of
 // a task that has been leased before are not checked again.
-void TaskLifecycle::wait_or_block(Run& run, const Task& task, RequirementClass& shape) {
-  std::map<TaskNumber, bool> others;  // the dependencies; true if the dependency must succeed
+void TaskLifecycle::enqueue_or_block(Run& run, const Task& task,
+                                     RequirementClass& requirement_class) {
+  std::map<TaskNumber, bool> dependencies;  // the dependencies; true if the dependency must succeed
   if (task.task_status.changed.none() && !MUTANT(task_forgets_the_order)) {
-    for (const TaskNumber other : task.spec.after) {
-      others[other] = false;
+    for (const TaskNumber dependency : task.spec.after) {
+      dependencies[dependency] = false;
     }
-    for (const TaskNumber other : task.spec.after_success) {
-      others[other] = true;
+    for (const TaskNumber dependency : task.spec.after_success) {
+      dependencies[dependency] = true;
     }
   }
-  bool is_doomed = false;
-  std::erase_if(others, [&](const auto& other) {
-    const TaskStatus task_status = scheduler_.task_status_of(run.number, other.first);
+  bool has_failed_dependency = false;
+  std::erase_if(dependencies, [&](const auto& dependency) {
+    const TaskStatus task_status = scheduler_.task_status_of(run.number, dependency.first);
     const bool has_ended = task_status.state == TaskState::kEnded;
-    is_doomed = is_doomed || (has_ended && !is_success(task_status.last.verdict) && other.second);
+    has_failed_dependency =
+        has_failed_dependency ||
+        (has_ended && !is_success(task_status.last.verdict) && dependency.second);
     return has_ended;
   });
-  if (others.empty() && !is_doomed) {
-    run.stand_in_line(task, shape);
+  if (dependencies.empty() && !has_failed_dependency) {
+    run.enqueue_task(task, requirement_class);
     return;
   }
   ++run.record->counts.blocked;
-  // `followers` lists the dependents of each task. Its lists count against a limit, so they must be
-  // equally long on all replicas. Therefore add this task even if a dependency has already failed.
-  // If we skipped it, a replica that restores a snapshot after the failure would have shorter lists
-  // than a replica that added the task before the failure.
-  for (const auto& [other, needs_success] : others) {
-    run.followers[other].push_back({task.number, needs_success});
+  // `dependents` lists the dependents of each task. Its lists count against a limit, so they must
+  // be equally long on all replicas. Therefore add this task even if a dependency has already
+  // failed. If we skipped it, a replica that restores a snapshot after the failure would have
+  // shorter lists than a replica that added the task before the failure.
+  for (const auto& [dependency, needs_success] : dependencies) {
+    run.dependents[dependency].push_back({task.number, needs_success});
   }
-  if (is_doomed) {
-    run.doomed.insert(task.number);
+  if (has_failed_dependency) {
+    run.unrunnable.insert(task.number);
   } else {
-    run.blocked.emplace(task.number, others.size());
+    run.blocked.emplace(task.number, dependencies.size());
   }
 }
 
 // Updates the dependents of the task `ended`. A dependent is queued once all its dependencies have
 // ended. If `ended` did not succeed, dependents that required its success will never run.
-void TaskLifecycle::release_followers(Run& run, TaskNumber ended, bool is_success) {
-  const auto found = run.followers.find(ended);
-  if (found == run.followers.end()) {
+void TaskLifecycle::update_dependents(Run& run, TaskNumber ended, bool is_success) {
+  const auto found = run.dependents.find(ended);
+  if (found == run.dependents.end()) {
     return;
   }
-  const std::vector<Dependent> followers = std::move(found->second);
-  run.followers.erase(found);
-  for (const auto& [number, needs_success] : followers) {
+  const std::vector<Dependent> dependents = std::move(found->second);
+  run.dependents.erase(found);
+  for (const auto& [number, needs_success] : dependents) {
     scheduler_.yields().add(2);
     const auto blocked = run.blocked.find(number);
     if (blocked == run.blocked.end()) {
@@ -191,77 +196,79 @@ void TaskLifecycle::release_followers(Run& run, TaskNumber ended, bool is_succes
     }
     if (!is_success && needs_success) {
       run.blocked.erase(blocked);
-      run.doomed.insert(number);
+      run.unrunnable.insert(number);
     } else if (--blocked->second == 0) {
       run.blocked.erase(blocked);
       --run.record->counts.blocked;
       const Task task = scheduler_.task_of(run, number);
-      run.stand_in_line(task, run.pool->shape_of(task.spec));
+      run.enqueue_task(task, run.pool->requirement_class_of(task.spec));
     }
   }
 }
 
 // Moves the task to the state `next`. Invalidates the views in `task` and `next`.
-void TaskLifecycle::change(Run& run, const Task& task, const TaskStatus& next) {
-  RequirementClass& shape = run.pool->shape_of(task.spec);
+void TaskLifecycle::set_status(Run& run, const Task& task, const TaskStatus& next) {
+  RequirementClass& requirement_class = run.pool->requirement_class_of(task.spec);
   const size_t dependencies = task.spec.after.size() + task.spec.after_success.size();
-  scheduler_.yields().add(kChangeSteps + (shape.key.size() + dependencies) / 8);
-  ++shape.tasks;  // keeps the shape alive between leave() and enter()
-  leave(run, task);
-  enter(run, {task.number, task.spec, next});
-  run.pool->release(shape);
-  table_.put(task_key(run.number, task.number, TaskRecordKind::kStatus), encoded(next));
+  scheduler_.yields().add(kChangeSteps + (requirement_class.key.size() + dependencies) / 8);
+  ++requirement_class
+        .ref_count;  // keeps the shape alive between remove_from_indexes() and add_to_indexes()
+  remove_from_indexes(run, task);
+  add_to_indexes(run, {task.number, task.spec, next});
+  run.pool->release(requirement_class);
+  table_.put(task_key(run.number, task.number, TaskRecordKind::kStatus), encode_record(next));
 }
 
-void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& given) {
-  Task task = {.number = number, .spec = given};
+void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& spec) {
+  Task task = {.number = number, .spec = spec};
   const std::string_view suite = run.record->settings.suite;
-  if (given.expected == Duration() && !suite.empty()) {
+  if (spec.expected == Duration() && !suite.empty()) {
     // Copy the duration estimate from the suite's history into the task. Waiting tasks are sorted
     // by this estimate, so it must not change when the history does.
-    task.spec.expected = suites_.expected(test_key(run.pool->name, suite, given.name));
+    task.spec.expected = suites_.expected_duration(test_key(run.pool->name, suite, spec.name));
   }
   run.record->tasks = number.value();
   run.index_name(task);
-  enter(run, task);
-  table_.put(task_key(run.number, number, TaskRecordKind::kSpec), encoded(task.spec));
+  add_to_indexes(run, task);
+  table_.put(task_key(run.number, number, TaskRecordKind::kSpec), encode_record(task.spec));
 }
 
 void TaskLifecycle::erase(Run& run, TaskNumber number) {
   const Task task = scheduler_.task_of(run, number);
   run.by_name.erase(std::string(task.spec.name));
-  leave(run, task);
+  remove_from_indexes(run, task);
   std::string prefix = task_key(run.number, number, TaskRecordKind::kSpec);
   // Without its last byte, the key is the prefix of all records of the task.
   prefix.pop_back();
-  erase_all(table_, prefix);
+  erase_prefix(table_, prefix);
 }
 
 // ---- attempts ----------------------------------------------------------------------------------
 
 // Copies the task's latest attempt to a separate record before a new attempt overwrites it, so that
 // a late result can still be matched to the old attempt.
-void TaskLifecycle::keep_last_try(const Run& run, TaskNumber number,
-                                  const TaskStatus& task_status) {
+void TaskLifecycle::archive_last_attempt(const Run& run, TaskNumber number,
+                                         const TaskStatus& task_status) {
   if (!task_status.last.token.none()) {
-    table_.put(try_key({run.number, number, task_status.last.token}), encoded(task_status.last));
+    table_.put(attempt_key({run.number, number, task_status.last.token}),
+               encode_record(task_status.last));
   }
 }
 
 void TaskLifecycle::lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
                           const ApplyContext& context) {
-  keep_last_try(run, number, scheduler_.task_status_of(run.number, number));
+  archive_last_attempt(run, number, scheduler_.task_status_of(run.number, number));
   const Task task = scheduler_.task_of(run, number);
-  run.charge(task.spec, time_of(task.spec), {});
+  run.charge_usage(task.spec, estimated_duration(task.spec), {});
   ++run.record->counts.attempts;
-  ++scheduler_.touch_totals().attempts;
+  ++scheduler_.mutable_totals().attempts;
   TaskStatus next = task.task_status;
   next.state = TaskState::kRunning;
   ++next.tries;
   // Clients page through task changes by sequence number, so each change needs a unique number. The
   // attempt's token can serve as that number. But the tasks of a batch share a token, so all except
   // the first get a new number.
-  if (run.changed.contains(token)) {
+  if (run.unfinished_by_sequence.contains(token)) {
     next.changed = run.next_sequence(context);
   } else {
     next.changed = token;
@@ -271,7 +278,7 @@ void TaskLifecycle::lease(Run& run, TaskNumber number, const Worker& worker, Seq
                .worker = worker.name,
                .lease = worker.record->leases,
                .started_at = context.at};
-  change(run, task, next);
+  set_status(run, task, next);
 }
 
 // Ends the newest attempt of a task. The task is then retried, or ends with this verdict.
@@ -281,7 +288,7 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
   const RunSettings& settings = run.record->settings;
   const bool is_lost = result.verdict == Verdict::kLost;
   const bool has_failed = is_failure(result.verdict);
-  run.charge(task.spec, result.duration, time_of(task.spec));
+  run.charge_usage(task.spec, result.duration, estimated_duration(task.spec));
   TaskStatus next = task.task_status;
   next.last = result;
   next.changed = run.next_sequence(context);
@@ -293,27 +300,27 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
   if (has_failed) {
     ++next.failures;
   }
-  // touch_totals() marks the record of totals as dirty. That is needed even if no worker was lost,
-  // because suites_.remember() below may change another field of that record: the position at which
-  // old test histories are evicted next.
-  scheduler_.touch_totals().attempts_lost += is_lost ? 1 : 0;
+  // mutable_totals() marks the record of totals as dirty. That is needed even if no worker was
+  // lost, because suites_.record_outcome() below may change another field of that record: the
+  // position at which old test histories are evicted next.
+  scheduler_.mutable_totals().attempts_lost += is_lost ? 1 : 0;
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
   // A lost worker does not use up the task's retries; losses have their own limit.
-  const bool runs_again = is_lost ? next.losses < limits::kTaskLossesMax
+  const bool will_retry = is_lost ? next.losses < limits::kTaskLossesMax
                                   : has_failed && !is_final && next.failures <= retries;
-  if (runs_again && run.record->outcome == RunOutcome::kNone) {
-    Duration pause;
+  if (will_retry && run.record->outcome == RunOutcome::kNone) {
+    Duration backoff;
     if (MUTANT(task_loses_tasks_of_lost_workers) && is_lost) {
-      pause = Duration::seconds(86'400);
+      backoff = Duration::seconds(86'400);
     } else if (is_lost) {
-      pause = Duration();
+      backoff = Duration();
     } else {
-      pause = pause_after(next.failures, settings.backoff);
+      backoff = backoff_after(next.failures, settings.backoff);
     }
-    next.state = pause == Duration() ? TaskState::kWaiting : TaskState::kDelayed;
-    next.until = pause == Duration() ? Stamp() : context.at + pause;
-    change(run, task, next);
+    next.state = backoff == Duration() ? TaskState::kWaiting : TaskState::kDelayed;
+    next.until = backoff == Duration() ? Stamp() : context.at + backoff;
+    set_status(run, task, next);
     if (next.last.stopping) {
       begin_stopping(run, number);
     }
@@ -323,20 +330,20 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
   next.flaky = is_success(result.verdict) && next.failures > 0;
   const bool has_run =
       has_failed || (is_success(result.verdict) && result.verdict != Verdict::kSkipped);
-  // Build the key first: change() invalidates `task.spec.name`, which points into the table.
-  std::string test;
+  // Build the key first: set_status() invalidates `task.spec.name`, which points into the table.
+  std::string history_key;
   if (!settings.suite.empty() && has_run) {
-    test = test_key(run.pool->name, settings.suite, task.spec.name);
+    history_key = test_key(run.pool->name, settings.suite, task.spec.name);
   }
   const SuiteHistory::Outcome outcome = {result.duration, has_failed, next.flaky};
-  const bool is_good = is_success(result.verdict);
-  change(run, task, next);
+  const bool succeeded = is_success(result.verdict);
+  set_status(run, task, next);
   if (next.last.stopping) {
     begin_stopping(run, number);
   }
-  release_followers(run, number, is_good);
-  if (!test.empty()) {
-    suites_.remember(test, outcome, context.at);
+  update_dependents(run, number, succeeded);
+  if (!history_key.empty()) {
+    suites_.record_outcome(history_key, outcome, context.at);
   }
   const uint64_t failed = run.record->counts.failed + run.record->counts.lost;
   if (settings.failures_max != 0 && failed >= settings.failures_max) {
@@ -345,20 +352,20 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
   return ResultDisposition::kCounted;
 }
 
-void TaskLifecycle::lose(Run& run, TaskNumber number, const ApplyContext& context) {
+void TaskLifecycle::record_worker_lost(Run& run, TaskNumber number, const ApplyContext& context) {
   const Task task = scheduler_.task_of(run, number);
   AttemptRecord result = task.task_status.last;
   result.verdict = Verdict::kLost;
   record_result(run, task, result, context);
 }
 
-void TaskLifecycle::run_due(Run& run, TaskNumber number, const ApplyContext& context) {
+void TaskLifecycle::on_timer(Run& run, TaskNumber number, const ApplyContext& context) {
   const Task task = scheduler_.task_of(run, number);
   if (task.task_status.state == TaskState::kDelayed) {
     TaskStatus next = task.task_status;
     next.state = TaskState::kWaiting;
     next.until = {};
-    change(run, task, next);
+    set_status(run, task, next);
   } else {
     AttemptRecord result = task.task_status.last;
     result.verdict = Verdict::kTimedOut;
@@ -367,15 +374,15 @@ void TaskLifecycle::run_due(Run& run, TaskNumber number, const ApplyContext& con
   }
 }
 
-uint64_t TaskLifecycle::end_unrun(Run& run, TaskNumber number, Verdict verdict,
-                                  const ApplyContext& context) {
+uint64_t TaskLifecycle::abort_task(Run& run, TaskNumber number, Verdict verdict,
+                                   const ApplyContext& context) {
   const TaskStatus before = scheduler_.task_status_of(run.number, number);
   const bool was_running = before.state == TaskState::kRunning;
   if (!was_running) {
-    keep_last_try(run, number, before);
+    archive_last_attempt(run, number, before);
   }
   const Task task = scheduler_.task_of(run, number);
-  const size_t others = task.spec.after.size() + task.spec.after_success.size();
+  const size_t dependency_count = task.spec.after.size() + task.spec.after_success.size();
   TaskStatus next = task.task_status;
   next.state = TaskState::kEnded;
   next.changed = run.next_sequence(context);
@@ -385,17 +392,17 @@ uint64_t TaskLifecycle::end_unrun(Run& run, TaskNumber number, Verdict verdict,
   }
   next.last.verdict = verdict;
   next.last.stopping = was_running && !MUTANT(task_frees_what_still_runs);
-  change(run, task, next);
+  set_status(run, task, next);
   if (next.last.stopping) {
     begin_stopping(run, number);
   }
-  release_followers(run, number, false);
-  return others / kOthersPerStep;
+  update_dependents(run, number, false);
+  return dependency_count / kOthersPerStep;
 }
 
 // Undoes the lease of a task that the worker hands back without having started it. If the task had
 // an earlier attempt, that attempt becomes its newest one again.
-bool TaskLifecycle::give_back(const AttemptId& attempt, const ApplyContext& context) {
+bool TaskLifecycle::undo_lease(const AttemptId& attempt, const ApplyContext& context) {
   Run* const run = scheduler_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
     return false;
@@ -409,7 +416,7 @@ bool TaskLifecycle::give_back(const AttemptId& attempt, const ApplyContext& cont
   next.changed = run->next_sequence(context);
   next.until = {};
   next.last = {};
-  const std::string key = try_key(attempt);
+  const std::string key = attempt_key(attempt);
   const Table::Cursor before = table_.before(key);
   std::string old_key;
   std::string old;
@@ -417,11 +424,11 @@ bool TaskLifecycle::give_back(const AttemptId& attempt, const ApplyContext& cont
                             task_key(attempt.run, attempt.task, TaskRecordKind::kAttemptRecord))) {
     old_key = before.key();
     old = before.record();
-    next.last = parsed<AttemptRecord>(old);
+    next.last = decode_record<AttemptRecord>(old);
   }
   const Task task = scheduler_.task_of(*run, attempt.task);
-  run->charge(task.spec, {}, time_of(task.spec));
-  change(*run, task, next);
+  run->charge_usage(task.spec, {}, estimated_duration(task.spec));
+  set_status(*run, task, next);
   if (!old_key.empty()) {
     table_.erase(old_key);
   }
@@ -437,7 +444,7 @@ bool TaskLifecycle::resume(Run& run, const AttemptId& attempt, const Worker& wor
   const TaskStatus& task_status = task.task_status;
   if (task_status.state == TaskState::kEnded || task_status.last.token != attempt.token ||
       task_status.last.verdict != Verdict::kLost || task_status.last.worker != worker.name ||
-      !fits_now(*run.pool, worker, parsed<Requirements>(needs_key(task.spec)))) {
+      !fits_now(*run.pool, worker, decode_record<Requirements>(requirements_key(task.spec)))) {
     return false;
   }
   TaskStatus next = task_status;
@@ -449,7 +456,7 @@ bool TaskLifecycle::resume(Run& run, const AttemptId& attempt, const Worker& wor
   // restarted. Give this lease a current number. The worker fetches only leases above the largest
   // number that it has seen, so the old, larger number would make the worker skip new leases.
   next.last.lease = worker.record->leases;
-  change(run, task, next);
+  set_status(run, task, next);
   return true;
 }
 
@@ -461,58 +468,59 @@ ResultDisposition TaskLifecycle::report(Run& run, const TaskResult& result,
   const AttemptId& attempt = result.attempt;
   const Task task = scheduler_.task_of(run, attempt.task);
   const bool is_newest = task.task_status.last.token == attempt.token;
-  const std::string key = try_key(attempt);
-  const auto older = table_.find(key);
-  if (!is_newest && !older.has_value()) {
+  const std::string key = attempt_key(attempt);
+  const auto archived = table_.find(key);
+  if (!is_newest && !archived.has_value()) {
     return ResultDisposition::kUnknown;
   }
-  AttemptRecord now = older.has_value() ? parsed<AttemptRecord>(*older) : task.task_status.last;
-  const bool is_open = now.verdict == Verdict::kNone || now.verdict == Verdict::kLost;
-  const bool counts =
-      is_newest && !older.has_value() && is_open && task.task_status.state != TaskState::kEnded;
+  AttemptRecord record =
+      archived.has_value() ? decode_record<AttemptRecord>(*archived) : task.task_status.last;
+  const bool has_no_result = record.verdict == Verdict::kNone || record.verdict == Verdict::kLost;
+  const bool is_authoritative = is_newest && !archived.has_value() && has_no_result &&
+                                task.task_status.state != TaskState::kEnded;
   const bool is_loss = result.verdict == Verdict::kLost;
-  if ((!is_open && now.verdict != Verdict::kCancelled) ||
-      (is_loss && now.verdict == Verdict::kLost)) {
+  if ((!has_no_result && record.verdict != Verdict::kCancelled) ||
+      (is_loss && record.verdict == Verdict::kLost)) {
     return ResultDisposition::kKnown;
   }
-  if (is_loss && !counts) {
+  if (is_loss && !is_authoritative) {
     return ResultDisposition::kSuperseded;  // a late report of "lost" has nothing worth storing
   }
-  now.verdict = result.verdict;
-  now.duration = result.duration;
-  now.code = result.code;
-  now.message = fitting(result.message);
-  now.output = fitting(result.output);
-  now.output_size = result.output_size;
-  if (counts || MUTANT(task_counts_late_results)) {
-    now.value = fitting(result.value);
-    if (Worker* const worker = scheduler_.find_worker(run.pool->name, now.worker)) {
+  record.verdict = result.verdict;
+  record.duration = result.duration;
+  record.code = result.code;
+  record.message = text_if_fits(result.message);
+  record.output = text_if_fits(result.output);
+  record.output_size = result.output_size;
+  if (is_authoritative || MUTANT(task_counts_late_results)) {
+    record.value = text_if_fits(result.value);
+    if (Worker* const worker = scheduler_.find_worker(run.pool->name, record.worker)) {
       ++worker->record->done;
       if (is_failure(result.verdict)) {
         ++worker->record->failed;
       }
-      scheduler_.touch(*worker);
+      scheduler_.mark_dirty(*worker);
     }
-    return record_result(run, task, now, context, result.is_final);
+    return record_result(run, task, record, context, result.is_final);
   }
-  now.superseded = true;
+  record.superseded = true;
   ++run.record->counts.superseded;
-  ++scheduler_.touch_totals().superseded;
-  scheduler_.touch(run);
-  table_.put(key, encoded(now));
+  ++scheduler_.mutable_totals().superseded;
+  scheduler_.mark_dirty(run);
+  table_.put(key, encode_record(record));
   return ResultDisposition::kSuperseded;
 }
 
 // Returns `text`, or "" if storing it would exceed the size limit of the state machine's table.
-std::string_view TaskLifecycle::fitting(std::string_view text) const {
-  return scheduler_.has_room(text.size()) ? text : std::string_view();
+std::string_view TaskLifecycle::text_if_fits(std::string_view text) const {
+  return scheduler_.has_capacity(text.size()) ? text : std::string_view();
 }
 
 // ---- stopping attempts -------------------------------------------------------------------------
 
 void TaskLifecycle::begin_stopping(Run& run, TaskNumber number) {
   const Task task = scheduler_.task_of(run, number);
-  enter_stopping(run, task, task.task_status.last);
+  index_stopping_attempt(run, task, task.task_status.last);
 }
 
 // An attempt that was cancelled or timed out is marked `stopping` while its process may still be
@@ -526,17 +534,17 @@ bool TaskLifecycle::end_stopping(Run& run, const AttemptId& attempt) {
   std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kStatus);
   std::string record;
   if (AttemptRecord& last = task.task_status.last; last.token == attempt.token) {
-    run.vacate(attempt.task, last);
+    run.release_resources(attempt.task, last);
     last.stopping = false;
-    record = encoded(task.task_status);
+    record = encode_record(task.task_status);
   } else {
-    key = try_key(attempt);
-    AttemptRecord other = parsed<AttemptRecord>(*table_.find(key));
-    run.vacate(attempt.task, other);
+    key = attempt_key(attempt);
+    AttemptRecord other = decode_record<AttemptRecord>(*table_.find(key));
+    run.release_resources(attempt.task, other);
     other.stopping = false;
-    record = encoded(other);
+    record = encode_record(other);
   }
-  run.pool->release(run.pool->shape_of(task.spec));
+  run.pool->release(run.pool->requirement_class_of(task.spec));
   table_.put(key, record);
   return true;
 }
@@ -545,41 +553,41 @@ bool TaskLifecycle::end_stopping(Run& run, const AttemptId& attempt) {
 
 // In a snapshot, a task's definition comes before its state (TaskStatus). So the task is first
 // indexed as new, and indexed again when its state record arrives.
-bool TaskLifecycle::restore(const ParsedTableKey& parts, std::string_view record) {
-  Run* const run = scheduler_.find_run(parts.run);
-  if (run == nullptr || parts.task.value() > run->record->tasks) {
+bool TaskLifecycle::restore(const ParsedTableKey& parsed_key, std::string_view record) {
+  Run* const run = scheduler_.find_run(parsed_key.run);
+  if (run == nullptr || parsed_key.task.value() > run->record->tasks) {
     return false;
   }
-  Task task = {.number = parts.task};
-  if (parts.part == TaskRecordKind::kAttemptRecord) {
+  Task task = {.number = parsed_key.task};
+  if (parsed_key.task_record_kind == TaskRecordKind::kAttemptRecord) {
     AttemptRecord other;
     if (!read_value(record, other)) {
       return false;
     }
-    return !other.stopping || restore_stopping(*run, parts.task, other);
+    return !other.stopping || restore_stopping(*run, parsed_key.task, other);
   }
-  if (parts.part == TaskRecordKind::kSpec) {
+  if (parsed_key.task_record_kind == TaskRecordKind::kSpec) {
     if (!read_value(record, task.spec)) {
       return false;
     }
     run->index_name(task);
-    enter(*run, task);
+    add_to_indexes(*run, task);
     return true;
   }
-  const auto spec = table_.find(task_key(parts.run, parts.task, TaskRecordKind::kSpec));
+  const auto spec = table_.find(task_key(parsed_key.run, parsed_key.task, TaskRecordKind::kSpec));
   if (!spec.has_value() || !read_value(record, task.task_status)) {
     return false;
   }
-  task.spec = parsed<Submit::Task>(*spec);
+  task.spec = decode_record<Submit::Task>(*spec);
   const TaskStatus& task_status = task.task_status;
   if (task_status.until == Stamp::never() || task_status.state == TaskState::kBlocked ||
       (task_status.state == TaskState::kRunning &&
        scheduler_.find_worker(run->pool->name, task_status.last.worker) == nullptr)) {
     return false;
   }
-  leave(*run, {task.number, task.spec, {}});
-  enter(*run, task);
-  return !task_status.last.stopping || restore_stopping(*run, parts.task, task_status.last);
+  remove_from_indexes(*run, {task.number, task.spec, {}});
+  add_to_indexes(*run, task);
+  return !task_status.last.stopping || restore_stopping(*run, parsed_key.task, task_status.last);
 }
 
 bool TaskLifecycle::restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt) {
@@ -587,7 +595,8 @@ bool TaskLifecycle::restore_stopping(Run& run, TaskNumber number, const AttemptR
   if (!spec.has_value() || scheduler_.find_worker(run.pool->name, attempt.worker) == nullptr) {
     return false;
   }
-  enter_stopping(run, {.number = number, .spec = parsed<Submit::Task>(*spec)}, attempt);
+  index_stopping_attempt(run, {.number = number, .spec = decode_record<Submit::Task>(*spec)},
+                         attempt);
   return true;
 }
 

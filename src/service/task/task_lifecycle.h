@@ -2,7 +2,8 @@
 // TaskLifecycle: the life cycle of a single task, from submission through its attempts to its
 // verdict. Only this class writes task records. It keeps the in-memory indexes (SchedulerIndex) and
 // the timers consistent with those records. After a change, the caller must call
-// RunLifecycle::work(), or at least mark the run as dirty with SchedulerIndex::touch(). Invariants:
+// RunLifecycle::work(), or at least mark the run as dirty with SchedulerIndex::mark_dirty().
+// Invariants:
 //
 //   1. Only the result of a task's newest attempt counts, and only once. The attempts of a task
 //      have distinct tokens.
@@ -28,11 +29,12 @@ class TaskLifecycle {
   // AnyMachine::steps()).
   static constexpr uint64_t kChangeSteps = 24;
 
-  TaskLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& scheduler, SuiteHistory& suites)
-      : table_(table), due_(due), scheduler_(scheduler), suites_(suites) {}
+  TaskLifecycle(Table& table, DeadlineQueue& timers, SchedulerIndex& scheduler,
+                SuiteHistory& suites)
+      : table_(table), timers_(timers), scheduler_(scheduler), suites_(suites) {}
 
   // REQUIRES: `number` is the next position in the run.
-  void add(Run& run, TaskNumber number, const Submit::Task& given);
+  void add(Run& run, TaskNumber number, const Submit::Task& spec);
   // Erases all records of a task that has ended.
   void erase(Run& run, TaskNumber number);
   // REQUIRES: the task is waiting, and the worker has the resources for it.
@@ -42,9 +44,9 @@ class TaskLifecycle {
   [[nodiscard]] ResultDisposition report(Run& run, const TaskResult& result,
                                          const ApplyContext& context);
   // Puts the task back as if it had not been leased. Returns false if the attempt is not running.
-  [[nodiscard]] bool give_back(const AttemptId& attempt, const ApplyContext& context);
+  [[nodiscard]] bool undo_lease(const AttemptId& attempt, const ApplyContext& context);
   // Ends the attempt of a running task whose worker is lost.
-  void lose(Run& run, TaskNumber number, const ApplyContext& context);
+  void record_worker_lost(Run& run, TaskNumber number, const ApplyContext& context);
   // Resumes an attempt whose worker was considered lost but has come back. Returns false if that is
   // no longer possible, for example because another attempt has begun.
   [[nodiscard]] bool resume(Run& run, const AttemptId& attempt, const Worker& worker,
@@ -52,38 +54,38 @@ class TaskLifecycle {
   // Ends a task without a result, for example because it was cancelled. Returns the cost of doing
   // so, which grows with the number of dependencies. The caller must charge this cost to the
   // current command's work limit (RunLifecycle::spend()).
-  [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
-                                   const ApplyContext& context);
+  [[nodiscard]] uint64_t abort_task(Run& run, TaskNumber number, Verdict verdict,
+                                    const ApplyContext& context);
   // A cancelled or timed-out attempt keeps its resources and locks until its process has exited.
   // Releases them. Returns false if the attempt is not in that state (Run::stopping).
   [[nodiscard]] bool end_stopping(Run& run, const AttemptId& attempt);
   // Called when a task's timer fires. A task in backoff becomes ready to run again. For a running
   // task, the current attempt is recorded as timed out.
-  void run_due(Run& run, TaskNumber number, const ApplyContext& context);
+  void on_timer(Run& run, TaskNumber number, const ApplyContext& context);
   // Restores a kTask record from a snapshot. Returns false if it is malformed.
-  [[nodiscard]] bool restore(const ParsedTableKey& parts, std::string_view record);
+  [[nodiscard]] bool restore(const ParsedTableKey& parsed_key, std::string_view record);
 
  private:
   // The next four methods update only the in-memory indexes. They do not change the table, so views
   // into the table stay valid.
-  void enter(Run& run, const Task& task);
-  void leave(Run& run, const Task& task);
-  void wait_or_block(Run& run, const Task& task, RequirementClass& shape);
-  void release_followers(Run& run, TaskNumber ended, bool is_success);
+  void add_to_indexes(Run& run, const Task& task);
+  void remove_from_indexes(Run& run, const Task& task);
+  void enqueue_or_block(Run& run, const Task& task, RequirementClass& requirement_class);
+  void update_dependents(Run& run, TaskNumber ended, bool is_success);
 
-  void change(Run& run, const Task& task, const TaskStatus& next);
+  void set_status(Run& run, const Task& task, const TaskStatus& next);
   // Marks the task's newest attempt as cancelled while its process may still be running. The
   // attempt keeps its resources and locks until end_stopping().
   void begin_stopping(Run& run, TaskNumber number);
   // If `is_final` is set, a failure is not retried.
   ResultDisposition record_result(Run& run, const Task& task, const AttemptRecord& result,
                                   const ApplyContext& context, bool is_final = false);
-  void keep_last_try(const Run& run, TaskNumber number, const TaskStatus& task_status);
-  [[nodiscard]] std::string_view fitting(std::string_view text) const;
+  void archive_last_attempt(const Run& run, TaskNumber number, const TaskStatus& task_status);
+  [[nodiscard]] std::string_view text_if_fits(std::string_view text) const;
   [[nodiscard]] bool restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt);
 
   Table& table_;
-  DeadlineQueue& due_;
+  DeadlineQueue& timers_;
   SchedulerIndex& scheduler_;
   SuiteHistory& suites_;
 };

@@ -19,14 +19,14 @@ TEST_F(TaskLifecycleTest, a_second_result_for_the_same_task_attempt_is_ignored) 
   EXPECT_EQ(report(attempt, Verdict::kFailed), ResultDisposition::kKnown);
   EXPECT_EQ(run.record->counts.passed, 1u);
   EXPECT_EQ(worker.cpu_free(), 2u);
-  EXPECT_TRUE(run.pool->shapes.empty());
+  EXPECT_TRUE(run.pool->requirement_classes.empty());
 }
 
 TEST_F(TaskLifecycleTest, a_late_result_counts_only_until_another_attempt_begins) {
   const AttemptId early = lease(run, add(run), worker);
   const AttemptId late = lease(run, add(run), worker);
-  tasks.lose(run, early.task, next());
-  tasks.lose(run, late.task, next());
+  tasks.record_worker_lost(run, early.task, next());
+  tasks.record_worker_lost(run, late.task, next());
   lease(run, late.task, make_worker("v", 1));
   EXPECT_EQ(report(early, Verdict::kPassed), ResultDisposition::kCounted);
   EXPECT_EQ(report(late, Verdict::kPassed), ResultDisposition::kSuperseded);
@@ -40,7 +40,7 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_doubles) {
   for (const int64_t seconds : {1, 2, 4}) {
     EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
-    tasks.run_due(run, task, next());
+    tasks.on_timer(run, task, next());
     EXPECT_EQ(state_of(task), TaskState::kWaiting);
   }
   EXPECT_EQ(report(lease(run, task, worker), Verdict::kPassed), ResultDisposition::kCounted);
@@ -53,7 +53,7 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   for (const int64_t seconds : {2'000, 3'600, 3'600}) {
     EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
-    tasks.run_due(run, task, next());
+    tasks.on_timer(run, task, next());
   }
 }
 
@@ -63,8 +63,8 @@ TEST_F(TaskLifecycleTest, a_task_that_a_worker_gives_back_does_not_use_up_an_att
   const size_t records = table.size();
   const Sequence token = scheduler.task_status_of(run.number, task).last.token;
   const AttemptId again = lease(run, task, worker);
-  EXPECT_FALSE(tasks.give_back({run.number, task, token}, next()));
-  EXPECT_TRUE(tasks.give_back(again, next()));
+  EXPECT_FALSE(tasks.undo_lease({run.number, task, token}, next()));
+  EXPECT_TRUE(tasks.undo_lease(again, next()));
   EXPECT_EQ(scheduler.task_status_of(run.number, task).last.token, token);
   EXPECT_EQ(scheduler.task_status_of(run.number, task).tries, 1u);
   EXPECT_EQ(table.size(), records);
@@ -77,13 +77,13 @@ TEST_F(TaskLifecycleTest, a_failure_skips_only_the_dependents_that_require_succe
   EXPECT_EQ(run.record->counts.blocked, 2u);
   EXPECT_EQ(report(lease(run, first, worker), Verdict::kFailed), ResultDisposition::kCounted);
   EXPECT_EQ(run.waiting, 1u);
-  EXPECT_EQ(run.next_to_end(), needy);
+  EXPECT_EQ(run.next_task_to_abort(), needy);
 }
 
 TEST_F(TaskLifecycleTest, an_attempt_that_timed_out_keeps_its_lock_until_its_process_is_gone) {
   const TaskNumber task = add(run, {.locks = {"db"}, .time_limit = Duration::seconds(1)});
   const AttemptId attempt = lease(run, task, worker);
-  tasks.run_due(run, task, next());
+  tasks.on_timer(run, task, next());
   EXPECT_EQ(state_of(task), TaskState::kEnded);
   EXPECT_TRUE(run.pool->locks.contains("db"));
   EXPECT_TRUE(tasks.end_stopping(run, attempt));
@@ -97,12 +97,12 @@ TEST_F(TaskLifecycleTest, an_attempt_of_an_unknown_worker_is_not_restored) {
   const ParsedTableKey parts = {.kind = RecordKind::kTask,
                                 .run = run.number,
                                 .task = add(run),
-                                .part = TaskRecordKind::kStatus};
+                                .task_record_kind = TaskRecordKind::kStatus};
   EXPECT_FALSE(tasks.restore(
-      parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "v"}})));
-  EXPECT_FALSE(tasks.restore(parts, encoded(TaskStatus{.state = TaskState::kBlocked})));
+      parts, encode_record(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "v"}})));
+  EXPECT_FALSE(tasks.restore(parts, encode_record(TaskStatus{.state = TaskState::kBlocked})));
   EXPECT_TRUE(tasks.restore(
-      parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "w"}})));
+      parts, encode_record(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "w"}})));
   EXPECT_EQ(worker.running(), 1u);
 }
 

@@ -301,7 +301,7 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
     return code_from_bytes(state, command, {Stamp::from_millis(1), Index(++index)});
   };
   Submit submit{.run = name, .pool = name, .tasks = std::vector<Submit::Task>(40)};
-  submit.plan = {.retries = 2, .suite = name, .shared = payload};
+  submit.settings = {.retries = 2, .suite = name, .shared = payload};
   for (size_t at = 0; at < submit.tasks.size(); ++at) {
     submit.tasks[at] = {.name = task_name, .payload = payload, .family = name};
   }

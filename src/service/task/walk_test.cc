@@ -109,17 +109,17 @@ class Fleet {
     }
     const Answer answer =
         state_.query(FetchAssigned{.worker = worker, .after = last_[worker]}, now_);
-    const LeaseResult* const taken = std::get_if<LeaseResult>(&answer);
-    pushed_ += taken == nullptr ? 0 : taken->tasks.size();
+    const LeaseResult* const result = std::get_if<LeaseResult>(&answer);
+    pushed_ += result == nullptr ? 0 : result->tasks.size();
     begin(worker, answer);
   }
   void begin(const std::string& worker, const Answer& answer) {
-    const LeaseResult* const taken = std::get_if<LeaseResult>(&answer);
-    if (taken == nullptr) {
+    const LeaseResult* const result = std::get_if<LeaseResult>(&answer);
+    if (result == nullptr) {
       return;
     }
-    last_[worker] = taken->last;
-    for (const LeasedTask& lease : taken->tasks) {
+    last_[worker] = result->last;
+    for (const LeasedTask& lease : result->tasks) {
       const Process process = {std::string(lease.name.substr(0, 1)),
                                static_cast<uint64_t>(lease.name[1] - '0')};
       ASSERT_TRUE(processes_[worker].emplace(lease.attempt, process).second);

@@ -14,14 +14,14 @@ namespace quorate::service::task {
 // of the old process. The new process lists the attempts that it really has in its first LeaseTasks
 // command, and the other inherited attempts are then requeued.
 Answer WorkerCommandExecutor::run(const Register& command, const ApplyContext& context) {
-  const Worker* const before = scheduler_.find_worker(command.pool, command.worker);
-  if (before == nullptr && scheduler_.workers() >= limits::kTaskWorkersMax) {
+  const Worker* const existing = scheduler_.find_worker(command.pool, command.worker);
+  if (existing == nullptr && scheduler_.worker_count() >= limits::kTaskWorkersMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of workers");
   }
-  Worker& worker = scheduler_.find_or_make_worker(command.pool, command.worker);
+  Worker& worker = scheduler_.find_or_create_worker(command.pool, command.worker);
   Pool& pool = *worker.pool;
   const WorkerRecord old = *worker.record;
-  pool.rooms.erase(worker.room());
+  pool.push_workers.erase(worker.capacity_key());
   worker.record = OwnedVerb<WorkerRecord>({.instance = Sequence(context.index.value()),
                                            .cpu = command.cpu,
                                            .memory = command.memory,
@@ -38,8 +38,8 @@ Answer WorkerCommandExecutor::run(const Register& command, const ApplyContext& c
                                            .status = command.status,
                                            .attributes = command.attributes});
   pool.cpu += command.cpu - old.cpu;
-  extend(worker, context.at + command.lease);
-  ++pool.changes;
+  extend_lease(worker, context.at + command.lease);
+  ++pool.change_count;
   scheduler_.bump_wake_count();
   return RegisterResult{worker.record->instance};
 }
@@ -51,26 +51,26 @@ Answer WorkerCommandExecutor::run(const UpdateStatus& command, const ApplyContex
   }
   WorkerRecord record = *worker->record;
   record.status = command.status.value_or(record.status);
-  for (const WorkerAttribute& given : command.attributes) {
-    std::erase_if(record.attributes, [&](const auto& old) { return old.name == given.name; });
-    record.attributes.push_back(given);
+  for (const WorkerAttribute& attribute : command.attributes) {
+    std::erase_if(record.attributes, [&](const auto& old) { return old.name == attribute.name; });
+    record.attributes.push_back(attribute);
   }
-  if (const FieldError error = attributes_error(record.attributes); error.code != Code::kOk) {
+  if (const FieldError error = validate_attributes(record.attributes); error.code != Code::kOk) {
     return Status(error.code, std::string(error.text));
   }
   worker->record = OwnedVerb<WorkerRecord>(record);
-  extend(*worker, context.at + record.lease);
+  extend_lease(*worker, context.at + record.lease);
   return UpdateStatusResult{record.draining};
 }
 
-void WorkerCommandExecutor::extend(Worker& worker, Stamp lease_end) {
+void WorkerCommandExecutor::extend_lease(Worker& worker, Stamp lease_end) {
   const std::string key = worker_key(worker.pool->name, worker.name);
   if (worker.record->lease_end != Stamp()) {
-    due_.remove(worker.record->lease_end, key);
+    timers_.remove(worker.record->lease_end, key);
   }
   worker.record->lease_end = lease_end;
-  due_.add(lease_end, key);
-  scheduler_.touch(worker);
+  timers_.add(lease_end, key);
+  scheduler_.mark_dirty(worker);
 }
 
 // ---- leasing tasks to workers -------------------------------------------------------------------
@@ -80,35 +80,36 @@ Result<NewLeases> WorkerCommandExecutor::lease_tasks(const LeaseTasks& command,
   RETURN_IF_ERROR(scheduler_.find_instance(command.pool, command.worker, command.instance));
   Worker* const worker = scheduler_.find_worker(command.pool, command.worker);
   Pool& pool = *worker->pool;
-  extend(*worker, context.at + worker->record->lease);
+  extend_lease(*worker, context.at + worker->record->lease);
   if (command.number < worker->record->last_take) {
     return NewLeases{};  // a stale request: the worker has already sent a later take
   }
   worker->record->last_take = command.number;
-  pool.rooms.erase(worker->room());
+  pool.push_workers.erase(worker->capacity_key());
   worker->record->push = command.push;
-  pool.use(*worker, worker->cpu_used);
-  compare_held(command, *worker, context);
-  std::vector<AttemptId> given;
+  pool.set_cpu_used(*worker, worker->cpu_used);
+  reconcile_held_attempts(command, *worker, context);
+  std::vector<AttemptId> leased;
   std::set<RunNumber> runs;
   size_t bytes = 0;
-  for (uint64_t seen = 0; given.size() < command.limit && bytes < limits::kScanBytesMax &&
-                          seen < limits::kTaskShapesSeenMax && may_search();
-       seen += pool.shapes.size()) {
+  for (uint64_t classes_scanned = 0;
+       leased.size() < command.limit && bytes < limits::kScanBytesMax &&
+       classes_scanned < limits::kTaskShapesSeenMax && may_search();
+       classes_scanned += pool.requirement_classes.size()) {
     const std::optional<ChosenTask> choice =
-        choose(scheduler_, *worker, search_steps_, limits::kTaskSearchStepsHardMax);
+        choose_task(scheduler_, *worker, search_steps_, limits::kTaskSearchStepsHardMax);
     if (!choice.has_value()) {
       break;
     }
     for (const AttemptId& attempt :
-         lease_batch(*choice, *worker, command.limit - given.size(), context)) {
-      bytes += leased_bytes(scheduler_, attempt, runs);
-      given.push_back(attempt);
+         lease_batch(*choice, *worker, command.limit - leased.size(), context)) {
+      bytes += lease_response_bytes(scheduler_, attempt, runs);
+      leased.push_back(attempt);
     }
   }
   const uint64_t last = command.push ? worker->record->leases : 0;
-  push(command.pool, context);
-  return NewLeases{std::move(given), last};
+  push_tasks(command.pool, context);
+  return NewLeases{std::move(leased), last};
 }
 
 std::vector<AttemptId> WorkerCommandExecutor::lease_batch(const ChosenTask& choice, Worker& worker,
@@ -116,83 +117,85 @@ std::vector<AttemptId> WorkerCommandExecutor::lease_batch(const ChosenTask& choi
   Run& run = *scheduler_.find_run(choice.run);
   const Sequence token = run.next_sequence(context);
   ++worker.record->leases;
-  std::vector<AttemptId> given;
+  std::vector<AttemptId> leased;
   // Nothing may yield between the two readings, because a snapshot also adds to the table's steps.
-  const uint64_t before = table_.steps();
-  const std::vector<TaskNumber> batch = batch_of(scheduler_, choice, max);
-  const uint64_t steps = table_.steps() - before;
+  const uint64_t steps_before = table_.steps();
+  const std::vector<TaskNumber> batch = build_batch(scheduler_, choice, max);
+  const uint64_t steps = table_.steps() - steps_before;
   search_steps_ += steps + batch.size() * TaskLifecycle::kChangeSteps;
   scheduler_.yields().add(steps);
   for (const TaskNumber task : batch) {
     tasks_.lease(run, task, worker, token, context);
-    given.push_back({run.number, task, token});
+    leased.push_back({run.number, task, token});
   }
-  scheduler_.touch(run);
-  scheduler_.touch(worker);
+  scheduler_.mark_dirty(run);
+  scheduler_.mark_dirty(worker);
   scheduler_.bump_wake_count();
-  return given;
+  return leased;
 }
 
 // Leases waiting tasks to the pool's workers, beginning with the worker that has the most free
 // processors. One pass is enough: leasing only uses up tasks and resources, so a worker that gets
 // nothing now would get nothing in a second pass.
-void WorkerCommandExecutor::push(std::string_view pool_name, const ApplyContext& context) {
+void WorkerCommandExecutor::push_tasks(std::string_view pool_name, const ApplyContext& context) {
   const Pool* const found = scheduler_.find_pool(pool_name);
-  if (found == nullptr || found->order.empty() || found->rooms.empty()) {
+  if (found == nullptr || found->run_queue.empty() || found->push_workers.empty()) {
     return;
   }
   const Pool& pool = *found;
   // A task that needs no processor can still go to a worker whose processors are all busy.
-  const bool has_light = std::any_of(pool.shapes.begin(), pool.shapes.end(), [](const auto& each) {
-    return each.second.waiting > 0 && each.second.needs.cpu == 0;
-  });
-  scheduler_.yields().add(pool.shapes.size() / 4);
-  uint64_t left = limits::kTaskPushMax;
-  uint64_t seen = 0;
-  for (auto at = pool.rooms.begin();
-       at != pool.rooms.end() && left > 0 && seen < limits::kTaskShapesSeenMax &&
-       !pool.order.empty() && may_search();
-       seen += pool.shapes.size()) {
+  const bool has_zero_cpu_task = std::any_of(
+      pool.requirement_classes.begin(), pool.requirement_classes.end(), [](const auto& entry) {
+        return entry.second.waiting > 0 && entry.second.requirements.cpu == 0;
+      });
+  scheduler_.yields().add(pool.requirement_classes.size() / 4);
+  uint64_t batches_left = limits::kTaskPushMax;
+  uint64_t classes_scanned = 0;
+  for (auto at = pool.push_workers.begin();
+       at != pool.push_workers.end() && batches_left > 0 &&
+       classes_scanned < limits::kTaskShapesSeenMax && !pool.run_queue.empty() && may_search();
+       classes_scanned += pool.requirement_classes.size()) {
     scheduler_.yields().add(4);
-    const FreeCapacityKey room = *at;
-    Worker& worker = *scheduler_.find_worker(pool_name, room.worker);
-    if (worker.cpu_free() == 0 && !has_light) {
+    const FreeCapacityKey capacity_key = *at;
+    Worker& worker = *scheduler_.find_worker(pool_name, capacity_key.worker);
+    if (worker.cpu_free() == 0 && !has_zero_cpu_task) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
     const uint64_t held = worker.running();
     std::optional<ChosenTask> choice;
     if (std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax) {
-      choice = choose(scheduler_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
+      choice = choose_task(scheduler_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
     }
     if (!choice.has_value()) {
       ++at;
       continue;
     }
     (void)lease_batch(*choice, worker, limits::kTaskHeldMax - held, context);
-    --left;
-    at = pool.rooms.lower_bound(room);  // the lease has changed this worker's position in `rooms`
+    --batches_left;
+    at = pool.push_workers.lower_bound(
+        capacity_key);  // the lease has changed this worker's position in `push_workers`
   }
 }
 
 // Reconciles the worker's recorded attempts with the list that the worker has sent. If a recorded
 // attempt is missing from the list, the worker never received it, and the task is requeued. If the
 // list has an attempt that the cluster had declared lost, that attempt is resumed.
-void WorkerCommandExecutor::compare_held(const LeaseTasks& command, Worker& worker,
-                                         const ApplyContext& context) {
+void WorkerCommandExecutor::reconcile_held_attempts(const LeaseTasks& command, Worker& worker,
+                                                    const ApplyContext& context) {
   const std::set<AttemptId> held(command.held.begin(), command.held.end());
   for (const AttemptId& attempt : worker.attempts()) {
     if (held.contains(attempt) || MUTANT(task_forgets_held)) {
       continue;
     }
     end_stopping(attempt, context);
-    if (tasks_.give_back(attempt, context)) {
-      runs_.work(*scheduler_.find_run(attempt.run), context);
+    if (tasks_.undo_lease(attempt, context)) {
+      runs_.advance_run(*scheduler_.find_run(attempt.run), context);
     }
   }
   for (const AttemptId& attempt : held) {
     if (scheduler_.has_run(command.pool, attempt.run) &&
         tasks_.resume(*scheduler_.find_run(attempt.run), attempt, worker, context)) {
-      runs_.work(*scheduler_.find_run(attempt.run), context);
+      runs_.advance_run(*scheduler_.find_run(attempt.run), context);
     }
   }
 }
@@ -208,18 +211,19 @@ Answer WorkerCommandExecutor::run(const ReturnTasks& command, const ApplyContext
     }
     end_stopping(attempt, context);
     const std::string worker(scheduler_.task_status_of(attempt.run, attempt.task).last.worker);
-    if (!tasks_.give_back(attempt, context)) {
+    if (!tasks_.undo_lease(attempt, context)) {
       continue;
     }
     ++returned.count;
     Run& run = *scheduler_.find_run(attempt.run);
     if (command.unfit && runs.insert(attempt.run).second) {
       const Sequence instance = run.pool->workers.find(worker)->second.record->instance;
-      run.unfit[worker] = instance;
-      table_.put(unfit_key(run.number, worker),
-                 encoded(UnfitWorkerRecord{instance, worker + ": " + std::string(command.reason)}));
+      run.refusing_workers[worker] = instance;
+      table_.put(
+          unfit_key(run.number, worker),
+          encode_record(UnfitWorkerRecord{instance, worker + ": " + std::string(command.reason)}));
     }
-    runs_.work(run, context);
+    runs_.advance_run(run, context);
   }
   return returned;
 }
@@ -246,7 +250,7 @@ ResultDisposition WorkerCommandExecutor::report(std::string_view pool, const Tas
   }
   const ResultDisposition disposition = tasks_.report(*run, result, context);
   if (disposition == ResultDisposition::kCounted || disposition == ResultDisposition::kRepeated) {
-    runs_.work(*run, context);
+    runs_.advance_run(*run, context);
   }
   return disposition;
 }
@@ -254,7 +258,7 @@ ResultDisposition WorkerCommandExecutor::report(std::string_view pool, const Tas
 void WorkerCommandExecutor::end_stopping(const AttemptId& attempt, const ApplyContext& context) {
   Run* const run = scheduler_.find_run(attempt.run);
   if (run != nullptr && tasks_.end_stopping(*run, attempt)) {
-    runs_.work(*run, context);
+    runs_.advance_run(*run, context);
   }
 }
 
@@ -264,8 +268,8 @@ Answer WorkerCommandExecutor::run(const Drain& command, const ApplyContext&) {
     return no_such_worker();
   }
   worker->record->draining = !command.undo;
-  ++worker->pool->changes;
-  scheduler_.touch(*worker);
+  ++worker->pool->change_count;
+  scheduler_.mark_dirty(*worker);
   scheduler_.bump_wake_count();
   return DrainResult{worker->running()};
 }
@@ -275,51 +279,51 @@ Answer WorkerCommandExecutor::run(const Leave& command, const ApplyContext& cont
   if (worker == nullptr) {
     return no_such_worker();
   }
-  return LeaveResult{remove(*worker, context)};
+  return LeaveResult{remove_worker(*worker, context)};
 }
 
-void WorkerCommandExecutor::run_due(Worker& worker, const RenewedLeases& renewed,
-                                    const ApplyContext& context) {
+void WorkerCommandExecutor::on_lease_timer(Worker& worker, const RenewedLeases& renewed,
+                                           const ApplyContext& context) {
   const std::string key = worker_key(worker.pool->name, worker.name);
-  const auto lease_end = renewed.end_of(key, worker.record->lease, context.at);
+  const auto lease_end = renewed.expiry_of(key, worker.record->lease, context.at);
   if (lease_end.has_value() && !MUTANT(task_ignores_heartbeats)) {
-    extend(worker, *lease_end);
+    extend_lease(worker, *lease_end);
     return;
   }
   lost_workers_ = {lost_workers_.count + 1, std::string(worker.name),
                    std::string(worker.pool->name)};
-  remove(worker, context);
+  remove_worker(worker, context);
 }
 
 // Removes the worker, requeues its tasks unless they were cancelled, and returns how many tasks it
 // had. A task may become cancelled during the loop: the loss of one task can fail the whole run,
 // which cancels the run's other tasks.
-uint64_t WorkerCommandExecutor::remove(Worker& worker, const ApplyContext& context) {
+uint64_t WorkerCommandExecutor::remove_worker(Worker& worker, const ApplyContext& context) {
   const std::vector<AttemptId> lost = worker.attempts();
   for (const AttemptId& attempt : lost) {
     Run& run = *scheduler_.find_run(attempt.run);
     if (!tasks_.end_stopping(run, attempt)) {
-      tasks_.lose(run, attempt.task, context);
+      tasks_.record_worker_lost(run, attempt.task, context);
     }
-    runs_.work(run, context);
+    runs_.advance_run(run, context);
   }
-  runs_.spend(lost.size());
-  due_.remove(worker.record->lease_end, worker_key(worker.pool->name, worker.name));
-  scheduler_.forget(worker);
+  runs_.charge_steps(lost.size());
+  timers_.remove(worker.record->lease_end, worker_key(worker.pool->name, worker.name));
+  scheduler_.remove(worker);
   scheduler_.bump_wake_count();
   return lost.size();
 }
 
-bool WorkerCommandExecutor::restore(const ParsedTableKey& parts, std::string_view record) {
+bool WorkerCommandExecutor::restore(const ParsedTableKey& parsed_key, std::string_view record) {
   WorkerRecord stored;
   if (!read_value(record, stored) || stored.lease_end == Stamp::never()) {
     return false;
   }
-  Worker& worker = scheduler_.find_or_make_worker(parts.pool, parts.name);
+  Worker& worker = scheduler_.find_or_create_worker(parsed_key.pool, parsed_key.name);
   worker.record = OwnedVerb<WorkerRecord>(stored);
   worker.pool->cpu += stored.cpu;
-  worker.pool->use(worker, 0);
-  due_.add(stored.lease_end, worker_key(parts.pool, parts.name));
+  worker.pool->set_cpu_used(worker, 0);
+  timers_.add(stored.lease_end, worker_key(parsed_key.pool, parsed_key.name));
   return true;
 }
 

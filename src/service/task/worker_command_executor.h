@@ -31,12 +31,12 @@ struct LostWorkerStats {
 
 class WorkerCommandExecutor {
  public:
-  WorkerCommandExecutor(Table& table, DeadlineQueue& due, SchedulerIndex& scheduler,
+  WorkerCommandExecutor(Table& table, DeadlineQueue& timers, SchedulerIndex& scheduler,
                         TaskLifecycle& tasks, RunLifecycle& runs)
-      : table_(table), due_(due), scheduler_(scheduler), tasks_(tasks), runs_(runs) {}
+      : table_(table), timers_(timers), scheduler_(scheduler), tasks_(tasks), runs_(runs) {}
 
   // Must be called before each command, to renew its budget (limits::kTaskSearchStepsMax).
-  void begin() { search_steps_ = 0; }
+  void reset_search_budget() { search_steps_ = 0; }
   // Returns true if the current command may begin another search for a task.
   [[nodiscard]] bool may_search() const { return search_steps_ < limits::kTaskSearchStepsMax; }
   Answer run(const Register& command, const ApplyContext& context);
@@ -46,39 +46,41 @@ class WorkerCommandExecutor {
   Answer run(const Drain& command, const ApplyContext& context);
   Answer run(const Leave& command, const ApplyContext& context);
   // Leases tasks to the requesting worker, and then to the workers that receive tasks without
-  // polling. Returns only the requester's attempts; taken_of() turns them into the response.
+  // polling. Returns only the requester's attempts; make_lease_result() turns them into the
+  // response.
   [[nodiscard]] Result<NewLeases> lease_tasks(const LeaseTasks& command,
                                               const ApplyContext& context);
   // Leases waiting tasks to the workers that have asked to receive tasks without polling
   // (LeaseTasks::push).
-  void push(std::string_view pool_name, const ApplyContext& context);
+  void push_tasks(std::string_view pool_name, const ApplyContext& context);
   // Called when the expiry time in a worker's record has passed. Heartbeats do not update that
   // record, so the worker may still be alive. Extends the lease if `renewed` shows that the leader
   // received a heartbeat in time, and removes the worker otherwise.
-  void run_due(Worker& worker, const RenewedLeases& renewed, const ApplyContext& context);
+  void on_lease_timer(Worker& worker, const RenewedLeases& renewed, const ApplyContext& context);
   // Restores a kWorker record from a snapshot. Returns false if it is malformed.
-  [[nodiscard]] bool restore(const ParsedTableKey& parts, std::string_view record);
+  [[nodiscard]] bool restore(const ParsedTableKey& parsed_key, std::string_view record);
 
   [[nodiscard]] const LostWorkerStats& lost_workers() const { return lost_workers_; }
 
  private:
-  // Sets the expiry time of the worker's lease, and updates the entry in the timer queue (due_).
-  void extend(Worker& worker, Stamp lease_end);
+  // Sets the expiry time of the worker's lease, and updates the entry in the timer queue (timers_).
+  void extend_lease(Worker& worker, Stamp lease_end);
   // Leases to `worker` up to `max` tasks that can run in one process. Returns one AttemptId per
   // task.
   std::vector<AttemptId> lease_batch(const ChosenTask& choice, Worker& worker, size_t max,
                                      const ApplyContext& context);
-  void compare_held(const LeaseTasks& command, Worker& worker, const ApplyContext& context);
+  void reconcile_held_attempts(const LeaseTasks& command, Worker& worker,
+                               const ApplyContext& context);
   [[nodiscard]] ResultDisposition report(std::string_view pool, const TaskResult& result,
                                          const ApplyContext& context);
   // A cancelled or timed-out attempt keeps its resources until its process has exited. This
   // function then releases them. It may delete the attempt's Run, if a client has already dropped
   // that run.
   void end_stopping(const AttemptId& attempt, const ApplyContext& context);
-  uint64_t remove(Worker& worker, const ApplyContext& context);
+  uint64_t remove_worker(Worker& worker, const ApplyContext& context);
 
   Table& table_;
-  DeadlineQueue& due_;
+  DeadlineQueue& timers_;
   SchedulerIndex& scheduler_;
   TaskLifecycle& tasks_;
   RunLifecycle& runs_;

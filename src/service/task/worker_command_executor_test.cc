@@ -14,11 +14,11 @@ namespace {
 class WorkerCommandTest : public TaskComponentTest {
  protected:
   WorkerCommandTest() {
-    runs.begin();
+    runs.reset_step_budget();
     dispatcher.run(Register{.worker = "w", .cpu = 2}, next());
   }
   std::vector<AttemptId> lease_tasks(const LeaseTasks& command) {
-    return dispatcher.lease_tasks(command, next())->tasks;
+    return dispatcher.lease_tasks(command, next())->attempts;
   }
 
   RunLifecycle runs{table, due, scheduler, tasks};
@@ -44,7 +44,7 @@ TEST_F(WorkerCommandTest, a_task_is_pushed_to_the_worker_with_the_largest_number
   for (int count = 0; count < 4; ++count) {
     add(run);
   }
-  dispatcher.push(kDefaultPool, next());
+  dispatcher.push_tasks(kDefaultPool, next());
   EXPECT_EQ(scheduler.find_worker(kDefaultPool, "v")->running(), 3u);
   EXPECT_EQ(worker.running(), 1u);
 }
@@ -56,7 +56,7 @@ TEST_F(WorkerCommandTest, the_number_of_tasks_pushed_to_one_worker_is_limited) {
     task.expected = Duration::millis(1);
     add(run, task);
   }
-  dispatcher.push(kDefaultPool, next());
+  dispatcher.push_tasks(kDefaultPool, next());
   EXPECT_EQ(worker.running(), limits::kTaskHeldMax);
 }
 
@@ -71,8 +71,8 @@ class TaskSearch : public WorkerCommandTest {
     }
   }
   size_t take_in_same_entry(std::string_view name) {
-    dispatcher.begin();
-    return dispatcher.lease_tasks({.worker = name}, context)->tasks.size();
+    dispatcher.reset_search_budget();
+    return dispatcher.lease_tasks({.worker = name}, context)->attempts.size();
   }
 };
 
@@ -99,11 +99,11 @@ TEST_F(WorkerCommandTest, a_worker_without_heartbeats_is_removed_and_its_task_is
   lease_tasks({.worker = "w"});
   const std::string key = worker_key(kDefaultPool, "w");
   context.at = due.next();
-  dispatcher.run_due(worker, RenewedLeases({{key, Duration::seconds(1)}}), next());
+  dispatcher.on_lease_timer(worker, RenewedLeases({{key, Duration::seconds(1)}}), next());
   EXPECT_EQ(due.next(), context.at + Duration::seconds(9));
   context.at = due.next();
-  dispatcher.run_due(worker, RenewedLeases({}), next());
-  EXPECT_EQ(scheduler.workers(), 0u);
+  dispatcher.on_lease_timer(worker, RenewedLeases({}), next());
+  EXPECT_EQ(scheduler.worker_count(), 0u);
   EXPECT_EQ(dispatcher.lost_workers().last_name, "w");
   EXPECT_EQ(state_of(task), TaskState::kWaiting);
   EXPECT_TRUE(due.empty());
@@ -123,8 +123,8 @@ TEST_F(WorkerCommandTest, a_deleted_run_is_kept_until_its_last_running_task_repo
 }
 
 TEST_F(WorkerCommandTest, the_number_of_workers_per_group_is_limited) {
-  while (scheduler.workers() < limits::kTaskWorkersMax) {
-    make_worker(std::to_string(scheduler.workers()), 1);
+  while (scheduler.worker_count() < limits::kTaskWorkersMax) {
+    make_worker(std::to_string(scheduler.worker_count()), 1);
   }
   EXPECT_EQ(refusal_of(dispatcher.run(Register{.worker = "new"}, next())), Code::kQuotaExceeded);
   EXPECT_EQ(refusal_of(dispatcher.run(Register{.worker = "w"}, next())), Code::kOk);

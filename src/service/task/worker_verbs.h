@@ -49,7 +49,7 @@ inline constexpr Rule kHeld = {
     .max = limits::kTaskHeldMax,
     .text = "All attempts of the worker whose results have not been acknowledged yet.",
     .example = R"(["3-17-4711"])",
-    .each = &kAttempt};
+    .item_rule = &kAttempt};
 inline constexpr Rule kWorkerStatus = {
     .max = limits::kNameBytesMax,
     .text = "A status to show for the worker. It does not affect which tasks the worker gets.",
@@ -59,7 +59,8 @@ inline constexpr Rule kAttributes = {.max = limits::kTaskNeedsMax,
                                      .example = R"({"cpu_usage":"80"})",
                                      .word = "attribute"};
 
-[[nodiscard]] inline FieldError attributes_error(const std::vector<WorkerAttribute>& attributes) {
+[[nodiscard]] inline FieldError validate_attributes(
+    const std::vector<WorkerAttribute>& attributes) {
   size_t bytes = 0;
   for (const WorkerAttribute& attribute : attributes) {
     if (!is_utf8(attribute.name)) {
@@ -95,7 +96,7 @@ struct Register {
   static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
                                    .text = "Capabilities of the worker that tasks may require.",
                                    .example = R"(["linux","x86"])",
-                                   .each = &kNeedName};
+                                   .item_rule = &kNeedName};
   static constexpr Rule kLease = {
       .min = 1'000,
       .max = 3'600'000,
@@ -128,7 +129,7 @@ struct Register {
     io("status", self.status, kWorkerStatus);
     io("attributes", self.attributes, kAttributes);
   }
-  [[nodiscard]] FieldError error() const { return attributes_error(attributes); }
+  [[nodiscard]] FieldError error() const { return validate_attributes(attributes); }
   bool operator==(const Register&) const = default;
 };
 
@@ -153,7 +154,7 @@ struct UpdateStatus {
     io("status", self.status, kWorkerStatus);
     io("attributes", self.attributes, kAttributes);
   }
-  [[nodiscard]] FieldError error() const { return attributes_error(attributes); }
+  [[nodiscard]] FieldError error() const { return validate_attributes(attributes); }
   bool operator==(const UpdateStatus&) const = default;
 };
 
@@ -209,7 +210,7 @@ struct LeaseTasks {
   }
   // Blocked LeaseTasks calls are woken per worker, not per pool, because a task that fits one
   // worker may not fit another.
-  [[nodiscard]] std::string subject() const { return subject_of(kTakes, pool, worker); }
+  [[nodiscard]] std::string subject() const { return make_wait_key(kTakes, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] static bool is_empty(const LeaseResult& answer) {
     return answer.tasks.empty() && answer.last.none();
@@ -234,7 +235,7 @@ struct ReturnTasks {
   static constexpr Rule kAttempts = {.min = 1,
                                      .max = limits::kTaskHeldMax,
                                      .text = "Ids of the attempts, from the response to `take`.",
-                                     .each = &kAttempt};
+                                     .item_rule = &kAttempt};
 
   static constexpr Rule kUnfit = {
       .text =
@@ -260,11 +261,11 @@ struct ReturnTasks {
 };
 
 inline ReturnTasks LeaseTasks::undo(const LeaseResult& answer) const {
-  ReturnTasks back{.pool = pool};
+  ReturnTasks command{.pool = pool};
   for (const LeasedTask& lease : answer.tasks) {
-    back.attempts.push_back(lease.attempt);
+    command.attempts.push_back(lease.attempt);
   }
-  return back;
+  return command;
 }
 
 // Idempotent: a result that was already reported is acknowledged again, but counts only once.
@@ -413,7 +414,7 @@ struct FetchAssigned {
     io("instance", self.instance, kInstance);
     io("after", self.after, kAfter);
   }
-  [[nodiscard]] std::string subject() const { return subject_of(kLeases, pool, worker, after); }
+  [[nodiscard]] std::string subject() const { return make_wait_key(kLeases, pool, worker, after); }
   [[nodiscard]] static bool is_empty(const LeaseResult& answer) { return answer.tasks.empty(); }
   bool operator==(const FetchAssigned&) const = default;
 };

@@ -23,47 +23,49 @@ namespace json = boost::json;
 
 namespace {
 
-std::string printed(CommandContext& session, std::string_view value) {
-  return std::string(value) + (session.io().out_is_terminal ? "\n" : "");
+std::string format_value(CommandContext& context, std::string_view value) {
+  return std::string(value) + (context.io().out_is_terminal ? "\n" : "");
 }
 
-ExitCode get(CommandContext& session) {
-  const std::vector<std::string>& words = session.arguments().words;
-  return show(session, client::ask(session, cache::Get{words[0], words[1]}),
-              [&session](const cache::Entry& entry) { return printed(session, entry.value); });
+ExitCode get(CommandContext& context) {
+  const std::vector<std::string>& words = context.arguments().words;
+  return print_response(
+      context, client::call_verb(context, cache::Get{words[0], words[1]}),
+      [&context](const cache::Entry& entry) { return format_value(context, entry.value); });
 }
 
-ExitCode get_many(CommandContext& session) {
-  const std::vector<std::string>& words = session.arguments().words;
+ExitCode get_many(CommandContext& context) {
+  const std::vector<std::string>& words = context.arguments().words;
   const cache::GetMany verb{words[0], {words.begin() + 1, words.end()}};
-  const auto safe = [&session](std::string_view bytes) {
-    return session.io().out_is_terminal ? shown(bytes) : std::string(bytes);
+  const auto escape = [&context](std::string_view bytes) {
+    return context.io().out_is_terminal ? escape_for_terminal(bytes) : std::string(bytes);
   };
-  return show(session, client::ask(session, verb),
-              [&safe](const cache::EntryList::ClientForm& found) {
-                std::string lines;
-                for (const cache::Entry& entry : found.entries) {
-                  lines += safe(entry.key) + "\t" + safe(entry.value) + "\n";
-                }
-                return lines;
-              });
+  return print_response(context, client::call_verb(context, verb),
+                        [&escape](const cache::EntryList::ClientForm& found) {
+                          std::string lines;
+                          for (const cache::Entry& entry : found.entries) {
+                            lines += escape(entry.key) + "\t" + escape(entry.value) + "\n";
+                          }
+                          return lines;
+                        });
 }
 
-ExitCode load(CommandContext& session) {
-  const std::vector<std::string>& words = session.arguments().words;
+ExitCode load(CommandContext& context) {
+  const std::vector<std::string>& words = context.arguments().words;
   // The timeout of one request, after which the loop below retries. A request can take this long
   // because it blocks while another client is loading the same value.
   constexpr Duration kLoadTimeout = Duration::seconds(20);
-  client::HttpClient http = session.client_for(kLoadTimeout);
+  client::HttpClient http = context.blocking_client(kLoadTimeout);
   while (true) {
-    const auto answer =
-        client::ask(http, cache::Load{words[0], words[1]}, {.idempotent = true, .waits = true},
-                    passed(session, {"--lease"}, client::waiting_for(kLoadTimeout)));
+    const auto answer = client::call_verb(
+        http, cache::Load{words[0], words[1]}, {.idempotent = true, .is_blocking = true},
+        fields_from_flags(context, {"--lease"}, client::wait_field(kLoadTimeout)));
     if (!answer.ok() || !cache::Load::is_empty(*answer)) {
-      const ExitCode exit = show(session, answer, [&session](const cache::LoadResult& loaded) {
-        return loaded.load.none() ? printed(session, loaded.value)
-                                  : std::to_string(loaded.load.value()) + "\n";
-      });
+      const ExitCode exit =
+          print_response(context, answer, [&context](const cache::LoadResult& loaded) {
+            return loaded.load.none() ? format_value(context, loaded.value)
+                                      : std::to_string(loaded.load.value()) + "\n";
+          });
       if (answer.ok() && !answer->load.none()) {
         return ExitCode::kRefused;
       }
@@ -74,16 +76,16 @@ ExitCode load(CommandContext& session) {
 
 // Fills in the request from the arguments REGION KEY [VALUE|-], and sends it.
 template <class V>
-ExitCode write_value(CommandContext& session, V verb) {
-  const Result<std::string> value = read_value(session, 2);
+ExitCode write_value(CommandContext& context, V verb) {
+  const Result<std::string> value = read_value(context, 2);
   if (!value.ok()) {
-    return session.fail_input(value.status());
+    return context.fail_input(value.status());
   }
-  verb.region = session.arguments().words[0];
-  verb.key = session.arguments().words[1];
+  verb.region = context.arguments().words[0];
+  verb.key = context.arguments().words[1];
   verb.value = *value;
-  const auto answer = ask(session, verb, {"--ttl"});
-  const ExitCode exit = show(session, answer, [](const auto& written) {
+  const auto answer = call_verb(context, verb, {"--ttl"});
+  const ExitCode exit = print_response(context, answer, [](const auto& written) {
     return written.version == 0 ? "not stored: the key has another version\n" : "stored\n";
   });
   if (answer.ok() && answer->version == 0) {
@@ -92,38 +94,38 @@ ExitCode write_value(CommandContext& session, V verb) {
   return exit;
 }
 
-Result<uint64_t> number_in(const CommandContext& session, std::string_view flag) {
-  return parse_whole(session.arguments().value(flag).value_or("0"), flag);
+Result<uint64_t> number_flag(const CommandContext& context, std::string_view flag) {
+  return parse_whole(context.arguments().value(flag).value_or("0"), flag);
 }
 
-ExitCode put(CommandContext& session) { return write_value(session, cache::Put()); }
+ExitCode put(CommandContext& context) { return write_value(context, cache::Put()); }
 
-ExitCode cas(CommandContext& session) {
-  const Result<uint64_t> version = number_in(session, "--version");
+ExitCode cas(CommandContext& context) {
+  const Result<uint64_t> version = number_flag(context, "--version");
   if (!version.ok()) {
-    return session.fail_input(version.status());
+    return context.fail_input(version.status());
   }
-  return write_value(session, cache::Cas{.version = *version});
+  return write_value(context, cache::Cas{.version = *version});
 }
 
-ExitCode store(CommandContext& session) {
-  const Result<uint64_t> number = number_in(session, "--load");
+ExitCode store(CommandContext& context) {
+  const Result<uint64_t> number = number_flag(context, "--load");
   if (!number.ok()) {
-    return session.fail_input(number.status());
+    return context.fail_input(number.status());
   }
-  return write_value(session, cache::CompleteLoad{.load = cache::LoadAttemptId(*number)});
+  return write_value(context, cache::CompleteLoad{.load = cache::LoadAttemptId(*number)});
 }
 
-ExitCode put_many(CommandContext& session) {
-  const std::vector<std::string>& words = session.arguments().words;
+ExitCode put_many(CommandContext& context) {
+  const std::vector<std::string>& words = context.arguments().words;
   if (words.size() % 2 == 0) {
-    return session.usage_error("each key needs a value");
+    return context.usage_error("each key needs a value");
   }
   cache::PutMany verb{words[0]};
   for (size_t at = 1; at < words.size(); at += 2) {
     verb.items.push_back({words[at], words[at + 1]});
   }
-  return show(session, ask(session, verb), [](const cache::CountResult& stored) {
+  return print_response(context, call_verb(context, verb), [](const cache::CountResult& stored) {
     return "stored " + std::to_string(stored.count) + "\n";
   });
 }
@@ -137,11 +139,12 @@ std::string describe_backing(const cache::RegionInfo& region) {
   } else if (region.backing == Kind::kRedis) {
     text = "values are in the Redis server " + std::string(region.redis);
   }
-  return text +
-         (delay == Duration() ? "\n" : ", where they are saved after " + shown_span(delay) + "\n");
+  return text + (delay == Duration()
+                     ? "\n"
+                     : ", where they are saved after " + format_duration(delay) + "\n");
 }
 
-std::string shown_rate(uint64_t hits, uint64_t misses) {
+std::string format_hit_rate(uint64_t hits, uint64_t misses) {
   if (hits + misses == 0) {
     return "-";
   }
@@ -159,12 +162,12 @@ std::string describe(const cache::RegionInfo& region) {
       region.configured ? "" : "this keyspace has no cache settings; these are the defaults\n";
   text += describe_backing(region);
   text += "each node keeps at most " + std::to_string(region.entries_max) + " values and " +
-          std::to_string(region.bytes_max) + " bytes, evicted by " + word_for(region.eviction) +
+          std::to_string(region.bytes_max) + " bytes, evicted by " + enum_name(region.eviction) +
           "\n";
   if (region.ttl == Duration()) {
     text += "by default, values never expire\n";
   } else {
-    text += "by default, values are valid for " + shown_span(region.ttl) + "\n";
+    text += "by default, values are valid for " + format_duration(region.ttl) + "\n";
   }
   std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
                                                  "HITS", "MISSES", "HIT RATE", "EVICTED",
@@ -174,61 +177,62 @@ std::string describe(const cache::RegionInfo& region) {
     add_counts({node.node, node.entries, node.modified, node.exclusive, node.shared, node.invalid,
                 node.bytes, node.hits, node.misses},
                row);
-    row.push_back(shown_rate(node.hits, node.misses));
+    row.push_back(format_hit_rate(node.hits, node.misses));
     add_counts({node.evictions, node.invalidations, node.messages}, row);
   }
   return text + table(rows, 1);
 }
 
-ExitCode info(CommandContext& session) {
-  return show(session, ask(session, cache::Info{session.arguments().words[0]}), describe);
+ExitCode info(CommandContext& context) {
+  return print_response(context, call_verb(context, cache::Info{context.arguments().words[0]}),
+                        describe);
 }
 
 // Returns one row of "quorate cache ls": the statistics of a region, summed over all nodes.
 std::vector<std::string> summary_of(const std::string& name, const cache::RegionInfo& region) {
-  std::vector<std::string> row = {name, word_for(region.backing),
+  std::vector<std::string> row = {name, enum_name(region.backing),
                                   region.configured ? "own" : "default"};
-  cache::RegionUsageStats all;
+  cache::RegionUsageStats total;
   for (const cache::RegionUsageStats& node : region.nodes) {
-    all.entries += node.entries;
-    all.bytes += node.bytes;
-    all.hits += node.hits;
-    all.misses += node.misses;
+    total.entries += node.entries;
+    total.bytes += node.bytes;
+    total.hits += node.hits;
+    total.misses += node.misses;
   }
-  add_counts({all.entries, all.bytes, all.hits, all.misses}, row);
-  row.push_back(shown_rate(all.hits, all.misses));
+  add_counts({total.entries, total.bytes, total.hits, total.misses}, row);
+  row.push_back(format_hit_rate(total.hits, total.misses));
   return row;
 }
 
 // Lists the cache regions. Every keyspace can be used as a region, so this lists all keyspaces
 // except the Redis databases.
-ExitCode list(CommandContext& session) {
+ExitCode list(CommandContext& context) {
   std::vector<std::string> names;
-  const Status status = each_keyspace(session, [&names](const json::object& keyspace) {
+  const Status status = for_each_keyspace(context, [&names](const json::object& keyspace) {
     if (!keyspace.contains("database")) {
       names.push_back(get_bytes(keyspace, "name"));
     }
   });
   if (!status.ok()) {
-    return session.fail(status);
+    return context.fail(status);
   }
   std::vector<std::vector<std::string>> rows = {
       {"REGION", "BACKING", "SETTINGS", "VALUES", "BYTES", "HITS", "MISSES", "HIT RATE"}};
   for (const std::string& name : names) {
-    const auto answer = ask(session, cache::Info{name});
+    const auto answer = call_verb(context, cache::Info{name});
     // Ignore not_found: the keyspace was dropped after it had been listed.
     if (!answer.ok() && answer.status().code() != Code::kNotFound) {
-      return session.fail(answer.status());
+      return context.fail(answer.status());
     }
-    if (!session.json() && answer.ok()) {
+    if (!context.json() && answer.ok()) {
       rows.push_back(summary_of(name, *answer));
     } else if (answer.ok()) {
       json::object region = answer->body->tree.get_object();
       region["region"] = name;
-      session.print(json::serialize(region) + "\n");
+      context.print(json::serialize(region) + "\n");
     }
   }
-  session.print(session.json() ? "" : table(rows, 3));
+  context.print(context.json() ? "" : table(rows, 3));
   return ExitCode::kDone;
 }
 

@@ -13,8 +13,8 @@ namespace quorate::service {
 ServiceInfo describe_cache() {
   ServiceInfo info = describe_verbs<cache::Verbs>();
   info.make = make_machine<coherence::State>;
-  info.live_in_memory = [](const coherence::CacheFront& memory) -> ConsoleSummary {
-    const coherence::NodeCacheStats node = memory.stats();
+  info.cache_console_summary = [](const coherence::CacheFront& front) -> ConsoleSummary {
+    const coherence::NodeCacheStats node = front.stats();
     coherence::RegionStats sum;
     for (const auto& [region, stats] : node.regions) {
       sum.entries += stats.entries;
@@ -24,7 +24,7 @@ ServiceInfo describe_cache() {
     return {{{"entries", sum.entries},
              {"hits", sum.hits},
              {"misses", sum.misses},
-             {"delayed_writes", node.home.delayed}}};
+             {"delayed_writes", node.home.delayed_writes}}};
   };
   return info;
 }

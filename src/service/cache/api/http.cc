@@ -27,20 +27,20 @@ struct RouteContext {
 // Returns the region that the URL path names. The legacy routes name none, and use the default.
 std::string_view region_of(const Request& request) {
   constexpr size_t kRegionAndKey = 2;
-  if (request.parameters.size() < kRegionAndKey) {
+  if (request.path_parameters.size() < kRegionAndKey) {
     return kDefaultRegion;
   }
-  return request.parameter("region");
+  return request.path_parameter("region");
 }
 
 Status get(RouteContext& context, const Request& request, const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  const cache::Get verb{region_of(request), request.parameter("key")};
-  context.caches.call(verb, {.timeout = call->timeout, .caller = call->caller},
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
+  const cache::Get verb{region_of(request), request.path_parameter("key")};
+  context.caches.call(verb, {.timeout = options->timeout, .caller = options->caller},
                       [responder](const Result<cache::Entry>& entry, const AnswerOrigin& origin) {
                         if (!entry.ok()) {
-                          fail_from(responder, entry.status(), origin);
+                          fail_with_origin(responder, entry.status(), origin);
                           return;
                         }
                         Response response;
@@ -48,30 +48,31 @@ Status get(RouteContext& context, const Request& request, const Responder& respo
                         response.body = entry->value;
                         response.headers.emplace_back("Quorate-Version",
                                                       std::to_string(entry->version));
-                        add_origin(origin, response);
+                        add_origin_headers(origin, response);
                         responder.send(std::move(response));
                       });
   return Status::success();
 }
 
 Status put(RouteContext& context, const Request& request, const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
   const auto text = request.query_value("ttl");
   const Result<Duration> ttl = text ? parse_duration(*text, "ttl") : Result<Duration>(Duration());
   RETURN_IF_ERROR(ttl);
-  context.caches.call(cache::Put{region_of(request), request.parameter("key"), request.body, *ttl},
-                      {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                      sender_of<cache::PutResult>(responder, context.clock));
+  context.caches.call(
+      cache::Put{region_of(request), request.path_parameter("key"), request.body, *ttl},
+      {.timeout = options->timeout, .caller = options->caller, .key = options->key},
+      response_callback<cache::PutResult>(responder, context.clock));
   return Status::success();
 }
 
 Status remove(RouteContext& context, const Request& request, const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  context.caches.call(cache::Delete{region_of(request), {request.parameter("key")}},
-                      {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                      sender_of<cache::CountResult>(responder, context.clock));
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
+  context.caches.call(cache::Delete{region_of(request), {request.path_parameter("key")}},
+                      {.timeout = options->timeout, .caller = options->caller, .key = options->key},
+                      response_callback<cache::CountResult>(responder, context.clock));
   return Status::success();
 }
 
@@ -123,9 +124,9 @@ Result<std::string> with_string_value(std::string_view body) {
 }
 
 // The legacy route POST /cache, whose body is like {"key": "a", "value": "1", "ttl": "30s"}.
-Status put_old(RouteContext& context, const Request& request, const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
+Status legacy_put(RouteContext& context, const Request& request, const Responder& responder) {
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
   const Result<std::string> body = with_string_value(request.body);
   RETURN_IF_ERROR(body);
   Request converted = request;
@@ -136,8 +137,8 @@ Status put_old(RouteContext& context, const Request& request, const Responder& r
   cache::PutMany::Item::fields(item, input);
   RETURN_IF_ERROR(source.finish());
   context.caches.call(cache::Put{kDefaultRegion, item.key, item.value, item.ttl},
-                      {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                      sender_of<cache::PutResult>(responder, context.clock));
+                      {.timeout = options->timeout, .caller = options->caller, .key = options->key},
+                      response_callback<cache::PutResult>(responder, context.clock));
   return Status::success();
 }
 
@@ -176,14 +177,15 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
     {{Method::kPost, "/cache", kGroup, "Compatibility route: store a value in the default region.",
       kOldPut, BodyKind::kJson, R"({"key":"user-7","value":"ada"})", kStored, RouteAccess::kKnown,
       R"({"ttl":"10m"})"},
-     put_old},
+     legacy_put},
 };
 
 }  // namespace
 
-void bind_cache(const ServiceDependencies& parts, Router& router) {
-  cache::Caches& caches = verb::api_of<cache::Verbs>(parts.services);
-  add_routes(kRows, std::make_shared<RouteContext>(RouteContext{caches, parts.clock}), router);
+void bind_cache(const ServiceDependencies& dependencies, Router& router) {
+  cache::Caches& caches = verb::api_of<cache::Verbs>(dependencies.services);
+  add_routes(kRows, std::make_shared<RouteContext>(RouteContext{caches, dependencies.clock}),
+             router);
 }
 
 }  // namespace quorate::http

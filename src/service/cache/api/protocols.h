@@ -13,12 +13,12 @@ namespace quorate::http {
 // Adds the routes GET, PUT and DELETE /v1/caches/{region}/{key}, which work on raw values. Also
 // adds two routes for older clients, which use the default region: GET /cache/{key} and POST
 // /cache.
-void bind_cache(const ServiceDependencies& parts, Router& router);
+void bind_cache(const ServiceDependencies& dependencies, Router& router);
 
 }  // namespace quorate::http
 
 namespace quorate::resp {
 
-[[nodiscard]] std::span<const CommandSpec> cache_rows();
+[[nodiscard]] std::span<const CommandSpec> cache_resp_commands();
 
 }  // namespace quorate::resp

@@ -42,15 +42,15 @@ end
 return {'done', '0'}
 )";
 
-std::string padded(uint64_t number) {
+std::string zero_padded(uint64_t number) {
   constexpr size_t kDigits = 20;
   const std::string digits = std::to_string(number);
   return std::string(kDigits - digits.size(), '0') + digits;
 }
 
-std::string fence_of(const BackingStore::StoreRequest& access) {
-  return "quorate:fence:" + std::to_string(access.region.birth) + ":" +
-         std::to_string(slot_of(access.key));
+std::string fence_key_of(const BackingStore::StoreRequest& request) {
+  return "quorate:fence:" + std::to_string(request.region.created_at_micros) + ":" +
+         std::to_string(slot_of(request.key));
 }
 
 // Turns the reply of a script, or a connection error, into a Status.
@@ -81,74 +81,78 @@ Status status_of(const Status& status, const RedisReply& reply) {
 }  // namespace
 
 RedisBacking::~RedisBacking() {
-  for (auto& [address, link] : links_) {
-    link->close();
+  for (auto& [address, connection] : connections_) {
+    connection->close();
   }
 }
 
-RedisLink* RedisBacking::link_of(const Region& region) {
+RedisLink* RedisBacking::connection_for(const Region& region) {
   const std::string& address = region.settings.redis;
-  if (const auto found = links_.find(address); found != links_.end()) {
+  if (const auto found = connections_.find(address); found != connections_.end()) {
     return found->second.get();
   }
-  const auto parsed = service::cache::parse_redis(address);
+  const auto parsed = service::cache::parse_redis_url(address);
   if (!parsed.ok()) {
     return nullptr;
   }
-  return links_.emplace(address, std::make_shared<RedisLink>(world_, *parsed)).first->second.get();
+  return connections_.emplace(address, std::make_shared<RedisLink>(environment_, *parsed))
+      .first->second.get();
 }
 
-Status RedisBacking::ready(const Region& region) {
-  const RedisLink* const link = link_of(region);
-  if (link == nullptr) {
+Status RedisBacking::check_ready(const Region& region) {
+  const RedisLink* const connection = connection_for(region);
+  if (connection == nullptr) {
     return Status(Code::kInternal, "the stored address of the Redis server is invalid");
   }
-  return link->ready();
+  return connection->check_ready();
 }
 
-void RedisBacking::load(const StoreRequest& access, Loaded done) {
-  if (const Status status = ready(access.region); !status.ok()) {
+void RedisBacking::load(const StoreRequest& request, Loaded done) {
+  if (const Status status = check_ready(request.region); !status.ok()) {
     done(status, {});
     return;
   }
-  const std::string fence = fence_of(access);
-  const std::string number = padded(access.number);
+  const std::string fence_key = fence_key_of(request);
+  const std::string fencing_token = zero_padded(request.fencing_token);
   const std::string max = std::to_string(limits::kValueBytesMax);
-  link_of(access.region)
-      ->call({"EVAL", kLoadScript, "2", access.key, fence, number, max},
+  connection_for(request.region)
+      ->call({"EVAL", kLoadScript, "2", request.key, fence_key, fencing_token, max},
              [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
                const Status outcome = status_of(status, reply);
                if (!outcome.ok()) {
                  // A load changes no value, so even after a broken connection it is safe to retry.
                  const Code code = outcome.code();
-                 const bool is_final = code == Code::kTooLarge || code == Code::kPreconditionFailed;
-                 if (is_final) {
+                 const bool is_permanent =
+                     code == Code::kTooLarge || code == Code::kPreconditionFailed;
+                 if (is_permanent) {
                    done(outcome, {});
                  } else {
                    done(Status(Code::kUnavailable, outcome.message()), {});
                  }
                  return;
                }
-               int64_t left = 0;
-               const bool found = reply.items.size() == 3 && read_whole(reply.items[2], left);
+               int64_t ttl_millis = 0;
+               const bool found =
+                   reply.items.size() == 3 && parse_whole_number(reply.items[2], ttl_millis);
                done(Status(),
                     {found, found ? std::string_view(reply.items[1]) : std::string_view(),
-                     left < 0 ? Duration() : Duration::millis(std::max<int64_t>(left, 1))});
+                     ttl_millis < 0 ? Duration()
+                                    : Duration::millis(std::max<int64_t>(ttl_millis, 1))});
              });
 }
 
-void RedisBacking::save(const StoreRequest& access, const Value& value, Saved done) {
-  if (const Status status = ready(access.region); !status.ok()) {
+void RedisBacking::save(const StoreRequest& request, const Value& value, Saved done) {
+  if (const Status status = check_ready(request.region); !status.ok()) {
     done(status, false);
     return;
   }
-  const std::string fence = fence_of(access);
-  const std::string number = padded(access.number);
+  const std::string fence_key = fence_key_of(request);
+  const std::string fencing_token = zero_padded(request.fencing_token);
   const std::string ttl =
-      std::to_string(value.left == Duration() ? 0 : std::max<int64_t>(value.left.millis(), 1));
-  link_of(access.region)
-      ->call({"EVAL", kSaveScript, "2", access.key, fence, number, value.found ? "set" : "remove",
-              value.value, ttl},
+      std::to_string(value.ttl == Duration() ? 0 : std::max<int64_t>(value.ttl.millis(), 1));
+  connection_for(request.region)
+      ->call({"EVAL", kSaveScript, "2", request.key, fence_key, fencing_token,
+              value.found ? "set" : "remove", value.value, ttl},
              [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
                const Status outcome = status_of(status, reply);
                done(outcome, outcome.ok() && reply.items.size() == 2 && reply.items[1] == "1");

@@ -18,22 +18,22 @@ namespace quorate::server {
 
 class RedisBacking final : public service::cache::BackingStore {
  public:
-  explicit RedisBacking(const RedisLink::Environment& world) : world_(world) {}
+  explicit RedisBacking(const RedisLink::Environment& environment) : environment_(environment) {}
   ~RedisBacking() override;
   RedisBacking(const RedisBacking&) = delete;
   RedisBacking& operator=(const RedisBacking&) = delete;
 
-  [[nodiscard]] Status ready(const service::cache::Region& region) override;
-  void load(const StoreRequest& access, Loaded done) override;
-  void save(const StoreRequest& access, const Value& value, Saved done) override;
+  [[nodiscard]] Status check_ready(const service::cache::Region& region) override;
+  void load(const StoreRequest& request, Loaded done) override;
+  void save(const StoreRequest& request, const Value& value, Saved done) override;
 
  private:
   // Returns the connection to the region's server. It is null only for an invalid address, which
   // Regions::configure() does not accept.
-  [[nodiscard]] RedisLink* link_of(const service::cache::Region& region);
+  [[nodiscard]] RedisLink* connection_for(const service::cache::Region& region);
 
-  const RedisLink::Environment world_;
-  std::map<std::string, std::shared_ptr<RedisLink>, std::less<>> links_;  // by address
+  const RedisLink::Environment environment_;
+  std::map<std::string, std::shared_ptr<RedisLink>, std::less<>> connections_;  // by address
 };
 
 }  // namespace quorate::server

@@ -17,7 +17,7 @@ namespace {
 constexpr int64_t kReplyBytesMax = 512LL * 1024 * 1024;  // the maximum size of a Redis string
 constexpr int64_t kReplyItemsMax = 1'000;
 
-std::optional<std::string_view> take_line(std::string_view& bytes) {
+std::optional<std::string_view> consume_line(std::string_view& bytes) {
   const size_t end = bytes.find("\r\n");
   if (end == std::string_view::npos) {
     return std::nullopt;
@@ -28,14 +28,14 @@ std::optional<std::string_view> take_line(std::string_view& bytes) {
 }
 
 // Parses an item that is not an array.
-ParseStatus take_item(char kind, std::string_view text, std::string_view& bytes,
-                      RedisReply& reply) {
+ParseStatus consume_item(char kind, std::string_view text, std::string_view& bytes,
+                         RedisReply& reply) {
   if (kind == '+' || kind == '-' || kind == ':') {
     reply.items.emplace_back(text);
     return ParseStatus::kWhole;
   }
   int64_t size = 0;
-  if (kind != '$' || !read_whole(text, size) || size > kReplyBytesMax) {
+  if (kind != '$' || !parse_whole_number(text, size) || size > kReplyBytesMax) {
     return ParseStatus::kWrong;
   }
   if (size < 0) {
@@ -53,12 +53,12 @@ ParseStatus take_item(char kind, std::string_view text, std::string_view& bytes,
 
 }  // namespace
 
-ParseStatus take_reply(std::string_view& bytes, RedisReply& reply) {
+ParseStatus consume_reply(std::string_view& bytes, RedisReply& reply) {
   reply = {};
   std::string_view rest = bytes;
-  int64_t left = 1;
-  for (bool is_first = true; left > 0; --left) {
-    const std::optional<std::string_view> line = take_line(rest);
+  int64_t items_left = 1;
+  for (bool is_first = true; items_left > 0; --items_left) {
+    const std::optional<std::string_view> line = consume_line(rest);
     if (!line.has_value()) {
       return ParseStatus::kPart;
     }
@@ -66,16 +66,16 @@ ParseStatus take_reply(std::string_view& bytes, RedisReply& reply) {
       return ParseStatus::kWrong;
     }
     if (is_first && line->front() == '*') {
-      if (!read_whole(line->substr(1), left) || left > kReplyItemsMax) {
+      if (!parse_whole_number(line->substr(1), items_left) || items_left > kReplyItemsMax) {
         return ParseStatus::kWrong;
       }
       // The array header is not an item, so compensate for the --left at the end of this iteration.
-      ++left;
+      ++items_left;
     } else {
       reply.is_error = is_first && line->front() == '-';
-      const ParseStatus taken = take_item(line->front(), line->substr(1), rest, reply);
-      if (taken != ParseStatus::kWhole) {
-        return taken;
+      const ParseStatus parse_status = consume_item(line->front(), line->substr(1), rest, reply);
+      if (parse_status != ParseStatus::kWhole) {
+        return parse_status;
       }
     }
     is_first = false;
@@ -84,9 +84,9 @@ ParseStatus take_reply(std::string_view& bytes, RedisReply& reply) {
   return ParseStatus::kWhole;
 }
 
-void write_command(const std::vector<std::string_view>& words, std::string& out) {
-  out += '*' + std::to_string(words.size()) + "\r\n";
-  for (const std::string_view word : words) {
+void write_command(const std::vector<std::string_view>& arguments, std::string& out) {
+  out += '*' + std::to_string(arguments.size()) + "\r\n";
+  for (const std::string_view word : arguments) {
     out += '$' + std::to_string(word.size()) + "\r\n";
     out += word;
     out += "\r\n";
@@ -104,34 +104,34 @@ constexpr Duration kConnectPause = Duration::millis(500);
 
 }  // namespace
 
-Status RedisLink::unreachable() const {
-  return {Code::kUnavailable,
-          "the Redis server at " + address_.shown() + " cannot be reached: " + problem_};
+Status RedisLink::unreachable_error() const {
+  return {Code::kUnavailable, "the Redis server at " + address_.to_redacted_string() +
+                                  " cannot be reached: " + last_error_};
 }
 
-Status RedisLink::ready() const {
-  if (state_ != State::kUp && !problem_.empty()) {
-    return unreachable();
+Status RedisLink::check_ready() const {
+  if (state_ != State::kUp && !last_error_.empty()) {
+    return unreachable_error();
   }
   return Status();
 }
 
-void RedisLink::call(const std::vector<std::string_view>& words, Done done) {
-  if (const Status status = ready(); !status.ok()) {
+void RedisLink::call(const std::vector<std::string_view>& arguments, Done done) {
+  if (const Status status = check_ready(); !status.ok()) {
     done(status, {});
     return;
   }
-  if (calls_.size() >= limits::kPendingRequestsMax) {
+  if (pending_calls_.size() >= limits::kPendingRequestsMax) {
     done(Status(Code::kResourceExhausted, "too many requests to the Redis server are pending"), {});
     return;
   }
-  write_command(words, unsent_);
-  calls_.push_back({std::move(done), world_.clock.now() + kCallTimeout});
-  watch();
+  write_command(arguments, unsent_);
+  pending_calls_.push_back({std::move(done), environment_.clock.now() + kCallTimeout});
+  arm_timeout_timer();
   if (state_ == State::kIdle) {
     connect();
   } else {
-    write();
+    maybe_send();
   }
 }
 
@@ -144,24 +144,24 @@ void RedisLink::close() {
 
 void RedisLink::connect() {
   state_ = State::kConnecting;
-  const auto resolver = std::make_shared<tcp::resolver>(world_.io);
-  const auto is_old = [self = shared_from_this(), connection = ++connection_] {
-    return self->connection_ != connection;
+  const auto resolver = std::make_shared<tcp::resolver>(environment_.io);
+  const auto is_stale = [self = shared_from_this(), generation = ++generation_] {
+    return self->generation_ != generation;
   };
   // The connection attempt needs its own timeout, because the kernel would keep trying for minutes.
   // The timeouts of pending calls do not suffice, because no calls are accepted during a reconnect.
-  world_.timer.start(world_.clock.now() + kCallTimeout, [weak = weak_from_this(),
-                                                         connection = connection_] {
+  environment_.timer.start(environment_.clock.now() + kCallTimeout, [weak = weak_from_this(),
+                                                                     generation = generation_] {
     const auto self = weak.lock();
-    if (self != nullptr && self->connection_ == connection && self->state_ == State::kConnecting) {
+    if (self != nullptr && self->generation_ == generation && self->state_ == State::kConnecting) {
       self->fail("it does not respond");
     }
   });
   resolver->async_resolve(
       address_.host, std::to_string(address_.port),
-      [this, resolver, is_old](const boost::system::error_code& error,
-                               const tcp::resolver::results_type& found) {
-        if (is_old()) {
+      [this, resolver, is_stale](const boost::system::error_code& error,
+                                 const tcp::resolver::results_type& found) {
+        if (is_stale()) {
           return;
         }
         if (error) {
@@ -169,12 +169,12 @@ void RedisLink::connect() {
         }
         asio::async_connect(
             socket_, found,
-            [this, is_old](const boost::system::error_code& refused, const tcp::endpoint&) {
-              if (is_old()) {
+            [this, is_stale](const boost::system::error_code& connect_error, const tcp::endpoint&) {
+              if (is_stale()) {
                 return;
               }
-              if (refused) {
-                fail(refused.message());
+              if (connect_error) {
+                fail(connect_error.message());
               } else {
                 log_in();
               }
@@ -189,47 +189,47 @@ void RedisLink::log_in() {
   socket_.set_option(tcp::no_delay(true), ignored);
   const std::string database = std::to_string(address_.database);
   write_command({"SELECT", database}, sending_);
-  expect([](RedisLink& self) { self.begin(); });
+  expect_login_reply([](RedisLink& self) { self.on_logged_in(); });
   if (!address_.password.empty()) {
-    std::vector<std::string_view> words = {"AUTH"};
+    std::vector<std::string_view> arguments = {"AUTH"};
     if (!address_.user.empty()) {
-      words.push_back(address_.user);
+      arguments.push_back(address_.user);
     }
-    words.push_back(address_.password);
+    arguments.push_back(address_.password);
     std::string command;
-    write_command(words, command);
+    write_command(arguments, command);
     sending_.insert(0, command);
-    expect([](RedisLink&) {});
+    expect_login_reply([](RedisLink&) {});
   }
   send();
   read();
 }
 
-// Registers `then` as the handler for the reply to a login command (AUTH or SELECT). That reply
+// Registers `on_reply` as the handler for the reply to a login command (AUTH or SELECT). That reply
 // arrives before the replies to all queued calls. An error reply closes the connection.
-void RedisLink::expect(void (*then)(RedisLink&)) {
-  calls_.push_front(
-      {[weak = weak_from_this(), then](const Status& status, const RedisReply& reply) {
+void RedisLink::expect_login_reply(void (*on_reply)(RedisLink&)) {
+  pending_calls_.push_front(
+      {[weak = weak_from_this(), on_reply](const Status& status, const RedisReply& reply) {
          const auto self = weak.lock();
          if (status.ok() && self != nullptr) {
            if (reply.is_error) {
              self->fail(reply.items.front());
            } else {
-             then(*self);
+             on_reply(*self);
            }
          }
        },
-       world_.clock.now() + kCallTimeout});
+       environment_.clock.now() + kCallTimeout});
 }
 
-void RedisLink::begin() {
+void RedisLink::on_logged_in() {
   state_ = State::kUp;
-  up_since_ = world_.clock.now();
-  problem_.clear();
-  write();
+  up_since_ = environment_.clock.now();
+  last_error_.clear();
+  maybe_send();
 }
 
-void RedisLink::write() {
+void RedisLink::maybe_send() {
   if (state_ == State::kUp && sending_.empty() && !unsent_.empty()) {
     sending_.swap(unsent_);
     send();
@@ -238,25 +238,25 @@ void RedisLink::write() {
 
 void RedisLink::send() {
   asio::async_write(socket_, asio::buffer(sending_),
-                    [self = shared_from_this(), connection = connection_](
+                    [self = shared_from_this(), generation = generation_](
                         const boost::system::error_code& error, size_t) {
-                      if (self->connection_ != connection) {
+                      if (self->generation_ != generation) {
                         return;
                       }
                       self->sending_.clear();
                       if (error) {
                         self->fail(error.message());
                       } else {
-                        self->write();
+                        self->maybe_send();
                       }
                     });
 }
 
 void RedisLink::read() {
-  socket_.async_read_some(asio::buffer(piece_),
-                          [self = shared_from_this(), connection = connection_](
+  socket_.async_read_some(asio::buffer(read_buffer_),
+                          [self = shared_from_this(), generation = generation_](
                               const boost::system::error_code& error, size_t size) {
-                            if (self->connection_ != connection) {
+                            if (self->generation_ != generation) {
                               return;
                             }
                             if (error) {
@@ -269,24 +269,25 @@ void RedisLink::read() {
 
 void RedisLink::on_bytes(size_t size) {
   const auto self = shared_from_this();  // a callback may release the last other reference
-  received_.append(piece_.data(), size);
+  received_.append(read_buffer_.data(), size);
   std::string bytes = std::exchange(received_, {});
   std::string_view rest = bytes;
-  const uint64_t connection = connection_;
+  const uint64_t generation = generation_;
   RedisReply reply;
-  ParseStatus taken = ParseStatus::kPart;
-  while (connection == connection_ && (taken = take_reply(rest, reply)) == ParseStatus::kWhole) {
-    if (calls_.empty()) {
+  ParseStatus parse_status = ParseStatus::kPart;
+  while (generation == generation_ &&
+         (parse_status = consume_reply(rest, reply)) == ParseStatus::kWhole) {
+    if (pending_calls_.empty()) {
       return fail("it sent a response without a request");
     }
-    Done done = std::move(calls_.front().done);
-    calls_.pop_front();
+    Done done = std::move(pending_calls_.front().done);
+    pending_calls_.pop_front();
     done(Status(), reply);
   }
-  if (connection != connection_) {
+  if (generation != generation_) {
     return;
   }
-  if (taken == ParseStatus::kWrong) {
+  if (parse_status == ParseStatus::kWrong) {
     return fail("it does not speak the Redis protocol");
   }
   // A long reply arrives in many pieces. The buffer is moved, because copying it for each piece
@@ -303,28 +304,29 @@ void RedisLink::on_bytes(size_t size) {
 
 // Checks periodically whether the oldest call has timed out, because a server that hangs does not
 // close its connections.
-void RedisLink::watch() {
-  if (is_watched_) {
+void RedisLink::arm_timeout_timer() {
+  if (is_timer_armed_) {
     return;
   }
-  is_watched_ = true;
-  world_.timer.start(world_.clock.now() + kTimeoutCheckInterval, [weak = weak_from_this()] {
-    const auto self = weak.lock();
-    if (self == nullptr) {
-      return;
-    }
-    self->is_watched_ = false;
-    if (!self->calls_.empty()) {
-      if (self->calls_.front().deadline <= self->world_.clock.now()) {
-        self->fail("it does not respond");
-      } else {
-        self->watch();
-      }
-    }
-  });
+  is_timer_armed_ = true;
+  environment_.timer.start(
+      environment_.clock.now() + kTimeoutCheckInterval, [weak = weak_from_this()] {
+        const auto self = weak.lock();
+        if (self == nullptr) {
+          return;
+        }
+        self->is_timer_armed_ = false;
+        if (!self->pending_calls_.empty()) {
+          if (self->pending_calls_.front().deadline <= self->environment_.clock.now()) {
+            self->fail("it does not respond");
+          } else {
+            self->arm_timeout_timer();
+          }
+        }
+      });
 }
 
-void RedisLink::fail(const std::string& why) {
+void RedisLink::fail(const std::string& reason) {
   if (state_ == State::kClosed) {
     return;
   }
@@ -332,27 +334,27 @@ void RedisLink::fail(const std::string& why) {
   // Reconnect immediately only if the connection had worked for a while. If the server rejects the
   // password or has too many clients, every new connection fails at once, and reconnecting without
   // a pause would be a busy loop.
-  const bool was_good = was_up && world_.clock.now() - up_since_ >= kConnectPause;
-  ++connection_;
+  const bool was_stable = was_up && environment_.clock.now() - up_since_ >= kConnectPause;
+  ++generation_;
   state_ = State::kIdle;
-  problem_ = why;
+  last_error_ = reason;
   boost::system::error_code ignored;
   socket_.close(ignored);
-  socket_ = tcp::socket(world_.io);
+  socket_ = tcp::socket(environment_.io);
   unsent_.clear();
   sending_.clear();
   received_.clear();
-  const Status status = unreachable();
+  const Status status = unreachable_error();
   const Status outcome = was_up ? Status(Code::kUnknownOutcome, status.message()) : status;
-  world_.timer.start(
-      world_.clock.now() + (was_good ? Duration() : kConnectPause),
-      [weak = weak_from_this(), connection = connection_] {
+  environment_.timer.start(
+      environment_.clock.now() + (was_stable ? Duration() : kConnectPause),
+      [weak = weak_from_this(), generation = generation_] {
         const auto self = weak.lock();
-        if (self != nullptr && self->connection_ == connection && self->state_ == State::kIdle) {
+        if (self != nullptr && self->generation_ == generation && self->state_ == State::kIdle) {
           self->connect();
         }
       });
-  for (Call& call : std::exchange(calls_, {})) {
+  for (Call& call : std::exchange(pending_calls_, {})) {
     call.done(outcome, {});
   }
 }

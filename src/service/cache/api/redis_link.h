@@ -36,9 +36,9 @@ struct RedisReply {
 
 enum class ParseStatus : uint8_t { kWhole, kPart, kWrong };
 // Removes one reply from the front of the bytes, if it is complete.
-[[nodiscard]] ParseStatus take_reply(std::string_view& bytes, RedisReply& reply);
+[[nodiscard]] ParseStatus consume_reply(std::string_view& bytes, RedisReply& reply);
 
-void write_command(const std::vector<std::string_view>& words, std::string& out);
+void write_command(const std::vector<std::string_view>& arguments, std::string& out);
 
 class RedisLink : public std::enable_shared_from_this<RedisLink> {
  public:
@@ -49,12 +49,12 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
     const env::Clock& clock;
   };
 
-  RedisLink(const Environment& world, service::cache::RedisAddress address)
-      : world_(world), address_(std::move(address)), socket_(world.io) {}
+  RedisLink(const Environment& environment, service::cache::RedisAddress address)
+      : environment_(environment), address_(std::move(address)), socket_(environment.io) {}
 
-  void call(const std::vector<std::string_view>& words, Done done);
+  void call(const std::vector<std::string_view>& arguments, Done done);
   // Fails while the link is reconnecting after an error. Calls are rejected during that time.
-  [[nodiscard]] Status ready() const;
+  [[nodiscard]] Status check_ready() const;
   // Fails all pending calls and closes the connection for good. Socket and timer callbacks that run
   // later do nothing.
   void close();
@@ -68,29 +68,29 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
 
   void connect();
   void log_in();
-  void expect(void (*then)(RedisLink&));
-  void begin();
-  void write();
+  void expect_login_reply(void (*on_reply)(RedisLink&));
+  void on_logged_in();
+  void maybe_send();
   void send();
   void read();
   void on_bytes(size_t size);
-  void watch();
-  void fail(const std::string& why);
-  [[nodiscard]] Status unreachable() const;
+  void arm_timeout_timer();
+  void fail(const std::string& reason);
+  [[nodiscard]] Status unreachable_error() const;
 
-  const Environment world_;
+  const Environment environment_;
   const service::cache::RedisAddress address_;
   boost::asio::ip::tcp::socket socket_;
   State state_ = State::kIdle;
   Instant up_since_;
-  uint64_t connection_ = 0;  // a generation number; callbacks of earlier connections do nothing
-  std::string problem_;      // why the last connection ended; empty if there is no problem
+  uint64_t generation_ = 0;  // a generation number; callbacks of earlier connections do nothing
+  std::string last_error_;   // why the last connection ended; empty if there is no problem
   std::string unsent_;
   std::string sending_;
-  std::deque<Call> calls_;  // in the order of their responses
+  std::deque<Call> pending_calls_;  // in the order of their responses
   std::string received_;
-  std::array<char, 64 * 1024> piece_ = {};
-  bool is_watched_ = false;
+  std::array<char, 64 * 1024> read_buffer_ = {};
+  bool is_timer_armed_ = false;
 };
 
 }  // namespace quorate::server

@@ -55,7 +55,7 @@ TEST(redis_link, an_unresponsive_server_is_retried_repeatedly) {
     EXPECT_TRUE(timer.fire()) << "after " << second << " s nobody would try again";
   }
   EXPECT_EQ(outcome.code(), Code::kUnavailable);
-  EXPECT_EQ(link->ready().code(), Code::kUnavailable);
+  EXPECT_EQ(link->check_ready().code(), Code::kUnavailable);
   link->close();
 }
 

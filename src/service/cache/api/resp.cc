@@ -22,16 +22,16 @@ namespace cache = service::cache;
 using state::AnswerOrigin;
 using AcceptResult = Session::AcceptResult;
 
-cache::Caches& caches_of(Client& client) { return client.context().of<cache::Verbs>(); }
+cache::Caches& caches_of(Client& client) { return client.context().api_of<cache::Verbs>(); }
 
-verb::CallOptions reading(const Client& client) {
+verb::CallOptions read_call_options(const Client& client) {
   const kv::ReadOptions options = client.read_options();
   return {.caller = options.caller, .mode = options.mode};
 }
 
 // CACHE.GET region key [VERSION]; with VERSION it returns the value and its version, for CACHE.CAS
 AcceptResult get(Client& client, Arguments arguments) {
-  const bool wants_version = arguments.size() == 4 && is_word(arguments[3], "version");
+  const bool wants_version = arguments.size() == 4 && equals_ignore_case(arguments[3], "version");
   if (arguments.size() > 3 && !wants_version) {
     return client.refuse("ERR syntax error");
   }
@@ -39,12 +39,12 @@ AcceptResult get(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  caches_of(client).call(cache::Get{arguments[1], arguments[2]}, reading(client),
-                         [place = place_of(client, *ticket), wants_version](
+  caches_of(client).call(cache::Get{arguments[1], arguments[2]}, read_call_options(client),
+                         [target = reply_target_of(client, *ticket), wants_version](
                              const Result<cache::Entry>& entry, const AnswerOrigin& origin) {
-                           place.report_if_timed_out(entry, origin, RequestKind::kCache);
+                           target.report_if_timed_out(entry, origin, RequestKind::kCache);
                            if (entry.ok()) {
-                             place.finish([&](ReplyWriter& reply) {
+                             target.finish([&](ReplyWriter& reply) {
                                if (wants_version) {
                                  reply.array(2);
                                }
@@ -54,9 +54,9 @@ AcceptResult get(Client& client, Arguments arguments) {
                                }
                              });
                            } else if (entry.status().reason() == Reason::kNoSuchKey) {
-                             place.finish([](ReplyWriter& reply) { reply.null(); });
+                             target.finish([](ReplyWriter& reply) { reply.null(); });
                            } else {
-                             place.fail(entry.status());
+                             target.fail(entry.status());
                            }
                          });
   return AcceptResult::kYes;
@@ -69,14 +69,14 @@ AcceptResult get_many(Client& client, Arguments arguments) {
     return AcceptResult::kLater;
   }
   cache::GetMany verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
-  caches_of(client).call(verb, reading(client),
-                         [place = place_of(client, *ticket), count = verb.keys.size()](
+  caches_of(client).call(verb, read_call_options(client),
+                         [target = reply_target_of(client, *ticket), count = verb.keys.size()](
                              const Result<cache::EntryList>& entries, const AnswerOrigin& origin) {
-                           place.report_if_timed_out(entries, origin, RequestKind::kCache);
+                           target.report_if_timed_out(entries, origin, RequestKind::kCache);
                            if (!entries.ok()) {
-                             return place.fail(entries.status());
+                             return target.fail(entries.status());
                            }
-                           place.finish([&](ReplyWriter& reply) {
+                           target.finish([&](ReplyWriter& reply) {
                              reply.array(count);
                              for (const cache::Entry& entry : entries->entries) {
                                if (entry.version == 0) {
@@ -91,16 +91,16 @@ AcceptResult get_many(Client& client, Arguments arguments) {
 }
 
 template <class V>
-AcceptResult write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
+AcceptResult send_write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
   const std::optional<ReplyTicket> ticket = client.begin_write({}, keys);
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
   caches_of(client).call(verb, call_options(client),
-                         [place = place_of(client, *ticket)](
+                         [target = reply_target_of(client, *ticket)](
                              const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
-                           place.report_if_timed_out(answer, origin, RequestKind::kCache);
-                           place.finish([&](ReplyWriter& reply) {
+                           target.report_if_timed_out(answer, origin, RequestKind::kCache);
+                           target.finish([&](ReplyWriter& reply) {
                              if (answer.ok()) {
                                ReplyFieldSink::write(verb::AnyAnswerRef(*answer), V::kVerb.reply,
                                                      reply);
@@ -115,10 +115,10 @@ AcceptResult write(Client& client, const V& verb, const std::vector<std::string_
 // CACHE.PUT region key value [TTL ms]; CACHE.CAS region key value [VERSION n] [TTL ms];
 // CACHE.STORE region key value load [TTL ms], where `load` is the token from CACHE.LOAD
 template <class V>
-AcceptResult write_one(Client& client, Arguments arguments) {
+AcceptResult write_single_key(Client& client, Arguments arguments) {
   // Insert the word "value" before the value, which clients pass as the third positional argument.
-  // The value may be empty, so V declares it as an optional field, and read_words() expects the
-  // name of an optional field before its value.
+  // The value may be empty, so V declares it as an optional field, and parse_arguments() expects
+  // the name of an optional field before its value.
   constexpr bool kHasLoad = std::same_as<V, cache::CompleteLoad>;
   std::vector<std::string_view> words = {arguments[1], arguments[2]};
   if (kHasLoad) {
@@ -127,16 +127,16 @@ AcceptResult write_one(Client& client, Arguments arguments) {
   words.insert(words.end(), {"value", arguments[3]});
   words.insert(words.end(), arguments.begin() + (kHasLoad ? 5 : 4), arguments.end());
   V verb;
-  if (const Status status = read_words(words, verb); !status.ok()) {
+  if (const Status status = parse_arguments(words, verb); !status.ok()) {
     return client.refuse("ERR " + status.message());
   }
-  return write(client, verb, {verb.key});
+  return send_write(client, verb, {verb.key});
 }
 
 // CACHE.DELETE region key [key ...]
 AcceptResult remove(Client& client, Arguments arguments) {
   const cache::Delete verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
-  return write(client, verb, verb.keys);
+  return send_write(client, verb, verb.keys);
 }
 
 // CACHE.PUTMANY region key value [key value ...]
@@ -150,7 +150,7 @@ AcceptResult put_many(Client& client, Arguments arguments) {
     verb.items.push_back({arguments[at], arguments[at + 1], {}});
     keys.push_back(arguments[at]);
   }
-  return write(client, verb, keys);
+  return send_write(client, verb, keys);
 }
 
 // CACHE.CASMANY region key value version [key value version ...]
@@ -159,7 +159,7 @@ AcceptResult cas_many(Client& client, Arguments arguments) {
   std::vector<std::string_view> keys;
   for (size_t at = 2; at + 2 < arguments.size(); at += 3) {
     uint64_t version = 0;
-    if (!read_whole(arguments[at + 2], version)) {
+    if (!parse_whole_number(arguments[at + 2], version)) {
       return client.refuse("ERR the version must be a whole number");
     }
     verb.items.push_back({arguments[at], arguments[at + 1], version, {}});
@@ -168,7 +168,7 @@ AcceptResult cas_many(Client& client, Arguments arguments) {
   if (arguments.size() != 2 + 3 * keys.size()) {
     return client.refuse("ERR wrong number of arguments for 'cache.casmany' command");
   }
-  return write(client, verb, keys);
+  return send_write(client, verb, keys);
 }
 
 constexpr std::string_view kSince = "7.0.15";
@@ -183,14 +183,14 @@ constexpr CommandSpec kCacheCommands[] = {
     {"cache.getmany", -3, kReadFlags, 2, -1, 1, "cache", kSince,
      "Returns the current values of several keys.", get_many},
     {"cache.put", -4, kChange, 2, 2, 1, "cache", kSince,
-     "Stores a value, with an optional TTL in milliseconds.", write_one<cache::Put>},
+     "Stores a value, with an optional TTL in milliseconds.", write_single_key<cache::Put>},
     {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSince,
      "Stores a value if the key has the given VERSION. Without VERSION, the key must have no "
      "value. Returns 1 if the value was stored.",
-     write_one<cache::Cas>},
+     write_single_key<cache::Cas>},
     {"cache.store", -5, kChange, 2, 2, 1, "cache", kSince,
      "Stores a value with the load token from cache.load, unless the key has changed since.",
-     write_one<cache::CompleteLoad>},
+     write_single_key<cache::CompleteLoad>},
     {"cache.putmany", -4, kChange, 2, -2, 2, "cache", kSince, "Stores several values.", put_many},
     {"cache.casmany", -5, kChange, 2, -3, 3, "cache", kSince,
      "Stores each value if its key has the given version; version 0 means no value.", cas_many},
@@ -200,6 +200,6 @@ constexpr CommandSpec kCacheCommands[] = {
 
 }  // namespace
 
-std::span<const CommandSpec> cache_rows() { return kCacheCommands; }
+std::span<const CommandSpec> cache_resp_commands() { return kCacheCommands; }
 
 }  // namespace quorate::resp

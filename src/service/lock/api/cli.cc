@@ -162,19 +162,20 @@ namespace {
 // Sends a command that may wait for a lock. If the wait is cut off, because the node stops or the
 // connection breaks, the command is sent again with the remaining wait time.
 template <class V>
-client::ResponseOrError<V> ask_for_hold(CommandContext& session, const V& verb) {
+client::ResponseOrError<V> call_with_wait(CommandContext& context, const V& verb) {
   const Result<Duration> wait =
-      parse_span(session.arguments().value("--wait").value_or("0"), "--wait");
+      parse_duration_flag(context.arguments().value("--wait").value_or("0"), "--wait");
   RETURN_IF_ERROR(wait);
   const client::LeaseClock::time_point end = client::LeaseClock::now() + client::nanos(*wait);
-  for (Duration left = *wait;; left = client::left_until(end)) {
-    client::HttpClient http = session.client_for(left);
-    client::HttpRequest how = client::with_key();
-    how.waits = true;
-    const client::ExtraFields waits =
-        left == Duration() ? client::ExtraFields() : client::waiting_for(left);
-    auto answer = client::ask(http, verb, how, passed(session, {"--domain", "--lease"}, waits));
-    if (!http.is_wait_cut() || client::left_until(end) == Duration()) {
+  for (Duration remaining = *wait;; remaining = client::time_until(end)) {
+    client::HttpClient http = context.blocking_client(remaining);
+    client::HttpRequest request = client::with_idempotency_key();
+    request.is_blocking = true;
+    const client::ExtraFields wait_fields =
+        remaining == Duration() ? client::ExtraFields() : client::wait_field(remaining);
+    auto answer = client::call_verb(
+        http, verb, request, fields_from_flags(context, {"--domain", "--lease"}, wait_fields));
+    if (!http.was_wait_interrupted() || client::time_until(end) == Duration()) {
       return answer;
     }
     std::this_thread::sleep_for(kPauseBetweenWaits);
@@ -183,20 +184,20 @@ client::ResponseOrError<V> ask_for_hold(CommandContext& session, const V& verb) 
 
 // Runs Upgrade or Downgrade. The two arguments are the name of the lock and its owner.
 template <class V>
-ExitCode change_mode(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
-  const auto answer = ask_for_hold(session, V{{.owner = arguments.words[1]}, arguments.words[0]});
+ExitCode change_mode(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  const auto answer = call_with_wait(context, V{{.owner = arguments.words[1]}, arguments.words[0]});
   if (!answer.ok()) {
-    return fail_to_take(session, answer.status(), Names(arguments.words).first(1));
+    return report_acquire_failure(context, answer.status(), Names(arguments.words).first(1));
   }
-  return show(session, answer, [](const lock::AcquireResult& held) {
-    return "token " + std::to_string(held.token.value()) + "\n";
+  return print_response(context, answer, [](const lock::AcquireResult& acquired) {
+    return "token " + std::to_string(acquired.token.value()) + "\n";
   });
 }
 
 }  // namespace
 
-std::string new_owner() {
+std::string new_owner_name() {
   std::array<char, 256> host{};
   if (gethostname(host.data(), host.size() - 1) != 0) {
     host[0] = '\0';
@@ -205,24 +206,24 @@ std::string new_owner() {
          client::new_idempotency_key().substr(0, 8);
 }
 
-ExitCode fail_to_take(CommandContext& session, const Status& status, Names names) {
+ExitCode report_acquire_failure(CommandContext& context, const Status& status, Names names) {
   const bool is_busy =
       status.code() == Code::kTimeout || status.code() == Code::kPreconditionFailed;
   std::string text = status.message();
   for (const std::string& name : is_busy ? names : Names()) {
-    const std::string holders = holders_of(session, name);
+    const std::string holders = describe_holders(context, name);
     if (!holders.empty()) {
-      text +=
-          "; " + (names.size() == 1 ? std::string() : shown(name) + " is ") + "held by " + holders;
+      text += "; " + (names.size() == 1 ? std::string() : escape_for_terminal(name) + " is ") +
+              "held by " + holders;
     }
   }
-  const ExitCode exit = session.fail(status.saying(std::move(text)));
+  const ExitCode exit = context.fail(status.with_message(std::move(text)));
   const bool is_refusal = status.code() == Code::kTimeout || status.code() == Code::kDeadlock;
   return is_refusal ? ExitCode::kRefused : exit;
 }
 
-Result<LockItems> items_of(const CommandContext& session, Names names) {
-  const Arguments& arguments = session.arguments();
+Result<LockItems> items_of(const CommandContext& context, Names names) {
+  const Arguments& arguments = context.arguments();
   lock::Acquire::Item kind = {.mode = arguments.has("--shared") ? lock::Mode::kShared
                                                                 : lock::Mode::kExclusive};
   if (arguments.has("--shared") && arguments.has("--permits")) {
@@ -246,51 +247,51 @@ Result<LockItems> items_of(const CommandContext& session, Names names) {
   return items;
 }
 
-ExitCode lock_acquire(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
-  const Result<LockItems> items = items_of(session, arguments.words);
+ExitCode lock_acquire(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  const Result<LockItems> items = items_of(context, arguments.words);
   if (!items.ok()) {
-    return session.usage_error(items.status().message());
+    return context.usage_error(items.status().message());
   }
-  const std::string owner = arguments.value("--owner").value_or(new_owner());
+  const std::string owner = arguments.value("--owner").value_or(new_owner_name());
   const auto answer =
-      ask_for_hold(session, lock::Acquire{.who = {.owner = owner},
-                                          .items = *items,
-                                          .lease = Duration::millis(lock::kLeasePresetMillis)});
+      call_with_wait(context, lock::Acquire{.owner = {.owner = owner},
+                                            .items = *items,
+                                            .lease = Duration::millis(lock::kLeasePresetMillis)});
   if (!answer.ok()) {
-    return fail_to_take(session, answer.status(), arguments.words);
+    return report_acquire_failure(context, answer.status(), arguments.words);
   }
-  return show(session, answer, [&](const lock::AcquireResult& taken) {
-    return "token " + std::to_string(taken.token.value()) + "\towner " + owner + "\n";
+  return print_response(context, answer, [&](const lock::AcquireResult& acquired) {
+    return "token " + std::to_string(acquired.token.value()) + "\towner " + owner + "\n";
   });
 }
 
-ExitCode lock_upgrade(CommandContext& session) { return change_mode<lock::Upgrade>(session); }
-ExitCode lock_downgrade(CommandContext& session) { return change_mode<lock::Downgrade>(session); }
+ExitCode lock_upgrade(CommandContext& context) { return change_mode<lock::Upgrade>(context); }
+ExitCode lock_downgrade(CommandContext& context) { return change_mode<lock::Downgrade>(context); }
 
-ExitCode lock_release(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
-  lock::Release release = {.who = {.owner = arguments.words[1]},
+ExitCode lock_release(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
+  lock::Release release = {.owner = {.owner = arguments.words[1]},
                            .name = arguments.words[0],
                            .count = arguments.has("--all") ? 0U : 1U};
   if (const auto text = arguments.value("--token")) {
     const Result<uint64_t> token = parse_whole(*text, "--token");
     if (!token.ok()) {
-      return session.usage_error(token.status().message());
+      return context.usage_error(token.status().message());
     }
     if (*token == 0) {  // in a Release command, token 0 would match any hold
-      return session.fail(Status(Code::kInvalidArgument, std::string(lock::kNoToken)));
+      return context.fail(Status(Code::kInvalidArgument, std::string(lock::kNoToken)));
     }
     release.token = Token(*token);
   }
-  return show(session, ask(session, release, {"--domain"}),
-              [](const lock::ReleaseResult& released) {
-                const uint64_t left = released.left;
-                if (left == 0) {
-                  return std::string("released\n");
-                }
-                return "still held " + std::to_string(left) + " time(s)\n";
-              });
+  return print_response(context, call_verb(context, release, {"--domain"}),
+                        [](const lock::ReleaseResult& released) {
+                          const uint64_t remaining = released.left;
+                          if (remaining == 0) {
+                            return std::string("released\n");
+                          }
+                          return "still held " + std::to_string(remaining) + " time(s)\n";
+                        });
 }
 
 // ---- inspecting ---------------------------------------------------------------------------------
@@ -306,7 +307,7 @@ constexpr Duration kSilence = Duration::seconds(15);
 
 std::string mode_of(const lock::LockSummary& lock) {
   if (lock.limit == 0) {
-    return word_for(lock.mode);
+    return enum_name(lock.mode);
   }
   return std::to_string(lock.used) + "/" + std::to_string(lock.limit);
 }
@@ -319,12 +320,12 @@ std::string holder_of(const lock::LockSummary& lock) {
   if (lock.holders == 0) {
     return "-";
   }
-  return shown(lock.owner) + others;
+  return escape_for_terminal(lock.owner) + others;
 }
 
-std::string seconds_of(Duration span) {
-  return std::to_string(span.millis() / 1'000) + "." + std::to_string(span.millis() % 1'000 / 100) +
-         " s";
+std::string format_seconds(Duration duration) {
+  return std::to_string(duration.millis() / 1'000) + "." +
+         std::to_string(duration.millis() % 1'000 / 100) + " s";
 }
 
 // Returns the time since `stamp` by the local clock, which may be slightly behind the cluster's.
@@ -336,19 +337,20 @@ Duration time_since(Stamp stamp) {
 
 std::string describe_details(const std::string& name,
                              const DecodedResponse<lock::LockDetails>& lock) {
-  std::string text = shown(name) + ": " + std::to_string(lock.holder_count) + " holder(s), " +
-                     std::to_string(lock.waiter_count) + " waiter(s)";
+  std::string text = escape_for_terminal(name) + ": " + std::to_string(lock.holder_count) +
+                     " holder(s), " + std::to_string(lock.waiter_count) + " waiter(s)";
   if (lock.limit != 0) {
     text += ", " + std::to_string(lock.used) + " of " + std::to_string(lock.limit) + " permits";
   }
   text += "\n";
-  for (const lock::Holder& who : lock.holders) {
-    text += "  holds  " + word_for(who.mode) + "  " + shown(who.owner) + "  token " +
-            std::to_string(who.token.value()) + "  for " + seconds_of(time_since(who.since)) + "\n";
+  for (const lock::Holder& holder : lock.holders) {
+    text += "  holds  " + enum_name(holder.mode) + "  " + escape_for_terminal(holder.owner) +
+            "  token " + std::to_string(holder.token.value()) + "  for " +
+            format_seconds(time_since(holder.since)) + "\n";
   }
-  for (const lock::Waiter& who : lock.waiters) {
-    text += "  waits  " + word_for(who.mode) + "  " + shown(who.owner) + "  for at most " +
-            seconds_of(lock.left_until(who.deadline)) + "\n";
+  for (const lock::Waiter& waiter : lock.waiters) {
+    text += "  waits  " + enum_name(waiter.mode) + "  " + escape_for_terminal(waiter.owner) +
+            "  for at most " + format_seconds(lock.time_until(waiter.deadline)) + "\n";
   }
   return text;
 }
@@ -357,16 +359,17 @@ std::string describe_details(const std::string& name,
 // read from the JSON of the response.
 std::string describe_owner(const std::string& name,
                            const DecodedResponse<lock::OwnerDetails>& owner) {
-  const json::object& more = owner.body->tree.get_object();
-  const auto left = Duration::millis(static_cast<int64_t>(get_number(more, "lease_left_ms")));
-  std::string text = name + ": lease " + seconds_of(owner.lease) + "; expires within " +
-                     seconds_of(left) + " if it is not renewed\n";
-  for (const lock::HeldLock& held : owner.held) {
-    text += "  holds  " + word_for(held.mode) + "  " + shown(held.name) + "  token " +
-            std::to_string(held.token.value()) + "\n";
+  const json::object& fields = owner.body->tree.get_object();
+  const auto remaining =
+      Duration::millis(static_cast<int64_t>(get_number(fields, "lease_left_ms")));
+  std::string text = name + ": lease " + format_seconds(owner.lease) + "; expires within " +
+                     format_seconds(remaining) + " if it is not renewed\n";
+  for (const lock::HeldLock& acquired : owner.held) {
+    text += "  holds  " + enum_name(acquired.mode) + "  " + escape_for_terminal(acquired.name) +
+            "  token " + std::to_string(acquired.token.value()) + "\n";
   }
-  for (const json::value& each : get_list(get_object(more, "wait"), "locks")) {
-    text += "  waits  " + shown(get_bytes(each.as_object(), "name")) + "\n";
+  for (const json::value& each : get_list(get_object(fields, "wait"), "locks")) {
+    text += "  waits  " + escape_for_terminal(get_bytes(each.as_object(), "name")) + "\n";
   }
   return text;
 }
@@ -374,28 +377,29 @@ std::string describe_owner(const std::string& name,
 // Splits the stream of a watch into lines, and prints them.
 class LockWatchPrinter {
  public:
-  LockWatchPrinter(CommandContext& session, uint64_t max) : session_(session), left_(max) {}
+  LockWatchPrinter(CommandContext& context, uint64_t max) : context_(context), remaining_(max) {}
 
   // Returns false when enough events were printed.
-  bool handle_chunk(std::string_view piece) {
-    rest_ += piece;
+  bool handle_chunk(std::string_view chunk) {
+    rest_ += chunk;
     for (size_t end = rest_.find('\n'); end != std::string::npos; end = rest_.find('\n')) {
       const std::string line = rest_.substr(0, end);
       rest_.erase(0, end + 1);
-      moved_ = true;
-      if (!show_line(line)) {
+      made_progress_ = true;
+      if (!print_line(line)) {
         return false;
       }
     }
     return true;
   }
-  void begin_again() { rest_.clear(); }
-  [[nodiscard]] bool is_enough() const { return left_ == 0; }
-  [[nodiscard]] bool moved() { return std::exchange(moved_, false); }
+  void reset_buffer() { rest_.clear(); }
+  [[nodiscard]] bool is_limit_reached() const { return remaining_ == 0; }
+  [[nodiscard]] bool take_progress_flag() { return std::exchange(made_progress_, false); }
 
  private:
-  bool show_line(const std::string& line) {
-    const auto event = client::received<lock::LockSummary>(client::parse_body(line, "a node"));
+  bool print_line(const std::string& line) {
+    const auto event =
+        client::decode_response<lock::LockSummary>(client::parse_body(line, "a node"));
     std::string type;
     if (event.ok()) {
       type = get_bytes(event->body->tree.get_object(), "type");
@@ -403,11 +407,11 @@ class LockWatchPrinter {
     if (type != "lock" && type != "free") {
       return true;
     }
-    session_.print(session_.json() ? line + "\n" : describe(type, *event));
-    return --left_ > 0;
+    context_.print(context_.json() ? line + "\n" : describe(type, *event));
+    return --remaining_ > 0;
   }
   static std::string describe(const std::string& type, const lock::LockSummary& event) {
-    const std::string name = shown(event.name);
+    const std::string name = escape_for_terminal(event.name);
     if (type == "free") {
       return "free\t" + name + "\n";
     }
@@ -416,38 +420,40 @@ class LockWatchPrinter {
            std::to_string(event.token.value()) + "\n";
   }
 
-  CommandContext& session_;
-  uint64_t left_;
+  CommandContext& context_;
+  uint64_t remaining_;
   std::string rest_;
-  bool moved_ = false;
+  bool made_progress_ = false;
 };
 
 }  // namespace
 
-std::string holders_of(CommandContext& session, std::string_view name) {
+std::string describe_holders(CommandContext& context, std::string_view name) {
   const lock::Info info = {.name = name};
-  const auto lock = client::received<lock::LockDetails>(client::body_of(session.call_once(
-      client::call_of(info.kVerb, client::RequestFields(info), {}, domain_of(session)))));
+  const auto lock = client::decode_response<lock::LockDetails>(
+      client::body_of(context.call_once(client::make_http_request(
+          info.kVerb, client::RequestFields(info), {}, domain_field(context)))));
   if (!lock.ok() || lock->holders.empty()) {
     return "";
   }
   const uint64_t count = lock->holder_count;
-  return shown(lock->holders.front().owner) +
+  return escape_for_terminal(lock->holders.front().owner) +
          (count > 1 ? " and " + std::to_string(count - 1) + " more" : "");
 }
 
 // Lists the locks in use, and fetches page after page until the list is complete.
-ExitCode lock_list(CommandContext& session) {
+ExitCode lock_list(CommandContext& context) {
   std::string prefix;
-  if (!session.arguments().words.empty()) {
-    prefix = session.arguments().words[0];
+  if (!context.arguments().words.empty()) {
+    prefix = context.arguments().words[0];
   }
   std::vector<std::vector<std::string>> rows = {{"NAME", "MODE", "HELD BY", "WAITING", "TOKEN"}};
   std::string after;
   for (bool more = true; more;) {
-    const auto page = ask(session, lock::List{.prefix = prefix, .after = after}, {"--domain"});
-    if (const Status status = print_items(session, page, "locks"); !status.ok()) {
-      return session.fail(status);
+    const auto page =
+        call_verb(context, lock::List{.prefix = prefix, .after = after}, {"--domain"});
+    if (const Status status = print_items(context, page, "locks"); !status.ok()) {
+      return context.fail(status);
     }
     for (const lock::LockSummary& lock : page->locks) {
       after = lock.name;
@@ -456,52 +462,52 @@ ExitCode lock_list(CommandContext& session) {
     }
     more = !page->locks.empty() && page->more;
   }
-  if (!session.json()) {
-    session.print(table(rows, 3));
+  if (!context.json()) {
+    context.print(table(rows, 3));
   }
   return ExitCode::kDone;
 }
 
-ExitCode lock_info(CommandContext& session) {
-  const std::string& name = session.arguments().words[0];
-  return show(session, ask(session, lock::Info{.name = name}, {"--domain"}),
-              [&](const auto& body) { return describe_details(name, body); });
+ExitCode lock_info(CommandContext& context) {
+  const std::string& name = context.arguments().words[0];
+  return print_response(context, call_verb(context, lock::Info{.name = name}, {"--domain"}),
+                        [&](const auto& body) { return describe_details(name, body); });
 }
 
-ExitCode lock_owner(CommandContext& session) {
-  const std::string& name = session.arguments().words[0];
-  return show(session, ask(session, lock::GetOwner{{.owner = name}}, {"--domain"}),
-              [&](const auto& body) { return describe_owner(name, body); });
+ExitCode lock_owner(CommandContext& context) {
+  const std::string& name = context.arguments().words[0];
+  return print_response(context, call_verb(context, lock::GetOwner{{.owner = name}}, {"--domain"}),
+                        [&](const auto& body) { return describe_owner(name, body); });
 }
 
 // If the node fails, the watch reconnects to another node, which sends the state of all locks
 // again.
-ExitCode lock_watch(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode lock_watch(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok()) {
-    return session.usage_error(count.status().message());
+    return context.usage_error(count.status().message());
   }
-  LockWatchPrinter lines(session, *count == 0 ? UINT64_MAX : *count);
-  for (RetryTimer retry_timer = session.retry_timer();;) {
-    UrlBuilder target("/v1/locks:watch");
-    target.pass(arguments, "--domain", "domain");
-    target.add("prefix", arguments.words.empty() ? "" : arguments.words[0]).add("format", "lines");
-    lines.begin_again();
-    const Status status =
-        session.stream({.target = target.text()}, kSilence,
-                       [&](std::string piece) { return lines.handle_chunk(piece); });
-    if (!status.ok() && row_of(status.code()).retry == RetrySafety::kNo) {
-      return session.fail(status);
+  LockWatchPrinter printer(context, *count == 0 ? UINT64_MAX : *count);
+  for (RetryTimer retry_timer = context.retry_timer();;) {
+    UrlBuilder url("/v1/locks:watch");
+    url.add_flag(arguments, "--domain", "domain");
+    url.add("prefix", arguments.words.empty() ? "" : arguments.words[0]).add("format", "lines");
+    printer.reset_buffer();
+    const Status status = context.stream({.target = url.text()}, kSilence, [&](std::string chunk) {
+      return printer.handle_chunk(chunk);
+    });
+    if (!status.ok() && info_of(status.code()).retry == RetrySafety::kNo) {
+      return context.fail(status);
     }
-    if (status.ok() && lines.is_enough()) {
+    if (status.ok() && printer.is_limit_reached()) {
       return ExitCode::kDone;
     }
-    if (lines.moved()) {
-      retry_timer = session.retry_timer();
+    if (printer.take_progress_flag()) {
+      retry_timer = context.retry_timer();
     }
     if (!retry_timer.wait()) {
-      return session.fail(status.ok() ? Status(Code::kUnavailable, "the watch ended") : status);
+      return context.fail(status.ok() ? Status(Code::kUnavailable, "the watch ended") : status);
     }
   }
 }

@@ -21,21 +21,22 @@ class Signals {
   Signals();
   // Returns the signal mask from before the constructor ran. The child process that runs under the
   // lock starts with this mask.
-  [[nodiscard]] const sigset_t& usual() const { return usual_; }
+  [[nodiscard]] const sigset_t& original_mask() const { return original_mask_; }
   // Waits for a signal, fills `info`, and returns its number. The result is not positive after a
   // timeout. SIGCHLD means that a child may have ended.
   [[nodiscard]] int next(siginfo_t& info, const timespec& timeout) const;
 
  private:
-  sigset_t heard_;
-  sigset_t usual_;
+  sigset_t handled_;
+  sigset_t original_mask_;
 };
 
 // Handles signals while the process still waits for the lock. On a signal, a
-// background thread calls `farewell` to cancel the wait, and then lets the signal end the process.
+// background thread calls `cancel_wait` to cancel the wait, and then lets the signal end the
+// process.
 class LockWaitSignalHandler {
  public:
-  LockWaitSignalHandler(const Signals& signals, std::function<void()> farewell);
+  LockWaitSignalHandler(const Signals& signals, std::function<void()> cancel_wait);
   // If a signal has arrived, the destructor does not return, because the process is ending.
   ~LockWaitSignalHandler();
   LockWaitSignalHandler(const LockWaitSignalHandler&) = delete;
@@ -44,8 +45,8 @@ class LockWaitSignalHandler {
  private:
   void listen(const Signals& signals) const;
 
-  const std::function<void()> farewell_;
-  std::atomic<bool> is_over_ = false;
+  const std::function<void()> cancel_wait_;
+  std::atomic<bool> is_done_ = false;
   std::thread thread_;
 };
 

@@ -31,7 +31,7 @@ TEST(LockSignals, threads_started_later_have_the_signals_blocked) {
     const bool did = lets_in_at_birth(SIGTERM);
     const Signals signals;
     return did && !lets_in_at_birth(SIGTERM) && !lets_in_at_birth(SIGINT) &&
-           sigismember(&signals.usual(), SIGTERM) == 0;
+           sigismember(&signals.original_mask(), SIGTERM) == 0;
   });
 }
 

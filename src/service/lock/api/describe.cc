@@ -10,17 +10,17 @@ namespace quorate::service {
 
 ServiceInfo describe_lock() {
   ServiceInfo info = describe<lock::State>();
-  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
-    const lock::LockStats usage = stats_of<lock::State>(machine, now);
-    return {{{"held", usage.locks}, {"waiting", usage.waits}}, usage.deadlocks_resolved};
+  info.console_summary = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const lock::LockStats stats = stats_of<lock::State>(machine, now);
+    return {{{"held", stats.locks}, {"waiting", stats.waits}}, stats.deadlocks_resolved};
   };
   info.incidents = [](const AnyMachine& machine, Stamp now) -> std::vector<IncidentCount> {
-    const std::string& cycle = typed<lock::State>(&machine)->last_deadlock();
+    const std::string& cycle = machine_cast<lock::State>(&machine)->last_deadlock();
     return {{.count = stats_of<lock::State>(machine, now).deadlocks_resolved,
              .detail = cycle.empty() ? "One waiter was refused" : cycle}};
   };
   info.incident_text = {
-      .kind = "deadlock", .one = "Deadlock resolved", .many = "{count} deadlocks resolved"};
+      .kind = "deadlock", .singular = "Deadlock resolved", .plural = "{count} deadlocks resolved"};
   return info;
 }
 

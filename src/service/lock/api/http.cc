@@ -21,7 +21,7 @@ using Item = lock::Acquire::Item;
 struct LockRouteContext {
   lock::Api& api;
   const env::Clock& clock;
-  verb::AnyApi any;
+  verb::AnyApi any_api;
   std::shared_ptr<LockWatches> watches;
 };
 
@@ -30,13 +30,13 @@ struct LockRouteContext {
 template <class V>
 Status run_verb(LockRouteContext& context, const V& verb, const Request& request,
                 const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  const uint64_t wait =
-      context.api.call(verb, {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                       sender_of<typename V::Answer>(responder, context.clock));
-  if (wait != 0) {
-    give_up_if_gone(context.any, wait, responder);
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
+  const uint64_t wait_id = context.api.call(
+      verb, {.timeout = options->timeout, .caller = options->caller, .key = options->key},
+      response_callback<typename V::Answer>(responder, context.clock));
+  if (wait_id != 0) {
+    cancel_on_disconnect(context.any_api, wait_id, responder);
   }
   return Status::success();
 }
@@ -48,7 +48,7 @@ Status acquire_one(LockRouteContext& context, const Request& request, const Resp
   verb::RequestFieldReader input(source);
   lock::Acquire acquire;
   Item::Input item;
-  input("", acquire.who);
+  input("", acquire.owner);
   input("", item);
   lock::Acquire::options(acquire, input);
   RETURN_IF_ERROR(source.finish());
@@ -58,16 +58,16 @@ Status acquire_one(LockRouteContext& context, const Request& request, const Resp
 
 // ---- POST /lock and /unlock, for clients of older lock services ---------------------------------
 
-constexpr verb::Rule kTimeoutOld = {.preset = 10'000};
+constexpr verb::Rule kTimeoutOld = {.default_value = 10'000};
 
-Status lock_old(LockRouteContext& context, const Request& request, const Responder& responder) {
+Status legacy_lock(LockRouteContext& context, const Request& request, const Responder& responder) {
   JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
   verb::RequestFieldReader input(source);
   lock::Acquire acquire;
   Item::Input item;
-  input("domain", acquire.who.domain, lock::kDomain);
+  input("domain", acquire.owner.domain, lock::kDomain);
   input("resource", item.name, lock::kLockName);
-  input("client_id", acquire.who.owner, lock::kOwner);
+  input("client_id", acquire.owner.owner, lock::kOwner);
   input("mode", item.mode);
   input("timeout", acquire.wait, kTimeoutOld);
   input("lease", acquire.lease, lock::kLeaseIfMade);
@@ -76,13 +76,14 @@ Status lock_old(LockRouteContext& context, const Request& request, const Respond
   return run_verb(context, acquire, request, responder);
 }
 
-Status unlock_old(LockRouteContext& context, const Request& request, const Responder& responder) {
+Status legacy_unlock(LockRouteContext& context, const Request& request,
+                     const Responder& responder) {
   JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
   verb::RequestFieldReader input(source);
   lock::Release release;
-  input("domain", release.who.domain, lock::kDomain);
+  input("domain", release.owner.domain, lock::kDomain);
   input("resource", release.name, lock::kLockName);
-  input("client_id", release.who.owner, lock::kOwner);
+  input("client_id", release.owner.owner, lock::kOwner);
   input("token", release.token, lock::Release::kToken);
   RETURN_IF_ERROR(source.finish());
   return run_verb(context, release, request, responder);
@@ -116,7 +117,7 @@ constexpr std::string_view kGranted =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
 
 constexpr RouteDefinition<LockRouteContext> kRows[] = {
-    {waiting(
+    {as_blocking(
          {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
           "Take a lock. `mode` is exclusive (default), shared, or permits. Use permits for a "
           "semaphore, and set `limit` to its total number of permits. If the lock is not free, the "
@@ -128,38 +129,40 @@ constexpr RouteDefinition<LockRouteContext> kRows[] = {
           R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
           RouteAccess::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
-    {streaming({Method::kGet, "/v1/locks:watch", lock::State::kName.text,
-                "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
-                "server-sent events. A `lock` event has the new state of a lock that is in use. A "
-                "`free` event names a lock that is no longer in use. The `ready` event follows the "
-                "initial states. A state that lasts only briefly may be skipped.",
-                kOfWatch, BodyKind::kNone, "",
-                R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
-                R"("owner":"worker-7","token":17})"}),
+    {as_streaming(
+         {Method::kGet, "/v1/locks:watch", lock::State::kName.text,
+          "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
+          "server-sent events. A `lock` event has the new state of a lock that is in use. A "
+          "`free` event names a lock that is no longer in use. The `ready` event follows the "
+          "initial states. A state that lasts only briefly may be skipped.",
+          kOfWatch, BodyKind::kNone, "",
+          R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
+          R"("owner":"worker-7","token":17})"}),
      watch},
-    {waiting({Method::kPost, "/lock", lock::State::kName.text,
-              "Compatibility route: acquire the lock `resource` for the owner `client_id`, waiting "
-              "up to `timeout` (default: 10s). The default lease is 30s. mode is exclusive "
-              "(default) or shared.",
-              kOfOld, BodyKind::kJson,
-              R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
-              RouteAccess::kKnown, R"({"lease":"30s"})"}),
-     lock_old},
+    {as_blocking(
+         {Method::kPost, "/lock", lock::State::kName.text,
+          "Compatibility route: acquire the lock `resource` for the owner `client_id`, waiting "
+          "up to `timeout` (default: 10s). The default lease is 30s. mode is exclusive "
+          "(default) or shared.",
+          kOfOld, BodyKind::kJson,
+          R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
+          RouteAccess::kKnown, R"({"lease":"30s"})"}),
+     legacy_lock},
     {{Method::kPost, "/unlock", lock::State::kName.text,
       "Compatibility route: release a lock that was taken with /lock.", kOfOld, BodyKind::kJson,
       R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", RouteAccess::kKnown,
       R"({"token":17})"},
-     unlock_old},
+     legacy_unlock},
 };
 
 }  // namespace
 
-void bind_lock(const ServiceDependencies& parts, Router& router) {
-  lock::Api& api = verb::api_of<lock::State>(parts.services);
+void bind_lock(const ServiceDependencies& dependencies, Router& router) {
+  lock::Api& api = verb::api_of<lock::State>(dependencies.services);
   add_routes(kRows,
-             std::make_shared<LockRouteContext>(
-                 LockRouteContext{api, parts.clock, verb::AnyApi(api),
-                                  std::make_shared<LockWatches>(api, parts.clock, parts.timer)}),
+             std::make_shared<LockRouteContext>(LockRouteContext{
+                 api, dependencies.clock, verb::AnyApi(api),
+                 std::make_shared<LockWatches>(api, dependencies.clock, dependencies.timer)}),
              router);
 }
 

@@ -286,7 +286,7 @@ TEST_F(LocksOverHttp, permissions_are_checked_for_each_lock_name) {
     exchange->the_request.body = exchange->body;
     exchange->the_request.caller = caller;
     Router::Match match = router_.find(method, *parse_target(exchange->target));
-    exchange->the_request.parameters = std::move(match.parameters);
+    exchange->the_request.path_parameters = std::move(match.parameters);
     exchange->the_request.query = parse_target(exchange->target)->query;
     match.route->handler(exchange->the_request, Responder(exchange));
     return exchange->answer.status;
@@ -312,7 +312,7 @@ TEST_F(LocksOverHttp, a_watch_ends_when_its_read_permission_is_revoked) {
   EXPECT_TRUE(watch->caught->bytes.starts_with(R"({"error":{"code":"permission_denied")"))
       << watch->caught->bytes;
   EXPECT_EQ(watch->caught->bytes.find("w/a"), std::string::npos);
-  EXPECT_FALSE(watch->caught->open());
+  EXPECT_FALSE(watch->caught->is_connected());
   poll_watches();
 }
 
@@ -402,8 +402,8 @@ TEST_F(LocksOverHttp, a_watch_ends_if_it_covers_more_locks_than_the_node_can_tra
   }
   const auto few = begin_watch("/watch?prefix=1");
   const auto all = begin_watch("/watch");
-  EXPECT_TRUE(few->caught->open());
-  EXPECT_FALSE(all->caught->open());
+  EXPECT_TRUE(few->caught->is_connected());
+  EXPECT_FALSE(all->caught->is_connected());
   EXPECT_NE(all->caught->bytes.find(R"({"error":{"code":"resource_exhausted")"), std::string::npos);
 }
 

@@ -90,7 +90,8 @@ class LockGroup final : public state::NotifyingProposer {
 
   static state::Registry registry() {
     state::Registry registry;
-    registry.add(state::ServiceId::kLock, [] { return state::host<service::lock::State>(); });
+    registry.add(state::ServiceId::kLock,
+                 [] { return state::make_machine_adapter<service::lock::State>(); });
     return registry;
   }
 

@@ -30,8 +30,9 @@ constexpr Duration kRestPerPage = Duration::millis(50);
 // The memory that a watch needs for each lock, besides its name.
 constexpr size_t kKnownBytes = 96;
 
-constexpr state::ReadMode kHere = {
-    .consistency = state::Consistency::kEventual, .bound = {}, .wants_notification = true};
+constexpr state::ReadMode kHere = {.consistency = state::Consistency::kEventual,
+                                   .staleness_bound = {},
+                                   .wants_notification = true};
 
 }  // namespace
 
@@ -40,7 +41,7 @@ class LockEventStream final : public EventStream<verb::WatchClient> {
   using EventStream::EventStream;
   // Keeps an idle JSON-lines stream alive. Server-sent event streams have their own pings.
   void on_heartbeat() override {
-    if (!events_) {
+    if (!use_sse_) {
       send("progress", R"({"type":"progress"})");
     }
   }
@@ -52,75 +53,77 @@ class LockWatches::LockWatch final : public verb::Watch {
  public:
   struct WatchScope {
     lock::DomainId domain;
-    std::string name;  // the name of the lock if `is_one`, otherwise a name prefix
-    bool is_one = false;
+    std::string name;  // the name of the lock if `is_single_lock`, otherwise a name prefix
+    bool is_single_lock = false;
 
     [[nodiscard]] lock::Query query() const {
-      if (is_one) {
+      if (is_single_lock) {
         return lock::Query(lock::Info{domain, name});
       }
       return lock::Query(lock::List{.domain = domain, .prefix = name});
     }
   };
 
-  LockWatch(LockWatches& owner, WatchScope scope, const std::shared_ptr<LockEventStream>& stream)
-      : Watch({owner.api_.group_of(scope.domain)}, stream),
-        owner_(owner),
-        memory_(owner.memory_),
+  LockWatch(LockWatches& watches, WatchScope scope, const std::shared_ptr<LockEventStream>& stream)
+      : Watch({watches.api_.group_of(scope.domain)}, stream),
+        watches_(watches),
+        memory_(watches.memory_),
         scope_(std::move(scope)),
         stream_(*stream) {}
 
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return verb::permit(caller, state::ServiceId::kLock, scope_.query());
   }
-  [[nodiscard]] bool has_changes(size_t, const state::LocalReadView& here) const override {
-    return !is_asking_ &&
+  [[nodiscard]] bool has_changes(size_t, const state::LocalReadView& view) const override {
+    return !is_query_in_flight_ &&
            (!next_page_.empty() ||
-            (here.machine == nullptr ? is_stale(0) : here.origin.index != scanned_index_));
+            (view.machine == nullptr ? is_stale(0) : view.origin.index != scanned_index_));
   }
-  [[nodiscard]] Instant advance(size_t, const state::LocalReadView& here, Instant now) override {
+  [[nodiscard]] Instant advance(size_t, const state::LocalReadView& view, Instant now) override {
     const bool is_first_page = next_page_.empty();
-    const bool is_here = here.machine != nullptr;
-    const Instant due =
-        is_first_page && !is_here ? std::max(backoff_until_, ask_at_) : backoff_until_;
+    const bool has_local_replica = view.machine != nullptr;
+    const Instant due = is_first_page && !has_local_replica
+                            ? std::max(backoff_until_, next_remote_scan_at_)
+                            : backoff_until_;
     if (now < due) {
       return due;
     }
     if (is_first_page) {
-      scanned_index_ = is_here ? std::optional(here.origin.index) : std::nullopt;
-      ask_at_ = now + kAskPause;
+      scanned_index_ = has_local_replica ? std::optional(view.origin.index) : std::nullopt;
+      next_remote_scan_at_ = now + kAskPause;
       set_stale(0, false);
       ++scan_number_;
     }
     const std::string after = std::exchange(next_page_, {});
-    if (scope_.is_one) {
-      ask(lock::Info{scope_.domain, scope_.name});
+    if (scope_.is_single_lock) {
+      send_query(lock::Info{scope_.domain, scope_.name});
     } else {
-      ask(lock::List{.domain = scope_.domain, .prefix = scope_.name, .after = after});
+      send_query(lock::List{.domain = scope_.domain, .prefix = scope_.name, .after = after});
     }
     return Instant::never();
   }
 
  private:
-  // Sends one query of a scan. If this node has a replica, the callback runs before ask() returns.
+  // Sends one query of a scan. If this node has a replica, the callback runs before send_query()
+  // returns.
   template <class V>
-  void ask(const V& query) {
-    is_asking_ = true;
-    owner_.api_.call(query, {.mode = kHere},
-                     [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
-                                                     const state::AnswerOrigin&) {
-                       const std::shared_ptr<verb::Watch> held = weak.lock();
-                       if (held == nullptr || !owner_.loop_.may_send(*this)) {
-                         return;
-                       }
-                       is_asking_ = false;
-                       backoff_until_ = owner_.clock_.now() + kPagePause;
-                       owner_.loop_.resume(*this, 0);
-                       compare(answer);
-                     });
+  void send_query(const V& query) {
+    is_query_in_flight_ = true;
+    watches_.api_.call(query, {.mode = kHere},
+                       [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
+                                                       const state::AnswerOrigin&) {
+                         const std::shared_ptr<verb::Watch> self = weak.lock();
+                         if (self == nullptr || !watches_.loop_.may_send(*this)) {
+                           return;
+                         }
+                         is_query_in_flight_ = false;
+                         backoff_until_ = watches_.clock_.now() + kPagePause;
+                         watches_.loop_.resume(*this, 0);
+                         handle_scan_result(answer);
+                       });
   }
 
-  void compare(const Result<lock::LockDetails>& details) {
+  void handle_scan_result(const Result<lock::LockDetails>& details) {
     if (!details.ok() && details.status().code() != Code::kNotFound) {
       on_failure(details.status());
       return;
@@ -130,15 +133,15 @@ class LockWatches::LockWatch final : public verb::Watch {
       // contains remaining wait times, which differ on every read.
       std::string state;
       verb::write_value(*details, state);
-      tell(scope_.name, state, [&](JsonWriter& json, JsonFieldSink& sink) {
+      send_if_changed(scope_.name, state, [&](JsonWriter& json, JsonFieldSink& sink) {
         write_bytes("name", scope_.name, json);
         verb::AnyAnswerRef(*details).print(sink);
       });
     }
-    finish();
+    finish_scan();
   }
 
-  void compare(const Result<lock::LockPage>& page) {
+  void handle_scan_result(const Result<lock::LockPage>& page) {
     if (!page.ok()) {
       on_failure(page.status());
       return;
@@ -146,82 +149,83 @@ class LockWatches::LockWatch final : public verb::Watch {
     for (const lock::LockSummary& summary : page->locks) {
       std::string state;
       verb::write_value(summary, state);
-      tell(summary.name, state,
-           [&](JsonWriter&, JsonFieldSink& sink) { verb::AnyAnswerRef(summary).print(sink); });
+      send_if_changed(summary.name, state, [&](JsonWriter&, JsonFieldSink& sink) {
+        verb::AnyAnswerRef(summary).print(sink);
+      });
     }
-    if (!memory_.hold(known_bytes_)) {
-      owner_.loop_.end(
+    if (!memory_.try_reserve(last_seen_bytes_)) {
+      watches_.loop_.end(
           *this, Status(Code::kResourceExhausted,
                         "the watches of this node track too many locks; use a longer 'prefix'"));
       return;
     }
-    owner_.loop_.charge(page->locks.size() * kKnownBytes);
+    watches_.loop_.charge(page->locks.size() * kKnownBytes);
     ++pages_;
     if (page->more) {
       next_page_ = page->locks.back().name;
     } else {
       backoff_until_ =
           backoff_until_ + kRestPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
-      finish();
+      finish_scan();
     }
   }
 
   // Sends an event if `state` differs from the last one sent for this lock.
   template <class Write>
-  void tell(std::string_view name, std::string_view state, Write write) {
-    auto known = known_.find(name);
-    const bool is_new = known == known_.end();
+  void send_if_changed(std::string_view name, std::string_view state, Write write) {
+    auto last_seen = last_seen_.find(name);
+    const bool is_new = last_seen == last_seen_.end();
     if (is_new) {
-      known = known_.emplace(name, LastSeenLock()).first;
-      known_bytes_ += name.size() + kKnownBytes;
+      last_seen = last_seen_.emplace(name, LastSeenLock()).first;
+      last_seen_bytes_ += name.size() + kKnownBytes;
     }
-    known->second.last_scan = scan_number_;
+    last_seen->second.last_scan = scan_number_;
     const uint64_t digest = hash64(state);
-    if (!is_new && known->second.digest == digest) {
+    if (!is_new && last_seen->second.digest == digest) {
       return;
     }
-    known->second.digest = digest;
+    last_seen->second.digest = digest;
     std::string body;
     JsonWriter json(body);
-    JsonFieldSink sink(json, owner_.clock_.wall());
+    JsonFieldSink sink(json, watches_.clock_.wall());
     json.begin_object().field("type", "lock");
     write(json, sink);
     json.end_object();
-    say("lock", body);
+    send_event("lock", body);
   }
 
-  void finish() {
-    std::erase_if(known_, [this](const auto& each) {
-      const auto& [name, known] = each;
-      if (known.last_scan == scan_number_) {
+  void finish_scan() {
+    std::erase_if(last_seen_, [this](const auto& entry) {
+      const auto& [name, last_seen] = entry;
+      if (last_seen.last_scan == scan_number_) {
         return false;
       }
-      known_bytes_ -= name.size() + kKnownBytes;
+      last_seen_bytes_ -= name.size() + kKnownBytes;
       std::string body;
       JsonWriter json(body);
       json.begin_object().field("type", "free");
       write_bytes("name", name, json);
       json.end_object();
-      say("free", body);
+      send_event("free", body);
       return true;
     });
-    if (!std::exchange(ready_, true)) {
-      say("ready", R"({"type":"ready"})");
+    if (!std::exchange(has_sent_ready_, true)) {
+      send_event("ready", R"({"type":"ready"})");
     }
   }
   // If the first scan fails, the watch ends, so that its client can try another node. A later scan
   // is retried: while a group has no leader, its locks cannot change, so the client misses nothing.
   void on_failure(const Status& status) {
-    if (!ready_) {
-      return owner_.loop_.end(*this, status);
+    if (!has_sent_ready_) {
+      return watches_.loop_.end(*this, status);
     }
     pages_ = 0;
     scanned_index_.reset();
     set_stale(0, true);
   }
 
-  void say(std::string_view type, const std::string& body) {
-    owner_.loop_.charge(body.size());
+  void send_event(std::string_view type, const std::string& body) {
+    watches_.loop_.charge(body.size());
     stream_.send(type, body);
   }
 
@@ -230,20 +234,20 @@ class LockWatches::LockWatch final : public verb::Watch {
     uint64_t last_scan = 0;  // the last scan that found the lock
   };
 
-  LockWatches& owner_;
-  listener::ByteReservation memory_;  // accounts for the memory of known_
+  LockWatches& watches_;
+  listener::ByteReservation memory_;  // accounts for the memory of last_seen_
   const WatchScope scope_;
-  LockEventStream& stream_;                                 // the base class owns it
-  std::map<std::string, LastSeenLock, std::less<>> known_;  // by the name of a lock
-  size_t known_bytes_ = 0;
+  LockEventStream& stream_;                                     // the base class owns it
+  std::map<std::string, LastSeenLock, std::less<>> last_seen_;  // by the name of a lock
+  size_t last_seen_bytes_ = 0;
   uint64_t scan_number_ = 0;            // number of the current or last scan
   std::optional<Index> scanned_index_;  // applied index of the local replica when the scan began
-  Instant ask_at_;
+  Instant next_remote_scan_at_;
   Instant backoff_until_;
   std::string next_page_;  // the current scan continues after this name
   size_t pages_ = 0;       // pages that the current scan has read
-  bool is_asking_ = false;
-  bool ready_ = false;
+  bool is_query_in_flight_ = false;
+  bool has_sent_ready_ = false;
 };
 
 LockWatches::LockWatches(lock::Api& api, const env::Clock& clock, env::Timer& timer,
@@ -260,8 +264,8 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
   verb::RequestFieldReader input(source);
   input("domain", domain, lock::kDomain);
   RETURN_IF_ERROR(source.finish());
-  const Result<bool> events = wants_events(request);
-  RETURN_IF_ERROR(events);
+  const Result<bool> use_sse = wants_sse(request);
+  RETURN_IF_ERROR(use_sse);
   const auto name = request.query_value("name");
   const auto prefix = request.query_value("prefix");
   if (name && prefix) {
@@ -273,10 +277,10 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
   RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, scope.query()));
   RETURN_IF_ERROR(loop_.admit());
   if (request.method == Method::kHead) {
-    responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
+    responder.send({.content_type = *use_sse ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();
   }
-  const auto stream = std::make_shared<LockEventStream>(responder, *events);
+  const auto stream = std::make_shared<LockEventStream>(responder, *use_sse);
   const auto watch = std::make_shared<LockWatch>(*this, std::move(scope), stream);
   stream->open();
   loop_.add(watch);

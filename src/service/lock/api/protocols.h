@@ -12,12 +12,12 @@ namespace quorate::http {
 
 // Adds the routes that address a single lock by name, and the routes for watches. Also adds POST
 // /lock and POST /unlock, for compatibility with older lock services.
-void bind_lock(const ServiceDependencies& parts, Router& router);
+void bind_lock(const ServiceDependencies& dependencies, Router& router);
 
 }  // namespace quorate::http
 
 namespace quorate::resp {
 
-[[nodiscard]] std::span<const CommandSpec> lock_rows();
+[[nodiscard]] std::span<const CommandSpec> lock_resp_commands();
 
 }  // namespace quorate::resp

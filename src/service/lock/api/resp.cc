@@ -64,11 +64,11 @@ struct AcquireOptions : OwnerOptions {
 };
 
 // Parses SHARED, EXCLUSIVE or PERMITS into `mode`. Returns false for any other word.
-[[nodiscard]] bool read_mode(std::string_view word, service::lock::Mode& mode);
+[[nodiscard]] bool parse_lock_mode(std::string_view word, service::lock::Mode& mode);
 // Parses the next lock in a list, and removes its words from the front of `words`. The syntax is
 // "name SHARED", "name EXCLUSIVE" or "name PERMITS [COUNT n] LIMIT n". Returns false on a syntax
 // error.
-[[nodiscard]] bool take_item(Arguments& words, service::lock::Acquire::Item& item);
+[[nodiscard]] bool consume_lock_item(Arguments& words, service::lock::Acquire::Item& item);
 
 void write_owner(const service::lock::OwnerDetails& details, ReplyWriter& reply);
 
@@ -89,8 +89,9 @@ void write_wait(const lock::WaitStatus& wait, ReplyWriter& reply) {
 }
 
 // Parses a named number, such as "COUNT n", and removes both words from the front.
-bool take_number(Arguments& words, std::string_view name, uint64_t& number) {
-  if (words.size() < 2 || !is_word(words[0], name) || !read_whole(words[1], number)) {
+bool consume_named_number(Arguments& words, std::string_view name, uint64_t& number) {
+  if (words.size() < 2 || !equals_ignore_case(words[0], name) ||
+      !parse_whole_number(words[1], number)) {
     return false;
   }
   words = words.subspan(2);
@@ -99,9 +100,9 @@ bool take_number(Arguments& words, std::string_view name, uint64_t& number) {
 
 }  // namespace
 
-bool read_mode(std::string_view word, lock::Mode& mode) {
+bool parse_lock_mode(std::string_view word, lock::Mode& mode) {
   for (size_t at = 0; at < verb::kNamesOf<lock::Mode>.size(); ++at) {
-    if (is_word(word, verb::kNamesOf<lock::Mode>[at])) {
+    if (equals_ignore_case(word, verb::kNamesOf<lock::Mode>[at])) {
       mode = static_cast<lock::Mode>(at);
       return true;
     }
@@ -109,8 +110,8 @@ bool read_mode(std::string_view word, lock::Mode& mode) {
   return false;
 }
 
-bool take_item(Arguments& words, lock::Acquire::Item& item) {
-  if (words.size() < 2 || !read_mode(words[1], item.mode)) {
+bool consume_lock_item(Arguments& words, lock::Acquire::Item& item) {
+  if (words.size() < 2 || !parse_lock_mode(words[1], item.mode)) {
     return false;
   }
   item.name = words[0];
@@ -118,10 +119,10 @@ bool take_item(Arguments& words, lock::Acquire::Item& item) {
   if (item.mode != lock::Mode::kPermits) {
     return true;
   }
-  if (!take_number(words, "count", item.permits)) {
+  if (!consume_named_number(words, "count", item.permits)) {
     item.permits = 1;
   }
-  return take_number(words, "limit", item.limit);
+  return consume_named_number(words, "limit", item.limit);
 }
 
 void write_owner(const lock::OwnerDetails& details, ReplyWriter& reply) {
@@ -148,34 +149,34 @@ namespace {
 namespace lock = service::lock;
 
 // Returns true if the lock did not become free in time. The reply is then null, not an error.
-bool is_busy(const Status& status) {
+bool is_lock_unavailable(const Status& status) {
   return status.code() == Code::kTimeout || status.reason() == Reason::kLockNotFree;
 }
 
 // Sends an Acquire or an Upgrade. Like any blocking command, it blocks the connection while it
 // waits. If the client disconnects, the wait is cancelled.
 template <class V>
-void take_lock(const ReplyTarget& target, const V& verb) {
-  lock::Api& locks = target.client().context().of<lock::State>();
-  const auto ended = std::make_shared<bool>(false);
-  const uint64_t wait = locks.call(
+void acquire_and_reply(const ReplyTarget& target, const V& verb) {
+  lock::Api& locks = target.client().context().api_of<lock::State>();
+  const auto is_done = std::make_shared<bool>(false);
+  const uint64_t wait_id = locks.call(
       verb, call_options(target.client()),
-      [target, ended](const Result<lock::AcquireResult>& acquired, const state::AnswerOrigin&) {
-        *ended = true;
+      [target, is_done](const Result<lock::AcquireResult>& acquired, const state::AnswerOrigin&) {
+        *is_done = true;
         target.end_wait();
         target.finish([&](ReplyWriter& reply) {
           if (acquired.ok()) {
             reply.integer(static_cast<int64_t>(acquired->token.value()));
-          } else if (is_busy(acquired.status())) {
+          } else if (is_lock_unavailable(acquired.status())) {
             reply.null();
           } else {
             write_failure(acquired.status(), reply);
           }
         });
       });
-  if (!*ended) {
-    target.client().begin_wait([&locks, wait, target] {
-      locks.give_up(wait);
+  if (!*is_done) {
+    target.client().begin_wait([&locks, wait_id, target] {
+      locks.give_up(wait_id);
       target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
@@ -184,8 +185,8 @@ void take_lock(const ReplyTarget& target, const V& verb) {
 // Parses the options after the fixed arguments. If they are invalid, sends an error to the client
 // and returns false.
 template <class Options>
-bool reads(const ReplyTarget& target, Arguments arguments, Options& options) {
-  const Status status = read_words(arguments, options);
+bool parse_options_or_fail(const ReplyTarget& target, Arguments arguments, Options& options) {
+  const Status status = parse_arguments(arguments, options);
   if (!status.ok()) {
     target.fail(status);
   }
@@ -194,9 +195,9 @@ bool reads(const ReplyTarget& target, Arguments arguments, Options& options) {
 
 // Calls the lock service, and lets `write_reply` turn the result into the Redis reply.
 template <class V, class Write>
-void ask(const ReplyTarget& target, const V& verb, Write write_reply) {
+void call_and_reply(const ReplyTarget& target, const V& verb, Write write_reply) {
   constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
-  target.client().context().of<lock::State>().call(
+  target.client().context().api_of<lock::State>().call(
       verb, call_options(target.client()),
       [target, write_reply](const Result<typename V::Answer>& answer,
                             const state::AnswerOrigin& origin) {
@@ -215,13 +216,13 @@ void ask(const ReplyTarget& target, const V& verb, Write write_reply) {
 
 // LOCK.ACQUIRE name mode owner [options]
 void start_acquire(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   lock::Acquire::Item item{.name = arguments[1]};
   AcquireOptions options;
-  if (!read_mode(arguments[2], item.mode)) {
+  if (!parse_lock_mode(arguments[2], item.mode)) {
     return target.fail(kSyntaxError);
   }
-  if (!reads(target, arguments.subspan(4), options)) {
+  if (!parse_options_or_fail(target, arguments.subspan(4), options)) {
     return;
   }
   const bool is_semaphore = item.mode == lock::Mode::kPermits;
@@ -230,64 +231,66 @@ void start_acquire(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   item.permits = is_semaphore ? options.count.value_or(1) : 0;
   item.limit = options.limit;
-  take_lock(target, lock::Acquire{.who = {options.domain, arguments[3]},
-                                  .items = {item},
-                                  .wait = options.wait,
-                                  .lease = options.lease,
-                                  .ticket = options.ticket});
+  acquire_and_reply(target, lock::Acquire{.owner = {options.domain, arguments[3]},
+                                          .items = {item},
+                                          .wait = options.wait,
+                                          .lease = options.lease,
+                                          .ticket = options.ticket});
 }
 
 // LOCK.ACQUIREMANY owner count name mode [name mode ...] [options]
 // Each mode is "SHARED", "EXCLUSIVE" or "PERMITS [COUNT n] LIMIT n".
 void start_acquire_many(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   uint64_t count = 0;
-  if (!read_whole(arguments[2], count) || count == 0 || count > limits::kLockItemsMax) {
+  if (!parse_whole_number(arguments[2], count) || count == 0 || count > limits::kLockItemsMax) {
     return target.fail("ERR the number of locks must be between 1 and 64");
   }
   Arguments rest = arguments.subspan(3);
   lock::Acquire acquire;
   while (acquire.items.size() < count) {
-    if (!take_item(rest, acquire.items.emplace_back())) {
+    if (!consume_lock_item(rest, acquire.items.emplace_back())) {
       return target.fail(kSyntaxError);
     }
   }
   OwnerOptions options;
-  if (reads(target, rest, options)) {
-    acquire.who = {options.domain, arguments[1]};
+  if (parse_options_or_fail(target, rest, options)) {
+    acquire.owner = {options.domain, arguments[1]};
     acquire.wait = options.wait;
     acquire.lease = options.lease;
     acquire.ticket = options.ticket;
-    take_lock(target, acquire);
+    acquire_and_reply(target, acquire);
   }
 }
 
 // LOCK.UPGRADE name owner [WAIT ms]
 void start_upgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   LockOptions options;
-  if (reads(target, arguments.subspan(3), options)) {
-    take_lock(target, lock::Upgrade{{options.domain, arguments[2]}, arguments[1], options.wait});
+  if (parse_options_or_fail(target, arguments.subspan(3), options)) {
+    acquire_and_reply(target,
+                      lock::Upgrade{{options.domain, arguments[2]}, arguments[1], options.wait});
   }
 }
 
 void start_downgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   DomainOption options;
-  if (reads(target, arguments.subspan(3), options)) {
-    ask(target, lock::Downgrade{{options.domain, arguments[2]}, arguments[1]},
-        [](const lock::AcquireResult& acquired, ReplyWriter& reply) {
-          reply.integer(static_cast<int64_t>(acquired.token.value()));
-        });
+  if (parse_options_or_fail(target, arguments.subspan(3), options)) {
+    call_and_reply(target, lock::Downgrade{{options.domain, arguments[2]}, arguments[1]},
+                   [](const lock::AcquireResult& acquired, ReplyWriter& reply) {
+                     reply.integer(static_cast<int64_t>(acquired.token.value()));
+                   });
   }
 }
 
 // LOCK.RELEASE name owner [COUNT n] [TOKEN n]
 void start_release(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   ReleaseOptions options;
-  if (reads(target, arguments.subspan(3), options)) {
-    ask(target,
+  if (parse_options_or_fail(target, arguments.subspan(3), options)) {
+    call_and_reply(
+        target,
         lock::Release{{options.domain, arguments[2]}, arguments[1], options.count, options.token},
         [](const lock::ReleaseResult& released, ReplyWriter& reply) {
           reply.integer(static_cast<int64_t>(released.left));
@@ -295,18 +298,19 @@ void start_release(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
 }
 
-void write_owned(const lock::OwnerLease& owned, const ReplyTarget& target, ReplyWriter& reply) {
+void write_remaining_lease(const lock::OwnerLease& lease, const ReplyTarget& target,
+                           ReplyWriter& reply) {
   const Stamp now = target.client().context().clock.wall();
-  reply.integer(owned.lease_end > now ? (owned.lease_end - now).millis() : 0);
+  reply.integer(lease.lease_end > now ? (lease.lease_end - now).millis() : 0);
 }
 
 // LOCK.OPEN owner [LEASE ms]
 void start_open(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   lock::OpenOwner open;
-  if (reads(target, arguments.subspan(1), open)) {
-    ask(target, open, [target](const lock::OwnerLease& owned, ReplyWriter& reply) {
-      write_owned(owned, target, reply);
+  if (parse_options_or_fail(target, arguments.subspan(1), open)) {
+    call_and_reply(target, open, [target](const lock::OwnerLease& lease, ReplyWriter& reply) {
+      write_remaining_lease(lease, target, reply);
     });
   }
 }
@@ -314,59 +318,61 @@ void start_open(Client& client, Arguments arguments, ReplyTicket ticket) {
 // LOCK.RENEW owner [WITHBROKEN]. With the option, the reply also says how many of the owner's locks
 // were force-released.
 struct RenewArguments {
-  lock::OwnerRef who = {};
+  lock::OwnerRef owner = {};
   bool with_broken = false;
   static void fields(auto& self, auto& io) {
-    io("", self.who);
+    io("", self.owner);
     io("withbroken", self.with_broken);
   }
 };
 void start_renew(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
-  RenewArguments words;
-  if (!reads(target, arguments.subspan(1), words)) {
+  const ReplyTarget target = reply_target_of(client, ticket);
+  RenewArguments parsed;
+  if (!parse_options_or_fail(target, arguments.subspan(1), parsed)) {
     return;
   }
-  ask(target, lock::Renew{words.who},
-      [target, with_broken = words.with_broken](const lock::OwnerLease& owned, ReplyWriter& reply) {
-        if (with_broken) {
-          reply.array(2);
-        }
-        write_owned(owned, target, reply);
-        if (with_broken) {
-          reply.integer(static_cast<int64_t>(owned.broken));
-        }
-      });
+  call_and_reply(target, lock::Renew{parsed.owner},
+                 [target, with_broken = parsed.with_broken](const lock::OwnerLease& lease,
+                                                            ReplyWriter& reply) {
+                   if (with_broken) {
+                     reply.array(2);
+                   }
+                   write_remaining_lease(lease, target, reply);
+                   if (with_broken) {
+                     reply.integer(static_cast<int64_t>(lease.broken));
+                   }
+                 });
 }
 
 // LOCK.BREAK name [owner]
 void start_break(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   const bool has_owner = arguments.size() % 2 == 1;
   DomainOption options;
-  if (reads(target, arguments.subspan(has_owner ? 3 : 2), options)) {
-    ask(target,
+  if (parse_options_or_fail(target, arguments.subspan(has_owner ? 3 : 2), options)) {
+    call_and_reply(
+        target,
         lock::Break{options.domain, arguments[1], has_owner ? arguments[2] : std::string_view()},
-        [](const lock::BreakResult& broken, ReplyWriter& reply) {
-          reply.integer(static_cast<int64_t>(broken.count));
+        [](const lock::BreakResult& result, ReplyWriter& reply) {
+          reply.integer(static_cast<int64_t>(result.count));
         });
   }
 }
 
 void start_owner(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
+  const ReplyTarget target = reply_target_of(client, ticket);
   lock::GetOwner owner;
-  if (reads(target, arguments.subspan(1), owner)) {
-    ask(target, owner, write_owner);
+  if (parse_options_or_fail(target, arguments.subspan(1), owner)) {
+    call_and_reply(target, owner, write_owner);
   }
 }
 
 // Returns the cluster's identity as 16 hex digits, or an empty string if this node does not know it
 // yet.
-std::string identity_of(state::Proposer& proposer) {
-  const state::LocalReadView here = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
+std::string cluster_identity_of(state::Proposer& proposer) {
+  const state::LocalReadView view = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
                                                        {state::Consistency::kEventual, {}});
-  const meta::State* const state = state::typed<meta::State>(here.machine);
+  const meta::State* const state = state::machine_cast<meta::State>(view.machine);
   char text[17] = {};
   if (state != nullptr && state->map().settings.cluster_id != 0) {
     std::snprintf(text, sizeof(text), "%016" PRIx64, state->map().settings.identity);
@@ -380,22 +386,23 @@ std::string identity_of(state::Proposer& proposer) {
 // this cluster, so that a session cannot continue on a different cluster by mistake. The value
 // "any" matches every cluster.
 void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget target = place_of(client, ticket);
-  lock::Api& locks = client.context().of<lock::State>();
+  const ReplyTarget target = reply_target_of(client, ticket);
+  lock::Api& locks = client.context().api_of<lock::State>();
   const verb::AnyApi api(locks);
   const auto verb = std::ranges::find_if(api.verbs(), [&](const verb::VerbInfo& each) {
-    return is_word(arguments[2], each.verb.name);
+    return equals_ignore_case(arguments[2], each.verb.name);
   });
   if (verb == api.verbs().end()) {
     return target.fail("ERR no such lock operation");
   }
-  std::string own = identity_of(locks.proposer());
-  if (own.empty() || (arguments[1] != "any" && arguments[1] != own)) {
-    return target.fail(Status(
-        Code::kUnavailable, own.empty() ? "this node does not know yet which cluster it belongs to"
-                                        : "this node belongs to another cluster"));
+  std::string cluster_identity = cluster_identity_of(locks.proposer());
+  if (cluster_identity.empty() || (arguments[1] != "any" && arguments[1] != cluster_identity)) {
+    return target.fail(
+        Status(Code::kUnavailable, cluster_identity.empty()
+                                       ? "this node does not know yet which cluster it belongs to"
+                                       : "this node belongs to another cluster"));
   }
-  if (verb->administers()) {  // audit first: the outcome of the call may never be known
+  if (verb->is_administrative()) {  // audit first: the outcome of the call may never be known
     client.audit("lock." + std::string(verb->verb.name) + " " +
                      std::string(arguments[4].substr(0, limits::kNameBytesMax)),
                  "asked");
@@ -404,24 +411,24 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   request.query.emplace_back("domain", arguments[3]);
   request.body = arguments[4];
   http::JsonFieldSource source(request, http::JsonFieldSource::FieldLocation::kBody);
-  const auto ended = std::make_shared<bool>(false);
-  const auto done = [target, ended, own = std::move(own)](const Result<verb::AnyAnswerRef>& answer,
-                                                          const state::AnswerOrigin&) {
-    *ended = true;
+  const auto is_done = std::make_shared<bool>(false);
+  const auto done = [target, is_done, cluster_identity = std::move(cluster_identity)](
+                        const Result<verb::AnyAnswerRef>& answer, const state::AnswerOrigin&) {
+    *is_done = true;
     target.end_wait();
     target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
         return write_refusal(answer.status(), reply);
       }
       reply.array(2);
-      reply.bulk(own);
+      reply.bulk(cluster_identity);
       ReplyFieldSink::write(*answer, {}, reply);
     });
   };
-  const uint64_t wait = api.call(*verb, source, call_options(client), done);
-  if (verb->verb.waits && wait != 0 && !*ended) {
-    client.begin_wait([&locks, wait, target] {
-      locks.give_up(wait);
+  const uint64_t wait_id = api.call(*verb, source, call_options(client), done);
+  if (verb->verb.waits && wait_id != 0 && !*is_done) {
+    client.begin_wait([&locks, wait_id, target] {
+      locks.give_up(wait_id);
       target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
@@ -471,6 +478,6 @@ constexpr CommandSpec kLockCommands[] = {
 
 }  // namespace
 
-std::span<const CommandSpec> lock_rows() { return kLockCommands; }
+std::span<const CommandSpec> lock_resp_commands() { return kLockCommands; }
 
 }  // namespace quorate::resp

@@ -120,17 +120,18 @@ constexpr size_t kLinesAtOnce = 1'000;
 constexpr size_t kLineBytesAtOnce = limits::kRequestBytesMax / 4;
 
 // Sends each line of standard input as one message. --key, --delay and --ttl apply to all of them.
-ExitCode produce_lines(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode produce_lines(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   const std::string key = arguments.value("--key").value_or("");
-  const Result<Duration> delay = parse_span(arguments.value("--delay").value_or("0"), "--delay");
-  const Result<Duration> ttl = parse_span(arguments.value("--ttl").value_or("0"), "--ttl");
+  const Result<Duration> delay =
+      parse_duration_flag(arguments.value("--delay").value_or("0"), "--delay");
+  const Result<Duration> ttl = parse_duration_flag(arguments.value("--ttl").value_or("0"), "--ttl");
   if (!delay.ok() || !ttl.ok()) {
-    return session.usage_error((delay.ok() ? ttl : delay).status().message());
+    return context.usage_error((delay.ok() ? ttl : delay).status().message());
   }
-  const Result<std::string> input = session.io().read_input();
+  const Result<std::string> input = context.io().read_input();
   if (!input.ok()) {
-    return session.fail_input(input.status());
+    return context.fail_input(input.status());
   }
   queue::Produce batch = {arguments.words[0]};
   size_t bytes = 0;
@@ -142,46 +143,47 @@ ExitCode produce_lines(CommandContext& session) {
     bytes += line.size();
     at = end + 1;
     if (batch.messages.size() == kLinesAtOnce || bytes > kLineBytesAtOnce || at >= input->size()) {
-      if (const Status status = ask(session, batch, {"--fence", "--fence-domain"}); !status.ok()) {
-        session.tell_done("sent", sent);
-        return session.fail(status);
+      if (const Status status = call_verb(context, batch, {"--fence", "--fence-domain"});
+          !status.ok()) {
+        context.report_partial_progress("sent", sent);
+        return context.fail(status);
       }
       sent += std::exchange(batch.messages, {}).size();
       bytes = 0;
     }
   }
-  session.print("sent " + std::to_string(sent) + "\n");
+  context.print("sent " + std::to_string(sent) + "\n");
   return ExitCode::kDone;
 }
 
 }  // namespace
 
-ExitCode queue_produce(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode queue_produce(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   if (arguments.has("--lines")) {
     const bool has_more = arguments.words.size() > 1 || arguments.has("--file") ||
                           arguments.has("--id") || arguments.has("--priority");
     if (has_more) {
-      return session.usage_error(
+      return context.usage_error(
           "--lines reads its messages from standard input, and cannot be used with "
           "--id or --priority");
     }
-    return produce_lines(session);
+    return produce_lines(context);
   }
-  Result<std::string> body = read_value(session, 1);
+  Result<std::string> body = read_value(context, 1);
   if (!body.ok()) {
-    return session.fail_input(body.status());
+    return context.fail_input(body.status());
   }
   // This route takes the message as the raw HTTP body, and the message's options in the query
   // string.
-  UrlBuilder target =
-      target_of(session, "/v1/queues/" + percent_encode(arguments.words[0]) + "/messages");
+  UrlBuilder url =
+      make_url(context, "/v1/queues/" + percent_encode(arguments.words[0]) + "/messages");
   for (const std::string_view flag : {"--key", "--priority", "--delay", "--ttl", "--id"}) {
-    target.pass(arguments, flag, flag.substr(2));
+    url.add_flag(arguments, flag, flag.substr(2));
   }
-  const auto answer = client::received<queue::ProduceResult::ClientForm>(client::body_of(
-      session.write({.method = "POST", .target = target.text(), .body = std::move(*body)})));
-  return show(session, answer, [](const queue::ProduceResult::ClientForm& sent) {
+  const auto answer = client::decode_response<queue::ProduceResult::ClientForm>(client::body_of(
+      context.write({.method = "POST", .target = url.text(), .body = std::move(*body)})));
+  return print_response(context, answer, [](const queue::ProduceResult::ClientForm& sent) {
     std::string id;
     if (!sent.ids.empty()) {
       id = std::to_string(sent.ids.front().value());
@@ -192,56 +194,59 @@ ExitCode queue_produce(CommandContext& session) {
 
 // Receives messages and prints them. If a response is lost, its messages stay in flight, so the
 // retry gets others. They are delivered again when their lease expires.
-ExitCode queue_consume(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode queue_consume(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   const Result<uint64_t> limit = parse_whole(arguments.value("--limit").value_or("1"), "--limit");
   if (!limit.ok()) {
-    return session.usage_error(limit.status().message());
+    return context.usage_error(limit.status().message());
   }
-  const Result<Duration> wait = parse_span(arguments.value("--wait").value_or("0"), "--wait");
+  const Result<Duration> wait =
+      parse_duration_flag(arguments.value("--wait").value_or("0"), "--wait");
   if (!wait.ok()) {
-    return session.usage_error(wait.status().message());
+    return context.usage_error(wait.status().message());
   }
-  client::HttpClient http = session.client_for(*wait);
-  const auto answer = client::ask(
-      http, queue::Consume{arguments.words[0], *limit}, {.idempotent = true, .waits = true},
-      passed(session, {"--lease", "--fence", "--fence-domain"}, client::waiting_for(*wait)));
+  client::HttpClient http = context.blocking_client(*wait);
+  const auto answer = client::call_verb(
+      http, queue::Consume{arguments.words[0], *limit}, {.idempotent = true, .is_blocking = true},
+      fields_from_flags(context, {"--lease", "--fence", "--fence-domain"},
+                        client::wait_field(*wait)));
   if (!answer.ok()) {
-    return session.fail(answer.status());
+    return context.fail(answer.status());
   }
   queue::Ack ack = {arguments.words[0]};
   for (const queue::ConsumeResult::Delivery& message : answer->messages) {
     ack.receipts.push_back(message.receipt);
-    if (!session.json()) {
-      session.print((arguments.has("--ack") ? "" : text_of(message.receipt) + "\t") +
+    if (!context.json()) {
+      context.print((arguments.has("--ack") ? "" : text_of(message.receipt) + "\t") +
                     std::string(message.body) + "\n");
     }
   }
-  if (session.json()) {
-    session.print(answer->body->text);
+  if (context.json()) {
+    context.print(answer->body->text);
   }
   if (ack.receipts.empty()) {
-    session.io().error("quorate: there is no message\n");
+    context.io().error("quorate: there is no message\n");
     return ExitCode::kRefused;
   }
   if (arguments.has("--ack")) {
-    const Status acked = ask(session, ack, {"--fence", "--fence-domain"});
+    const Status acked = call_verb(context, ack, {"--fence", "--fence-domain"});
     if (!acked.ok()) {
-      return session.fail(acked);
+      return context.fail(acked);
     }
     return ExitCode::kDone;
   }
   return ExitCode::kDone;
 }
 
-ExitCode queue_peek(CommandContext& session) {
-  const queue::Peek peek = {session.arguments().words[0]};
-  const auto answer = ask(session, peek, {"--limit", "--after", "--dead"});
-  return show(session, answer, [](const queue::MessagePage& page) {
+ExitCode queue_peek(CommandContext& context) {
+  const queue::Peek peek = {context.arguments().words[0]};
+  const auto answer = call_verb(context, peek, {"--limit", "--after", "--dead"});
+  return print_response(context, answer, [](const queue::MessagePage& page) {
     std::vector<std::vector<std::string>> rows = {{"ID", "STATE", "DELIVERED", "KEY", "BODY"}};
     for (const queue::MessageView& message : page.messages) {
-      rows.push_back({std::to_string(message.id.value()), word_for(message.state),
-                      std::to_string(message.deliveries), shown(message.key), shown(message.body)});
+      rows.push_back({std::to_string(message.id.value()), enum_name(message.state),
+                      std::to_string(message.deliveries), escape_for_terminal(message.key),
+                      escape_for_terminal(message.body)});
     }
     return table(rows);
   });
@@ -257,8 +262,8 @@ namespace {
 // Formats a setting with the name and the units that 'quorate queue set' accepts. The value 0 is
 // shown as "none".
 std::vector<std::string> setting_row(std::string name, const json::value& value) {
-  const bool is_span = name.ends_with("_ms");
-  name.resize(name.size() - (is_span ? 3 : 0));
+  const bool is_duration = name.ends_with("_ms");
+  name.resize(name.size() - (is_duration ? 3 : 0));
   std::replace(name.begin(), name.end(), '_', '-');
   if (value.is_bool()) {
     return {name, value.get_bool() ? "yes" : "no"};
@@ -267,8 +272,8 @@ std::vector<std::string> setting_row(std::string name, const json::value& value)
   if (text == "0") {
     return {name, "none"};
   }
-  if (is_span) {
-    return {name, shown_span(value.to_number<uint64_t>())};
+  if (is_duration) {
+    return {name, format_duration(value.to_number<uint64_t>())};
   }
   return {name, text};
 }
@@ -286,12 +291,12 @@ std::vector<std::string> with_counts(std::vector<std::string> row,
 std::string describe(const std::string& name, const DecodedResponse<queue::QueueDetails>& queue) {
   using std::to_string;
   const queue::MessageCounts& counts = queue.counts;
-  std::string text = shown(name) + ": " + to_string(counts.waiting) + " waiting, " +
+  std::string text = escape_for_terminal(name) + ": " + to_string(counts.waiting) + " waiting, " +
                      to_string(counts.delayed) + " delayed, " + to_string(counts.in_flight) +
                      " in flight, " + to_string(counts.dead) + " dead, " + to_string(counts.bytes) +
                      " bytes\n";
   if (queue.oldest != Stamp()) {
-    text += "the oldest message arrived " + shown_span(queue.age_of(queue.oldest)) + " ago\n";
+    text += "the oldest message arrived " + format_duration(queue.age_of(queue.oldest)) + " ago\n";
   }
   text += "since it was created: " + to_string(counts.produced) + " produced, " +
           to_string(counts.delivered) + " delivered (" + to_string(counts.redelivered) +
@@ -308,38 +313,38 @@ std::string describe(const std::string& name, const DecodedResponse<queue::Queue
 }  // namespace
 
 // Lists the queues, and fetches page after page until the list is complete.
-ExitCode queue_list(CommandContext& session) {
+ExitCode queue_list(CommandContext& context) {
   std::string prefix;
-  if (!session.arguments().words.empty()) {
-    prefix = session.arguments().words[0];
+  if (!context.arguments().words.empty()) {
+    prefix = context.arguments().words[0];
   }
   std::vector<std::vector<std::string>> rows = {
       {"NAME", "WAITING", "DELAYED", "IN FLIGHT", "DEAD", "BYTES"}};
   std::string after;
   for (bool more = true; more;) {
-    const auto page = ask(session, queue::List{prefix, after});
-    if (const Status status = print_items(session, page, "queues"); !status.ok()) {
-      return session.fail(status);
+    const auto page = call_verb(context, queue::List{prefix, after});
+    if (const Status status = print_items(context, page, "queues"); !status.ok()) {
+      return context.fail(status);
     }
     for (const queue::QueuePage::Summary& each : page->queues) {
       after = each.name;
-      rows.push_back(
-          with_counts({shown(after) + (each.is_paused ? " (paused)" : "")}, each.counts));
+      rows.push_back(with_counts({escape_for_terminal(after) + (each.is_paused ? " (paused)" : "")},
+                                 each.counts));
     }
     more = !page->queues.empty() && page->more;
   }
-  if (!session.json()) {
-    session.print(table(rows, 1));
+  if (!context.json()) {
+    context.print(table(rows, 1));
   }
   return ExitCode::kDone;
 }
 
-ExitCode queue_partitions(CommandContext& session) {
-  const auto answer = ask(session, queue::Partitions{session.arguments().words[0]});
-  return show(session, answer, [](const queue::PartitionList& places) {
+ExitCode queue_partitions(CommandContext& context) {
+  const auto answer = call_verb(context, queue::Partitions{context.arguments().words[0]});
+  return print_response(context, answer, [](const queue::PartitionList& partition_list) {
     std::vector<std::vector<std::string>> rows = {
         {"PARTITION", "GROUP", "LEADER", "WAITING", "DELAYED", "IN FLIGHT", "DEAD", "BYTES"}};
-    for (const queue::PartitionList::PartitionInfo& each : places.partitions) {
+    for (const queue::PartitionList::PartitionInfo& each : partition_list.partitions) {
       rows.push_back(
           with_counts({std::to_string(each.partition), std::to_string(each.group.value()),
                        std::to_string(each.node.value())},
@@ -349,10 +354,10 @@ ExitCode queue_partitions(CommandContext& session) {
   });
 }
 
-ExitCode queue_info(CommandContext& session) {
-  const std::string& name = session.arguments().words[0];
-  return show(session, ask(session, queue::Info{name}),
-              [&name](const auto& queue) { return describe(name, queue); });
+ExitCode queue_info(CommandContext& context) {
+  const std::string& name = context.arguments().words[0];
+  return print_response(context, call_verb(context, queue::Info{name}),
+                        [&name](const auto& queue) { return describe(name, queue); });
 }
 
 }  // namespace quorate::cli

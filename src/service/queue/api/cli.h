@@ -9,12 +9,12 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Command> queue_commands();
 [[nodiscard]] ExitCode queue_main(const std::vector<std::string>& words, ConsoleIo& io);
 
-[[nodiscard]] ExitCode queue_produce(CommandContext& session);
-[[nodiscard]] ExitCode queue_consume(CommandContext& session);
-[[nodiscard]] ExitCode queue_peek(CommandContext& session);
+[[nodiscard]] ExitCode queue_produce(CommandContext& context);
+[[nodiscard]] ExitCode queue_consume(CommandContext& context);
+[[nodiscard]] ExitCode queue_peek(CommandContext& context);
 
-[[nodiscard]] ExitCode queue_list(CommandContext& session);
-[[nodiscard]] ExitCode queue_info(CommandContext& session);
-[[nodiscard]] ExitCode queue_partitions(CommandContext& session);
+[[nodiscard]] ExitCode queue_list(CommandContext& context);
+[[nodiscard]] ExitCode queue_info(CommandContext& context);
+[[nodiscard]] ExitCode queue_partitions(CommandContext& context);
 
 }  // namespace quorate::cli

@@ -7,16 +7,17 @@
 namespace quorate::service {
 namespace {
 
-std::vector<IncidentCount> queues_with_dead(const AnyMachine& machine, Stamp now) {
+std::vector<IncidentCount> dead_letter_incidents(const AnyMachine& machine, Stamp now) {
   std::vector<IncidentCount> incidents;
   std::string after;
   for (bool more = true; more;) {
     const queue::Answer answer =
-        typed<queue::State>(&machine)->query(queue::List{.after = after}, now);
+        machine_cast<queue::State>(&machine)->query(queue::List{.after = after}, now);
     const auto& page = std::get<queue::QueuePage>(answer);
-    for (const queue::QueuePage::Summary& row : page.queues) {
-      if (row.counts.died != 0) {
-        incidents.push_back({std::string(row.name), row.counts.died, "Delivered too often"});
+    for (const queue::QueuePage::Summary& summary : page.queues) {
+      if (summary.counts.died != 0) {
+        incidents.push_back(
+            {std::string(summary.name), summary.counts.died, "Delivered too often"});
       }
     }
     more = page.more && !page.queues.empty();
@@ -29,21 +30,21 @@ std::vector<IncidentCount> queues_with_dead(const AnyMachine& machine, Stamp now
 
 ServiceInfo describe_queue() {
   ServiceInfo info = describe<queue::State>();
-  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
-    const queue::QueueStats usage = stats_of<queue::State>(machine, now);
-    return {{{"queues", usage.queues},
-             {"ready", usage.counts.waiting},
-             {"delayed", usage.counts.delayed},
-             {"in_flight", usage.counts.in_flight},
-             {"dead", usage.counts.dead}},
-            usage.counts.died};
+  info.console_summary = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const queue::QueueStats stats = stats_of<queue::State>(machine, now);
+    return {{{"queues", stats.queues},
+             {"ready", stats.counts.waiting},
+             {"delayed", stats.counts.delayed},
+             {"in_flight", stats.counts.in_flight},
+             {"dead", stats.counts.dead}},
+            stats.counts.died};
   };
-  info.incidents = queues_with_dead;
+  info.incidents = dead_letter_incidents;
   // A queue that keeps producing dead letters is reported at most once a minute.
   info.incident_text = {.kind = "dead",
-                        .one = "1 dead message in {name}",
-                        .many = "{count} dead messages in {name}",
-                        .pause = Duration::seconds(60)};
+                        .singular = "1 dead message in {name}",
+                        .plural = "{count} dead messages in {name}",
+                        .report_interval = Duration::seconds(60)};
   return info;
 }
 

@@ -19,14 +19,15 @@ namespace {
 struct RouteContext {
   verb::Api<queue::State>& api;
   const env::Clock& clock;
-  verb::AnyApi any;
+  verb::AnyApi any_api;
 };
 
 // Produces one message. The HTTP body is the message body, and the options are in the query string.
-Status send(RouteContext& context, const Request& request, const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
+Status produce_raw_message(RouteContext& context, const Request& request,
+                           const Responder& responder) {
+  const Result<CallOptions> options = read_call_options(request);
   const Result<verb::Fence> fence = read_fence(request);
-  RETURN_IF_ERROR(call);
+  RETURN_IF_ERROR(options);
   RETURN_IF_ERROR(fence);
   JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
   verb::RequestFieldReader input(source);
@@ -34,10 +35,12 @@ Status send(RouteContext& context, const Request& request, const Responder& resp
   queue::Produce::Message::fields(message, input);
   RETURN_IF_ERROR(source.finish());
   message.body = request.body;
-  context.api.call(
-      queue::Produce{request.parameter("queue"), {message}},
-      {.timeout = call->timeout, .caller = call->caller, .key = call->key, .fence = *fence},
-      sender_of<queue::ProduceResult>(responder, context.clock));
+  context.api.call(queue::Produce{request.path_parameter("queue"), {message}},
+                   {.timeout = options->timeout,
+                    .caller = options->caller,
+                    .key = options->key,
+                    .fence = *fence},
+                   response_callback<queue::ProduceResult>(responder, context.clock));
   return Status::success();
 }
 
@@ -49,11 +52,11 @@ Response legacy_response(const queue::ConsumeResult& delivered, Stamp now) {
   if (delivered.messages.empty()) {
     json.null();
   } else {
-    queue::ConsumeResult::Delivery shown = delivered.delivery_of(delivered.messages.front());
-    shown.receipt = {};
+    queue::ConsumeResult::Delivery delivery = delivered.delivery_of(delivered.messages.front());
+    delivery.receipt = {};
     JsonFieldSink sink(json, now);
     json.begin_object();
-    verb::AnyAnswerRef(shown).print(sink);
+    verb::AnyAnswerRef(delivery).print(sink);
     json.end_object();
   }
   json.end_object();
@@ -66,41 +69,41 @@ void ack_and_respond(RouteContext& context, const queue::ConsumeResult& delivere
   const Response response = legacy_response(delivered, context.clock.wall());
   const queue::Receipt receipt = delivered.receipt_of(delivered.messages.front());
   context.api.call(
-      queue::Ack{responder.request().parameter("queue"), {receipt}}, {},
-      [responder, response](const Result<queue::SettleResult>& acked, const AnswerOrigin& where) {
+      queue::Ack{responder.request().path_parameter("queue"), {receipt}}, {},
+      [responder, response](const Result<queue::SettleResult>& acked, const AnswerOrigin& origin) {
         if (acked.ok()) {
           responder.send(response);
         } else {
-          fail_from(responder, acked.status(), where);
+          fail_with_origin(responder, acked.status(), origin);
         }
       });
 }
 
-Status consume_old(RouteContext& context, const Request& request, const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
+Status legacy_consume(RouteContext& context, const Request& request, const Responder& responder) {
+  const Result<CallOptions> options = read_call_options(request);
   const auto text = request.query_value("wait");
   const Result<Duration> wait = text ? parse_duration(*text, "wait") : Result<Duration>(Duration());
-  RETURN_IF_ERROR(call);
+  RETURN_IF_ERROR(options);
   RETURN_IF_ERROR(wait);
-  const Instant until = *wait == Duration() ? Instant() : context.clock.now() + *wait;
+  const Instant deadline = *wait == Duration() ? Instant() : context.clock.now() + *wait;
   // A waiting client may be gone when a message arrives. So that message is only leased at first,
   // and can still return to the queue.
-  const bool removes = until == Instant();
-  const uint64_t waiting =
-      context.api.call(queue::Consume{.queue = request.parameter("queue"), .removes = removes},
-                       {.timeout = call->timeout, .caller = call->caller, .until = until},
-                       [&context, responder, removes](const Result<queue::ConsumeResult>& answer,
-                                                      const AnswerOrigin& origin) {
-                         if (!answer.ok()) {
-                           fail_from(responder, answer.status(), origin);
-                         } else if (removes || answer->messages.empty()) {
-                           responder.send(legacy_response(*answer, context.clock.wall()));
-                         } else {
-                           ack_and_respond(context, *answer, responder);
-                         }
-                       });
-  if (until != Instant()) {
-    give_up_if_gone(context.any, waiting, responder);
+  const bool auto_ack = deadline == Instant();
+  const uint64_t wait_id = context.api.call(
+      queue::Consume{.queue = request.path_parameter("queue"), .removes = auto_ack},
+      {.timeout = options->timeout, .caller = options->caller, .wait_until = deadline},
+      [&context, responder, auto_ack](const Result<queue::ConsumeResult>& answer,
+                                      const AnswerOrigin& origin) {
+        if (!answer.ok()) {
+          fail_with_origin(responder, answer.status(), origin);
+        } else if (auto_ack || answer->messages.empty()) {
+          responder.send(legacy_response(*answer, context.clock.wall()));
+        } else {
+          ack_and_respond(context, *answer, responder);
+        }
+      });
+  if (deadline != Instant()) {
+    cancel_on_disconnect(context.any_api, wait_id, responder);
   }
   return Status::success();
 }
@@ -136,28 +139,30 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
       "Send the raw body as one message. The response comes after a majority has stored it on "
       "disk. The first message creates the queue.",
       kSend, BodyKind::kRaw, "resize 4711", kSent},
-     send},
+     produce_raw_message},
     {{Method::kPost, "/queue/produce/{queue...}", kGroup,
       "Compatibility route: send the body as one message.", kSendOld, BodyKind::kRaw, "resize 4711",
       kSent},
-     send},
-    {waiting({Method::kGet, "/queue/consume/{queue...}", kGroup,
-              "Compatibility route: remove one message and return it, or null. If the response is "
-              "lost, so is the message: use consume and ack if you must not lose any.",
-              kTake, BodyKind::kNone, "",
-              R"({"message":{"id":17,"body":"resize 4711","priority":0,"deliveries":1,)"
-              R"("produced_at_ms":1700000000000}})",
-              RouteAccess::kKnown, "", false, true}),
-     consume_old},
+     produce_raw_message},
+    {as_blocking(
+         {Method::kGet, "/queue/consume/{queue...}", kGroup,
+          "Compatibility route: remove one message and return it, or null. If the response is "
+          "lost, so is the message: use consume and ack if you must not lose any.",
+          kTake, BodyKind::kNone, "",
+          R"({"message":{"id":17,"body":"resize 4711","priority":0,"deliveries":1,)"
+          R"("produced_at_ms":1700000000000}})",
+          RouteAccess::kKnown, "", false, true}),
+     legacy_consume},
 };
 
 }  // namespace
 
-void bind_queue(const ServiceDependencies& parts, Router& router) {
-  verb::Api<queue::State>& api = verb::api_of<queue::State>(parts.services);
-  add_routes(kRows,
-             std::make_shared<RouteContext>(RouteContext{api, parts.clock, verb::AnyApi(api)}),
-             router);
+void bind_queue(const ServiceDependencies& dependencies, Router& router) {
+  verb::Api<queue::State>& api = verb::api_of<queue::State>(dependencies.services);
+  add_routes(
+      kRows,
+      std::make_shared<RouteContext>(RouteContext{api, dependencies.clock, verb::AnyApi(api)}),
+      router);
 }
 
 }  // namespace quorate::http

@@ -18,7 +18,9 @@
 namespace quorate::http {
 namespace {
 
-std::unique_ptr<state::AnyMachine> make() { return state::host<service::queue::State>(); }
+std::unique_ptr<state::AnyMachine> make() {
+  return state::make_machine_adapter<service::queue::State>();
+}
 
 bool has(const Response& response, std::string_view part) {
   return response.body.find(part) != std::string::npos;

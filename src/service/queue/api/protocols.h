@@ -12,12 +12,12 @@ namespace quorate::http {
 
 // Adds a route that sends the raw request body as one message, and two routes for clients of older
 // queue services: POST /queue/produce/{queue} and GET /queue/consume/{queue}.
-void bind_queue(const ServiceDependencies& parts, Router& router);
+void bind_queue(const ServiceDependencies& dependencies, Router& router);
 
 }  // namespace quorate::http
 
 namespace quorate::resp {
 
-[[nodiscard]] std::span<const CommandSpec> queue_rows();
+[[nodiscard]] std::span<const CommandSpec> queue_resp_commands();
 
 }  // namespace quorate::resp

@@ -26,11 +26,11 @@ AcceptResult call_queue(Client& client, const V& command, Write write_reply) {
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  client.context().of<queue::State>().call(
+  client.context().api_of<queue::State>().call(
       command, call_options(client),
-      [place = place_of(client, *ticket), write_reply](const Result<typename V::Answer>& answer,
-                                                       const state::AnswerOrigin&) {
-        place.finish([&](ReplyWriter& reply) {
+      [target = reply_target_of(client, *ticket), write_reply](
+          const Result<typename V::Answer>& answer, const state::AnswerOrigin&) {
+        target.finish([&](ReplyWriter& reply) {
           if (answer.ok()) {
             write_reply(*answer, reply);
           } else {
@@ -41,21 +41,21 @@ AcceptResult call_queue(Client& client, const V& command, Write write_reply) {
   return AcceptResult::kYes;
 }
 
-int64_t number_of(const queue::ProduceResult::ProducedId& place) {
-  return static_cast<int64_t>(place.id.value());
+int64_t message_id_of(const queue::ProduceResult::ProducedId& produced_id) {
+  return static_cast<int64_t>(produced_id.id.value());
 }
 
 void write_ids(const queue::ProduceResult& produced, ReplyWriter& reply) {
   reply.array(produced.messages.size());
-  for (const queue::ProduceResult::ProducedId& place : produced.messages) {
-    reply.integer(number_of(place));
+  for (const queue::ProduceResult::ProducedId& produced_id : produced.messages) {
+    reply.integer(message_id_of(produced_id));
   }
 }
 
 // Reads the arguments "body [options]".
 Status read_message(Arguments arguments, queue::Produce::Message& message) {
   if (arguments.size() > 1) {
-    RETURN_IF_ERROR(read_words(arguments.subspan(1), message));
+    RETURN_IF_ERROR(parse_arguments(arguments.subspan(1), message));
   }
   message.body = arguments[0];
   return Status::success();
@@ -69,7 +69,7 @@ AcceptResult start_produce(Client& client, Arguments arguments) {
     return client.refuse("ERR " + status.message());
   }
   return call_queue(client, command, [](const queue::ProduceResult& produced, ReplyWriter& reply) {
-    reply.integer(number_of(produced.messages.front()));
+    reply.integer(message_id_of(produced.messages.front()));
   });
 }
 
@@ -96,8 +96,8 @@ AcceptResult produce_batch(Client& client, std::string_view name,
 // Replies with the number of messages that each call has acknowledged. If a receipt was given
 // twice, its first use counts.
 void write_ack_counts(const std::vector<std::vector<queue::Receipt>>& calls,
-                      const queue::SettleResult& settled, ReplyWriter& reply) {
-  std::multiset<queue::Receipt> stale(settled.stale.begin(), settled.stale.end());
+                      const queue::SettleResult& result, ReplyWriter& reply) {
+  std::multiset<queue::Receipt> stale(result.stale.begin(), result.stale.end());
   std::vector<int64_t> counts(calls.size());
   for (size_t at = calls.size(); at-- > 0;) {
     for (const queue::Receipt& receipt : calls[at]) {
@@ -128,8 +128,8 @@ AcceptResult ack_batch(Client& client, std::string_view name, std::span<const Ar
   }
   return call_queue(
       client, command,
-      [receipts = std::move(receipts)](const queue::SettleResult& settled, ReplyWriter& reply) {
-        write_ack_counts(receipts, settled, reply);
+      [receipts = std::move(receipts)](const queue::SettleResult& result, ReplyWriter& reply) {
+        write_ack_counts(receipts, result, reply);
       });
 }
 
@@ -141,16 +141,16 @@ AcceptResult start_batch(Client& client, Arguments arguments) {
   std::vector<Arguments> calls;
   for (Arguments rest = arguments.subspan(3); !rest.empty();) {
     uint64_t count = 0;
-    if (!read_whole(rest[0], count) || count == 0 || count >= rest.size()) {
+    if (!parse_whole_number(rest[0], count) || count == 0 || count >= rest.size()) {
       return client.refuse("ERR each call must begin with the number of its arguments");
     }
     calls.push_back(rest.subspan(1, count));
     rest = rest.subspan(1 + count);
   }
-  if (is_word(arguments[2], "produce")) {
+  if (equals_ignore_case(arguments[2], "produce")) {
     return produce_batch(client, arguments[1], calls);
   }
-  if (is_word(arguments[2], "ack")) {
+  if (equals_ignore_case(arguments[2], "ack")) {
     return ack_batch(client, arguments[1], calls);
   }
   return client.refuse("ERR the calls of a batch must be PRODUCE or ACK");
@@ -172,6 +172,6 @@ constexpr CommandSpec kQueueCommands[] = {
 
 }  // namespace
 
-std::span<const CommandSpec> queue_rows() { return kQueueCommands; }
+std::span<const CommandSpec> queue_resp_commands() { return kQueueCommands; }
 
 }  // namespace quorate::resp

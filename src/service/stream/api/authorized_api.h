@@ -28,12 +28,12 @@ class AuthorizedApi final : public verb::Api<State> {
   template <class V>
   uint64_t call(const V& request, const verb::CallOptions& options, verb::DoneOf<V> done) {
     if constexpr (std::same_as<V, Submit>) {
-      Submit guarded = request;
+      Submit submit = request;
       // The flag must depend only on the request, because a retry with the same idempotency key
       // must have the same encoding. A held submission never replaces a job.
       const bool resumes = request.from == request.job && request.savepoint == 0;
-      guarded.keeps_checkpoint = !resumes && request.held.empty();
-      return verb::Api<State>::call(guarded, options, std::move(done));
+      submit.keeps_checkpoint = !resumes && request.held.empty();
+      return verb::Api<State>::call(submit, options, std::move(done));
     } else {
       if constexpr (std::same_as<V, CommitCheckpoint>) {
         if (request.load.name_bytes() > limits::kStreamLoadBytesMax) {

@@ -46,7 +46,7 @@ struct SqlScript {
 
 // Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
 // errors. If the check cannot run, for example because the program is not installed, returns true.
-bool are_right(const std::vector<SqlScript>& scripts, bool is_for_flink) {
+bool validate_scripts(const std::vector<SqlScript>& scripts, bool is_for_flink) {
   const File input(std::tmpfile());
   std::vector<std::string> words = {std::string(kEngine.name),
                                     is_for_flink ? "check-flink" : "check-scripts"};
@@ -60,43 +60,43 @@ bool are_right(const std::vector<SqlScript>& scripts, bool is_for_flink) {
   if (std::fflush(input.get()) != 0 || ::lseek(::fileno(input.get()), 0, SEEK_SET) != 0) {
     return true;
   }
-  const std::vector<char*> arguments = pointers_to(words);
+  const std::vector<char*> arguments = make_argv(words);
   posix_spawn_file_actions_t actions;
   ::posix_spawn_file_actions_init(&actions);
   ::posix_spawn_file_actions_adddup2(&actions, ::fileno(input.get()), STDIN_FILENO);
   pid_t process = 0;
-  const bool has_begun = ::posix_spawn(&process, path_beside(kEngine).c_str(), &actions, nullptr,
-                                       arguments.data(), environ) == 0 ||
-                         ::posix_spawnp(&process, arguments.front(), &actions, nullptr,
-                                        arguments.data(), environ) == 0;
+  const bool spawned = ::posix_spawn(&process, sibling_path(kEngine).c_str(), &actions, nullptr,
+                                     arguments.data(), environ) == 0 ||
+                       ::posix_spawnp(&process, arguments.front(), &actions, nullptr,
+                                      arguments.data(), environ) == 0;
   ::posix_spawn_file_actions_destroy(&actions);
   int state = 0;
-  while (has_begun && ::waitpid(process, &state, 0) < 0 && errno == EINTR) {
+  while (spawned && ::waitpid(process, &state, 0) < 0 && errno == EINTR) {
   }
-  return !has_begun || !WIFEXITED(state) ||
+  return !spawned || !WIFEXITED(state) ||
          WEXITSTATUS(state) != static_cast<int>(ExitCode::kRefused);
 }
 
 // A placeholder handler for commands that quorate-stream runs. They are in kCommands only so that
 // the help lists them.
-ExitCode see_engine(CommandContext& session) {
-  return session.usage_error("this command is run by the program quorate-stream");
+ExitCode engine_command_stub(CommandContext& context) {
+  return context.usage_error("this command is run by the program quorate-stream");
 }
 
-ExitCode submit(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode submit(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   std::vector<SqlScript> scripts;
   std::string script;
   for (const std::string& path : arguments.words) {
     const Result<std::string> text = read_file(path);
     if (!text.ok()) {
-      return session.fail_input(text.status());
+      return context.fail_input(text.status());
     }
     scripts.push_back({path, *text});
     script += *text + "\n";
   }
-  if (!arguments.has("--no-check") && !are_right(scripts, arguments.has("--runner"))) {
-    session.io().error("Nothing was submitted. Fix the script, or skip the check: --no-check\n");
+  if (!arguments.has("--no-check") && !validate_scripts(scripts, arguments.has("--runner"))) {
+    context.io().error("Nothing was submitted. Fix the script, or skip the check: --no-check\n");
     return ExitCode::kRefused;
   }
   const std::string name = arguments.value("--name").value_or(
@@ -108,64 +108,67 @@ ExitCode submit(CommandContext& session) {
     if (const auto value = arguments.value(flag)) {
       const Result<uint64_t> number = parse_whole(*value, flag);
       if (!number.ok()) {
-        return session.usage_error(number.status().message());
+        return context.usage_error(number.status().message());
       }
       *field = *number;
     }
   }
-  const auto answer = ask(session, verb, {"--pool", "--interval", "--from", "--runner"});
-  return show(session, answer, [&name](const jobs::SubmitResult& response) {
+  const auto answer = call_verb(context, verb, {"--pool", "--interval", "--from", "--runner"});
+  return print_response(context, answer, [&name](const jobs::SubmitResult& response) {
     return name + (response.created ? " submitted\n" : " already exists\n");
   });
 }
 
-ExitCode resume(CommandContext& session) {
-  const std::string& name = session.arguments().words[0];
-  const auto job = ask(session, jobs::Info{name}, {"--pool"});
+ExitCode resume(CommandContext& context) {
+  const std::string& name = context.arguments().words[0];
+  const auto job = call_verb(context, jobs::Info{name}, {"--pool"});
   if (!job.ok()) {
-    return session.fail(job.status());
+    return context.fail(job.status());
   }
   const Result<uint64_t> parallel =
-      parse_whole(session.arguments().value("--parallel").value_or(std::to_string(job->parallel)),
+      parse_whole(context.arguments().value("--parallel").value_or(std::to_string(job->parallel)),
                   "--parallel");
   if (!parallel.ok()) {
-    return session.usage_error(parallel.status().message());
+    return context.usage_error(parallel.status().message());
   }
-  const jobs::Submit again = {.job = name,
-                              .script = job->script,
-                              .pool = job->pool,
-                              .interval = job->interval,
-                              .failures_max = job->failures_max,
-                              .from = job->progress.checkpoint != 0 ? name : std::string_view(),
-                              .parallel = *parallel,
-                              .runner = job->runner};
-  return show(session, ask(session, again), [&name](const jobs::SubmitResult& response) {
-    return name + (response.created ? " submitted\n" : " has not ended\n");
-  });
+  const jobs::Submit resubmit = {.job = name,
+                                 .script = job->script,
+                                 .pool = job->pool,
+                                 .interval = job->interval,
+                                 .failures_max = job->failures_max,
+                                 .from = job->progress.checkpoint != 0 ? name : std::string_view(),
+                                 .parallel = *parallel,
+                                 .runner = job->runner};
+  return print_response(context, call_verb(context, resubmit),
+                        [&name](const jobs::SubmitResult& response) {
+                          return name + (response.created ? " submitted\n" : " has not ended\n");
+                        });
 }
 
-ExitCode list(CommandContext& session) {
+ExitCode list(CommandContext& context) {
   std::string prefix;
-  if (!session.arguments().words.empty()) {
-    prefix = session.arguments().words[0];
+  if (!context.arguments().words.empty()) {
+    prefix = context.arguments().words[0];
   }
-  return show(session, ask(session, jobs::List{prefix}), [](const jobs::JobPage& page) {
-    std::vector<std::vector<std::string>> rows = {
-        {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
-    for (const auto& [name, pool, job_status, progress] : page.jobs) {
-      std::string error(job_status.error.substr(0, job_status.error.find('\n')));
-      if (error.size() < job_status.error.size()) {
-        error += " See: quorate stream status " + shown(name);
-        if (pool != jobs::Info().pool) {
-          error += " --pool " + shown(pool);
+  return print_response(
+      context, call_verb(context, jobs::List{prefix}), [](const jobs::JobPage& page) {
+        std::vector<std::vector<std::string>> rows = {
+            {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
+        for (const auto& [name, pool, job_status, progress] : page.jobs) {
+          std::string error(job_status.error.substr(0, job_status.error.find('\n')));
+          if (error.size() < job_status.error.size()) {
+            error += " See: quorate stream status " + escape_for_terminal(name);
+            if (pool != jobs::Info().pool) {
+              error += " --pool " + escape_for_terminal(pool);
+            }
+          }
+          rows.push_back({escape_for_terminal(name), enum_name(job_status.state),
+                          escape_for_terminal(job_status.worker), std::to_string(progress.rows),
+                          std::to_string(progress.checkpoint), std::to_string(job_status.failures),
+                          error});
         }
-      }
-      rows.push_back({shown(name), word_for(job_status.state), shown(job_status.worker),
-                      std::to_string(progress.rows), std::to_string(progress.checkpoint),
-                      std::to_string(job_status.failures), error});
-    }
-    return table(rows, 2);
-  });
+        return table(rows, 2);
+      });
 }
 
 constexpr FlagSpec kSubmitFlags[] = {
@@ -195,7 +198,7 @@ const Command kCommands[] = {
      {},
      0,
      0,
-     see_engine},
+     engine_command_stub},
     {"explain",
      "SCRIPT...",
      "Show the steps of each query, and what they wait for.",
@@ -203,9 +206,23 @@ const Command kCommands[] = {
      {},
      0,
      0,
-     see_engine},
-    {"validate", "SCRIPT...", "Check that queries can run indefinitely.", "", {}, 0, 0, see_engine},
-    {"bench", "[OPTIONS] SCRIPT...", "Measure how fast a script runs.", "", {}, 0, 0, see_engine},
+     engine_command_stub},
+    {"validate",
+     "SCRIPT...",
+     "Check that queries can run indefinitely.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
+    {"bench",
+     "[OPTIONS] SCRIPT...",
+     "Measure how fast a script runs.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
     {"export",
      "[OPTIONS] JOB",
      "Write the state of a job into Parquet files.",
@@ -213,8 +230,15 @@ const Command kCommands[] = {
      {},
      0,
      0,
-     see_engine},
-    {"worker", "[OPTIONS]", "Run jobs of the cluster on this machine.", "", {}, 0, 0, see_engine},
+     engine_command_stub},
+    {"worker",
+     "[OPTIONS]",
+     "Run jobs of the cluster on this machine.",
+     "",
+     {},
+     0,
+     0,
+     engine_command_stub},
     {"submit", "SCRIPT...", "Run SQL in the cluster.",
      "The job runs until its input ends or you cancel the job. If its worker fails,\n"
      "another worker takes over.\n"
@@ -260,14 +284,14 @@ ExitCode stream_main(const std::vector<std::string>& words, ConsoleIo& io) {
   const auto is_help = [](const std::string& word) {
     return word == "help" || word == "--help" || word == "-h";
   };
-  const bool asks_help = std::any_of(words.begin(), words.end(), is_help);
+  const bool wants_help = std::any_of(words.begin(), words.end(), is_help);
   // The index of the subcommand in `words`: normally 0, but 1 after "help", as in "help run".
   const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;
   const bool is_for_engine =
       words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
                                           words[command]) != std::end(kEngineCommands);
   if (is_for_engine) {
-    return hand_over_to(kEngine, asks_help ? std::vector<std::string>{"help"} : words, io);
+    return exec_program(kEngine, wants_help ? std::vector<std::string>{"help"} : words, io);
   }
   return run_command("stream", "SQL over events as they arrive.", stream_commands(), words, io);
 }
@@ -280,11 +304,13 @@ using std::to_string;
 namespace {
 
 // The event time is zero before the first row, and Stamp::never() after the source has ended.
-bool is_known(Stamp event_time) { return event_time != Stamp() && event_time != Stamp::never(); }
+bool is_valid_event_time(Stamp event_time) {
+  return event_time != Stamp() && event_time != Stamp::never();
+}
 
 using ReceivedJob = DecodedResponse<jobs::JobDetails>;
 
-std::string listed(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
+std::string format_list(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
   std::string text;
   for (const uint64_t number : numbers) {
     if (!text.empty()) {
@@ -297,11 +323,11 @@ std::string listed(const std::vector<uint64_t>& numbers, std::string_view unit =
 
 // Escapes a text for the terminal, but keeps its line breaks, because the error message for a
 // script has several lines.
-std::string shown_lines(std::string_view text) {
+std::string escape_lines(std::string_view text) {
   std::string lines;
   while (!text.empty()) {
     const size_t end = std::min(text.find('\n'), text.size());
-    lines += shown(text.substr(0, end)) + "\n";
+    lines += escape_for_terminal(text.substr(0, end)) + "\n";
     text.remove_prefix(std::min(end + 1, text.size()));
   }
   return lines;
@@ -311,28 +337,29 @@ std::string describe_progress(const ReceivedJob& job) {
   const jobs::Progress& progress = job.progress;
   const jobs::JobLoadMetrics& load = progress.load;
   // The rate and the lag are shown only for a running job, because they are outdated otherwise.
-  const bool runs = job.job_status.state == jobs::JobState::kRunning;
+  const bool is_running = job.job_status.state == jobs::JobState::kRunning;
   std::string text = "read " + to_string(progress.rows) + " rows" +
-                     (runs ? ", " + to_string(progress.rows_per_second) + " per second; " +
-                                 to_string(load.lag) + " unread rows in the sources\n"
-                           : "\n");
+                     (is_running ? ", " + to_string(progress.rows_per_second) + " per second; " +
+                                       to_string(load.lag) + " unread rows in the sources\n"
+                                 : "\n");
   if (load.late + load.skipped > 0) {
     text += "dropped: rows that were late or have no event time: " + to_string(load.late) +
             ", lines that could not be read: " + to_string(load.skipped) + "\n";
   }
-  if (runs && is_known(progress.event_time)) {
-    text += "event time is " + shown_span(job.age_of(progress.event_time)) + " behind the clock" +
-            (load.slowest.empty() ? "" : ", because of " + shown(load.slowest)) + "\n";
+  if (is_running && is_valid_event_time(progress.event_time)) {
+    text +=
+        "event time is " + format_duration(job.age_of(progress.event_time)) + " behind the clock" +
+        (load.slowest.empty() ? "" : ", because of " + escape_for_terminal(load.slowest)) + "\n";
   }
   if (progress.checkpoint_at != Stamp()) {
     text += "checkpoint " + to_string(progress.checkpoint) + " completed " +
-            shown_span(job.age_of(progress.checkpoint_at)) +
+            format_duration(job.age_of(progress.checkpoint_at)) +
             " ago: " + to_string(progress.state_bytes) + " bytes\n";
   }
   if (!job.report.url.empty()) {
-    text += "in Flink: " + shown(job.report.url) + "\n";
+    text += "in Flink: " + escape_for_terminal(job.report.url) + "\n";
   }
-  return text + (job.savepoints.empty() ? "" : "savepoints: " + listed(job.savepoints) + "\n");
+  return text + (job.savepoints.empty() ? "" : "savepoints: " + format_list(job.savepoints) + "\n");
 }
 
 std::string describe_steps(const jobs::JobReport& report) {
@@ -340,10 +367,10 @@ std::string describe_steps(const jobs::JobReport& report) {
       {"STEP", "NAME", "INPUTS", "ROWS/S", "BUSY", "HOT KEY"}};
   for (const jobs::JobReport::StepReport& step : report.steps) {
     const std::string key(step.hot_key);
-    rows.push_back({to_string(rows.size() - 1),
-                    std::string(step.name.substr(0, step.name.find('\n'))), listed(step.inputs),
-                    to_string(step.rows_per_second), listed(step.busy, "%"),
-                    key.empty() ? "" : key + " (" + to_string(step.hot_share) + "%)"});
+    rows.push_back(
+        {to_string(rows.size() - 1), std::string(step.name.substr(0, step.name.find('\n'))),
+         format_list(step.inputs), to_string(step.rows_per_second), format_list(step.busy, "%"),
+         key.empty() ? "" : key + " (" + to_string(step.hot_share) + "%)"});
   }
   if (rows.size() <= 1) {
     return "";
@@ -355,7 +382,9 @@ std::string describe_partitions(const ReceivedJob& job) {
   std::vector<std::vector<std::string>> rows = {{"PARTITION", "ROWS TO READ", "EVENT TIME"}};
   for (const auto& [name, event_time, lag] : job.report.partitions) {
     rows.push_back({std::string(name), to_string(lag),
-                    is_known(event_time) ? shown_span(job.age_of(event_time)) + " behind" : ""});
+                    is_valid_event_time(event_time)
+                        ? format_duration(job.age_of(event_time)) + " behind"
+                        : ""});
   }
   if (rows.size() <= 1) {
     return "";
@@ -367,36 +396,38 @@ std::string describe_job(const ReceivedJob& job) {
   const jobs::JobStatus& job_status = job.job_status;
   const bool needs_worker =
       job_status.state == jobs::JobState::kWaiting && job_status.error.empty();
-  const bool runs = job_status.state == jobs::JobState::kRunning;
-  return shown(job.name) + ": " + word_for(job_status.state) +
-         (job_status.worker.empty() ? "" : " on " + shown(job_status.worker)) + ", attempt " +
-         to_string(job_status.attempt) +
+  const bool is_running = job_status.state == jobs::JobState::kRunning;
+  return escape_for_terminal(job.name) + ": " + enum_name(job_status.state) +
+         (job_status.worker.empty() ? "" : " on " + escape_for_terminal(job_status.worker)) +
+         ", attempt " + to_string(job_status.attempt) +
          (job_status.failures == 0 ? ""
                                    : ", failures in a row: " + to_string(job_status.failures)) +
-         "\n" + shown_lines(job_status.error) +
+         "\n" + escape_lines(job_status.error) +
          (needs_worker ? "no worker of its pool has a free slot; see 'quorate stream workers'\n"
                        : "") +
          describe_progress(job) +
-         (runs ? describe_steps(job.report) + describe_partitions(job) : "");
+         (is_running ? describe_steps(job.report) + describe_partitions(job) : "");
 }
 
 }  // namespace
 
-ExitCode stream_status(CommandContext& session) {
-  return show(session, ask(session, jobs::Info{session.arguments().words[0]}, {"--pool"}),
-              describe_job);
+ExitCode stream_status(CommandContext& context) {
+  return print_response(context,
+                        call_verb(context, jobs::Info{context.arguments().words[0]}, {"--pool"}),
+                        describe_job);
 }
 
-ExitCode stream_workers(CommandContext& session) {
-  return show(session, ask(session, jobs::ListWorkers{}, {"--pool"}),
-              [](const jobs::WorkerPage& page) {
-                std::vector<std::vector<std::string>> rows = {{"NAME", "POOL", "JOBS", "SLOTS"}};
-                for (const jobs::WorkerPage::Summary& worker : page.workers) {
-                  rows.push_back({std::string(worker.name), std::string(worker.pool),
-                                  to_string(worker.jobs), to_string(worker.slots)});
-                }
-                return table(rows, 2);
-              });
+ExitCode stream_workers(CommandContext& context) {
+  return print_response(
+      context, call_verb(context, jobs::ListWorkers{}, {"--pool"}),
+      [](const jobs::WorkerPage& page) {
+        std::vector<std::vector<std::string>> rows = {{"NAME", "POOL", "JOBS", "SLOTS"}};
+        for (const jobs::WorkerPage::Summary& worker : page.workers) {
+          rows.push_back({std::string(worker.name), std::string(worker.pool),
+                          to_string(worker.jobs), to_string(worker.slots)});
+        }
+        return table(rows, 2);
+      });
 }
 
 }  // namespace quorate::cli

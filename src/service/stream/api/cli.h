@@ -16,7 +16,7 @@ namespace quorate::cli {
 
 // ---- internal to the folder ---------------------------------------------------------------------
 
-[[nodiscard]] ExitCode stream_status(CommandContext& session);
-[[nodiscard]] ExitCode stream_workers(CommandContext& session);
+[[nodiscard]] ExitCode stream_status(CommandContext& context);
+[[nodiscard]] ExitCode stream_workers(CommandContext& context);
 
 }  // namespace quorate::cli

@@ -15,7 +15,7 @@ namespace {
 
 std::vector<IncidentCount> failed_jobs(const AnyMachine& machine, Stamp now) {
   std::vector<IncidentCount> incidents;
-  const stream::Answer answer = typed<stream::State>(&machine)->query(stream::List{}, now);
+  const stream::Answer answer = machine_cast<stream::State>(&machine)->query(stream::List{}, now);
   for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
     if (job.job_status.state == stream::JobState::kFailed) {
       std::string error(job.job_status.error.substr(0, job.job_status.error.find('\n')));
@@ -40,7 +40,7 @@ uint64_t millis_since(Stamp then, Stamp now) {
 void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics) {
   const Labels labels = {{"name", std::string(job.name)}, {"pool", std::string(job.pool)}};
   const stream::Progress& progress = job.progress;
-  const auto show = [&](std::string_view name, std::string_view help, uint64_t value) {
+  const auto set_gauge = [&](std::string_view name, std::string_view help, uint64_t value) {
     metrics.gauge("quorate_stream_job_" + std::string(name), help, labels)
         .set(static_cast<int64_t>(value));
   };
@@ -54,32 +54,34 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
       .counter("quorate_stream_job_skipped_lines_total",
                "Lines that could not be read, and were skipped.", labels)
       .add(progress.load.skipped);
-  show("running", "1 while a worker runs the job.",
-       job.job_status.state == stream::JobState::kRunning ? 1 : 0);
-  show("failures", "Consecutive failed attempts.", job.job_status.failures);
-  show("lag_rows", "Rows in the job's sources that have not been read yet.", progress.load.lag);
-  show("watermark_delay_ms", "How far event time is behind the clock.",
-       millis_since(progress.event_time, now));
-  show("busy_percent", "CPU usage in percent, averaged over the job's threads.",
-       progress.load.busy);
-  show("blocked_percent", "Share of the time in which the job waited for sinks and checkpoints.",
-       progress.load.blocked);
-  show("checkpoint_ms", "Duration of the previous checkpoint.",
-       static_cast<uint64_t>(progress.load.checkpoint_time.millis()));
-  show("checkpoint_bytes", "Size of the newest checkpoint.", progress.state_bytes);
-  show("checkpoint_age_ms", "Time since the newest checkpoint, or since the start of the job.",
-       millis_since(std::max(progress.checkpoint_at, job.job_status.started_at), now));
+  set_gauge("running", "1 while a worker runs the job.",
+            job.job_status.state == stream::JobState::kRunning ? 1 : 0);
+  set_gauge("failures", "Consecutive failed attempts.", job.job_status.failures);
+  set_gauge("lag_rows", "Rows in the job's sources that have not been read yet.",
+            progress.load.lag);
+  set_gauge("watermark_delay_ms", "How far event time is behind the clock.",
+            millis_since(progress.event_time, now));
+  set_gauge("busy_percent", "CPU usage in percent, averaged over the job's threads.",
+            progress.load.busy);
+  set_gauge("blocked_percent",
+            "Share of the time in which the job waited for sinks and checkpoints.",
+            progress.load.blocked);
+  set_gauge("checkpoint_ms", "Duration of the previous checkpoint.",
+            static_cast<uint64_t>(progress.load.checkpoint_time.millis()));
+  set_gauge("checkpoint_bytes", "Size of the newest checkpoint.", progress.state_bytes);
+  set_gauge("checkpoint_age_ms", "Time since the newest checkpoint, or since the start of the job.",
+            millis_since(std::max(progress.checkpoint_at, job.job_status.started_at), now));
 }
 
 void report_jobs(const LedMachines& led, Metrics& metrics) {
-  size_t shown = 0;
-  for (const LocalReadView& here : led.machines) {
+  size_t reported = 0;
+  for (const LocalReadView& view : led.machines) {
     const stream::Answer answer =
-        typed<stream::State>(here.machine)->query(stream::List{}, here.now);
+        machine_cast<stream::State>(view.machine)->query(stream::List{}, view.now);
     for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
-      if (stream::is_active(job.job_status.state) && shown < kJobsShownMax) {
-        report_job(job, here.now, metrics);
-        ++shown;
+      if (stream::is_active(job.job_status.state) && reported < kJobsShownMax) {
+        report_job(job, view.now, metrics);
+        ++reported;
       }
     }
   }
@@ -92,16 +94,17 @@ ServiceInfo describe_stream() {
   info.verbs = verb::verbs_of<stream::AuthorizedApiTag>;
   info.make_api = verb::AnyApi::make<stream::AuthorizedApiTag>;
   info.report_objects = report_jobs;
-  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
-    const stream::JobStats usage = stats_of<stream::State>(machine, now);
-    return {{{"running", usage.running},
-             {"waiting", usage.waiting},
-             {"failed", usage.failed},
-             {"slow", usage.slow}},
-            usage.failed};
+  info.console_summary = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const stream::JobStats stats = stats_of<stream::State>(machine, now);
+    return {{{"running", stats.running},
+             {"waiting", stats.waiting},
+             {"failed", stats.failed},
+             {"slow", stats.slow}},
+            stats.failed};
   };
   info.incidents = failed_jobs;
-  info.incident_text = {.kind = "job_failed", .is_failure = true, .one = "Job {name} has failed"};
+  info.incident_text = {
+      .kind = "job_failed", .is_failure = true, .singular = "Job {name} has failed"};
   return info;
 }
 

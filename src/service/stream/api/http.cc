@@ -29,7 +29,7 @@ struct SubmittedJob {
 };
 
 // The id is a hash of the script, so submitting a script twice creates one job.
-std::string id_of(std::string_view script) {
+std::string job_id_for_script(std::string_view script) {
   char text[24];
   (void)std::snprintf(text, sizeof(text), "job-%016llx",
                       static_cast<unsigned long long>(hash64(script)));
@@ -42,16 +42,17 @@ struct RouteContext {
 };
 
 Status submit(RouteContext& context, const Request& request, const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
   const Result<std::string_view> script =
-      file_in(request.header("content-type").value_or(""), request.body);
+      extract_form_file(request.header("content-type").value_or(""), request.body);
   RETURN_IF_ERROR(script);
   JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
-  const std::string id(source.text({.name = "name"}).value_or(std::string_view(id_of(*script))));
+  const std::string id(
+      source.text({.name = "name"}).value_or(std::string_view(job_id_for_script(*script))));
   RETURN_IF_ERROR(source.finish());
   context.api.call(stream::Submit{.job = id, .script = *script},
-                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                   {.timeout = options->timeout, .caller = options->caller, .key = options->key},
                    [id, responder, &clock = context.clock](
                        const Result<stream::SubmitResult>& answer, const AnswerOrigin& origin) {
                      const SubmittedJob job{id, answer.ok() && answer->created};
@@ -64,18 +65,19 @@ Status submit(RouteContext& context, const Request& request, const Responder& re
   return Status::success();
 }
 
-// Responds with information about one job. `part` selects the fields that the response shows.
+// Responds with information about one job. `select_fields` selects the fields that the response
+// shows.
 template <class Part>
-Status tell(RouteContext& context, const Request& request, const Responder& responder,
-            const Part& part) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  context.api.call(stream::Info{.job = request.parameter("id")},
-                   {.timeout = call->timeout, .caller = call->caller},
-                   [responder, &clock = context.clock, part](
+Status send_job_info(RouteContext& context, const Request& request, const Responder& responder,
+                     const Part& select_fields) {
+  const Result<CallOptions> options = read_call_options(request);
+  RETURN_IF_ERROR(options);
+  context.api.call(stream::Info{.job = request.path_parameter("id")},
+                   {.timeout = options->timeout, .caller = options->caller},
+                   [responder, &clock = context.clock, select_fields](
                        const Result<stream::JobDetails>& answer, const AnswerOrigin& origin) {
                      if (answer.ok()) {
-                       send_answer(verb::AnyAnswerRef(part(*answer)), origin, clock.wall(),
+                       send_answer(verb::AnyAnswerRef(select_fields(*answer)), origin, clock.wall(),
                                    responder);
                      } else {
                        send_answer(answer.status(), origin, clock.wall(), responder);
@@ -84,13 +86,14 @@ Status tell(RouteContext& context, const Request& request, const Responder& resp
   return Status::success();
 }
 
-Status tell_status(RouteContext& context, const Request& request, const Responder& responder) {
-  return tell(context, request, responder, [](const stream::JobDetails& job) { return job; });
+Status get_job_status(RouteContext& context, const Request& request, const Responder& responder) {
+  return send_job_info(context, request, responder,
+                       [](const stream::JobDetails& job) { return job; });
 }
 
-Status tell_metrics(RouteContext& context, const Request& request, const Responder& responder) {
-  return tell(context, request, responder,
-              [](const stream::JobDetails& job) { return job.progress; });
+Status get_job_metrics(RouteContext& context, const Request& request, const Responder& responder) {
+  return send_job_info(context, request, responder,
+                       [](const stream::JobDetails& job) { return job.progress; });
 }
 
 constexpr ParameterDoc kId = {"id", ParameterLocation::kPath, "string", "Name of the job."};
@@ -108,22 +111,23 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
      submit},
     {{Method::kGet, "/jobs/{id}/status", "Streams", "Show the status of a job of the default pool.",
       kStatus, BodyKind::kNone, "", R"({"name":"clicks","state":"running"})"},
-     tell_status},
+     get_job_status},
     {{Method::kGet, "/jobs/{id}/metrics", "Streams",
       "Show the throughput, lag and checkpoint cost of a job of the default pool. For Prometheus, "
       "/metrics covers all jobs.",
       kStatus, BodyKind::kNone, "",
       R"({"checkpoint":7,"rows":52000,"rows_per_second":1000,"lag":0})"},
-     tell_metrics},
+     get_job_metrics},
 };
 
 }  // namespace
 
-void bind_stream(const ServiceDependencies& parts, Router& router) {
-  add_routes(kRows,
-             std::make_shared<RouteContext>(
-                 RouteContext{verb::api_of<stream::AuthorizedApiTag>(parts.services), parts.clock}),
-             router);
+void bind_stream(const ServiceDependencies& dependencies, Router& router) {
+  add_routes(
+      kRows,
+      std::make_shared<RouteContext>(RouteContext{
+          verb::api_of<stream::AuthorizedApiTag>(dependencies.services), dependencies.clock}),
+      router);
 }
 
 }  // namespace quorate::http

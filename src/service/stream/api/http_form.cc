@@ -25,22 +25,22 @@ std::string_view boundary_of(std::string_view content_type) {
 
 }  // namespace
 
-Result<std::string_view> file_in(std::string_view content_type, std::string_view body) {
+Result<std::string_view> extract_form_file(std::string_view content_type, std::string_view body) {
   if (!content_type.starts_with(kForm)) {
     return body;
   }
   const std::string_view boundary = boundary_of(content_type);
-  const std::string line = "--" + std::string(boundary);
-  size_t begin = boundary.empty() ? std::string_view::npos : body.find(line);
+  const std::string delimiter = "--" + std::string(boundary);
+  size_t begin = boundary.empty() ? std::string_view::npos : body.find(delimiter);
   while (begin != std::string_view::npos) {
-    begin += line.size();
-    const size_t content = body.find("\r\n\r\n", begin);
-    const size_t end = body.find("\r\n" + line, content);
-    if (content == std::string_view::npos || end == std::string_view::npos) {
+    begin += delimiter.size();
+    const size_t headers_end = body.find("\r\n\r\n", begin);
+    const size_t end = body.find("\r\n" + delimiter, headers_end);
+    if (headers_end == std::string_view::npos || end == std::string_view::npos) {
       break;
     }
-    if (body.substr(begin, content - begin).find("filename=") != std::string_view::npos) {
-      return body.substr(content + 4, end - content - 4);
+    if (body.substr(begin, headers_end - begin).find("filename=") != std::string_view::npos) {
+      return body.substr(headers_end + 4, end - headers_end - 4);
     }
     begin = end + 2;
   }

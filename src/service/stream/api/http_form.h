@@ -11,7 +11,7 @@
 namespace quorate::http {
 
 // Returns the first file of the form, or the whole body if it is not multipart/form-data.
-[[nodiscard]] Result<std::string_view> file_in(std::string_view content_type,
-                                               std::string_view body);
+[[nodiscard]] Result<std::string_view> extract_form_file(std::string_view content_type,
+                                                         std::string_view body);
 
 }  // namespace quorate::http

@@ -15,23 +15,23 @@ const std::string kBody =
     "Content-Type: application/octet-stream\r\n\r\nSELECT 1;\r\n--\r\n\r\n--b1--\r\n";
 
 TEST(http_form, the_file_of_a_form_is_found) {
-  EXPECT_EQ(*file_in(kType, kBody), "SELECT 1;\r\n--\r\n");
-  EXPECT_EQ(*file_in("multipart/form-data; boundary=\"b1\"; charset=utf-8", kBody),
+  EXPECT_EQ(*extract_form_file(kType, kBody), "SELECT 1;\r\n--\r\n");
+  EXPECT_EQ(*extract_form_file("multipart/form-data; boundary=\"b1\"; charset=utf-8", kBody),
             "SELECT 1;\r\n--\r\n");
 }
 
 TEST(http_form, a_body_that_is_not_a_form_is_used_as_the_file) {
-  EXPECT_EQ(*file_in("", "SELECT 1"), "SELECT 1");
-  EXPECT_EQ(*file_in("application/x-www-form-urlencoded", "SELECT 1"), "SELECT 1");
+  EXPECT_EQ(*extract_form_file("", "SELECT 1"), "SELECT 1");
+  EXPECT_EQ(*extract_form_file("application/x-www-form-urlencoded", "SELECT 1"), "SELECT 1");
 }
 
 TEST(http_form, a_damaged_form_is_refused) {
   for (size_t size = 0; size < kBody.size() - 8; ++size) {
-    EXPECT_FALSE(file_in(kType, std::string_view(kBody).substr(0, size)).ok()) << size;
+    EXPECT_FALSE(extract_form_file(kType, std::string_view(kBody).substr(0, size)).ok()) << size;
   }
-  EXPECT_FALSE(file_in("multipart/form-data", kBody).ok());
-  EXPECT_FALSE(file_in("multipart/form-data; boundary=", kBody).ok());
-  EXPECT_FALSE(file_in("multipart/form-data; boundary=b2", kBody).ok());
+  EXPECT_FALSE(extract_form_file("multipart/form-data", kBody).ok());
+  EXPECT_FALSE(extract_form_file("multipart/form-data; boundary=", kBody).ok());
+  EXPECT_FALSE(extract_form_file("multipart/form-data; boundary=b2", kBody).ok());
 }
 
 }  // namespace

@@ -8,6 +8,6 @@
 
 namespace quorate::http {
 
-void bind_stream(const ServiceDependencies& parts, Router& router);
+void bind_stream(const ServiceDependencies& dependencies, Router& router);
 
 }  // namespace quorate::http

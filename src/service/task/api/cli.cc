@@ -37,7 +37,7 @@ std::string describe_counts(const task::TaskCounts& counts) {
   return text.empty() ? "no tasks" : text;
 }
 
-ExitCode exit_of_run(task::RunOutcome outcome) {
+ExitCode exit_code_of_run(task::RunOutcome outcome) {
   if (outcome == task::RunOutcome::kPassed) {
     return ExitCode::kDone;
   }
@@ -48,32 +48,32 @@ namespace {
 
 std::string state_of(const task::RunView& run) {
   if (run.outcome == task::RunOutcome::kNone) {
-    return word_for(run.state);
+    return enum_name(run.state);
   }
-  return word_for(run.outcome);
+  return enum_name(run.outcome);
 }
 
-ExitCode list_runs(CommandContext& session) {
-  const std::vector<std::string>& words = session.arguments().words;
+ExitCode list_runs(CommandContext& context) {
+  const std::vector<std::string>& words = context.arguments().words;
   const std::string prefix = words.empty() ? "" : words[0];
-  const auto response = ask(session, task::List{prefix}, {"--pool", "--limit", "--which"});
-  return show(session, response, [](const DecodedResponse<task::RunPage>& page) {
+  const auto response = call_verb(context, task::List{prefix}, {"--pool", "--limit", "--which"});
+  return print_response(context, response, [](const DecodedResponse<task::RunPage>& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "POOL", "STATE", "TASKS", "LEFT", "FAILED", "AGE"}};
     for (const task::RunView& run : page.runs) {
-      rows.push_back({shown(run.name), shown(run.pool), state_of(run), std::to_string(run.tasks),
-                      std::to_string(run.counts.living()),
+      rows.push_back({escape_for_terminal(run.name), escape_for_terminal(run.pool), state_of(run),
+                      std::to_string(run.tasks), std::to_string(run.counts.unfinished()),
                       std::to_string(run.counts.failed + run.counts.lost),
-                      shown_span(page.age_of(run.created_at))});
+                      format_duration(page.age_of(run.created_at))});
     }
     return table(rows, 3);
   });
 }
 
 std::string describe_run(const task::RunView& run) {
-  std::string text = shown(run.name) + ": " + state_of(run);
+  std::string text = escape_for_terminal(run.name) + ": " + state_of(run);
   if (!run.reason.empty()) {
-    text += " (" + shown(run.reason) + ")";
+    text += " (" + escape_for_terminal(run.reason) + ")";
   }
   text += "\n" + std::to_string(run.tasks) + " tasks: " + describe_counts(run.counts) + "\n";
   if (const uint64_t lost = run.counts.attempts_lost; lost != 0) {
@@ -81,35 +81,36 @@ std::string describe_run(const task::RunView& run) {
   }
   for (const task::WaitReason& each : run.waits) {
     text += std::to_string(each.tasks) + (each.tasks == 1 ? " task waits: " : " tasks wait: ") +
-            shown(each.why.text) + "\n";
+            escape_for_terminal(each.why.text) + "\n";
   }
   for (const std::string_view worker : run.unfit) {
-    text += "cannot run it: " + shown(worker) + "\n";
+    text += "cannot run it: " + escape_for_terminal(worker) + "\n";
   }
   return text;
 }
 
-ExitCode show_run(CommandContext& session) {
-  return show(session, ask(session, task::Info{session.arguments().words[0]}, {"--pool"}),
-              describe_run);
+ExitCode show_run(CommandContext& context) {
+  return print_response(context,
+                        call_verb(context, task::Info{context.arguments().words[0]}, {"--pool"}),
+                        describe_run);
 }
 
-ExitCode wait_for_run(CommandContext& session) {
-  client::HttpClient http = session.client_for(kRunWait);
+ExitCode wait_for_run(CommandContext& context) {
+  client::HttpClient http = context.blocking_client(kRunWait);
   while (true) {
-    const auto run = client::ask(http, task::Wait{session.arguments().words[0]},
-                                 {.idempotent = true, .waits = true},
-                                 passed(session, {"--pool"}, client::waiting_for(kRunWait)));
+    const auto run = client::call_verb(
+        http, task::Wait{context.arguments().words[0]}, {.idempotent = true, .is_blocking = true},
+        fields_from_flags(context, {"--pool"}, client::wait_field(kRunWait)));
     if (!run.ok()) {
-      return session.fail(run.status());
+      return context.fail(run.status());
     }
     if (run->ended) {
-      if (session.json()) {
-        session.print(run->body->text);
+      if (context.json()) {
+        context.print(run->body->text);
       } else {
-        session.print(word_for(run->outcome) + ": " + describe_counts(run->counts) + "\n");
+        context.print(enum_name(run->outcome) + ": " + describe_counts(run->counts) + "\n");
       }
-      return exit_of_run(run->outcome);
+      return exit_code_of_run(run->outcome);
     }
   }
 }
@@ -117,34 +118,36 @@ ExitCode wait_for_run(CommandContext& session) {
 // Sends the command V (Cancel or Rerun). The first argument is the run, and the others are task
 // numbers. `line` formats the result.
 template <class V, class Line>
-ExitCode act_on_tasks(CommandContext& session, Line line) {
-  const std::vector<std::string>& words = session.arguments().words;
+ExitCode act_on_tasks(CommandContext& context, Line line) {
+  const std::vector<std::string>& words = context.arguments().words;
   V verb = {.run = words[0]};
   for (size_t at = 1; at < words.size(); ++at) {
     const Result<uint64_t> number = parse_whole(words[at], "TASK");
     if (!number.ok()) {
-      return session.usage_error(number.status().message());
+      return context.usage_error(number.status().message());
     }
     // Clamp the number, so that truncating it to 32 bits cannot select an existing task.
     verb.tasks.emplace_back(static_cast<uint32_t>(std::min<uint64_t>(*number, UINT32_MAX)));
   }
-  return show(session, ask(session, verb, {"--pool", "--reason"}), line);
+  return print_response(context, call_verb(context, verb, {"--pool", "--reason"}), line);
 }
 
-ExitCode cancel_run(CommandContext& session) {
-  return act_on_tasks<task::Cancel>(session, [](const task::CancelResult& response) {
+ExitCode cancel_run(CommandContext& context) {
+  return act_on_tasks<task::Cancel>(context, [](const task::CancelResult& response) {
     return "cancelled " + std::to_string(response.count) + "\n";
   });
 }
 
-ExitCode retry_tasks(CommandContext& session) {
-  return act_on_tasks<task::Rerun>(
-      session, [](const task::RerunResult& response) { return shown(response.run) + "\n"; });
+ExitCode retry_tasks(CommandContext& context) {
+  return act_on_tasks<task::Rerun>(context, [](const task::RerunResult& response) {
+    return escape_for_terminal(response.run) + "\n";
+  });
 }
 
-ExitCode remove_run(CommandContext& session) {
-  return show(session, ask(session, task::Drop{session.arguments().words[0]}, {"--pool"}),
-              [](const task::DropResult&) { return "removed\n"; });
+ExitCode remove_run(CommandContext& context) {
+  return print_response(context,
+                        call_verb(context, task::Drop{context.arguments().words[0]}, {"--pool"}),
+                        [](const task::DropResult&) { return "removed\n"; });
 }
 
 constexpr FlagSpec kPoolOnly[] = {kPoolFlag};
@@ -234,29 +237,29 @@ constexpr size_t kIndentOfTask = 18;
 std::string describe_task(const task::TaskView& task) {
   const task::TaskResult& result = task.result;
   std::string word =
-      task.state == task::TaskState::kEnded ? word_for(result.verdict) : word_for(task.state);
+      task.state == task::TaskState::kEnded ? enum_name(result.verdict) : enum_name(task.state);
   if (task.flaky) {
     word = "flaky";
   }
   const std::string number = std::to_string(task.task.value());
   std::string text = std::string(std::max<size_t>(number.size(), 5) - number.size(), ' ') + number;
   text += "  " + word + std::string(std::max<size_t>(word.size() + 2, 11) - word.size(), ' ');
-  text += shown(task.name);
+  text += escape_for_terminal(task.name);
   if (!task.arguments.empty()) {
-    text += "(" + shown(task.arguments) + ")";
+    text += "(" + escape_for_terminal(task.arguments) + ")";
   }
   if (result.duration != Duration()) {
-    text += "  " + shown_span(result.duration);
+    text += "  " + format_duration(result.duration);
   }
   if (!task.worker.empty()) {
-    text += "  on " + shown(task.worker);
+    text += "  on " + escape_for_terminal(task.worker);
   }
   if (task.tries >= 2) {
     text += ", " + std::to_string(task.tries) + " attempts";
   }
   for (const std::string_view line : {result.message, std::string_view(task.why.text)}) {
     if (!line.empty()) {
-      text += "\n" + std::string(kIndentOfTask, ' ') + shown(line);
+      text += "\n" + std::string(kIndentOfTask, ' ') + escape_for_terminal(line);
     }
   }
   return text + "\n";
@@ -272,7 +275,7 @@ std::string describe_output(std::string_view output) {
   std::string text;
   for (size_t begin = 0, end = 0; begin < output.size(); begin = end + 1) {
     end = std::min(output.find('\n', begin), output.size());
-    text += indent + "| " + shown(output.substr(begin, end - begin)) + "\n";
+    text += indent + "| " + escape_for_terminal(output.substr(begin, end - begin)) + "\n";
   }
   return text;
 }
@@ -289,13 +292,14 @@ std::vector<std::string> lines_of(std::string_view text) {
   return lines;
 }
 
-// Parses the flags of "submit": settings of the run go into `plan`, and settings for each of its
-// tasks into `common`.
-Status read_submit_flags(const Arguments& arguments, task::SettingsUpdate& plan,
-                         task::Submit::Task& common) {
+// Parses the flags of "submit": settings of the run go into `settings`, and settings for each of
+// its tasks into `task_defaults`.
+Status read_submit_flags(const Arguments& arguments, task::SettingsUpdate& settings,
+                         task::Submit::Task& task_defaults) {
   std::optional<uint64_t> cpu;
-  for (const auto& [flag, field] : {std::pair("--cpu", &cpu), std::pair("--retries", &plan.retries),
-                                    std::pair("--priority", &plan.priority)}) {
+  for (const auto& [flag, field] :
+       {std::pair("--cpu", &cpu), std::pair("--retries", &settings.retries),
+        std::pair("--priority", &settings.priority)}) {
     if (const auto value = arguments.value(flag)) {
       const Result<uint64_t> number = parse_whole(*value, flag);
       RETURN_IF_ERROR(number);
@@ -303,67 +307,68 @@ Status read_submit_flags(const Arguments& arguments, task::SettingsUpdate& plan,
     }
   }
   const Result<Duration> limit =
-      parse_span(arguments.value("--time-limit").value_or("0"), "--time-limit");
+      parse_duration_flag(arguments.value("--time-limit").value_or("0"), "--time-limit");
   RETURN_IF_ERROR(limit);
-  common.cpu = cpu.value_or(common.cpu);
-  common.time_limit = *limit;
+  task_defaults.cpu = cpu.value_or(task_defaults.cpu);
+  task_defaults.time_limit = *limit;
   if (const auto lock = arguments.flags.find("--lock"); lock != arguments.flags.end()) {
-    common.locks = {lock->second};
+    task_defaults.locks = {lock->second};
   }
   return Status::success();
 }
 
 }  // namespace
 
-ExitCode run_submit(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode run_submit(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   std::vector<std::string> labels;
   if (arguments.has("--labels")) {
     labels = split_nodes(*arguments.value("--labels"));
   }
   task::Submit submit = {.run = arguments.words[0]};
-  task::Submit::Task common = {.labels = {labels.begin(), labels.end()}};
-  if (const Status status = read_submit_flags(arguments, submit.plan, common); !status.ok()) {
-    return session.usage_error(status.message());
+  task::Submit::Task task_defaults = {.labels = {labels.begin(), labels.end()}};
+  if (const Status status = read_submit_flags(arguments, submit.settings, task_defaults);
+      !status.ok()) {
+    return context.usage_error(status.message());
   }
   const Result<std::string> text = arguments.words.size() > 1 && arguments.words[1] != "-"
                                        ? read_file(arguments.words[1])
-                                       : session.io().read_input();
+                                       : context.io().read_input();
   if (!text.ok()) {
-    return session.fail_input(text.status());
+    return context.fail_input(text.status());
   }
   const std::vector<std::string> lines = lines_of(*text);
   size_t done = 0;
   do {
     const size_t end = std::min(done + kTasksOfBatch, lines.size());
     std::deque<std::string> payloads;
-    submit.tasks.assign(end - done, common);
+    submit.tasks.assign(end - done, task_defaults);
     for (size_t at = done; at < end; ++at) {
       const json::object payload = {{"command", json::array{"sh", "-c", json::string(lines[at])}}};
       submit.tasks[at - done].name = std::string_view(lines[at]).substr(0, 200);
       submit.tasks[at - done].payload = payloads.emplace_back(json::serialize(payload));
     }
     submit.last = end == lines.size() && !arguments.has("--open");
-    if (const Status status = ask(session, submit, {"--pool"}); !status.ok()) {
-      session.tell_done("submitted", done);
-      return session.fail(status);
+    if (const Status status = call_verb(context, submit, {"--pool"}); !status.ok()) {
+      context.report_partial_progress("submitted", done);
+      return context.fail(status);
     }
     done = end;
   } while (done < lines.size());
-  session.print("submitted " + std::to_string(done) + "\n");
+  context.print("submitted " + std::to_string(done) + "\n");
   return ExitCode::kDone;
 }
 
-ExitCode run_results(CommandContext& session) {
-  task::ListResults query = {.run = session.arguments().words[0]};
+ExitCode run_results(CommandContext& context) {
+  task::ListResults query = {.run = context.arguments().words[0]};
   for (bool more = true; more;) {
-    const auto page = ask(session, query, {"--pool", "--which", "--details"});
-    if (const Status status = print_items(session, page, "tasks"); !status.ok()) {
-      return session.fail(status);
+    const auto page = call_verb(context, query, {"--pool", "--which", "--details"});
+    if (const Status status = print_items(context, page, "tasks"); !status.ok()) {
+      return context.fail(status);
     }
     for (const task::TaskView& each : page->tasks) {
-      if (!session.json()) {
-        session.print(describe_task(each) + describe_output(each.result.output));
+      if (!context.json()) {
+        context.print(describe_task(each) + describe_output(each.result.output));
       }
       query.after = std::max<uint64_t>(query.after, each.task.value());
     }
@@ -373,97 +378,98 @@ ExitCode run_results(CommandContext& session) {
   return ExitCode::kDone;
 }
 
-ExitCode run_follow(CommandContext& session) {
-  task::ListEvents query = {.run = session.arguments().words[0], .only_ends = true};
-  client::HttpClient http = session.client_for(kRunWait);
+ExitCode run_follow(CommandContext& context) {
+  task::ListEvents query = {.run = context.arguments().words[0], .only_ends = true};
+  client::HttpClient http = context.blocking_client(kRunWait);
   for (bool ended = false; !ended;) {
-    const auto updates = client::ask(http, query, {.idempotent = true, .waits = true},
-                                     passed(session, {"--pool"}, client::waiting_for(kRunWait)));
-    if (const Status status = print_items(session, updates, "tasks"); !status.ok()) {
-      return session.fail(status);
+    const auto updates =
+        client::call_verb(http, query, {.idempotent = true, .is_blocking = true},
+                          fields_from_flags(context, {"--pool"}, client::wait_field(kRunWait)));
+    if (const Status status = print_items(context, updates, "tasks"); !status.ok()) {
+      return context.fail(status);
     }
     for (const task::TaskView& each : updates->tasks) {
       query.after = each.sequence;
-      if (!session.json()) {
-        session.print(describe_task(each));
+      if (!context.json()) {
+        context.print(describe_task(each));
       }
     }
     ended = updates->ended;
   }
-  const auto run = ask(session, task::Info{query.run}, {"--pool"});
-  const ExitCode exit = show(session, run, [](const task::RunView& response) {
-    return word_for(response.outcome) + ": " + describe_counts(response.counts) + "\n";
+  const auto run = call_verb(context, task::Info{query.run}, {"--pool"});
+  const ExitCode exit = print_response(context, run, [](const task::RunView& response) {
+    return enum_name(response.outcome) + ": " + describe_counts(response.counts) + "\n";
   });
   if (!run.ok()) {
     return exit;
   }
-  return exit_of_run(run->outcome);
+  return exit_code_of_run(run->outcome);
 }
 
 // Checks that every task was counted exactly once. The audit fails if the number of tasks differs
 // from the run's counters, if a task has no verdict, or if it has a result but was never leased.
-ExitCode run_audit(CommandContext& session) {
-  task::Audit query = {.run = session.arguments().words[0]};
+ExitCode run_audit(CommandContext& context) {
+  task::Audit query = {.run = context.arguments().words[0]};
   task::AuditPage last = {.more = true};
-  uint64_t proofs = 0;
-  uint64_t without = 0;
+  uint64_t audit_entries = 0;
+  uint64_t without_verdict = 0;
   uint64_t superseded = 0;
   while (last.more) {
-    const auto page = ask(session, query, {"--pool"});
-    if (const Status status = print_items(session, page, "tasks"); !status.ok()) {
-      return session.fail(status);
+    const auto page = call_verb(context, query, {"--pool"});
+    if (const Status status = print_items(context, page, "tasks"); !status.ok()) {
+      return context.fail(status);
     }
     last = *page;
-    for (const task::AuditEntry& proof : last.tasks) {
+    for (const task::AuditEntry& entry : last.tasks) {
       const bool never_ran =
-          proof.verdict == task::Verdict::kCancelled || proof.verdict == task::Verdict::kNotRun;
-      const bool was_leased = !proof.token.none() && proof.token < proof.counted;
-      ++proofs;
-      if (proof.verdict == task::Verdict::kNone || !(never_ran || was_leased)) {
-        ++without;
+          entry.verdict == task::Verdict::kCancelled || entry.verdict == task::Verdict::kNotRun;
+      const bool was_leased = !entry.token.none() && entry.token < entry.counted;
+      ++audit_entries;
+      if (entry.verdict == task::Verdict::kNone || !(never_ran || was_leased)) {
+        ++without_verdict;
       }
-      superseded += proof.superseded;
-      query.after = std::max<uint64_t>(query.after, proof.task.value());
+      superseded += entry.superseded;
+      query.after = std::max<uint64_t>(query.after, entry.task.value());
     }
   }
   const bool has_ended = last.state == task::RunState::kEnded;
-  const bool is_good =
-      has_ended && proofs == last.submitted && last.ended == last.submitted && without == 0;
-  if (!session.json()) {
+  const bool is_consistent = has_ended && audit_entries == last.submitted &&
+                             last.ended == last.submitted && without_verdict == 0;
+  if (!context.json()) {
     const char* verdict = "audit FAILED\n";
-    if (is_good) {
+    if (is_consistent) {
       verdict = "audit ok\n";
     } else if (!has_ended) {
       verdict = "the run has not ended\n";
     }
-    session.print(std::to_string(last.submitted) + " submitted, " +
-                  std::to_string(proofs - without) + " counted once, " + std::to_string(without) +
-                  " without a verdict; " + std::to_string(superseded) +
-                  " late results were not counted\n" + verdict);
+    context.print(std::to_string(last.submitted) + " submitted, " +
+                  std::to_string(audit_entries - without_verdict) + " counted once, " +
+                  std::to_string(without_verdict) + " without a verdict; " +
+                  std::to_string(superseded) + " late results were not counted\n" + verdict);
   }
-  return is_good ? ExitCode::kDone : ExitCode::kRefused;
+  return is_consistent ? ExitCode::kDone : ExitCode::kRefused;
 }
 
-ExitCode run_tests(CommandContext& session) {
+ExitCode run_tests(CommandContext& context) {
   std::vector<std::vector<std::string>> rows = {
       {"TEST", "LAST", "TIME", "RUNS", "FAILED", "FLAKY"}};
   std::string after;
   for (bool more = true; more;) {
-    const task::History query = {.suite = session.arguments().words[0], .after = after};
-    const auto page = ask(session, query, {"--pool", "--flaky"});
-    if (const Status status = print_items(session, page, "tests"); !status.ok()) {
-      return session.fail(status);
+    const task::History query = {.suite = context.arguments().words[0], .after = after};
+    const auto page = call_verb(context, query, {"--pool", "--flaky"});
+    if (const Status status = print_items(context, page, "tests"); !status.ok()) {
+      return context.fail(status);
     }
     for (const task::TestHistoryView& test : page->tests) {
-      rows.push_back({shown(test.name), std::string(test.last), shown_span(test.expected),
-                      std::to_string(test.runs), std::to_string(test.failures),
-                      std::to_string(test.flakes)});
+      rows.push_back({escape_for_terminal(test.name), std::string(test.last),
+                      format_duration(test.expected), std::to_string(test.runs),
+                      std::to_string(test.failures), std::to_string(test.flakes)});
     }
     more = page->more;
     after = page->next;
   }
-  if (!session.json()) {
-    session.print(table(rows, 2));
+  if (!context.json()) {
+    context.print(table(rows, 2));
   }
   return ExitCode::kDone;
 }
@@ -480,13 +486,13 @@ std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
     if (!labels.empty()) {
       labels += ",";
     }
-    labels += shown(label);
+    labels += escape_for_terminal(label);
   }
   const char* const load = worker.running == 0 ? "idle" : "busy";
-  return {shown(worker.name),
-          shown(worker.pool),
+  return {escape_for_terminal(worker.name),
+          escape_for_terminal(worker.pool),
           worker.draining ? "draining" : load,
-          shown(worker.status),
+          escape_for_terminal(worker.status),
           labels,
           std::to_string(worker.cpu_used) + "/" + std::to_string(worker.cpu),
           std::to_string(worker.running),
@@ -494,9 +500,10 @@ std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
           std::to_string(worker.failed)};
 }
 
-ExitCode list_workers(CommandContext& session) {
-  return show(
-      session, ask(session, task::ListWorkers{}, {"--pool"}), [](const task::WorkerPage& page) {
+ExitCode list_workers(CommandContext& context) {
+  return print_response(
+      context, call_verb(context, task::ListWorkers{}, {"--pool"}),
+      [](const task::WorkerPage& page) {
         std::vector<std::vector<std::string>> rows = {
             {"NAME", "POOL", "STATE", "STATUS", "LABELS", "CPU", "RUNNING", "DONE", "FAILED"}};
         std::ranges::transform(page.workers, std::back_inserter(rows), row_of_worker);
@@ -504,19 +511,21 @@ ExitCode list_workers(CommandContext& session) {
       });
 }
 
-ExitCode drain_worker(CommandContext& session) {
-  const Arguments& arguments = session.arguments();
+ExitCode drain_worker(CommandContext& context) {
+  const Arguments& arguments = context.arguments();
   const task::Drain drain = {.worker = arguments.words[0], .undo = arguments.has("--undo")};
-  return show(session, ask(session, drain, {"--pool"}), [](const task::DrainResult& response) {
-    return std::to_string(response.running) + " tasks run there\n";
-  });
+  return print_response(context, call_verb(context, drain, {"--pool"}),
+                        [](const task::DrainResult& response) {
+                          return std::to_string(response.running) + " tasks run there\n";
+                        });
 }
 
-ExitCode remove_worker(CommandContext& session) {
-  const task::Leave leave = {session.arguments().words[0]};
-  return show(session, ask(session, leave, {"--pool"}), [](const task::LeaveResult& response) {
-    return "removed; " + std::to_string(response.running) + " tasks run elsewhere\n";
-  });
+ExitCode remove_worker(CommandContext& context) {
+  const task::Leave leave = {context.arguments().words[0]};
+  return print_response(
+      context, call_verb(context, leave, {"--pool"}), [](const task::LeaveResult& response) {
+        return "removed; " + std::to_string(response.running) + " tasks run elsewhere\n";
+      });
 }
 
 constexpr FlagSpec kPoolOfWorker[] = {kPoolFlag};

@@ -26,14 +26,14 @@ inline constexpr FlagSpec kPoolFlag = {"--pool", "POOL", "the worker pool (defau
 inline constexpr Duration kRunWait = Duration::seconds(5);
 
 // The subcommands of "quorate runs" that deal with the tasks of one run or suite.
-[[nodiscard]] ExitCode run_submit(CommandContext& session);
-[[nodiscard]] ExitCode run_results(CommandContext& session);
-[[nodiscard]] ExitCode run_follow(CommandContext& session);
-[[nodiscard]] ExitCode run_audit(CommandContext& session);
-[[nodiscard]] ExitCode run_tests(CommandContext& session);
+[[nodiscard]] ExitCode run_submit(CommandContext& context);
+[[nodiscard]] ExitCode run_results(CommandContext& context);
+[[nodiscard]] ExitCode run_follow(CommandContext& context);
+[[nodiscard]] ExitCode run_audit(CommandContext& context);
+[[nodiscard]] ExitCode run_tests(CommandContext& context);
 
 // Returns the exit code for the outcome of a run: kRefused unless all tasks have passed.
-[[nodiscard]] ExitCode exit_of_run(service::task::RunOutcome outcome);
+[[nodiscard]] ExitCode exit_code_of_run(service::task::RunOutcome outcome);
 // Formats the counts that are not zero, such as "834 passed, 2 failed".
 [[nodiscard]] std::string describe_counts(const service::task::TaskCounts& counts);
 

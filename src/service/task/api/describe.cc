@@ -9,21 +9,22 @@ namespace quorate::service {
 
 ServiceInfo describe_task() {
   ServiceInfo info = describe<task::State>();
-  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
-    const task::TaskStats usage = stats_of<task::State>(machine, now);
-    return {{{"runs", usage.runs},
-             {"running", usage.counts.running},
-             {"waiting", usage.counts.waiting + usage.counts.blocked}},
-            typed<task::State>(&machine)->lost_workers().count};
+  info.console_summary = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const task::TaskStats stats = stats_of<task::State>(machine, now);
+    return {{{"runs", stats.runs},
+             {"running", stats.counts.running},
+             {"waiting", stats.counts.waiting + stats.counts.blocked}},
+            machine_cast<task::State>(&machine)->lost_workers().count};
   };
   info.incidents = [](const AnyMachine& machine, Stamp) -> std::vector<IncidentCount> {
-    const task::LostWorkerStats& lost = typed<task::State>(&machine)->lost_workers();
+    const task::LostWorkerStats& lost = machine_cast<task::State>(&machine)->lost_workers();
     return {{.count = lost.count,
-             .detail = task::readable(lost.last_name) + " of the pool " +
-                       task::readable(lost.last_pool) + " sent no heartbeat within its lease"}};
+             .detail = task::printable(lost.last_name) + " of the pool " +
+                       task::printable(lost.last_pool) + " sent no heartbeat within its lease"}};
   };
-  info.incident_text = {
-      .kind = "worker_lost", .one = "A worker was lost", .many = "{count} workers were lost"};
+  info.incident_text = {.kind = "worker_lost",
+                        .singular = "A worker was lost",
+                        .plural = "{count} workers were lost"};
   return info;
 }
 

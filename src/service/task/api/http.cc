@@ -40,7 +40,7 @@ struct RunStreamDependencies {
 };
 
 // Streams the task changes of a run to the client. Returns an error if the request is invalid.
-[[nodiscard]] Status follow_run(const RunStreamDependencies& streams, const Request& request,
+[[nodiscard]] Status follow_run(const RunStreamDependencies& dependencies, const Request& request,
                                 const Responder& responder);
 
 namespace task = service::task;
@@ -58,60 +58,61 @@ constexpr size_t kRoomBytes = 256 * 1024;
 // Streams the task changes of one run to one HTTP client.
 class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
  public:
-  RunEventStream(const RunStreamDependencies& parts, const task::ListEvents& query, bool events,
-                 Responder responder)
-      : parts_(parts),
+  RunEventStream(const RunStreamDependencies& dependencies, const task::ListEvents& query,
+                 bool use_sse, Responder responder)
+      : dependencies_(dependencies),
         run_(query.run),
         pool_(query.pool),
         after_(query.after),
-        only_ends_(query.only_ends),
-        events_(events),
+        only_ended_(query.only_ends),
+        use_sse_(use_sse),
         responder_(std::move(responder)) {}
 
   void start() {
     // Check with a consistent read that the run exists. The run may have just been created, and a
     // lagging replica would report not_found.
-    parts_.api.call(task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
-                    [self = shared_from_this()](const Result<task::RunView>& run,
-                                                const state::AnswerOrigin& origin) {
-                      if (run.ok()) {
-                        self->open();
-                      } else {
-                        fail_from(self->responder_, run.status(), origin);
-                      }
-                    });
+    dependencies_.api.call(task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
+                           [self = shared_from_this()](const Result<task::RunView>& run,
+                                                       const state::AnswerOrigin& origin) {
+                             if (run.ok()) {
+                               self->open();
+                             } else {
+                               fail_with_origin(self->responder_, run.status(), origin);
+                             }
+                           });
   }
 
  private:
   void open() {
-    stream_ = responder_.stream(head_of_events(events_), [weak = weak_from_this()] {
+    stream_ = responder_.stream(event_stream_head(use_sse_), [weak = weak_from_this()] {
       if (const std::shared_ptr<RunEventStream> self = weak.lock()) {
-        self->parts_.api.give_up(std::exchange(self->call_, 0));
+        self->dependencies_.api.give_up(std::exchange(self->call_id_, 0));
       }
     });
-    ask();
+    fetch_events();
   }
 
-  void ask_after(Duration pause) {
-    parts_.timer.start(parts_.clock.now() + pause, [self = shared_from_this()] { self->ask(); });
+  void schedule_fetch(Duration delay) {
+    dependencies_.timer.start(dependencies_.clock.now() + delay,
+                              [self = shared_from_this()] { self->fetch_events(); });
   }
 
-  void ask() {
-    if (!stream_->open()) {
+  void fetch_events() {
+    if (!stream_->is_connected()) {
       return;
     }
     if (stream_->queued_bytes() > kRoomBytes) {
-      if (!stream_->notify_on_progress([self = shared_from_this()] { self->ask_after({}); })) {
-        ask_after(kPause);
+      if (!stream_->notify_on_progress([self = shared_from_this()] { self->schedule_fetch({}); })) {
+        schedule_fetch(kPause);
       }
       return;
     }
-    const task::ListEvents query{run_, pool_, after_, only_ends_, kPage};
-    call_ = parts_.api.call(
+    const task::ListEvents query{run_, pool_, after_, only_ended_, kPage};
+    call_id_ = dependencies_.api.call(
         query,
         {.caller = responder_.request().caller.get(),
-         .mode = {.consistency = state::Consistency::kEventual, .bound = {}},
-         .until = parts_.clock.now() + kWait},
+         .mode = {.consistency = state::Consistency::kEventual, .staleness_bound = {}},
+         .wait_until = dependencies_.clock.now() + kWait},
         [self = shared_from_this()](const Result<task::EventPage>& page,
                                     const state::AnswerOrigin&) {
           // The client may have lost its rights during the wait.
@@ -123,34 +124,34 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
   }
 
   void handle_page(const Result<task::EventPage>& page) {
-    call_ = 0;
-    if (!page.ok() && row_of(page.status().code()).retry != RetrySafety::kNo) {
-      ask_after(kPause);
+    call_id_ = 0;
+    if (!page.ok() && info_of(page.status().code()).retry != RetrySafety::kNo) {
+      schedule_fetch(kPause);
       return;
     }
     if (!page.ok()) {
       std::string body = error_response(page.status()).body;
       body.pop_back();  // remove the trailing newline
-      say("error", body);
+      send_event("error", body);
       stream_->finish();
       return;
     }
     for (const task::TaskView& view : page->tasks) {
       after_ = view.sequence;
-      say("task", json_of(view));
+      send_event("task", json_of(view));
     }
     if (page->ended) {
       finish();
     } else {
-      ask_after({});
+      schedule_fetch({});
     }
   }
 
   void finish() {
-    parts_.api.call(
+    dependencies_.api.call(
         task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
         [self = shared_from_this()](const Result<task::RunView>& run, const state::AnswerOrigin&) {
-          self->say("end", run.ok() ? self->json_of(*run) : "{}");
+          self->send_event("end", run.ok() ? self->json_of(*run) : "{}");
           self->stream_->finish();
         });
   }
@@ -159,49 +160,49 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
   std::string json_of(const View& view) const {
     std::string body;
     JsonWriter json(body);
-    JsonFieldSink sink(json, parts_.clock.wall());
+    JsonFieldSink sink(json, dependencies_.clock.wall());
     json.begin_object();
     verb::AnyAnswerRef(view).print(sink);
     json.end_object();
     return body;
   }
 
-  void say(std::string_view type, const std::string& body) {
+  void send_event(std::string_view type, const std::string& body) {
     const std::string id = std::to_string(after_.value());
-    (void)stream_->write(events_ ? sse_event(type, id, body) : body + "\n");
+    (void)stream_->write(use_sse_ ? sse_event(type, id, body) : body + "\n");
   }
 
-  const RunStreamDependencies parts_;
+  const RunStreamDependencies dependencies_;
   const std::string run_;
   const std::string pool_;
   task::Sequence after_;
-  const bool only_ends_;
-  const bool events_;
+  const bool only_ended_;
+  const bool use_sse_;
   Responder responder_;
   std::shared_ptr<BodyStream> stream_;
-  uint64_t call_ = 0;
+  uint64_t call_id_ = 0;
 };
 
 }  // namespace
 
-Status follow_run(const RunStreamDependencies& streams, const Request& request,
+Status follow_run(const RunStreamDependencies& dependencies, const Request& request,
                   const Responder& responder) {
-  const Result<bool> events = wants_events(request);
-  RETURN_IF_ERROR(events);
-  const Result<bool> only_ends = read_flag(request, "only_ends");
-  RETURN_IF_ERROR(only_ends);
+  const Result<bool> use_sse = wants_sse(request);
+  RETURN_IF_ERROR(use_sse);
+  const Result<bool> only_ended = read_flag(request, "only_ends");
+  RETURN_IF_ERROR(only_ended);
   const Result<uint64_t> after =
-      parse_number(argument(request, "after", "Last-Event-ID").value_or("0"), "after");
+      parse_number(query_or_header(request, "after", "Last-Event-ID").value_or("0"), "after");
   RETURN_IF_ERROR(after);
-  const task::ListEvents query{request.parameter("run"),
+  const task::ListEvents query{request.path_parameter("run"),
                                request.query_value("pool").value_or(verb::kDefaultPool),
-                               task::Sequence(*after), *only_ends};
+                               task::Sequence(*after), *only_ended};
   RETURN_IF_ERROR(verb::check(query));
   if (request.method == Method::kHead) {
-    responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
+    responder.send({.content_type = *use_sse ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();
   }
-  std::make_shared<RunEventStream>(streams, query, *events, responder)->start();
+  std::make_shared<RunEventStream>(dependencies, query, *use_sse, responder)->start();
   return Status::success();
 }
 
@@ -229,9 +230,10 @@ struct TaskDoneRequest {
 
 // Returns a callback that responds with {"id": ..., "success": true} or with the error. Clients of
 // the compatibility routes expect no other fields, so the result of the call is discarded.
-auto confirm(const RunStreamDependencies& parts, const Responder& responder, std::string id) {
-  return [responder, &clock = parts.clock, id = std::move(id)](const auto& answer,
-                                                               const AnswerOrigin& origin) {
+auto success_responder(const RunStreamDependencies& dependencies, const Responder& responder,
+                       std::string id) {
+  return [responder, &clock = dependencies.clock, id = std::move(id)](const auto& answer,
+                                                                      const AnswerOrigin& origin) {
     const TaskDoneRequest done{id};
     if (answer.ok()) {
       send_answer(verb::AnyAnswerRef(done), origin, clock.wall(), responder);
@@ -245,7 +247,7 @@ Result<std::string> read_id(const json::object& body, std::string_view name) {
   const Result<std::optional<std::string>> id = text_field(body, name);
   RETURN_IF_ERROR(id);
   if (!id->has_value() || (*id)->empty()) {
-    return wrong("'" + std::string(name) + "' must be a string");
+    return invalid_argument_error("'" + std::string(name) + "' must be a string");
   }
   return **id;
 }
@@ -257,7 +259,7 @@ Result<std::vector<std::string_view>> read_capabilities(const json::object& obje
     return labels;
   }
   if (!list->is_array() || !std::ranges::all_of(list->get_array(), &json::value::is_string)) {
-    return wrong(R"('capabilities' must be a list of strings, such as ["cuda"])");
+    return invalid_argument_error(R"('capabilities' must be a list of strings, such as ["cuda"])");
   }
   for (const json::value& item : list->get_array()) {
     labels.emplace_back(item.get_string().data(), item.get_string().size());
@@ -267,15 +269,15 @@ Result<std::vector<std::string_view>> read_capabilities(const json::object& obje
 
 // Any other requirement is refused, because the task could run on a worker that does not meet it.
 Result<std::vector<std::string_view>> read_requirements(const json::object& body) {
-  const json::value* const needs = body.if_contains("worker_requirements");
-  if (needs == nullptr) {
+  const json::value* const requirements = body.if_contains("worker_requirements");
+  if (requirements == nullptr) {
     return std::vector<std::string_view>();
   }
-  if (!needs->is_object()) {
-    return wrong("'worker_requirements' must be an object");
+  if (!requirements->is_object()) {
+    return invalid_argument_error("'worker_requirements' must be an object");
   }
-  RETURN_IF_ERROR(check_fields(needs->get_object(), {"capabilities"}));
-  return read_capabilities(needs->get_object());
+  RETURN_IF_ERROR(check_fields(requirements->get_object(), {"capabilities"}));
+  return read_capabilities(requirements->get_object());
 }
 
 // Returns the fields of a worker that have no meaning to the cluster. A value that is not a string
@@ -301,83 +303,86 @@ std::vector<task::WorkerAttribute> attributes_of(const json::object& body,
   return attributes;
 }
 
-Status register_worker(const RunStreamDependencies& parts, const Request& request,
+Status register_worker(const RunStreamDependencies& dependencies, const Request& request,
                        const Responder& responder) {
-  FirstError read;
-  const CallOptions call = read(read_call_options(request));
-  const json::object body = read(parse_object(request.body));
-  const std::string id = read(read_id(body, "worker_id"));
-  const std::string status = read(text_field(body, "status")).value_or("");
+  FirstError errors;
+  const CallOptions options = errors(read_call_options(request));
+  const json::object body = errors(parse_object(request.body));
+  const std::string id = errors(read_id(body, "worker_id"));
+  const std::string status = errors(text_field(body, "status")).value_or("");
   DecodedBytesArena arena;
   const task::Register command = {.worker = id,
-                                  .labels = read(read_capabilities(body)),
+                                  .labels = errors(read_capabilities(body)),
                                   .lease = kOldLease,
                                   .status = status,
                                   .attributes = attributes_of(body, arena)};
-  RETURN_IF_ERROR(read.status());
-  parts.api.call(command, {.timeout = call.timeout, .caller = call.caller, .key = call.key},
-                 confirm(parts, responder, id));
+  RETURN_IF_ERROR(errors.status());
+  dependencies.api.call(command,
+                        {.timeout = options.timeout, .caller = options.caller, .key = options.key},
+                        success_responder(dependencies, responder, id));
   return Status::success();
 }
 
-Status update_worker(const RunStreamDependencies& parts, const Request& request,
+Status update_worker(const RunStreamDependencies& dependencies, const Request& request,
                      const Responder& responder) {
-  FirstError read;
-  const CallOptions call = read(read_call_options(request));
-  const json::object body = read(parse_object(request.body));
-  const std::string id = read(read_id(body, "worker_id"));
-  const std::optional<std::string> status = read(text_field(body, "status"));
-  RETURN_IF_ERROR(read.status());
+  FirstError errors;
+  const CallOptions options = errors(read_call_options(request));
+  const json::object body = errors(parse_object(request.body));
+  const std::string id = errors(read_id(body, "worker_id"));
+  const std::optional<std::string> status = errors(text_field(body, "status"));
+  RETURN_IF_ERROR(errors.status());
   if (body.contains("capabilities")) {
-    return wrong("a status update cannot change 'capabilities': register the worker again");
+    return invalid_argument_error(
+        "a status update cannot change 'capabilities': register the worker again");
   }
   DecodedBytesArena arena;
-  parts.api.call(
+  dependencies.api.call(
       task::UpdateStatus{.worker = id, .status = status, .attributes = attributes_of(body, arena)},
-      {.timeout = call.timeout, .caller = call.caller, .key = call.key},
-      confirm(parts, responder, id));
+      {.timeout = options.timeout, .caller = options.caller, .key = options.key},
+      success_responder(dependencies, responder, id));
   return Status::success();
 }
 
-Status submit_task(const RunStreamDependencies& parts, const Request& request,
+Status submit_task(const RunStreamDependencies& dependencies, const Request& request,
                    const Responder& responder) {
-  FirstError read;
-  const CallOptions call = read(read_call_options(request));
-  const json::object body = read(parse_object(request.body));
-  const std::string id = read(read_id(body, "task_id"));
-  const std::vector<std::string_view> labels = read(read_requirements(body));
-  RETURN_IF_ERROR(read.status());
-  parts.api.call(task::Submit{.run = task::kRollingRun,
-                              .tasks = {{.name = id, .payload = request.body, .labels = labels}},
-                              .is_rolling = true},
-                 {.timeout = call.timeout, .caller = call.caller, .key = call.key},
-                 confirm(parts, responder, id));
+  FirstError errors;
+  const CallOptions options = errors(read_call_options(request));
+  const json::object body = errors(parse_object(request.body));
+  const std::string id = errors(read_id(body, "task_id"));
+  const std::vector<std::string_view> labels = errors(read_requirements(body));
+  RETURN_IF_ERROR(errors.status());
+  dependencies.api.call(
+      task::Submit{.run = task::kRollingRun,
+                   .tasks = {{.name = id, .payload = request.body, .labels = labels}},
+                   .is_rolling = true},
+      {.timeout = options.timeout, .caller = options.caller, .key = options.key},
+      success_responder(dependencies, responder, id));
   return Status::success();
 }
 
-Status query_results(const RunStreamDependencies& parts, const Request& request,
+Status query_results(const RunStreamDependencies& dependencies, const Request& request,
                      const task::ListResults& query, verb::DoneOf<task::ListResults> done) {
-  FirstError read;
-  const CallOptions call = read(read_call_options(request));
-  const state::ReadMode mode = read(read_mode(request));
-  RETURN_IF_ERROR(read.status());
-  parts.api.call(query, {.timeout = call.timeout, .caller = call.caller, .mode = mode},
-                 std::move(done));
+  FirstError errors;
+  const CallOptions options = errors(read_call_options(request));
+  const state::ReadMode mode = errors(parse_read_mode(request));
+  RETURN_IF_ERROR(errors.status());
+  dependencies.api.call(query, {.timeout = options.timeout, .caller = options.caller, .mode = mode},
+                        std::move(done));
   return Status::success();
 }
 
-Status list_tasks(const RunStreamDependencies& parts, const Request& request,
+Status list_tasks(const RunStreamDependencies& dependencies, const Request& request,
                   const Responder& responder) {
   JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
   verb::RequestFieldReader input(source);
   task::ListResults query = {.run = task::kRollingRun};
   task::ListResults::fields(query, input);
   RETURN_IF_ERROR(source.finish());
-  return query_results(parts, request, query,
-                       [responder, &clock = parts.clock](const Result<task::TaskPage>& page,
-                                                         const AnswerOrigin& origin) {
+  return query_results(dependencies, request, query,
+                       [responder, &clock = dependencies.clock](const Result<task::TaskPage>& page,
+                                                                const AnswerOrigin& origin) {
                          if (!page.ok() && page.status().code() != Code::kNotFound) {
-                           return fail_from(responder, page.status(), origin);
+                           return fail_with_origin(responder, page.status(), origin);
                          }
                          const task::TaskPage empty;  // the first task creates the run
                          send_answer(verb::AnyAnswerRef(page.ok() ? *page : empty), origin,
@@ -385,18 +390,20 @@ Status list_tasks(const RunStreamDependencies& parts, const Request& request,
                        });
 }
 
-Status get_task(const RunStreamDependencies& parts, const Request& request,
+Status get_task(const RunStreamDependencies& dependencies, const Request& request,
                 const Responder& responder) {
-  const task::ListResults query = {
-      .run = task::kRollingRun, .details = true, .payloads = true, .name = request.parameter("id")};
+  const task::ListResults query = {.run = task::kRollingRun,
+                                   .details = true,
+                                   .payloads = true,
+                                   .name = request.path_parameter("id")};
   if (query.name.empty()) {
-    return wrong("the id of the task must not be empty");
+    return invalid_argument_error("the id of the task must not be empty");
   }
-  return query_results(parts, request, query,
-                       [responder, &clock = parts.clock](const Result<task::TaskPage>& page,
-                                                         const AnswerOrigin& origin) {
+  return query_results(dependencies, request, query,
+                       [responder, &clock = dependencies.clock](const Result<task::TaskPage>& page,
+                                                                const AnswerOrigin& origin) {
                          if (!page.ok()) {
-                           return fail_from(responder, page.status(), origin);
+                           return fail_with_origin(responder, page.status(), origin);
                          }
                          send_answer(verb::AnyAnswerRef(page->tasks.front()), origin, clock.wall(),
                                      responder);
@@ -436,11 +443,11 @@ constexpr std::string_view kGroup = "Runs and workers";
 constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";
 
 constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
-    {streaming({Method::kGet, "/v1/runs/{run...}/follow", kGroup,
-                "Follow a run: stream each change of a task as it happens, and finally the result "
-                "of the run.",
-                kFollow, BodyKind::kNone, "",
-                R"({"task":1,"name":"parser.strings","state":"running"})"}),
+    {as_streaming(
+         {Method::kGet, "/v1/runs/{run...}/follow", kGroup,
+          "Follow a run: stream each change of a task as it happens, and finally the result "
+          "of the run.",
+          kFollow, BodyKind::kNone, "", R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
     {{Method::kPost, "/api/workers/register", kGroup, "Compatibility route: register a worker.",
       kOld, BodyKind::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
@@ -465,10 +472,11 @@ constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
 
 }  // namespace
 
-void bind_task(const ServiceDependencies& parts, Router& router) {
+void bind_task(const ServiceDependencies& dependencies, Router& router) {
   add_routes(kRows,
-             std::make_shared<const RunStreamDependencies>(RunStreamDependencies{
-                 verb::api_of<task::State>(parts.services), parts.clock, parts.timer}),
+             std::make_shared<const RunStreamDependencies>(
+                 RunStreamDependencies{verb::api_of<task::State>(dependencies.services),
+                                       dependencies.clock, dependencies.timer}),
              router);
 }
 

@@ -12,12 +12,12 @@ namespace quorate::http {
 
 // Adds the route that streams a run's events, and four compatibility routes (such as
 // /api/workers/register) for clients that were written for older test coordinators.
-void bind_task(const ServiceDependencies& parts, Router& router);
+void bind_task(const ServiceDependencies& dependencies, Router& router);
 
 }  // namespace quorate::http
 
 namespace quorate::resp {
 
-[[nodiscard]] std::span<const CommandSpec> task_rows();
+[[nodiscard]] std::span<const CommandSpec> task_resp_commands();
 
 }  // namespace quorate::resp

@@ -69,13 +69,13 @@ struct RegisterArguments {
 
 // Calls the task service, and lets `write_reply` turn a successful result into the Redis reply.
 template <class Verb, class Write>
-void call(Client& client, ReplyTicket ticket, const Verb& verb, Write write_reply) {
-  client.context().of<task::State>().call(
+void call_and_reply(Client& client, ReplyTicket ticket, const Verb& verb, Write write_reply) {
+  client.context().api_of<task::State>().call(
       verb, call_options(client),
-      [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
-                                                      const state::AnswerOrigin& origin) {
-        place.report_if_timed_out(answer, origin, RequestKind::kService);
-        place.finish([&](ReplyWriter& reply) {
+      [target = reply_target_of(client, ticket), write_reply](
+          const Result<typename Verb::Answer>& answer, const state::AnswerOrigin& origin) {
+        target.report_if_timed_out(answer, origin, RequestKind::kService);
+        target.finish([&](ReplyWriter& reply) {
           if (answer.ok()) {
             write_reply(*answer, reply);
           } else {
@@ -87,41 +87,44 @@ void call(Client& client, ReplyTicket ticket, const Verb& verb, Write write_repl
 
 // TASK.SUBMIT run name payload [options]
 void start_submit(Client& client, Arguments arguments, ReplyTicket ticket) {
-  SubmitArguments words;
-  if (const Status status = read_words(arguments.subspan(1), words); !status.ok()) {
-    return place_of(client, ticket).fail(status);
+  SubmitArguments parsed;
+  if (const Status status = parse_arguments(arguments.subspan(1), parsed); !status.ok()) {
+    return reply_target_of(client, ticket).fail(status);
   }
-  words.submit.tasks = {words.item};
-  call(client, ticket, words.submit, [](const task::SubmitResult& submitted, ReplyWriter& reply) {
-    reply.integer(static_cast<int64_t>(submitted.first));
-  });
+  parsed.submit.tasks = {parsed.item};
+  call_and_reply(client, ticket, parsed.submit,
+                 [](const task::SubmitResult& submitted, ReplyWriter& reply) {
+                   reply.integer(static_cast<int64_t>(submitted.first));
+                 });
 }
 
 // TASK.REPORT attempt verdict [options]
 void start_report(Client& client, Arguments arguments, ReplyTicket ticket) {
-  std::vector<std::string_view> named = {"attempt", arguments[1], "verdict", arguments[2]};
-  named.insert(named.end(), arguments.begin() + 3, arguments.end());
-  ReportArguments words;
-  if (const Status status = read_words(named, words); !status.ok()) {
-    return place_of(client, ticket).fail(status);
+  std::vector<std::string_view> named_arguments = {"attempt", arguments[1], "verdict",
+                                                   arguments[2]};
+  named_arguments.insert(named_arguments.end(), arguments.begin() + 3, arguments.end());
+  ReportArguments parsed;
+  if (const Status status = parse_arguments(named_arguments, parsed); !status.ok()) {
+    return reply_target_of(client, ticket).fail(status);
   }
-  const task::Report report{words.pool, {words.result}};
-  call(client, ticket, report, [](const task::ReportResult& reported, ReplyWriter& reply) {
-    reply.bulk(verb::kNamesOf<task::ResultDisposition>[static_cast<size_t>(
-        reported.dispositions.front())]);
-  });
+  const task::Report report{parsed.pool, {parsed.result}};
+  call_and_reply(client, ticket, report,
+                 [](const task::ReportResult& reported, ReplyWriter& reply) {
+                   reply.bulk(verb::kNamesOf<task::ResultDisposition>[static_cast<size_t>(
+                       reported.dispositions.front())]);
+                 });
 }
 
 // TASK.REGISTER worker [options]
 void start_register(Client& client, Arguments arguments, ReplyTicket ticket) {
-  RegisterArguments words;
-  if (const Status status = read_words(arguments.subspan(1), words); !status.ok()) {
-    return place_of(client, ticket).fail(status);
+  RegisterArguments parsed;
+  if (const Status status = parse_arguments(arguments.subspan(1), parsed); !status.ok()) {
+    return reply_target_of(client, ticket).fail(status);
   }
-  call(client, ticket, words.worker,
-       [](const task::RegisterResult& registered, ReplyWriter& reply) {
-         reply.integer(static_cast<int64_t>(registered.instance.value()));
-       });
+  call_and_reply(client, ticket, parsed.worker,
+                 [](const task::RegisterResult& registered, ReplyWriter& reply) {
+                   reply.integer(static_cast<int64_t>(registered.instance.value()));
+                 });
 }
 
 constexpr std::string_view kSince = "7.0.15";
@@ -145,6 +148,6 @@ constexpr CommandSpec kTaskCommands[] = {
 
 }  // namespace
 
-std::span<const CommandSpec> task_rows() { return kTaskCommands; }
+std::span<const CommandSpec> task_resp_commands() { return kTaskCommands; }
 
 }  // namespace quorate::resp
